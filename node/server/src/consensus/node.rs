@@ -36,7 +36,9 @@ use super::snapshot::Snapshots;
 use super::status::{CANDIDATE, Known, LEADER, Status};
 use super::submit::Submitter;
 use super::types::Types;
-use super::wire::{Address, Channels, Greeting, Handshake, Lane, MESSAGE_BYTES, RaftService, Wire};
+use super::wire::{
+    Address, Awaited, Channels, Greeting, Handshake, Lane, MESSAGE_BYTES, RaftService, Wire,
+};
 use super::witness::{Kept, Witness};
 use crate::clock::Clock;
 
@@ -63,6 +65,7 @@ pub(super) struct Shared {
     pub(super) view: View,
     pub(super) snapshots: Snapshots,
     pub(super) channels: Arc<Channels>,
+    pub(super) awaited: Awaited,
     pub(super) submitter: Submitter,
     pub(super) barriers: Barriers,
     pub(super) contacts: Contacts,
@@ -288,10 +291,10 @@ impl Consensus {
         self.shared.status()
     }
 
-    /// A connection to another node, for what other rooms have to say to it. Nodes are connected here only.
+    /// A connection to another node, for what other rooms have to say to it. Nodes are connected here only. It is carried by the runtime of whoever asks
+    /// first, not by Raft's: a call that is passed on would wake another thread on its way out, and again on its way back.
     #[must_use]
     pub fn channel(&self, to: &Member) -> Wire {
-        let _inside = self.shared.threads.handle.enter();
         let channels = &self.shared.channels;
         channels.to(to.node.0, &to.peer_address, Lane::Relay)
     }

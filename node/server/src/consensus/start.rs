@@ -35,7 +35,7 @@ use super::submit::Submitter;
 use super::time;
 use super::types::LogId;
 use super::versions;
-use super::wire::{Address, Calls, Channels, Greeting, Links};
+use super::wire::{Address, Awaited, Calls, Channels, Greeting, Links};
 use super::witness::{Kept, Witness};
 
 /// Where the snapshots are, below the node's directory.
@@ -156,6 +156,7 @@ struct Opened {
     snapshots: Snapshots,
     contacts: Contacts,
     channels: Arc<Channels>,
+    awaited: Awaited,
 }
 
 async fn open_raft(config: &ConsensusConfig) -> Result<Opened, StartError> {
@@ -185,6 +186,7 @@ async fn open_raft(config: &ConsensusConfig) -> Result<Opened, StartError> {
     let channels = Arc::new(Channels::new(config.connect.clone(), greeting));
     let disk = snapshots.disk().clone();
     let links = Links::new(address.clone(), Arc::clone(&channels), disk);
+    let awaited = links.awaited();
     let raft = Raft::new(address.node, raft_config, links, log.clone(), machine).await;
     let raft = raft.map_err(|fatal| StartError::Raft(fatal.into()))?;
     Ok(Opened {
@@ -199,6 +201,7 @@ async fn open_raft(config: &ConsensusConfig) -> Result<Opened, StartError> {
         snapshots,
         contacts,
         channels,
+        awaited,
     })
 }
 
@@ -257,6 +260,7 @@ fn wire_up(config: ConsensusConfig, threads: RaftThreads, opened: Opened) -> Sha
         view: opened.view,
         snapshots: opened.snapshots,
         channels: opened.channels,
+        awaited: opened.awaited,
         submitter: Submitter {
             proposer,
             calls,

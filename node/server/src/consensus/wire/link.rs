@@ -22,7 +22,7 @@ use super::super::disk::Disk;
 use super::super::types::{Member, NodeId, SnapshotFile, Types, Vote};
 use super::append::Acknowledged;
 use super::channel::{Channels, Lane, Wire};
-use super::notice::with_what_follows;
+use super::notice::{Awaited, with_what_follows};
 use super::{Address, MESSAGE_BYTES, RpcError, append, rpc_error, snapshots};
 
 /// Pauses before a node that could not be reached is tried again. The last repeats: a node that comes back waits at most so long for the log.
@@ -42,6 +42,7 @@ pub(in super::super) struct Links {
     /// The connections to use.
     channels: Arc<Channels>,
     acknowledged: Acknowledged,
+    awaited: Awaited,
     /// Where the snapshots are that it sends.
     disk: Disk,
 }
@@ -54,7 +55,13 @@ impl Links {
             channels,
             disk,
             acknowledged: Acknowledged::default(),
+            awaited: Awaited::default(),
         }
+    }
+
+    /// Where links hear what reads at other nodes wait for.
+    pub(in super::super) fn awaited(&self) -> Awaited {
+        self.awaited.clone()
     }
 
     fn link(&self, target: NodeId, member: &Member, lane: Lane) -> Link {
@@ -70,6 +77,7 @@ impl Links {
             lane,
             channels: Arc::clone(&self.channels),
             acknowledged: self.acknowledged.clone(),
+            awaited: self.awaited.clone(),
             disk: self.disk.clone(),
         }
     }
@@ -99,6 +107,7 @@ pub(in super::super) struct Link {
     lane: Lane,
     channels: Arc<Channels>,
     acknowledged: Acknowledged,
+    awaited: Awaited,
     disk: Disk,
 }
 
@@ -174,7 +183,7 @@ impl RaftNetworkV2<Types> for Link {
             self.from,
             self.to.clone(),
             self.acknowledged.clone(),
-            with_what_follows(input),
+            with_what_follows(input, self.awaited.at(self.to.node)),
         );
         async move { Ok(answers) }.boxed()
     }

@@ -21,6 +21,7 @@ pub use channel::{Connect, Wire};
 pub(super) use greeting::Greeting;
 pub use greeting::{Handshake, WireVersions};
 pub(super) use link::Links;
+pub(super) use notice::Awaited;
 pub(super) use realm::difference;
 pub(crate) use realm::{other_realm, say_realm};
 pub use service::RaftService;

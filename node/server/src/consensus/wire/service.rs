@@ -212,6 +212,7 @@ impl RaftRpc for RaftService {
         let leadership = self.shared.leadership.borrow().clone();
         let reply = if leadership.is_me {
             let index = read_index(&self.shared.raft, Asking::of(&request)).await?;
+            self.shared.awaited.raise(request.node, index);
             peer::ReadBarrierReply {
                 index,
                 probe: request.probe,
