@@ -191,6 +191,33 @@ async fn two_of_three_nodes_are_destroyed_and_the_printed_command_brings_the_clu
 }
 
 #[tokio::test]
+async fn a_node_that_a_recovery_left_behind_does_not_list_the_new_leader_as_its_own() {
+    let mut cluster = TestCluster::start(|options| options.agents = 0).await;
+    let operator = Operator::of(&cluster);
+    for node in ["n1", "n2"] {
+        cluster.settled(node).await;
+    }
+    for node in ["n3", "n2", "n1"] {
+        cluster.stop(node).expect("a node can be stopped");
+    }
+    let survivor = text(&data_dir(&cluster, "n1"));
+    let recovered = operator.ok(&["recover", "--data-dir", &survivor, "--confirm"]);
+    println!("{recovered}");
+    cluster.start("n1").expect("the node starts on its data");
+    cluster.serve().await;
+
+    cluster.start("n2").expect("the node starts on its data");
+    let client = cluster.client(&["n2"], CALL_LIMIT).expect("it is a node");
+    eventually("it says that it is alone", ALARM_LIMIT, || async {
+        let all = client.call_quorate("ListNodes", json!({})).await.ok()?;
+        let nodes = all["nodes"].as_array()?.iter();
+        let reached = nodes.map(|node| node["reachable"] == true);
+        reached.eq([false, true, false]).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn every_node_is_destroyed_and_a_backup_begins_a_new_cluster() {
     let folder = tempfile::tempdir().expect("there is a place for temporary files");
     let kept = folder.path().join("kept");

@@ -88,9 +88,14 @@ pub(super) async fn ask_all(
 ) -> Vec<(Member, Option<StatusReply>)> {
     let deadline = deadline.min(Instant::now() + PATIENCE);
     let status = consensus.status();
+    // After a recovery a node has its id and its address still, and leads another cluster.
+    let leaderless = consensus.leaderless().borrow().clone();
+    let strangers = leaderless.map(|known| known.strangers).unwrap_or_default();
     let asked = status.members.into_iter().map(async |member| {
         let said = if member.node == status.node {
             Some(here(consensus).await)
+        } else if strangers.contains(&member) {
+            None
         } else {
             ask(consensus, &member, deadline).await
         };
