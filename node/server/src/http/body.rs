@@ -1,6 +1,7 @@
 //! A request's body: read whole, within its own limits and the memory that all bodies share.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,7 +25,11 @@ const BODIES_KIB: usize = 128 * 1024;
 const KIB: usize = 1024;
 
 /// The memory of all bodies. It is taken as bytes arrive, not as they are announced: announcing is free.
-pub(super) struct Bodies(Arc<Semaphore>);
+pub(super) struct Bodies {
+    memory: Arc<Semaphore>,
+    /// How many have found no room.
+    refused: AtomicU64,
+}
 
 /// A body and its share of the memory.
 pub(super) struct Whole {
@@ -34,7 +39,10 @@ pub(super) struct Whole {
 
 impl Default for Bodies {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(BODIES_KIB)))
+        Self {
+            memory: Arc::new(Semaphore::new(BODIES_KIB)),
+            refused: AtomicU64::new(0),
+        }
     }
 }
 
@@ -56,7 +64,12 @@ impl Bodies {
     ) -> Result<Whole, Exception> {
         let deadline = deadline.min(Instant::now() + BODY_TIME);
         let (mut arrived, mut size) = (Arrived::default(), 0);
-        while let Some(piece) = next(&mut body, deadline).await? {
+        let refused = self.refused.load(Ordering::Relaxed);
+        let late = |_| self.late(refused);
+        while let Some(piece) = timeout_at(deadline, next(&mut body))
+            .await
+            .map_err(late)??
+        {
             size += piece.len();
             if size > DISCARDED {
                 break;
@@ -74,6 +87,16 @@ impl Bodies {
             bytes: arrived.bytes.into(),
             _share: arrived.share,
         })
+    }
+
+    /// What is said of a body whose time is up. If others have found no room since it began, it may be this node that was too busy to read it: then its
+    /// caller hears what SDKs try again upon.
+    fn late(&self, refused_before: u64) -> Exception {
+        if self.refused.load(Ordering::Relaxed) > refused_before {
+            Exception::throttled()
+        } else {
+            Exception::client("The request body did not arrive in time.")
+        }
     }
 
     /// Copies a piece behind what has come before it. Where the buffer has to grow, memory is taken first.
@@ -94,9 +117,11 @@ impl Bodies {
 
     fn grow(&self, share: &mut Option<OwnedSemaphorePermit>, kib: usize) -> Result<(), Exception> {
         let kib = u32::try_from(kib).expect("no more than a body may have");
-        let more = Arc::clone(&self.0)
-            .try_acquire_many_owned(kib)
-            .map_err(busy)?;
+        let more = Arc::clone(&self.memory).try_acquire_many_owned(kib);
+        let more = more.map_err(|error| {
+            self.refused.fetch_add(1, Ordering::Relaxed);
+            busy(error)
+        })?;
         match share {
             Some(share) => share.merge(more),
             None => *share = Some(more),
@@ -105,27 +130,15 @@ impl Bodies {
     }
 }
 
-async fn next(
-    body: &mut (impl Body<Data = Bytes> + Unpin),
-    deadline: Instant,
-) -> Result<Option<Bytes>, Exception> {
-    loop {
-        match timeout_at(deadline, body.frame()).await {
-            Ok(None) => return Ok(None),
-            // A frame that is not data is a trailer, which nobody signed and nobody reads.
-            Ok(Some(Ok(frame))) => {
-                if let Ok(piece) = frame.into_data() {
-                    return Ok(Some(piece));
-                }
-            }
-            Ok(Some(Err(_))) => return Err(Exception::client("The request body ended early.")),
-            Err(_) => {
-                return Err(Exception::client(
-                    "The request body did not arrive in time.",
-                ));
-            }
+async fn next(body: &mut (impl Body<Data = Bytes> + Unpin)) -> Result<Option<Bytes>, Exception> {
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|_| Exception::client("The request body ended early."))?;
+        // A frame that is not data is a trailer, which nobody signed and nobody reads.
+        if let Ok(piece) = frame.into_data() {
+            return Ok(Some(piece));
         }
     }
+    Ok(None)
 }
 
 #[cfg(test)]
@@ -160,11 +173,25 @@ mod tests {
         assert_eq!(whole.bytes, vec![b'x'; BYTES]);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_late_body_is_its_senders_fault_unless_the_node_was_overloaded_meanwhile() {
+        let bodies = Bodies::default();
+        let never_arrives = async || {
+            let body = StreamBody::new(stream::pending::<Result<Frame<Bytes>, Infallible>>());
+            let read = bodies.read(body, Instant::now() + BODY_TIME).await;
+            read.err().unwrap().kind()
+        };
+        let overload = async { bodies.grow(&mut None, BODIES_KIB + 1).unwrap_err() };
+        let (told, _) = tokio::join!(never_arrives(), overload);
+        assert_eq!(told, Kind::Throttling);
+        assert_eq!(never_arrives().await, Kind::Client);
+    }
+
     #[test]
     fn a_body_takes_as_much_memory_as_it_holds_and_gives_it_back() {
         const PIECE: [u8; 500] = [b'x'; 500];
         let (bodies, mut arrived) = (Bodies::default(), Arrived::default());
-        let taken = |bodies: &Bodies| (BODIES_KIB - bodies.0.available_permits()) * KIB;
+        let taken = |bodies: &Bodies| (BODIES_KIB - bodies.memory.available_permits()) * KIB;
         for count in 1..=BODY / PIECE.len() {
             bodies.put(&mut arrived, &PIECE).unwrap();
             let (size, taken) = (arrived.bytes.len(), taken(&bodies));
