@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::raft::Precondition;
@@ -30,10 +31,24 @@ const CLOSE: u64 = 500;
 type WriteError = RaftError<Types, ClientWriteError<Types>>;
 
 impl Consensus {
-    /// The members as this node sees them, which is worth something if it leads.
-    #[must_use]
-    pub fn members(&self) -> Members {
-        self.shared.members()
+    /// The members as this node sees them, which is worth something if it leads. Those that seem to be there are asked: by its heartbeats, one that died
+    /// a moment ago would count toward a majority.
+    pub async fn roll_call(&self) -> Members {
+        let shared = &self.shared;
+        let seen = shared.members().reachable;
+        let others = shared.status().members.into_iter();
+        let others = others.filter(|one| one.node != shared.me.node && seen.contains(&one.node));
+        let asked = others.map(async |member| {
+            let answer = shared.submitter.calls.vitals(&member, SILENT_AFTER).await;
+            answer.is_err().then_some(member.node)
+        });
+        let silent = join_all(asked).await;
+        let mut members = shared.members();
+        for node in silent.iter().flatten() {
+            members.reachable.remove(node);
+            members.caught_up.remove(node);
+        }
+        members
     }
 }
 

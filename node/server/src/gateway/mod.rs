@@ -23,7 +23,7 @@ use quorate_core::{Policy, Realm};
 use quorate_proto::peer::relay_server::RelayServer;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tonic::service::interceptor::InterceptedService;
 
 use self::allowance::Allowance;
@@ -45,6 +45,8 @@ const WRITES: usize = 2048;
 const ROOM_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// What is known of missing nodes is looked at again within this time.
 const LOOKED_AGAIN: Duration = Duration::from_millis(2500);
+/// How long calls go on after this node's consensus has stopped: those that are with the leader are answered by then.
+const LAST_ANSWERS: Duration = Duration::from_secs(1);
 
 /// Every call's way to the node that may answer it. Clones share everything.
 #[derive(Clone)]
@@ -136,10 +138,27 @@ impl Gateway {
     /// Answers a call, by its deadline at the latest.
     pub async fn call(&self, call: Call) -> Answer {
         let answer = match operations::find(call.service.name(), &call.operation) {
-            Ok(operation) => self.answer(operation, &call).await,
+            Ok(operation) => tokio::select! {
+                biased;
+                answer = self.answer(operation, &call) => answer,
+                exception = self.farewell(operation.kind()) => Err(exception),
+            },
             Err(exception) => Err(exception),
         };
         answer.unwrap_or_else(Answer::from)
+    }
+
+    /// What a caller is told who still waits when this node's consensus is over, as when its disk has failed: no answer will come any more.
+    async fn farewell(&self, kind: Kind) -> Exception {
+        let reason = self.consensus.stopped().await;
+        sleep(LAST_ANSWERS).await;
+        let outcome = match kind {
+            Kind::Write => {
+                ", and the outcome is unknown. Trying again at another node with the same clientToken is safe"
+            }
+            Kind::Here | Kind::Read => "; try another one",
+        };
+        Exception::server(format!("This node stops{outcome}. Why it stops: {reason}"))
     }
 
     async fn answer(

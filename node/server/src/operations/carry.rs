@@ -202,7 +202,7 @@ impl Operations {
         let mut tries = 0;
         let done = loop {
             tries += 1;
-            let intent = match self.intent(operation, request) {
+            let intent = match self.intent(operation, request).await {
                 Ok(intent) => intent,
                 Err(refusal) => {
                     return self
@@ -276,7 +276,7 @@ impl Operations {
     }
 
     /// What the request wants. One that was carried out before is not looked at again: the state has moved on since.
-    fn intent(&self, operation: &Operation, request: &Request) -> Result<Intent, Exception> {
+    async fn intent(&self, operation: &Operation, request: &Request) -> Result<Intent, Exception> {
         let state = self.consensus.state();
         let input = Input::parse(operation.name, &request.body)?;
         let scene = self.scene(&state, operation.name, request);
@@ -291,7 +291,7 @@ impl Operations {
         }
         match operation.meaning {
             Meaning::Write(ask, _) => ask(&scene, input),
-            Meaning::Govern(ask, _) => ask(&scene, &self.consensus.members(), input),
+            Meaning::Govern(ask, _) => ask(&scene, &self.consensus.roll_call().await, input),
             _ => unreachable!("the gateway takes reads to answer()"),
         }
     }

@@ -160,7 +160,7 @@ impl Node {
 
 /// A call that may be made more than once.
 pub(super) fn call(operation: &str, input: &Value) -> Call {
-    let service = if operation == "ListNodes" {
+    let service = if matches!(operation, "ListNodes" | "RemoveNode") {
         Service::Quorate
     } else {
         Service::Ecs

@@ -6,6 +6,7 @@ mod allowance;
 mod cluster;
 mod events;
 mod line;
+mod nodes;
 mod past;
 
 use std::time::Duration;
