@@ -208,13 +208,13 @@ async fn a_node_that_a_recovery_left_behind_does_not_list_the_new_leader_as_its_
 
     cluster.start("n2").expect("the node starts on its data");
     let client = cluster.client(&["n2"], CALL_LIMIT).expect("it is a node");
-    eventually("it says that it is alone", ALARM_LIMIT, || async {
-        let all = client.call_quorate("ListNodes", json!({})).await.ok()?;
-        let nodes = all["nodes"].as_array()?.iter();
-        let reached = nodes.map(|node| node["reachable"] == true);
-        reached.eq([false, true, false]).then_some(())
+    let first = eventually("it lists the nodes", ALARM_LIMIT, || async {
+        client.call_quorate("ListNodes", json!({})).await.ok()
     })
     .await;
+    let nodes = first["nodes"].as_array().expect("nodes are a list");
+    let reached = nodes.iter().map(|node| node["reachable"] == true);
+    assert!(reached.eq([false, true, false]), "{first}");
 }
 
 #[tokio::test]

@@ -88,14 +88,9 @@ pub(super) async fn ask_all(
 ) -> Vec<(Member, Option<StatusReply>)> {
     let deadline = deadline.min(Instant::now() + PATIENCE);
     let status = consensus.status();
-    // After a recovery a node has its id and its address still, and leads another cluster.
-    let leaderless = consensus.leaderless().borrow().clone();
-    let strangers = leaderless.map(|known| known.strangers).unwrap_or_default();
     let asked = status.members.into_iter().map(async |member| {
         let said = if member.node == status.node {
             Some(here(consensus).await)
-        } else if strangers.contains(&member) {
-            None
         } else {
             ask(consensus, &member, deadline).await
         };
@@ -126,6 +121,7 @@ pub(crate) async fn here(consensus: &Consensus) -> StatusReply {
     StatusReply {
         has_slow_disk,
         wall_ms: wall.0,
+        cluster_id: consensus.cluster_id().to_owned(),
         node: status.node.0,
         role: role.to_uppercase(),
         term: status.leadership.term,
@@ -142,12 +138,10 @@ pub(crate) async fn here(consensus: &Consensus) -> StatusReply {
 async fn ask(consensus: &Consensus, member: &Member, deadline: Instant) -> Option<StatusReply> {
     let mut client = RelayClient::new(consensus.channel(member));
     let reply = timeout_at(deadline, client.status(StatusRequest {})).await;
-    // Another node at the address is not the one that was asked for.
-    reply
-        .ok()?
-        .ok()
-        .map(tonic::Response::into_inner)
-        .filter(|reply| reply.node == member.node.0)
+    let reply = reply.ok()?.ok()?.into_inner();
+    // Another node may have the address now; after a recovery even one of the same id, which leads another cluster.
+    let is_ours = reply.cluster_id.is_empty() || reply.cluster_id == consensus.cluster_id();
+    (is_ours && reply.node == member.node.0).then_some(reply)
 }
 
 /// How a node is, by what it says; programs of before there was such a thing do not say what time it is.
