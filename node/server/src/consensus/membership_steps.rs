@@ -14,6 +14,7 @@ use quorate_core::ids::{NodeId, RequestId};
 use quorate_core::members::{self, Members, Step};
 use quorate_core::{Command, Item, State};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tonic::Code;
 
 use super::node::{Consensus, Shared};
 use super::types::{self, Membership, Types};
@@ -40,7 +41,9 @@ impl Consensus {
         let others = others.filter(|one| one.node != shared.me.node && seen.contains(&one.node));
         let asked = others.map(async |member| {
             let answer = shared.submitter.calls.vitals(&member, SILENT_AFTER).await;
-            answer.is_err().then_some(member.node)
+            // An older program that does not know the question has answered all the same.
+            let is_silent = answer.is_err_and(|status| status.code() != Code::Unimplemented);
+            is_silent.then_some(member.node)
         });
         let silent = join_all(asked).await;
         let mut members = shared.members();

@@ -202,7 +202,17 @@ impl Operations {
         let mut tries = 0;
         let done = loop {
             tries += 1;
-            let intent = match self.intent(operation, request).await {
+            let wanted = match operation.meaning {
+                Meaning::Write(ask, _) => self.intent(operation, request, ask),
+                Meaning::Govern(ask, _) => {
+                    let members = self.consensus.roll_call().await;
+                    self.intent(operation, request, |scene, input| {
+                        ask(scene, &members, input)
+                    })
+                }
+                _ => unreachable!("the gateway takes reads to answer()"),
+            };
+            let intent = match wanted {
                 Ok(intent) => intent,
                 Err(refusal) => {
                     return self
@@ -276,7 +286,12 @@ impl Operations {
     }
 
     /// What the request wants. One that was carried out before is not looked at again: the state has moved on since.
-    async fn intent(&self, operation: &Operation, request: &Request) -> Result<Intent, Exception> {
+    fn intent(
+        &self,
+        operation: &Operation,
+        request: &Request,
+        ask: impl FnOnce(&Scene<'_>, Input) -> Result<Intent, Exception>,
+    ) -> Result<Intent, Exception> {
         let state = self.consensus.state();
         let input = Input::parse(operation.name, &request.body)?;
         let scene = self.scene(&state, operation.name, request);
@@ -289,11 +304,7 @@ impl Operations {
             };
             return Ok(Intent::Already(Outcome { reply, failures }));
         }
-        match operation.meaning {
-            Meaning::Write(ask, _) => ask(&scene, input),
-            Meaning::Govern(ask, _) => ask(&scene, &self.consensus.roll_call().await, input),
-            _ => unreachable!("the gateway takes reads to answer()"),
-        }
+        ask(&scene, input)
     }
 
     async fn carry_out(

@@ -114,7 +114,7 @@ pub(super) fn invited(scene: &Scene<'_>, outcome: &Outcome) -> Result<Bytes, Exc
 }
 
 /// JoinNode, which a new node has a member call for it.
-pub(super) fn join(_: &Scene<'_>, _: &Members, input: Input) -> Result<Intent, Exception> {
+pub(super) fn join(_: &Scene<'_>, input: Input) -> Result<Intent, Exception> {
     let come: Come = input.read()?;
     let store: StoreId = come
         .store_id

@@ -277,11 +277,7 @@ const TABLE: &[Operation] = &[
         "InviteNode",
         Govern(members::invite, members::invited),
     ),
-    row(
-        "quorate",
-        "JoinNode",
-        Govern(members::join, members::joined),
-    ),
+    row("quorate", "JoinNode", Write(members::join, members::joined)),
     row(
         "quorate",
         "PromoteNode",
