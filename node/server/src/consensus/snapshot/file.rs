@@ -20,6 +20,7 @@ use super::super::convert::{
 };
 use super::super::types::LogId;
 use super::Moment;
+use super::pace::Pace;
 use crate::files::{Files, Open, Sequential};
 
 /// The first bytes of every snapshot file; the last two are the version of the frame around the state.
@@ -69,13 +70,14 @@ pub(super) fn write(
     path: &Path,
     header: &Header,
     state: &State,
+    pace: Pace,
 ) -> io::Result<()> {
     let file = Sequential::new(files.open(path, Open::Create)?);
     let mut out = BufWriter::new(file);
     out.write_all(&MAGIC)?;
     write_checked(&mut out, &encode_header(header))?;
     let mut blocks = BlockWriter::new(out);
-    snapshot::write(state, &mut blocks)?;
+    snapshot::write(state, &mut pace.hold(&mut blocks))?;
     let file = blocks
         .finish()?
         .into_inner()

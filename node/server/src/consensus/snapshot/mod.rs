@@ -7,6 +7,7 @@
 mod file;
 mod first;
 mod incoming;
+mod pace;
 mod policy;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ use prost::Message;
 use quorate_core::State;
 use quorate_proto::peer;
 
+use super::config::Threads;
 use super::convert::{from_log_id, to_log_id};
 use super::disk::Disk;
 use super::log_store::LogStore;
@@ -31,6 +33,7 @@ pub(super) use file::{
 };
 pub(super) use first::write_first;
 pub(super) use incoming::{Arrival, Incoming, checksum};
+use pace::Pace;
 pub use policy::LogLimits;
 pub(super) use policy::LogSight;
 
@@ -237,17 +240,23 @@ impl Snapshots {
         self.shared.newest.lock().clone()
     }
 
-    /// Writes `state` as the snapshot of `moment`. Takes as long as the disk needs; not for an async task.
+    /// Writes `state` as the snapshot of `moment`. Takes seconds for a large one; not for an async task.
     pub(super) fn write(&self, state: &State, moment: Moment) -> Result<Kept, SnapshotError> {
         let path = self.unfinished("own", &moment);
         let header = Header {
             cluster: self.shared.cluster.clone(),
             moment: moment.clone(),
         };
-        file::write(self.files(), &path, &header, state).map_err(|source| SnapshotError::Io {
-            doing: "write",
-            path: path.clone(),
-            source,
+        let pace = match self.disk().threads {
+            Threads::Own(_) => Pace::Gentle,
+            Threads::Shared => Pace::Full,
+        };
+        file::write(self.files(), &path, &header, state, pace).map_err(|source| {
+            SnapshotError::Io {
+                doing: "write",
+                path: path.clone(),
+                source,
+            }
         })?;
         self.adopt(&path, moment)
     }

@@ -122,10 +122,8 @@ async fn figures_of_a_large_state() {
     })
     .await;
     fill(cluster.on(1)).await;
-    println!(
-        "without a snapshot: p50 and p99 of writes {:?}",
-        writes(cluster.on(1)).await
-    );
+    let without = writes(cluster.on(1)).await;
+    println!("without a snapshot: p50 and p99 of writes {without:?}");
 
     let raft = cluster.on(1).shared.raft.clone();
     let node = cluster.on(1).clone();
@@ -137,10 +135,9 @@ async fn figures_of_a_large_state() {
             println!("snapshot {count}");
         }
     });
-    println!(
-        "while snapshots are written: {:?}",
-        writes(cluster.on(1)).await
-    );
+    let with = writes(cluster.on(1)).await;
+    let ratio = with.1.div_duration_f64(without.1);
+    println!("while snapshots are written: {with:?}; p99 {ratio:.2}x, must be at most 2x");
     snapshots.abort();
 
     cluster.stop(1).await;
