@@ -141,11 +141,11 @@ const SEAMS: &[(&str, &[&str])] = &[
     ),
     ("tokio::fs", &[]),
     ("SystemTime", &["clock.rs"]),
-    ("spawn_blocking", &["consensus/config.rs"]),
+    ("spawn_blocking", &["consensus/threads.rs"]),
     (
         "std::thread",
         &[
-            "consensus/config.rs",
+            "consensus/threads.rs",
             "consensus/log_store/open.rs",
             "consensus/engine/sled_log.rs",
         ],

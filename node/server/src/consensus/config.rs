@@ -1,22 +1,19 @@
 //! What consensus is told at its start: who this node is, who else there is, where its disk is, and how patient it is.
 
-use std::io;
-use std::num::NonZero;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
 use openraft::{Config, ConfigError, SnapshotPolicy};
 use quorate_core::ids::NodeId;
 use quorate_core::{Realm, StateVersion};
-use tokio::task::spawn_blocking;
 
 use super::engine::EngineKind;
 use super::history::HistoryLimits;
 use super::membership::Member;
 use super::snapshot::LogLimits;
+use super::threads::Threads;
 use super::wire::{Connect, WireVersions};
 use crate::clock::Clock;
 use crate::files::{Files, Fs};
@@ -31,51 +28,6 @@ const DIGEST_EVERY: Duration = Duration::from_secs(300);
 const APPEND_ENTRIES: u64 = 1024;
 /// How long a node may take to check, read and install a snapshot after it has it all: seconds for each gigabyte, and a slow disk.
 const INSTALL_PATIENCE: Duration = Duration::from_secs(300);
-
-fn processors() -> usize {
-    thread::available_parallelism().map_or(1, NonZero::get)
-}
-
-fn of_raft(processors: usize) -> usize {
-    (processors / 2).clamp(1, 2)
-}
-
-/// Where consensus runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Threads {
-    /// On a runtime of its own with this many workers, so that calls, however many, cannot hold up a heartbeat.
-    Own(usize),
-    /// On the caller's runtime and nowhere else: a simulation runs all nodes on one, with time stopped.
-    Shared,
-}
-
-impl Threads {
-    /// Half of the processors, and two at most: a second thread that has to be woken on a busy processor costs more than it does.
-    fn of_this_machine() -> Self {
-        Self::Own(of_raft(processors()))
-    }
-
-    /// How many threads everything else should have: one for each processor that Raft leaves.
-    #[must_use]
-    pub fn beside_raft() -> usize {
-        let processors = processors();
-        processors.saturating_sub(of_raft(processors)).max(1)
-    }
-
-    /// Does work that takes long or waits for a disk where it holds up nobody; without threads, here and now.
-    ///
-    /// # Errors
-    /// If the work panicked, or the runtime ended before it was begun.
-    pub(crate) async fn aside<T: Send + 'static>(
-        self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> io::Result<T> {
-        match self {
-            Self::Own(_) => spawn_blocking(work).await.map_err(io::Error::other),
-            Self::Shared => Ok(work()),
-        }
-    }
-}
 
 /// Everything consensus is told.
 #[derive(Clone, Debug)]

@@ -16,12 +16,12 @@ use quorate_core::snapshot::Digest;
 use quorate_core::{Millis, State};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::config::Threads;
 use super::leadership::StopReason;
 use super::log_store::LogStore;
 use super::membership::Member;
 use super::node::Shared;
 use super::start::StartError;
+use super::threads::Threads;
 
 /// The catalogue's entry that says that the state on this disk is wrong.
 const CATALOGUED: &str = "wrong-state";

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tokio::time::sleep;
 
-use super::config::Threads;
+use super::threads::Threads;
 use crate::files::Files;
 
 /// The disk of one node. Clones are the same disk.

@@ -16,7 +16,7 @@ use tokio_util::task::TaskTracker;
 
 use super::admission::Gate;
 use super::barrier::{self, Confirm};
-use super::config::{ConsensusConfig, Threads};
+use super::config::ConsensusConfig;
 use super::digests;
 use super::disk::Disk;
 use super::heard::Contacts;
@@ -32,6 +32,7 @@ use super::proposals;
 use super::pulse;
 use super::snapshot::{SnapshotError, Snapshots};
 use super::submit::Submitter;
+use super::threads::Threads;
 use super::time;
 use super::types::LogId;
 use super::versions;

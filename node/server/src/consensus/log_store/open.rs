@@ -11,12 +11,12 @@ use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Builder;
 use tokio::sync::{mpsc, watch};
 
-use super::super::config::Threads;
 use super::super::convert::{from_vote, to_vote};
 use super::super::disk::Disk;
 use super::super::engine::{Batch, EngineKind, Head, LogEngine, guarded};
 use super::super::guard::{Guard, Promises};
 use super::super::membership::Member;
+use super::super::threads::Threads;
 use super::super::types::NodeId;
 use super::view::View;
 use super::writer::Writer;

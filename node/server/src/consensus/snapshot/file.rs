@@ -18,9 +18,9 @@ use quorate_proto::peer;
 use super::super::convert::{
     ConvertError, from_log_id, from_stored_membership, to_log_id, to_stored_membership,
 };
+use super::super::pace::Pace;
 use super::super::types::LogId;
 use super::Moment;
-use super::pace::Pace;
 use crate::files::{Files, Open, Sequential};
 
 /// The first bytes of every snapshot file; the last two are the version of the frame around the state.

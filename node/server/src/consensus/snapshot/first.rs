@@ -4,7 +4,7 @@ use std::path::Path;
 
 use quorate_core::State;
 
-use super::pace::Pace;
+use super::super::pace::Pace;
 use super::{Header, SnapshotError, UNFINISHED, create, file, name};
 use crate::files::Files;
 
@@ -18,7 +18,7 @@ pub(in super::super) fn write_first(
     let draft = directory.join(format!("{UNFINISHED}first"));
     let path = directory.join(name(header.moment.last));
     let written = create(files, directory)
-        .and_then(|()| file::write(files, &draft, header, state, Pace::Full))
+        .and_then(|()| file::write(files, &draft, header, state, Pace::FULL))
         .and_then(|()| files.rename(&draft, &path))
         .and_then(|()| files.sync_dir(directory));
     written.map_err(|source| SnapshotError::Io {

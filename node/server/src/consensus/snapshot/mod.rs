@@ -7,7 +7,6 @@
 mod file;
 mod first;
 mod incoming;
-mod pace;
 mod policy;
 #[cfg(test)]
 mod tests;
@@ -22,7 +21,6 @@ use prost::Message;
 use quorate_core::State;
 use quorate_proto::peer;
 
-use super::config::Threads;
 use super::convert::{from_log_id, to_log_id};
 use super::disk::Disk;
 use super::log_store::LogStore;
@@ -33,7 +31,6 @@ pub(super) use file::{
 };
 pub(super) use first::write_first;
 pub(super) use incoming::{Arrival, Incoming, checksum};
-use pace::Pace;
 pub use policy::LogLimits;
 pub(super) use policy::LogSight;
 
@@ -247,10 +244,7 @@ impl Snapshots {
             cluster: self.shared.cluster.clone(),
             moment: moment.clone(),
         };
-        let pace = match self.disk().threads {
-            Threads::Own(_) => Pace::Gentle,
-            Threads::Shared => Pace::Full,
-        };
+        let pace = self.disk().threads.pace();
         file::write(self.files(), &path, &header, state, pace).map_err(|source| {
             SnapshotError::Io {
                 doing: "write",

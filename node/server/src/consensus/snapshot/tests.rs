@@ -10,9 +10,9 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use tempfile::TempDir;
 
-use super::super::config::Threads;
 use super::super::engine::EngineKind;
 use super::super::log_store::{StoreConfig, open};
+use super::super::threads::Threads;
 use super::super::types::{Entry, Types};
 use super::*;
 use crate::files::{Fs, Open};

@@ -27,9 +27,9 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 
-use super::super::config::Threads;
 use super::super::disk::Disk;
 use super::super::engine::EngineKind;
+use super::super::threads::Threads;
 use super::super::types::{Command, Entry, LogId, Payload, Types};
 use super::{LogStore, StoreConfig, StoreError, open};
 use crate::files::Fs;

@@ -16,10 +16,11 @@ use quorate_core::ids::NodeId;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::super::super::config::{ConsensusConfig, Threads};
+use super::super::super::config::ConsensusConfig;
 use super::super::super::disk::Disk;
 use super::super::super::engine::COMMAND_BYTES_MAX;
 use super::super::super::machine::Machine;
+use super::super::super::threads::Threads;
 use super::super::super::types::{Entry, LogId, SnapshotFile, Types, Vote};
 use super::deadly::Deadly;
 use super::said::Said;

@@ -1,8 +1,7 @@
-//! How fast a snapshot is made. Encoding a large state is a second of work that never waits, and the kernel lets such a thread keep its processor for
+//! How fast the whole state is encoded. For a large one that is a second of work that never waits, and the kernel lets such a thread keep its processor for
 //! milliseconds: so long a write waits, wherever one of its threads wakes up behind that one. So beside a node that serves, the work is done in short stretches.
 
 use std::io::{self, Write};
-use std::thread;
 use std::time::Duration;
 
 /// What is encoded in one go: a fifth of a millisecond of work, less than a write takes.
@@ -12,31 +11,25 @@ const REST: Duration = Duration::from_micros(400);
 
 /// Whether others are to be considered.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Pace {
-    /// Nobody is served meanwhile.
-    Full,
-    /// Most of the processor's time is left to those who serve. Only for a thread that may block.
-    Gentle,
+pub(super) struct Pace {
+    rest: fn(Duration),
 }
 
 impl Pace {
+    /// Without rests: nobody is served meanwhile.
+    pub(super) const FULL: Self = Self::resting_by(|_| ());
+
+    /// Leaves most of the processor's time to those who serve, if `rest` gives it up for as long as it is told.
+    pub(super) const fn resting_by(rest: fn(Duration)) -> Self {
+        Self { rest }
+    }
+
     /// `out`, which holds whoever writes to it to this pace.
     pub(super) fn hold(self, out: impl Write) -> impl Write {
         Stretches {
             out,
             written: 0,
-            between: move || self.rest(),
-        }
-    }
-
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "a gentle pace is kept on no worker of a runtime, and in no simulation"
-    )]
-    fn rest(self) {
-        match self {
-            Self::Full => {}
-            Self::Gentle => thread::sleep(REST),
+            between: move || (self.rest)(REST),
         }
     }
 }
