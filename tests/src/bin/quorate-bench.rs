@@ -35,7 +35,13 @@ enum Benchmark {
     /// The time without service after kill -9 of the leader, beside etcd's
     Failover(How),
     /// Processor time that a call takes from each node: compares two builds on a busy machine
-    Cost(How),
+    Cost {
+        #[command(flatten)]
+        how: How,
+        /// The only operation to measure, by its name in the table
+        #[arg(long, value_name = "OPERATION")]
+        only: Option<String>,
+    },
     /// Services of 20, 50 and 100 real containers, beside Docker Swarm's and `docker run`
     Containers(How),
     /// Calls of the API at 16 clients, beside moto's server, and linearizable DescribeTasks beside etcd's reads
@@ -56,9 +62,6 @@ struct How {
     /// What keeps the nodes' logs, sled or segments, if not their default (writes, reads, failover, cost)
     #[arg(long, value_name = "ENGINE")]
     log_engine: Option<String>,
-    /// The only operation to measure, by its name in the table (cost)
-    #[arg(long, value_name = "OPERATION")]
-    only: Option<String>,
 }
 
 impl How {
@@ -69,7 +72,7 @@ impl How {
             rounds: self.rounds,
             binary: quorate_binary(),
             log_engine: self.log_engine.clone(),
-            only: self.only.clone(),
+            only: None,
         }
     }
 }
@@ -80,7 +83,13 @@ async fn main() -> ExitCode {
         Benchmark::Writes(how) => steady::writes(&how.options()).await,
         Benchmark::Reads(how) => steady::reads(&how.options()).await,
         Benchmark::Failover(how) => failover::failover(&how.options()).await,
-        Benchmark::Cost(how) => cost::cost(&how.options()).await,
+        Benchmark::Cost { how, only } => {
+            cost::cost(&Options {
+                only,
+                ..how.options()
+            })
+            .await
+        }
         Benchmark::Containers(how) => containers::containers(&how.options()).await,
         Benchmark::Api(how) => api::api(&how.options()).await,
     };
