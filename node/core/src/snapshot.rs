@@ -86,13 +86,23 @@ impl State {
     /// What all replicas that applied the same entries agree on. Costs a walk over the whole state.
     #[must_use]
     pub fn digest(&self) -> Digest {
-        let mut hash = Hashing(Sha256::new());
+        let mut hash = Hashing::default();
         write(self, &mut hash).expect("hashing does not fail");
-        Digest(hash.0.finalize().into())
+        hash.finish()
     }
 }
 
-struct Hashing(Sha256);
+/// Makes the [`Digest`] of a state that is written to it by [`write()`]. Never fails.
+#[derive(Debug, Default)]
+pub struct Hashing(Sha256);
+
+impl Hashing {
+    /// The digest of what was written.
+    #[must_use]
+    pub fn finish(self) -> Digest {
+        Digest(self.0.finalize().into())
+    }
+}
 
 impl Write for Hashing {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

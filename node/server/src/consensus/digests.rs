@@ -12,7 +12,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use quorate_core::agreement::{self, Verdict};
 use quorate_core::ids::NodeId;
-use quorate_core::snapshot::Digest;
+use quorate_core::snapshot::{self, Digest, Hashing};
 use quorate_core::{Millis, State};
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -71,7 +71,7 @@ impl Digests {
         let waiting = self.known.lock().waiting.take();
         if let Some(state) = waiting {
             let index = state.applied_index();
-            let digest = threads.aside(move || state.digest()).await?;
+            let digest = take(state, threads).await?;
             let taken = &mut self.known.lock().taken;
             taken.insert(index, digest);
             if taken.len() > KEPT {
@@ -81,6 +81,16 @@ impl Digests {
         let known = self.known.lock();
         Ok(known.taken.last_key_value().map(|(at, own)| (*at, *own)))
     }
+}
+
+/// [`State::digest`], aside and at a pace that holds up no write.
+pub(super) async fn take(state: State, threads: Threads) -> io::Result<Digest> {
+    let taken = threads.aside(move || {
+        let mut hashing = Hashing::default();
+        snapshot::write(&state, &mut threads.pace().hold(&mut hashing))?;
+        Ok(hashing.finish())
+    });
+    taken.await?
 }
 
 /// Refuses a disk whose state was found to be wrong.
@@ -206,4 +216,17 @@ async fn give_up(shared: &Shared, index: u64) -> StopReason {
         tracing::error!(%error, "the disk could not be marked as wrong");
     }
     StopReason::WrongState(why)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_digest_is_the_same_at_any_pace() {
+        for threads in [Threads::Own(1), Threads::Shared] {
+            let taken = take(State::default(), threads).await.unwrap();
+            assert_eq!(taken, State::default().digest(), "{threads:?}");
+        }
+    }
 }

@@ -14,6 +14,7 @@ use quorate_core::State;
 use quorate_core::snapshot::{self, Digest, SnapshotError};
 use sha2::{Digest as _, Sha256};
 
+use super::super::pace::Pace;
 use super::super::snapshot::{
     BlockReader, BlockWriter, read_array, read_header_bytes, write_checked,
 };
@@ -69,11 +70,16 @@ impl From<io::Error> for BackupError {
 }
 
 /// Writes a whole backup; gives the digest of the state.
-pub(super) fn write(about: &About, state: &State, mut to: impl Write) -> io::Result<Digest> {
+pub(super) fn write(
+    about: &About,
+    state: &State,
+    pace: Pace,
+    mut to: impl Write,
+) -> io::Result<Digest> {
     to.write_all(&MAGIC)?;
     write_checked(&mut to, &about.encode_to_vec())?;
     let mut hashed = Hashed::new(BlockWriter::new(to));
-    snapshot::write(state, &mut hashed)?;
+    snapshot::write(state, &mut pace.hold(&mut hashed))?;
     let (digest, mut blocks) = hashed.end();
     blocks.write_all(&digest.0)?;
     blocks.finish()?.flush()?;
@@ -244,7 +250,7 @@ mod tests {
 
     fn written(about: &About) -> Vec<u8> {
         let mut bytes = Vec::new();
-        let digest = write(about, &state(), &mut bytes).unwrap();
+        let digest = write(about, &state(), Pace::FULL, &mut bytes).unwrap();
         assert_eq!(digest, state().digest());
         bytes
     }

@@ -12,6 +12,7 @@ use quorate_core::snapshot::{Digest, FORMAT};
 use quorate_proto::peer;
 
 use super::node::Consensus;
+use super::pace::Pace;
 use crate::files::{Files, Open, Sequential};
 
 pub use file::{BackupError, check, read};
@@ -53,6 +54,7 @@ pub struct About {
 pub struct Backup {
     about: About,
     state: Arc<State>,
+    pace: Pace,
 }
 
 impl Consensus {
@@ -76,7 +78,8 @@ impl Consensus {
             members: members.collect(),
             key_file: state.key_file().unwrap_or_default().to_owned(),
         };
-        Backup { about, state }
+        let pace = self.shared.config.threads.pace();
+        Backup { about, state, pace }
     }
 }
 
@@ -92,7 +95,7 @@ impl Backup {
     /// # Errors
     /// What `to` says. What was written is no backup then, and [`check`] knows it.
     pub fn write(&self, to: impl Write) -> io::Result<Digest> {
-        file::write(&self.about, &self.state, to)
+        file::write(&self.about, &self.state, self.pace, to)
     }
 
     /// Writes it into a new file and waits until that is on disk. Its name is the caller's business.

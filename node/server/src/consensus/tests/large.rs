@@ -1,18 +1,19 @@
-//! Figures of a large state, printed: how long a start takes, and what a snapshot costs those who write meanwhile. They say something only of an
-//! optimised build on an idle machine, so no run waits for them.
+//! Figures of a large state, printed: how long a start takes, and what snapshots, digests and backups cost those who write meanwhile. They say
+//! something only of an optimised build on an idle machine, so no run waits for them.
 #![allow(clippy::unwrap_used)]
 
+use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_core::command::{NewContainer, NewTask, Reservation};
 use quorate_core::documents::Document;
 use quorate_core::ids::{ClusterName, ContainerId, InstanceId, RequestId, TaskId};
-use quorate_core::{Command, Item};
+use quorate_core::{Command, Item, State};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::super::{Consensus, EngineKind};
+use super::super::{Consensus, EngineKind, digests};
 use super::cluster::{Cluster, create, deadline, eventually, register};
 use crate::samples::instance;
 
@@ -114,6 +115,22 @@ async fn writes(node: &Consensus) -> (Duration, Duration) {
     (took[took.len() / 2], took[took.len() * 99 / 100])
 }
 
+/// Prints how long writes take by themselves, and while `work` is done again and again.
+async fn compare(node: &Consensus, name: &str, work: impl AsyncFn()) {
+    let without = writes(node).await;
+    let (begun, mut done) = (Instant::now(), 0);
+    let (with, ()) = tokio::join!(writes(node), async {
+        while begun.elapsed() < MEASURED {
+            work().await;
+            done += 1;
+        }
+    });
+    let (each, ratio) = (begun.elapsed() / done, with.1.div_duration_f64(without.1));
+    println!(
+        "{name}, {each:.1?} each: p50 and p99 of writes {with:.2?}, without {without:.2?}; p99 {ratio:.2}x"
+    );
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures; says nothing of a busy machine or a build that is not optimised"]
 async fn figures_of_a_large_state() {
@@ -122,23 +139,13 @@ async fn figures_of_a_large_state() {
     })
     .await;
     fill(cluster.on(1)).await;
-    let without = writes(cluster.on(1)).await;
-    println!("without a snapshot: p50 and p99 of writes {without:?}");
-
-    let raft = cluster.on(1).shared.raft.clone();
-    let node = cluster.on(1).clone();
-    let snapshots = tokio::spawn(async move {
-        for count in 0_u64.. {
-            let before = node.status().snapshot_index;
-            raft.trigger().snapshot().await.unwrap();
-            eventually("a snapshot", || node.status().snapshot_index > before).await;
-            println!("snapshot {count}");
-        }
-    });
-    let with = writes(cluster.on(1)).await;
-    let ratio = with.1.div_duration_f64(without.1);
-    println!("while snapshots are written: {with:?}; p99 {ratio:.2}x, must be at most 2x");
-    snapshots.abort();
+    let node = cluster.on(1);
+    compare(node, "snapshots", async || {
+        let before = node.status().snapshot_index;
+        node.shared.raft.trigger().snapshot().await.unwrap();
+        eventually("a snapshot", || node.status().snapshot_index > before).await;
+    })
+    .await;
 
     cluster.stop(1).await;
     let begun = Instant::now();
@@ -146,5 +153,18 @@ async fn figures_of_a_large_state() {
     println!("the disk was read after {:?}", begun.elapsed());
     cluster.on(1).barrier(deadline()).await.unwrap();
     println!("{TASKS} tasks served again after {:?}", begun.elapsed());
+
+    let node = cluster.on(1);
+    compare(node, "digests", async || {
+        let (state, threads) = (State::clone(&node.state()), node.shared.config.threads);
+        digests::take(state, threads).await.unwrap();
+    })
+    .await;
+    compare(node, "backups", async || {
+        let backup = node.backup();
+        let written = node.aside(move || backup.write(io::sink())).await;
+        written.flatten().unwrap();
+    })
+    .await;
     cluster.end().await;
 }
