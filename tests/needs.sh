@@ -146,6 +146,23 @@ build_image() {
         fail "the image quorate-test/busybox could not be built"
 }
 
+# OpenTofu and the AWS provider from conda-forge, with a file system mirror so that `tofu init` needs no network.
+need_opentofu() {
+    local home="$cache/opentofu" version=6.46.0
+    if [ ! -e "$home/tofurc" ]; then
+        command -v micromamba >/dev/null || fail "micromamba is missing; it installs OpenTofu and the AWS provider"
+        echo "installing OpenTofu and the AWS provider" >&2
+        rm -rf "$home"
+        micromamba create -q -y -p "$home/env" -c conda-forge opentofu "terraform-provider-aws=$version" >&2 ||
+            fail "OpenTofu could not be installed"
+        local mirror="$home/mirror/registry.opentofu.org/hashicorp/aws/$version"
+        mkdir -p "$mirror"
+        ln -s "$home"/env/plugins/*/hashicorp/aws/"$version"/linux_* "$mirror/"
+        printf 'provider_installation {\n  filesystem_mirror { path = "%s" }\n}\n' "$home/mirror" >"$home/tofurc"
+    fi
+    export QUORATE_TOFU="$home/env/bin/tofu" TF_CLI_CONFIG_FILE="$home/tofurc"
+}
+
 need_nextest() {
     cargo nextest --version >/dev/null 2>&1 && return
     echo "installing cargo-nextest" >&2
