@@ -1,6 +1,8 @@
 //! The words Quorate's own processes say to each other, generated from `proto/*.proto`. No logic lives here.
 #![allow(missing_docs, unreachable_pub, clippy::all, unused_qualifications)]
 
+mod repeat;
+
 /// Agent and control plane.
 pub mod agent {
     tonic::include_proto!("quorate.agent.v1");

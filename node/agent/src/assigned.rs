@@ -2,17 +2,22 @@
 //! nothing is checked again. Nodes may repeat themselves and a node may lag behind what another has said: neither undoes anything.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use quorate_bugs::{Bug, is_seeded};
 use quorate_proto::agent as wire;
 
-use crate::runtime::{ContainerSpec, HealthCheck, Key, NetworkMode, Port, Protocol, Tag, TaskId};
+use crate::runtime::options::{ContainerOptions, TaskSetup};
+use crate::runtime::{
+    ContainerSpec, HealthCheck, Key, NetworkMode, Port, Protocol, Resolved, Tag, TaskId,
+};
+use crate::setup;
 
 /// ECS's stop timeout where the task definition has none.
 const STOP_TIMEOUT_S: u64 = 30;
 
 /// One task of this instance.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct AssignedTask {
     pub(crate) fencing: u64,
     pub(crate) incarnation: u64,
@@ -22,6 +27,11 @@ pub(crate) struct AssignedTask {
     pub(crate) began: bool,
     /// Boxed: a map has room for eleven from the first on, and most tasks have one.
     pub(crate) containers: BTreeMap<String, Box<ContainerSpec>>,
+    /// Empty for a task that no service started.
+    pub(crate) service_name: String,
+    pub(crate) launch_type: String,
+    /// Why the assignment cannot be run. The task is reported as having failed to start.
+    pub(crate) error: Option<String>,
 }
 
 /// All tasks of this instance.
@@ -141,6 +151,30 @@ pub(crate) struct Malformed {
     what: String,
 }
 
+/// Parses an assignment. One that is malformed becomes a task that fails; without a task id it is dropped.
+pub(crate) fn parse_or_fail(
+    assignment: wire::Assignment,
+    instance_id: &str,
+) -> Option<(TaskId, AssignedTask)> {
+    let id = TaskId::parse(&assignment.task_id);
+    let failing = AssignedTask {
+        fencing: assignment.fencing_index,
+        incarnation: assignment.incarnation,
+        stop: assignment.stop,
+        ..AssignedTask::default()
+    };
+    parse(assignment, instance_id)
+        .map(Some)
+        .unwrap_or_else(|malformed| {
+            tracing::error!(%malformed, "cannot run a task");
+            let error = Some(format!(
+                "CannotCreateContainerError: the agent cannot run this task: {}",
+                malformed.what
+            ));
+            Some((id?, AssignedTask { error, ..failing }))
+        })
+}
+
 /// Parses one assignment for the instance with the given id.
 pub(crate) fn parse(
     assignment: wire::Assignment,
@@ -157,8 +191,17 @@ pub(crate) fn parse(
         return Err(malformed("it has no containers".to_owned()));
     }
     let mut containers = BTreeMap::new();
-    for container in &assignment.containers {
-        let spec = spec(&assignment, container, &id, &network, instance_id).map_err(malformed)?;
+    let (setup, options) = setup::parse(&assignment).map_err(malformed)?;
+    let setup = Arc::new(setup);
+    for (container, options) in assignment.containers.iter().zip(options) {
+        let spec = spec(
+            &assignment,
+            (container, options),
+            &id,
+            (&network, &setup),
+            instance_id,
+        )
+        .map_err(malformed)?;
         containers.insert(container.name.clone(), Box::new(spec));
     }
     let task = AssignedTask {
@@ -170,6 +213,9 @@ pub(crate) fn parse(
             "" | "PROVISIONING" | "PENDING" | "ACTIVATING"
         ),
         containers,
+        service_name: assignment.service_name,
+        launch_type: assignment.launch_type,
+        error: None,
     };
     Ok((id, task))
 }
@@ -190,9 +236,9 @@ fn network(assignment: &wire::Assignment) -> Result<NetworkMode, String> {
 
 fn spec(
     assignment: &wire::Assignment,
-    container: &wire::Container,
+    (container, options): (&wire::Container, ContainerOptions),
     id: &TaskId,
-    network: &NetworkMode,
+    (network, setup): (&NetworkMode, &Arc<TaskSetup>),
     instance_id: &str,
 ) -> Result<ContainerSpec, String> {
     let name = &container.name;
@@ -217,6 +263,19 @@ fn spec(
         ports: container.ports.iter().map(port).collect::<Result<_, _>>()?,
         // Which ones is decided when it is started.
         gpus: Vec::new(),
+        depends_on: options
+            .depends_on
+            .iter()
+            .map(|one| one.container_name.clone())
+            .collect(),
+        restart_policy: options.restart_policy.clone(),
+        sticky_volumes: setup
+            .options
+            .volumes
+            .iter()
+            .filter(|one| one.is_sticky())
+            .map(|one| one.name.clone())
+            .collect(),
     };
     Ok(ContainerSpec {
         tag,
@@ -243,6 +302,12 @@ fn spec(
             .as_ref()
             .map(health_check)
             .transpose()?,
+        arn: container.container_arn.clone(),
+        options: Arc::new(options),
+        task: Arc::clone(setup),
+        pins_digest: container.pins_digest,
+        pinned_digest: container.pinned_digest.clone(),
+        resolved: Resolved::default(),
     })
 }
 

@@ -2,6 +2,7 @@
 //! is the binary's affair.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU16;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -40,6 +41,20 @@ pub struct Config {
     pub docker_host: Option<String>,
     /// How long the containers of an ended task stay after its end, so that their logs can be read; 0s removes them at once.
     pub cleanup_wait: Span,
+    /// When an image is pulled.
+    pub image_pull_behavior: PullBehavior,
+    /// An image that this agent pulled is removed after no container has used it for this long.
+    pub image_cleanup_age: Span,
+    /// While the engine's disk is fuller than this, unused images that this agent pulled are removed, oldest first.
+    pub image_cleanup_disk_percent: u8,
+    /// The directory in which each EFS file system or access point is mounted, by its id.
+    pub efs: BTreeMap<String, PathBuf>,
+    /// URL of the S3-compatible endpoint that holds `environmentFiles`.
+    pub s3_endpoint: Option<String>,
+    /// The region that requests to it are signed for.
+    pub s3_region: String,
+    /// Port of the task metadata endpoint; a free one, chosen once, if not given.
+    pub metadata_port: Option<NonZeroU16>,
 }
 
 impl Default for Config {
@@ -57,6 +72,13 @@ impl Default for Config {
             dynamic_ports: None,
             docker_host: None,
             cleanup_wait: CLEANUP_WAIT,
+            image_pull_behavior: PullBehavior::Default,
+            image_cleanup_age: Span(Duration::from_secs(24 * 60 * 60)),
+            image_cleanup_disk_percent: 85,
+            efs: BTreeMap::new(),
+            s3_endpoint: None,
+            s3_region: "us-east-1".to_owned(),
+            metadata_port: None,
         }
     }
 }
@@ -161,11 +183,26 @@ impl From<PortRange> for String {
     }
 }
 
+/// When an image is pulled: the values of `ECS_IMAGE_PULL_BEHAVIOR`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum PullBehavior {
+    /// At each start. If the pull fails, the cached image is used.
+    #[default]
+    Default,
+    /// At each start. If the pull fails, so does the task.
+    Always,
+    /// Unless this agent has pulled it before and it is still there.
+    Once,
+    /// Only if it is not there. No image is removed.
+    PreferCached,
+}
+
 /// Which runtime an agent is to use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RuntimeChoice {
-    /// Docker where an engine answers, processes elsewhere.
+    /// The one that the agent used before. At its first start: Docker if an engine answers, otherwise processes.
     #[default]
     Auto,
     /// Docker, or fail.

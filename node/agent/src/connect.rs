@@ -18,6 +18,9 @@ pub(crate) const CONNECT_WAIT: Duration = Duration::from_secs(1);
 const PING_EVERY: Duration = Duration::from_millis(500);
 const PING_WAIT: Duration = Duration::from_millis(1250);
 
+/// Bytes that a node may have in flight. The answer to a ping waits after them, so this decides the slowest link that works: about 250 kbit/s.
+const WINDOW_BYTES: u32 = 32 << 10;
+
 /// What carries a conversation with one node.
 pub type Wire = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Status>;
 
@@ -59,6 +62,7 @@ async fn tcp(address: String) -> Result<Wire, Status> {
     let channel = endpoint
         .connect_timeout(CONNECT_WAIT)
         .tcp_nodelay(true)
+        .initial_stream_window_size(WINDOW_BYTES)
         .http2_keep_alive_interval(PING_EVERY)
         .keep_alive_timeout(PING_WAIT)
         .keep_alive_while_idle(true)

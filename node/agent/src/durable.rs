@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 /// Writes `bytes` to `path` so that a crash leaves the old content or the new: temporary file, sync, rename, sync of the directory.
@@ -18,7 +19,13 @@ pub(crate) fn write_by_way_of(drafts: &Path, path: &Path, bytes: &[u8]) -> io::R
         .ok_or_else(|| io::Error::other("a file needs a name"))?;
     // The process id keeps an agent and a shim apart that write to one directory at one time.
     let temporary = drafts.join(format!(".{name}.{}", std::process::id()));
-    let mut file = File::create(&temporary)?;
+    // Only the owner may read it: some of these files hold a task's environment.
+    let mut file = File::options()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(&temporary)?;
     file.write_all(bytes)?;
     file.sync_all()?;
     fs::rename(&temporary, path)?;

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::AgentError;
+use crate::config::{AgentError, RuntimeChoice};
 use crate::{clock, durable};
 
 /// Identities given up are remembered so that what they still run is stopped and, its cleanup wait over, removed; an instance that
@@ -111,6 +111,9 @@ struct Record {
     former: Vec<String>,
     #[serde(default)]
     nodes: Nodes,
+    /// The runtime that holds this agent's containers. The first release did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    runtime: Option<RuntimeChoice>,
 }
 
 /// Peer addresses of nodes. Those in the settings may all have been replaced since they were written.
@@ -155,6 +158,7 @@ impl Identity {
             registration_token: clock::unique(),
             former: Vec::new(),
             nodes: Nodes::default(),
+            runtime: None,
         });
         let store = Box::new(store);
         let identity = Self { store, record };
@@ -222,6 +226,27 @@ impl Identity {
         }
         self.record.nodes = nodes;
         self.save()
+    }
+
+    /// The runtime that was recorded.
+    pub(crate) fn runtime(&self) -> Option<RuntimeChoice> {
+        self.record.runtime
+    }
+
+    /// Records the runtime that the agent uses from now on.
+    pub(crate) fn record_runtime(&mut self, runtime: RuntimeChoice) -> Result<(), AgentError> {
+        if self.record.runtime.replace(runtime) == Some(runtime) {
+            return Ok(());
+        }
+        self.save()
+    }
+
+    /// Lets the agent choose its runtime again. Only for an agent that has no containers.
+    pub(crate) fn forget_runtime(&mut self) -> Result<(), AgentError> {
+        match self.record.runtime.take() {
+            Some(_) => self.save(),
+            None => Ok(()),
+        }
     }
 
     /// The instance was deregistered: become nobody, with a new token.

@@ -6,29 +6,36 @@
 //! Without a control plane the tasks go on, and the rules of essential containers and stop timeouts hold.
 //! Nothing of the control plane's own crates is used here but its words, `quorate-proto`.
 
+mod addresses;
 mod agent;
 mod assigned;
 mod clock;
 mod config;
 mod connect;
 mod durable;
+mod firelens;
 mod gpus;
 mod host;
 mod identity;
+mod launch;
+mod metadata;
+mod node_client;
 mod observe;
 mod plan;
 mod report;
 pub mod runtime;
+mod s3;
 mod session;
+mod setup;
 mod start;
 
+pub use addresses::Addresses;
 pub use agent::{Surroundings, run_in};
 pub use clock::Clock;
-pub use config::{AgentError, Config, PortRange, RuntimeChoice, Span};
+pub use config::{AgentError, Config, PortRange, PullBehavior, RuntimeChoice, Span};
 pub use connect::{Connect, Wire};
 pub use host::Host;
 pub use identity::{Identity, IdentityStore};
 pub use runtime::choice::{Detected, detect, import_image, remove_image};
 pub use runtime::process::{PROCESS_SHIM, shim_main};
-pub use session::Addresses;
 pub use start::{clean, run};

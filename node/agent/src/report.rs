@@ -3,12 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use prost::Message as _;
 use quorate_proto::agent as wire;
 
 use crate::runtime::TaskId;
 
 /// Reports without an acknowledgement, at most. The last of them is acknowledged at once, the others with a heartbeat.
 const UNDER_WAY: usize = 8;
+/// Encoded size at which a report is cut; the remaining tasks go into the next. Nodes of the first release take 4 MiB.
+const REPORT_BYTES: usize = 1 << 20;
 
 /// The state of reporting within one session. Nothing that is said gets lost while that lasts.
 #[derive(Debug, Default)]
@@ -65,6 +68,15 @@ impl Reporter {
             };
             full || !is_known
         });
+        let mut bytes = 0;
+        tasks.retain(|id, observed| {
+            let fits = bytes < REPORT_BYTES;
+            bytes += observed.encoded_len();
+            if !fits {
+                self.untold.insert(*id);
+            }
+            fits
+        });
         if tasks.is_empty() && !full {
             return None;
         }
@@ -75,7 +87,7 @@ impl Reporter {
         let report = wire::Report {
             seq: self.seq,
             tasks: tasks.values().cloned().collect(),
-            full,
+            full: full && self.untold.is_empty(),
             goes_on: self.under_way.len() < UNDER_WAY,
         };
         self.told.extend(tasks);

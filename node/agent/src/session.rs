@@ -8,19 +8,20 @@ use quorate_proto::agent as wire;
 use quorate_proto::agent::agent_gateway_client::AgentGatewayClient;
 use quorate_proto::agent::from_agent::Body as Say;
 use quorate_proto::agent::to_agent::Body as Hear;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::Endpoint;
 use tonic::{Status, Streaming};
 use tracing::{debug, info, warn};
 
+use crate::addresses::Addresses;
 use crate::clock;
 use crate::config::AgentError;
 use crate::connect::{CONNECT_WAIT, Connect};
 use crate::host::Host;
 use crate::identity::Identity;
+use crate::node_client::Pending;
 use crate::runtime::{Port, TaskId};
 
 /// Registering is a replicated write: an election may lie in between, more than one should not.
@@ -35,10 +36,12 @@ const BACK_OFF_MOST: Duration = Duration::from_secs(2);
 const BRIEF: Duration = Duration::from_secs(1);
 /// A registration this agent gave up may be committed late and supersede the next one; it can linger no longer than this.
 const ECHO_OF_ONESELF: Duration = Duration::from_secs(30);
-/// What one word of a node may have: a full set is one word, however many tasks with the largest definitions are in it.
+/// What one word of a node may have: a node of the first release sends the full set in one message.
 const WORD_BYTES: usize = 64 << 20;
-/// Words on their way to the stream: all reports that may be under way, and the heartbeats of a silence.
-const OUTBOX: usize = 16;
+/// Words on their way to the stream: all reports that may be under way, the heartbeats of a silence, and requests.
+const OUTBOX: usize = 32;
+/// Requests leave this much of the outbox to reports and heartbeats.
+const OUTBOX_RESERVED: usize = 16;
 
 /// What the agent hears from its session.
 #[derive(Debug)]
@@ -74,6 +77,45 @@ pub(crate) struct Session {
     pub(crate) own_ports: watch::Receiver<BTreeMap<TaskId, Vec<Port>>>,
     pub(crate) reports: mpsc::Receiver<Numbered>,
     pub(crate) heard: mpsc::Sender<Heard>,
+    /// Set while the runtime does not answer. Every heartbeat carries it.
+    pub(crate) runtime_error: watch::Receiver<Option<String>>,
+    pub(crate) requests: mpsc::Receiver<Pending>,
+}
+
+/// What one stream has carried that is not complete yet.
+#[derive(Default)]
+struct InFlight {
+    owed: Owed,
+    /// The pieces of a full set.
+    assignments: Vec<wire::Assignment>,
+    /// The last assignment that carried its definition.
+    previous: wire::Assignment,
+    last_request: u64,
+    responses: BTreeMap<u64, oneshot::Sender<wire::Response>>,
+}
+
+impl InFlight {
+    /// Restores definitions that were sent only once. Receiving assignments is progress, and acknowledgements may be queued after them.
+    fn receive(&mut self, assignments: &mut [wire::Assignment]) {
+        self.owed.since = Some(Instant::now());
+        for assignment in assignments {
+            if assignment.repeats_previous {
+                assignment.expand(&self.previous);
+            } else {
+                self.previous = assignment.clone();
+            }
+        }
+    }
+
+    fn register(&mut self, (request, respond): Pending) -> wire::Request {
+        self.responses.retain(|_, waiting| !waiting.is_closed());
+        self.last_request += 1;
+        self.responses.insert(self.last_request, respond);
+        wire::Request {
+            id: self.last_request,
+            ..request
+        }
+    }
 }
 
 /// How a conversation ended.
@@ -125,7 +167,7 @@ impl Session {
                     failures += 1;
                     abandoned_at = Some(Instant::now());
                     if failures == self.addresses.len() {
-                        warn!(node = %address, %why, "no node takes this agent; trying on");
+                        warn!(node = %address, %why, "no node accepts this agent; retrying. --nodes takes peer addresses (port 6571 by default), not API addresses (6570)");
                     }
                     debug!(node = %address, %why, "node did not take this agent");
                 }
@@ -236,6 +278,7 @@ impl Session {
             // Without a wish the choice is the control plane's.
             dynamic_port_first: ports.map_or(0, |range| range.first().into()),
             dynamic_port_last: ports.map_or(0, |range| range.last().into()),
+            accepts_pieces: true,
         }
     }
 
@@ -251,7 +294,7 @@ impl Session {
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let began = Instant::now();
         let mut heard_at = began;
-        let mut owed = Owed::default();
+        let mut stream = InFlight::default();
         loop {
             let word = tokio::select! {
                 message = inbound.message() => match message {
@@ -264,37 +307,57 @@ impl Session {
                     if of != session {
                         continue;
                     }
-                    owed.report(report.seq);
+                    stream.owed.report(report.seq);
                     if say.try_send(from_agent(Say::Report(report))).is_err() {
                         return End::Parted("it does not take what it is told".to_owned());
                     }
                     continue;
                 }
+                Some(pending) = self.requests.recv(), if say.capacity() > OUTBOX_RESERVED => {
+                    let _ = say.try_send(from_agent(Say::Request(stream.register(pending))));
+                    continue;
+                }
                 _ = beat.tick() => {
                     let sent_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
-                    let _ = say.try_send(from_agent(Say::Heartbeat(wire::Heartbeat { sent_ms })));
+                    let runtime_error = self.runtime_error.borrow().clone().unwrap_or_default();
+                    let _ = say.try_send(from_agent(Say::Heartbeat(wire::Heartbeat { sent_ms, runtime_error })));
                     if heard_at.elapsed() > silence {
                         return End::Parted("it fell silent".to_owned());
                     }
-                    if owed.is_stuck(silence.max(WELCOME_WAIT)) {
+                    if stream.owed.is_stuck(silence.max(WELCOME_WAIT)) {
                         return End::Parted("it does not commit what it is told".to_owned());
                     }
                     continue;
                 }
             };
             heard_at = Instant::now();
-            if let Some(end) = self.take(word, &mut owed).await {
+            if let Some(end) = self.take(word, &mut stream).await {
                 return end;
             }
         }
     }
 
-    async fn take(&mut self, word: wire::ToAgent, owed: &mut Owed) -> Option<End> {
+    async fn take(&mut self, word: wire::ToAgent, stream: &mut InFlight) -> Option<End> {
         let heard = match word.body {
-            Some(Hear::FullSet(set)) => Heard::FullSet(set),
-            Some(Hear::Delta(delta)) => Heard::Delta(delta),
+            Some(Hear::FullSet(mut set)) => {
+                stream.receive(&mut set.assignments);
+                stream.assignments.append(&mut set.assignments);
+                if set.more {
+                    return None;
+                }
+                set.assignments = std::mem::take(&mut stream.assignments);
+                Heard::FullSet(set)
+            }
+            Some(Hear::Delta(mut delta)) => {
+                stream.receive(&mut delta.assignments);
+                Heard::Delta(delta)
+            }
+            Some(Hear::Response(response)) => {
+                let _ = stream.responses.remove(&response.id)?.send(response);
+                return None;
+            }
             Some(Hear::Ack(ack)) => {
-                owed.acknowledge(ack.seq);
+                stream.owed.acknowledge(ack.seq);
                 Heard::Ack(ack.seq)
             }
             Some(Hear::Nodes(nodes)) => {
@@ -366,75 +429,4 @@ fn back_off(failures: usize, nodes: usize) -> Duration {
     let rounds = u32::try_from(failures / nodes.max(1)).unwrap_or(u32::MAX);
     let span = BACK_OFF_FIRST.saturating_mul(2_u32.saturating_pow(rounds.min(8)));
     clock::jittered(span.min(BACK_OFF_MOST))
-}
-
-/// The nodes an agent knows, and the one it is at.
-#[derive(Debug)]
-pub struct Addresses {
-    configured: Vec<String>,
-    all: Vec<String>,
-    at: usize,
-}
-
-impl Addresses {
-    /// The configured ones, each `host:port` of a peer listener, begun anywhere, so that agents spread over the nodes.
-    ///
-    /// # Errors
-    /// If there is none, or one is no address.
-    pub fn new(configured: Vec<String>) -> Result<Self, AgentError> {
-        for address in &configured {
-            let is_address = address
-                .rsplit_once(':')
-                .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
-            if !is_address || Endpoint::from_shared(format!("http://{address}")).is_err() {
-                return Err(AgentError::Config(format!(
-                    "node address {address:?} is not host:port"
-                )));
-            }
-        }
-        if configured.is_empty() {
-            return Err(AgentError::Config(
-                "no node address is given; name one or more with --nodes".to_owned(),
-            ));
-        }
-        Ok(Self {
-            at: clock::index_below(configured.len()),
-            all: configured.clone(),
-            configured,
-        })
-    }
-
-    /// The same with those that were there when this machine last had an agent.
-    pub(crate) fn recalled(mut self, identity: &Identity) -> Self {
-        self.learn(&identity.nodes(&self.configured));
-        self
-    }
-
-    fn current(&self) -> &str {
-        &self.all[self.at]
-    }
-
-    fn len(&self) -> usize {
-        self.all.len()
-    }
-
-    fn advance(&mut self) {
-        self.at = (self.at + 1) % self.all.len();
-    }
-
-    /// Takes the members a node named; the configured ones stay, in case the members changed while this agent was away.
-    fn learn(&mut self, named: &[String]) {
-        let current = self.current().to_owned();
-        let mut seen = BTreeSet::new();
-        let named = named.iter().chain(&self.configured);
-        self.all = named
-            .filter(|address| seen.insert((*address).clone()))
-            .cloned()
-            .collect();
-        self.at = self
-            .all
-            .iter()
-            .position(|address| *address == current)
-            .unwrap_or(0);
-    }
 }

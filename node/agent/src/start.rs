@@ -6,40 +6,167 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::agent::{Surroundings, run_in};
+use crate::addresses::Addresses;
+use crate::agent::{Services, Surroundings, run_with};
 use crate::clock::Clock;
-use crate::config::{AgentError, Config};
+use crate::config::{AgentError, Config, RuntimeChoice};
 use crate::connect::Connect;
 use crate::host::Host;
 use crate::identity::{DataDir, Identity};
+use crate::metadata::Endpoint;
 use crate::runtime::choice::{self, Selected};
-use crate::runtime::{Process, Runtime, RuntimeError, Seen, StopSignal};
-use crate::session::Addresses;
+use crate::runtime::{Process, Release, Runtime, RuntimeError, Seen, StopSignal, with_causes};
+use crate::s3::S3;
 
 /// A killed container is gone in far less than this many times the pause below.
 const CLEAN_TRIES: u32 = 100;
 const CLEAN_AGAIN: Duration = Duration::from_millis(50);
 
-/// Runs an agent until `shutdown`, or until it must not go on. Its tasks run on in either case. `turn` is as for [`run_in`].
+/// Pause between attempts to reach an engine that is down when the agent starts.
+const ENGINE_RETRY: Duration = Duration::from_secs(1);
+
+/// Runs an agent until `shutdown`, or until it must not go on. Its tasks run on in either case. `turn` is as for [`run_in`](crate::run_in),
+/// and is also called while the agent waits for its Docker engine.
 pub async fn run(
     config: Config,
     shutdown: CancellationToken,
-    turn: impl FnMut(),
+    mut turn: impl FnMut(),
 ) -> Result<(), AgentError> {
     let nodes = Addresses::new(config.nodes.clone())?;
+    let s3 = S3::of(&config)?;
+    check(&config)?;
     let directory = DataDir::open(&config.data_dir)?;
-    let identity = Identity::load(directory.identity())?;
-    match choice::select(&config).await? {
+    let mut identity = Identity::load(directory.identity())?;
+    let recorded = identity
+        .runtime()
+        .or_else(|| runtime_of_first_release(&config, &identity, directory.path()));
+    let config = Config {
+        runtime: keep_runtime(config.runtime, recorded, directory.path())?,
+        data_dir: directory.path().to_owned(),
+        ..config
+    };
+    let Some(selected) = shutdown
+        .run_until_cancelled(select(&config, recorded.is_some(), &mut turn))
+        .await
+    else {
+        return Ok(());
+    };
+    let selected = selected?;
+    let metadata = Some(Endpoint::open(
+        directory.path(),
+        config.metadata_port.map(u16::from),
+    )?);
+    let services = Services { metadata, s3 };
+    match selected {
         Selected::Docker(docker) => {
-            run_in(here(*docker, &config, nodes, identity), shutdown, turn).await
+            identity.record_runtime(RuntimeChoice::Docker)?;
+            Box::pin(run_with(
+                here(*docker, &config, nodes, identity),
+                services,
+                shutdown,
+                turn,
+            ))
+            .await
         }
         Selected::Process { why } => {
+            identity.record_runtime(RuntimeChoice::Process)?;
             info!(%why, "running tasks as processes");
             let process = processes(directory.path())?;
             if !process.has_limits() {
                 warn!("no cgroup can be made here: processes run without limits of memory and CPU");
             }
-            run_in(here(process, &config, nodes, identity), shutdown, turn).await
+            Box::pin(run_with(
+                here(process, &config, nodes, identity),
+                services,
+                shutdown,
+                turn,
+            ))
+            .await
+        }
+    }
+}
+
+fn check(config: &Config) -> Result<(), AgentError> {
+    if config.image_cleanup_disk_percent > 100 {
+        return Err(AgentError::Config(
+            "image-cleanup-disk-percent must be between 0 and 100".to_owned(),
+        ));
+    }
+    let is_id = |id: &str| {
+        !id.is_empty()
+            && id.len() <= 64
+            && id.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
+    };
+    match config
+        .efs
+        .iter()
+        .find(|(id, path)| !is_id(id) || !path.is_absolute())
+    {
+        Some((id, path)) => Err(AgentError::Config(format!(
+            "efs {id:?} = {path:?}: expected an id like fs-0123 and an absolute path"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// The first release recorded no runtime. Only its process runtime created `containers` in the data directory.
+fn runtime_of_first_release(
+    config: &Config,
+    identity: &Identity,
+    data_dir: &Path,
+) -> Option<RuntimeChoice> {
+    if identity.all().is_empty() {
+        return None;
+    }
+    match (
+        config.runtime,
+        std::fs::read_dir(data_dir.join("containers")),
+    ) {
+        (RuntimeChoice::Auto, Ok(mut entries)) => entries.next().map(|_| RuntimeChoice::Process),
+        (RuntimeChoice::Auto, Err(_)) => Some(RuntimeChoice::Docker),
+        (chosen, _) => Some(chosen),
+    }
+}
+
+/// Another runtime would not see the instance's containers, and would report running tasks as stopped.
+fn keep_runtime(
+    wanted: RuntimeChoice,
+    recorded: Option<RuntimeChoice>,
+    data_dir: &Path,
+) -> Result<RuntimeChoice, AgentError> {
+    match recorded {
+        Some(recorded) if wanted != RuntimeChoice::Auto && wanted != recorded => {
+            let [recorded, wanted] =
+                [recorded, wanted].map(|choice| format!("{choice:?}").to_lowercase());
+            Err(AgentError::Config(format!(
+                "the instance in {} uses the {recorded} runtime and cannot change to {wanted}; drain and deregister it, then start the agent with an empty data directory",
+                data_dir.display()
+            )))
+        }
+        _ => Ok(recorded.unwrap_or(wanted)),
+    }
+}
+
+/// Connects to the runtime. With `waits`, an engine that is down is waited for.
+async fn select(
+    config: &Config,
+    waits: bool,
+    turn: &mut impl FnMut(),
+) -> Result<Selected, AgentError> {
+    let mut has_warned = false;
+    loop {
+        match choice::select(config).await {
+            Err(error) if waits => {
+                if !std::mem::replace(&mut has_warned, true) {
+                    warn!(
+                        error = with_causes(&error),
+                        "waiting for the Docker engine that holds this instance's containers"
+                    );
+                }
+                turn();
+                tokio::time::sleep(ENGINE_RETRY).await;
+            }
+            selected => return selected,
         }
     }
 }
@@ -51,10 +178,29 @@ fn here<R: Runtime>(
     nodes: Addresses,
     identity: Identity,
 ) -> Surroundings<R> {
+    let mut host = Host::measure(config, runtime.version());
+    let of_agent = [
+        "ecs.capability.container-ordering",
+        "ecs.capability.container-restart-policy",
+        "quorate.capability.runtime-health",
+        "quorate.capability.secrets",
+    ];
+    let s3 = config
+        .s3_endpoint
+        .as_ref()
+        .map(|_| "ecs.capability.env-files.s3");
+    for name in of_agent
+        .into_iter()
+        .chain(s3)
+        .map(str::to_owned)
+        .chain(runtime.capabilities())
+    {
+        host.attributes.entry(name).or_default();
+    }
     Surroundings {
         nodes,
         identity,
-        host: Host::measure(config, runtime.version()),
+        host,
         runtime,
         connect: Connect::tcp(),
         clock: Clock::system(),
@@ -73,7 +219,8 @@ fn processes(data_dir: &Path) -> Result<Process, AgentError> {
 /// too. Says how many there were.
 pub async fn clean(config: &Config) -> Result<usize, AgentError> {
     let directory = DataDir::open(&config.data_dir)?;
-    let instances = Identity::load(directory.identity())?.all();
+    let mut identity = Identity::load(directory.identity())?;
+    let instances = identity.all();
     let process = processes(directory.path())?;
     let mut removed =
         end_all(&process, &instances)
@@ -82,13 +229,18 @@ pub async fn clean(config: &Config) -> Result<usize, AgentError> {
                 runtime: "process",
                 source,
             })?;
+    let mut is_empty = identity.runtime() != Some(RuntimeChoice::Docker);
     if let Selected::Docker(docker) = choice::select(config).await? {
+        is_empty = true;
         removed += end_all(&*docker, &instances)
             .await
             .map_err(|source| AgentError::Runtime {
                 runtime: "docker",
                 source,
             })?;
+    }
+    if is_empty {
+        identity.forget_runtime()?;
     }
     Ok(removed)
 }
@@ -103,6 +255,9 @@ async fn end_all<R: Runtime>(runtime: &R, instances: &[String]) -> Result<usize,
     for _ in 0..CLEAN_TRIES {
         let left = runtime.list(instances).await?;
         if left.is_empty() {
+            for task in runtime.unreleased() {
+                runtime.release(task, Release::Removed).await?;
+            }
             return Ok(all.len());
         }
         for sighting in left

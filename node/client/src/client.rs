@@ -178,6 +178,23 @@ impl Client {
             .into_json()
     }
 
+    /// Calls an operation of Secrets Manager, such as `CreateSecret`.
+    ///
+    /// # Errors
+    /// See [`ClientError`]; after a timeout the outcome is unknown.
+    ///
+    /// # Panics
+    /// If `operation` is not of letters and digits.
+    pub async fn call_secrets_manager(
+        &self,
+        operation: &str,
+        body: Value,
+    ) -> Result<Value, ClientError> {
+        self.exchange(&Message::secrets_manager(operation, &body))
+            .await?
+            .into_json()
+    }
+
     /// As [`Client::call`], repeated until the outcome is known or the deadline passes. Only for calls that may be
     /// carried out twice: reads, deletions, and writes that carry a `clientToken`.
     ///

@@ -103,6 +103,14 @@ impl Message {
         Self::json(QUORATE_TARGET, operation, body)
     }
 
+    /// An operation of Secrets Manager.
+    pub(crate) fn secrets_manager(operation: &str, body: &Value) -> Self {
+        Self {
+            service: "secretsmanager",
+            ..Self::json("secretsmanager", operation, body)
+        }
+    }
+
     /// GetCallerIdentity of STS, which speaks the older query protocol.
     pub(crate) fn caller_identity(form: &'static str) -> Self {
         Self {

@@ -7,7 +7,7 @@ use crate::apply;
 use crate::command::{
     Asked, Command, Entry, Item, NewTask, QueueStep, Reservation, ServiceStep, TaskObserved, Wish,
 };
-use crate::documents::{Launch, Overrides};
+use crate::documents::Overrides;
 use crate::duties::services::explain::{Earlier, why_next};
 use crate::ids::{
     ClusterName, DefinitionId, InstanceId, ProviderName, RequestId, ServiceKey, TaskId,
@@ -273,12 +273,11 @@ fn alone(
     let definition = state.definition(task.definition)?;
     let spec = &definition.spec;
     // Overrides change amounts only, and these stand in what the task reserved.
-    let launch = Launch::new(spec, &Overrides::default());
     let need = Need {
         cpu_units: task.reserved.cpu_units,
         memory_mib: task.reserved.memory_mib,
         gpus: task.reserved.gpus,
-        ..Need::new(&launch, &spec.requires_attributes)
+        ..Need::of(state, task.cluster, definition, &Overrides::default())
     };
     let rules = match asked {
         Some(asked) => Rules::read(spec, &asked.constraints, &asked.strategies),

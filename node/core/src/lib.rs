@@ -18,6 +18,7 @@ pub mod mint;
 pub mod placement;
 pub mod snapshot;
 pub mod state;
+pub mod table;
 pub mod time;
 pub mod upgrade;
 pub mod version;

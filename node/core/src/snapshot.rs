@@ -25,9 +25,17 @@ use crate::version::StateVersion;
 /// The number of this form. A reader takes this one and those before it.
 ///
 /// Nodes read each other's snapshots, and a node that goes back to the program before reads its own: a form that only a newer program can read
-/// comes with a new [`StateVersion`], and is written where the state has that version. (No program had been released when this one was made.)
-pub const FORMAT: u32 = 7;
-/// The form before: it has no task sets that have left.
+/// comes with a new [`StateVersion`], and is written where the state has that version.
+///
+/// Format 8 is format 7 followed by named sections, so a new table needs a name and a state version but no new format.
+pub const FORMAT: u32 = 8;
+/// What a state of version 1 is written in.
+const FORMAT_WITHOUT_SECTIONS: u32 = 7;
+/// The section that holds the rows of the generic table.
+const ROWS: &str = "rows";
+/// The section that holds the number of transactions on the generic table.
+const TRANSACTIONS: &str = "transactions";
+/// The sixth form: it has no task sets that have left.
 const FORMAT_WITHOUT_PAST_TASK_SETS: u32 = 6;
 /// The fifth form: it does not say either which version the state has, which is the first.
 const FORMAT_WITHOUT_VERSION: u32 = 5;
@@ -58,6 +66,9 @@ pub enum SnapshotError {
     /// The state has a version that this program does not know.
     #[error("the state has version {0}, this program knows it up to version {newest}: start a newer program", newest = StateVersion::NEWEST)]
     Version(StateVersion),
+    /// A section of a newer program.
+    #[error("snapshot has the unknown section {0:?}: start a newer program")]
+    Section(String),
     /// A row that cannot be.
     #[error("snapshot row of {0} bytes exceeds {ROW_MAX_BYTES}")]
     RowTooLarge(usize),
@@ -115,9 +126,19 @@ impl Write for Hashing {
     }
 }
 
+/// The format that `state` is written in: one that every program which knows its version can read.
+#[must_use]
+pub fn format_of(state: &State) -> u32 {
+    if state.version < StateVersion::WORKLOADS {
+        FORMAT_WITHOUT_SECTIONS
+    } else {
+        FORMAT
+    }
+}
+
 /// Writes the whole state.
 pub fn write(state: &State, to: &mut impl Write) -> io::Result<()> {
-    to.write_all(&FORMAT.to_be_bytes())?;
+    to.write_all(&format_of(state).to_be_bytes())?;
     row(to, &state.version)?;
     row(to, &(state.applied_index, state.now))?;
     table(to, state.clusters.len(), state.clusters())?;
@@ -150,7 +171,32 @@ pub fn write(state: &State, to: &mut impl Write) -> io::Result<()> {
     table(to, state.service_tokens.len(), tokens)?;
     let sets = state.past_task_sets.iter();
     let sets = sets.map(|(key, _, past)| (key, past));
-    table(to, state.past_task_sets.len(), sets)
+    table(to, state.past_task_sets.len(), sets)?;
+    if format_of(state) > FORMAT_WITHOUT_SECTIONS {
+        write_sections(state, to)?;
+    }
+    Ok(())
+}
+
+/// Each section is its name and a table. An empty name ends them.
+fn write_sections(state: &State, to: &mut impl Write) -> io::Result<()> {
+    row(to, &ROWS)?;
+    table(to, state.table.rows().len(), state.table.rows())?;
+    row(to, &TRANSACTIONS)?;
+    table(to, 1, [state.table.transactions].iter())?;
+    row(to, &"")
+}
+
+fn read_sections(from: &mut impl Read, state: &mut State) -> Result<(), SnapshotError> {
+    loop {
+        let name: String = read_row(from)?;
+        match name.as_str() {
+            "" => return Ok(()),
+            ROWS => read_table(from, |row| state.table.insert(row))?,
+            TRANSACTIONS => read_table(from, |count| state.table.transactions = count)?,
+            _ => return Err(SnapshotError::Section(name)),
+        }
+    }
 }
 
 /// A request that was carried out.
@@ -239,6 +285,9 @@ pub fn read(from: &mut impl Read) -> Result<State, SnapshotError> {
         read_table(from, |(key, past): ((ServiceKey, String), PastTaskSet)| {
             state.past_task_sets.put(key, past.at, past);
         })?;
+    }
+    if found > FORMAT_WITHOUT_SECTIONS {
+        read_sections(from, &mut state)?;
     }
     Ok(state)
 }

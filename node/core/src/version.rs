@@ -20,8 +20,10 @@ pub struct StateVersion(pub u32);
 impl StateVersion {
     /// That of a cluster when it begins, and what a program knows that does not say what it knows.
     pub const FIRST: Self = Self(1);
+    /// Adds the generic table, sticky volumes, pinned image digests, runtime health and `healthy-after`.
+    pub const WORKLOADS: Self = Self(2);
     /// The newest that this program knows.
-    pub const NEWEST: Self = Self(if cfg!(feature = "next-version") { 2 } else { 1 });
+    pub const NEWEST: Self = Self(if cfg!(feature = "next-version") { 3 } else { 2 });
 }
 
 impl Default for StateVersion {

@@ -1,53 +1,178 @@
-//! JSON that users hand in as a file: requests and definitions, in the shapes that the aws CLI takes and prints.
+//! Files that users pass with `--file`: requests and definitions in JSON or YAML, in the shapes that the aws CLI takes and prints.
 
-use std::fs;
+use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use quorate_server::operations::model;
 use serde_json::{Map, Value};
 
 use crate::failure::{Exit, Failure};
 
-/// The object in a file; of standard input where the file is `-`.
+/// The API takes no larger request.
+const FILE_MAX_BYTES: u64 = 1 << 20;
+
+/// A known member is suggested from this similarity on (Jaro-Winkler, 0 to 1).
+const SIMILAR: f64 = 0.8;
+
+/// The object in a file; in standard input where the file is `-`.
 pub(crate) fn object(path: &Path) -> Result<Map<String, Value>, Failure> {
     let shown = path.display();
-    let bytes = bytes(path)
-        .map_err(|error| Failure::new(Exit::Usage, format!("read {shown}")).because(error))?;
-    serde_json::from_slice(&bytes).map_err(|error| {
-        Failure::new(Exit::Usage, format!("{shown} is not an object in JSON"))
-            .because(error)
+    let text = read(path).and_then(|bytes| decode(&bytes));
+    let text =
+        text.map_err(|error| Failure::new(Exit::Usage, format!("read {shown}")).because(error))?;
+    let is_named_yaml = path
+        .extension()
+        .is_some_and(|ending| ending == "yaml" || ending == "yml");
+    let is_json = !is_named_yaml && text.trim_start().starts_with(['{', '[']);
+    let (format, parsed) = match is_json {
+        true => (
+            "JSON",
+            model::parse(text.as_bytes()).map_err(|error| error.message().to_owned()),
+        ),
+        false => ("YAML", parse_yaml(&text)),
+    };
+    let refuse = || {
+        Failure::new(Exit::Usage, format!("{shown} is not an object in {format}"))
             .next("`aws ecs OPERATION --generate-cli-skeleton` prints the shape")
-    })
+    };
+    match parsed.map_err(|why| refuse().because(why))? {
+        Value::Object(members) => Ok(members),
+        _ => Err(refuse()),
+    }
 }
 
-fn bytes(path: &Path) -> io::Result<Vec<u8>> {
-    if path != Path::new("-") {
-        return fs::read(path);
+/// Refuses a member that the ECS operation does not know. The API ignores such members, as AWS does, so a typo would be lost.
+pub(crate) fn check_members(
+    path: &Path,
+    operation: &str,
+    given: &Map<String, Value>,
+) -> Result<(), Failure> {
+    let Some((member, known)) =
+        model::ecs().unknown_member(operation, &Value::Object(given.clone()))
+    else {
+        return Ok(());
+    };
+    let name = member.rsplit('.').next().unwrap_or_default().to_lowercase();
+    let scored = known
+        .iter()
+        .map(|one| (strsim::jaro_winkler(&name, &one.to_lowercase()), one));
+    let closest = scored
+        .filter(|(score, _)| *score >= SIMILAR)
+        .max_by(|a, b| a.0.total_cmp(&b.0));
+    let next = match closest {
+        Some((_, closest)) => format!("did you mean {closest}?"),
+        None => format!("the members there are {}", known.join(", ")),
+    };
+    Err(Failure::new(
+        Exit::Usage,
+        format!("{}: {operation} has no member {member}", path.display()),
+    )
+    .next(next))
+}
+
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let source: Box<dyn Read> = match path == Path::new("-") {
+        true => Box::new(io::stdin()),
+        false => Box::new(File::open(path)?),
+    };
+    let mut bytes = Vec::new();
+    source.take(FILE_MAX_BYTES + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_MAX_BYTES {
+        return Err(io::Error::other(format!(
+            "it has more than {FILE_MAX_BYTES} bytes"
+        )));
     }
-    let mut all = Vec::new();
-    io::stdin().read_to_end(&mut all)?;
-    Ok(all)
+    Ok(bytes)
+}
+
+/// UTF-8 or UTF-16. Without a byte order mark, the zero byte of the first character tells UTF-16 and its order.
+fn decode(bytes: &[u8]) -> io::Result<String> {
+    let utf16 = |unit: fn([u8; 2]) -> u16| {
+        let (pairs, rest) = bytes.as_chunks();
+        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
+        let text = String::from_utf16(&units).ok().filter(|_| rest.is_empty());
+        text.ok_or_else(|| io::Error::other("it is not valid UTF-16"))
+    };
+    let text = match bytes {
+        [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => utf16(u16::from_le_bytes)?,
+        [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => utf16(u16::from_be_bytes)?,
+        _ => String::from_utf8(bytes.to_vec()).map_err(|error| {
+            let line = bytes[..error.utf8_error().valid_up_to()]
+                .split(|byte| *byte == b'\n')
+                .count();
+            io::Error::other(format!("line {line} is not UTF-8; save the file as UTF-8"))
+        })?,
+    };
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+/// Only `true` and `false` are booleans, so that a value such as `no` or `on` stays text.
+fn parse_yaml(text: &str) -> Result<Value, String> {
+    let options = serde_saphyr::options! { strict_booleans: true, with_snippet: false };
+    serde_saphyr::from_str_with_options(text, options).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
 
+    use serde_json::json;
+
     use super::*;
 
+    fn parsed(bytes: impl AsRef<[u8]>) -> Result<Value, Failure> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), bytes).unwrap();
+        object(file.path()).map(Value::Object)
+    }
+
     #[test]
-    fn what_is_wrong_is_said_with_its_place() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("service.json");
-        fs::write(&file, "{\"serviceName\": \"web\"}").unwrap();
-        assert_eq!(object(&file).unwrap()["serviceName"], "web");
-        fs::write(&file, "{\"serviceName\": web}").unwrap();
-        let failure = object(&file).unwrap_err();
-        assert_eq!(failure.code, 2);
-        assert!(
-            failure.to_string().contains("line 1 column 17"),
-            "{failure}"
+    fn json_and_yaml_are_read_in_every_encoding() {
+        for text in [
+            "{\"family\": \"é\",\r\n \"cpu\": \"no\"}\r\n",
+            "# web\r\nfamily: é\r\ncpu: no\r\n",
+        ] {
+            for text in [text.to_owned(), format!("\u{feff}{text}")] {
+                let little = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+                let big = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+                for bytes in [little, big, text.into_bytes()] {
+                    assert_eq!(parsed(bytes).unwrap(), json!({"family": "é", "cpu": "no"}));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_bad_file_is_a_usage_error_that_says_where() {
+        for (bytes, expected) in [
+            (&b"{\"serviceName\": web}"[..], "line 1 column 17"),
+            (b"{\"a\": 1, \"a\": 2}", "twice"),
+            (b"a: 1\na: 2", "line 2"),
+            (b"a: 1\nb: \xe9", "line 2 is not UTF-8"),
+            (b"", "not an object"),
+            (&vec![b' '; 2 << 20], "more than 1048576 bytes"),
+        ] {
+            let failure = parsed(bytes).unwrap_err();
+            assert!(
+                failure.code == 2 && failure.to_string().contains(expected),
+                "{failure}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_unknown_member_is_refused_with_a_suggestion() {
+        let given =
+            json!({"family": "web", "containerDefinitions": [{"name": "a", "enviroment": []}]});
+        let failure = check_members(
+            Path::new("web.json"),
+            "RegisterTaskDefinition",
+            given.as_object().unwrap(),
         );
-        assert_eq!(object(&folder.path().join("other")).unwrap_err().code, 2);
+        assert_eq!(
+            failure.unwrap_err().to_string(),
+            "web.json: RegisterTaskDefinition has no member containerDefinitions[0].enviroment\n  next: did you mean environment?"
+        );
     }
 }

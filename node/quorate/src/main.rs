@@ -4,6 +4,7 @@
 mod access;
 mod commands;
 mod dev;
+mod escape;
 mod failure;
 mod handed_in;
 mod logging;
@@ -23,7 +24,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::commands::{
     Asking, agent, backup, cluster, deploy, diff, env, events, instance, key, node, plan, recover,
-    server, service, status, task, upgrade, why,
+    secret, server, service, status, task, upgrade, volume, why,
 };
 use crate::failure::{Exit, Failure};
 use crate::signals::die_with;
@@ -135,6 +136,20 @@ enum Command {
         #[command(flatten)]
         asking: Asking,
     },
+    /// Set, list and delete secrets (Secrets Manager)
+    Secret {
+        #[command(subcommand)]
+        command: secret::SecretCommand,
+        #[command(flatten)]
+        asking: Asking,
+    },
+    /// List sticky volumes, and release one from its instance
+    Volume {
+        #[command(subcommand)]
+        command: volume::VolumeCommand,
+        #[command(flatten)]
+        asking: Asking,
+    },
     /// Save the cluster's state to a file, look into such a file, begin a new cluster with it
     Backup {
         #[command(subcommand)]
@@ -161,7 +176,7 @@ enum Command {
     /// Run one node of the control plane
     Server(Box<server::ServerArgs>),
     /// Run an agent: it runs tasks on this machine
-    Agent(agent::AgentArgs),
+    Agent(Box<agent::AgentArgs>),
     /// Serve HTTP on $PORT and say which task answers
     SampleApp(sample_app::SampleAppArgs),
 }
@@ -179,7 +194,11 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             // Not `eprintln!`, which panics where nobody reads it any more.
-            let _ = writeln!(std::io::stderr(), "quorate: {failure}");
+            let _ = writeln!(
+                std::io::stderr(),
+                "quorate: {}",
+                escape::lines(&failure.to_string())
+            );
             ExitCode::from(failure.code)
         }
     }
@@ -195,7 +214,7 @@ fn run(command: Command) -> Result<(), Failure> {
         }
         Command::Agent(args) => {
             bind_to_parent(args.die_with)?;
-            runtime(&mut Builder::new_multi_thread())?.block_on(agent::run(args))
+            runtime(&mut Builder::new_multi_thread())?.block_on(agent::run(*args))
         }
         Command::Env(args) => env::run(&args),
         small => runtime(&mut Builder::new_current_thread())?.block_on(run_small(small)),
@@ -214,6 +233,8 @@ async fn run_small(command: Command) -> Result<(), Failure> {
         Command::Cluster { command, asking } => cluster::run(command, &asking).await,
         Command::Instance { command, asking } => instance::run(command, &asking).await,
         Command::Key { command, asking } => key::run(command, &asking).await,
+        Command::Secret { command, asking } => secret::run(command, &asking).await,
+        Command::Volume { command, asking } => volume::run(command, &asking).await,
         Command::Backup { command, asking } => backup::run(command, &asking).await,
         Command::Recover(args) => recover::run(&args).await,
         Command::Node { command, asking } => node::run(command, &asking).await,

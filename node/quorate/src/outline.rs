@@ -4,6 +4,9 @@ use std::fmt::Write as _;
 
 use serde_json::Value;
 
+use crate::escape;
+use crate::render::time;
+
 /// A value as indented `name: value` lines.
 pub(crate) fn outline(value: &Value) -> String {
     let mut out = String::new();
@@ -15,7 +18,7 @@ fn outline_into(out: &mut String, value: &Value, indent: usize) {
     match value {
         Value::Object(members) => {
             for (name, member) in members {
-                outline_member(out, &format!("{name}:"), member, indent);
+                outline_member(out, &format!("{}:", escape::value(name)), member, indent);
             }
         }
         Value::Array(elements) => {
@@ -37,7 +40,10 @@ fn outline_member(out: &mut String, head: &str, member: &Value, indent: usize) {
             outline_into(out, member, indent + 2);
             written
         }
-        Value::String(text) => writeln!(out, "{:indent$}{head} {text}", ""),
+        Value::String(text) => writeln!(out, "{:indent$}{head} {}", "", escape::value(text)),
+        Value::Number(_) if head.ends_with("At:") => {
+            writeln!(out, "{:indent$}{head} {}", "", time(member))
+        }
         plain => writeln!(out, "{:indent$}{head} {plain}", ""),
     };
     written.expect("writing to a String cannot fail");

@@ -6,6 +6,7 @@ use clap::ValueEnum;
 use comfy_table::{Cell, ContentArrangement, Table, presets};
 use serde_json::Value;
 
+use crate::escape;
 use crate::failure::Failure;
 
 /// The form of a command's output.
@@ -31,7 +32,7 @@ pub(crate) fn table(heads: &[&str], rows: impl IntoIterator<Item = Vec<String>>)
             if text.is_empty() {
                 "-".to_owned()
             } else {
-                text
+                escape::value(&text)
             }
         }));
     }
@@ -56,8 +57,20 @@ pub(crate) fn show(
     }
 }
 
-/// Writes to standard output. That nobody reads it any more (`| head`) is no failure.
+/// Writes to standard output, with control characters escaped. That nobody reads it any more (`| head`) is no failure.
 pub(crate) fn print(text: &str) -> Result<(), Failure> {
+    write(&escape::lines(text))
+}
+
+/// As [`print`], in place of the last `lines` lines of the terminal.
+pub(crate) fn print_over(lines: usize, text: &str) -> Result<(), Failure> {
+    match lines {
+        0 => print(text),
+        _ => write(&format!("\x1b[{lines}A\r\x1b[J{}", escape::lines(text))),
+    }
+}
+
+fn write(text: &str) -> Result<(), Failure> {
     match io::stdout()
         .write_all(text.as_bytes())
         .and_then(|()| io::stdout().flush())
@@ -74,6 +87,13 @@ pub(crate) fn text(value: &Value, pointer: &str) -> String {
         Some(other @ (Value::Number(_) | Value::Bool(_))) => other.to_string(),
         _ => String::new(),
     }
+}
+
+/// Seconds since 1970 as a date and time in UTC, to the second.
+pub(crate) fn time(seconds: &Value) -> String {
+    let second = seconds.as_f64().map(|seconds| seconds as i64);
+    let time = second.and_then(|second| jiff::Timestamp::from_second(second).ok());
+    time.map_or_else(String::new, |time| time.to_string())
 }
 
 /// The last part of an ARN (an id, a name, `family:revision`), or the text itself.

@@ -1,98 +1,140 @@
 #!/usr/bin/env python3
-"""Reduces the public Amazon ECS service model to what the server checks calls and answers against.
+"""Writes a service's reduced model, and the Rust types of its operations, from botocore's model (Apache-2.0).
 
-Input:  botocore's data/ecs/2014-11-13/service-2.json.gz (Apache-2.0), found in the installed package
-        (`pip install botocore==1.44.8`) or given as the only argument, compressed or not.
-Output: ecs.json beside this script: every operation with its input, output and errors, and every shape
-        that they reach, without documentation. One operation or shape a line, sorted, so that the
-        difference between two releases of the model reads as the difference between two services.
+usage: reduce.py SERVICE OUTPUT.json [OPERATION...]
 
-The result depends on the input alone: running it twice gives the same bytes.
+Without operations it keeps all of them and writes the model alone, as for ECS. With operations it keeps those, and
+writes types.rs beside the model. Run it with the botocore of tests/requirements.txt, then `cargo fmt`.
+
+The model has one operation or shape a line, sorted and without documentation. The same input gives the same bytes.
 """
 
-import gzip
 import json
 import pathlib
+import re
 import sys
+from typing import Any
 
-HERE = pathlib.Path(__file__).resolve().parent
-# What Amazon's own agent sends beyond the public model, and counts on.
-BEYOND = {"RegisterContainerInstanceRequest": {"clientToken": "String"}}
-# What a check needs of a shape. Documentation, deprecation and client hints are left out on purpose.
-KEPT = ("type", "required", "enum", "min", "max", "pattern", "union", "document", "exception")
+import botocore
+import botocore.session
+
+Shape = dict[str, Any]
+Shapes = dict[str, Shape]
+
+# What Amazon's own agent sends beyond the public model.
+EXTRA_MEMBERS = {"RegisterContainerInstanceRequest": {"clientToken": "String"}}
+# What Terraform's provider sends, and the model has dropped.
+EXTRA_VALUES = {"SettingName": ["dualStackIPv6"]}
+# What validation needs of a shape.
+KEPT = ("type", "required", "enum", "min", "max", "pattern", "union", "document", "exception", "sensitive")
+# Blobs stay base64, and timestamps stay epoch seconds, as JSON 1.1 has them.
+SCALARS = {
+    "string": "String",
+    "blob": "String",
+    "boolean": "bool",
+    "integer": "i64",
+    "long": "i64",
+    "double": "f64",
+    "timestamp": "f64",
+}
 
 
-def source() -> tuple[str, bytes]:
-    """The name of the release and the bytes of its model."""
-    if len(sys.argv) > 2:
-        sys.exit(f"usage: {sys.argv[0]} [service-2.json[.gz]]")
-    if len(sys.argv) == 2:
-        path, release = pathlib.Path(sys.argv[1]), "given by path"
-    else:
-        import botocore
-
-        path = pathlib.Path(botocore.__file__).parent / "data/ecs/2014-11-13/service-2.json.gz"
-        release = f"botocore {botocore.__version__}"
-    data = path.read_bytes()
-    return release, gzip.decompress(data) if path.suffix == ".gz" else data
-
-
-def reduced(shape: dict) -> dict:
-    """One shape with only what a check needs; references become plain shape names."""
+def reduced(name: str, shape: Shape) -> Shape:
+    """One shape with only what validation needs; references become shape names."""
     out = {key: shape[key] for key in KEPT if key in shape}
     if "members" in shape:
-        out["members"] = {name: member["shape"] for name, member in sorted(shape["members"].items())}
+        members = {member: value["shape"] for member, value in shape["members"].items()}
+        out["members"] = dict(sorted({**members, **EXTRA_MEMBERS.get(name, {})}.items()))
+    if name in EXTRA_VALUES:
+        out["enum"] = out["enum"] + EXTRA_VALUES[name]
     for reference in ("member", "key", "value"):
         if reference in shape:
             out[reference] = shape[reference]["shape"]
     return out
 
 
-def reachable(shapes: dict, roots: list[str]) -> set[str]:
+def reachable(shapes: Shapes, roots: list[str]) -> set[str]:
     """The names of all shapes that the roots lead to."""
-    seen, todo = set(), list(roots)
+    seen: set[str] = set()
+    todo = list(roots)
     while todo:
         name = todo.pop()
-        if name in seen:
-            continue
-        seen.add(name)
-        shape = shapes[name]
-        todo += shape.get("members", {}).values()
-        todo += [shape[key] for key in ("member", "key", "value") if key in shape]
+        if name not in seen:
+            seen.add(name)
+            shape = shapes[name]
+            todo += shape.get("members", {}).values()
+            todo += [shape[key] for key in ("member", "key", "value") if key in shape]
     return seen
 
 
+def rust_type(shapes: Shapes, name: str) -> str:
+    shape = shapes[name]
+    if shape["type"] == "list":
+        return f"Vec<{rust_type(shapes, shape['member'])}>"
+    if shape["type"] == "map":
+        return f"std::collections::BTreeMap<String, {rust_type(shapes, shape['value'])}>"
+    return SCALARS.get(shape["type"], name)
+
+
+def rust_struct(shapes: Shapes, name: str, is_input: bool, is_output: bool) -> str:
+    """Inputs derive no Serialize, so the compiler warns of a member that no handler reads. Nothing derives Debug."""
+    traits = ["Default"] + ["Deserialize"] * is_input + ["Serialize"] * is_output
+    options = 'rename_all = "PascalCase"' + ", default" * is_input
+    lines = [f"#[derive({', '.join(traits)})]", f"#[serde({options})]", f"pub(super) struct {name} {{"]
+    for member, target in shapes[name]["members"].items():
+        field = re.sub(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])", "_", member).lower()
+        if field.title().replace("_", "") != member:
+            lines.append(f'    #[serde(rename = "{member}")]')
+        kind = rust_type(shapes, target)
+        is_collection = shapes[target]["type"] in ("list", "map")
+        if is_collection and is_output and shapes[target].get("min", 0) > 0:
+            lines.append('    #[serde(skip_serializing_if = "Vec::is_empty")]')
+        if not is_collection and member not in shapes[name].get("required", []):
+            kind = f"Option<{kind}>"
+        lines.append(f"    pub(super) {'r#type' if field == 'type' else field}: {kind},")
+    return "\n".join(lines) + "\n}\n"
+
+
+def rust_types(shapes: Shapes, operations: Shapes) -> str:
+    inputs = reachable(shapes, [one["input"] for one in operations.values()])
+    outputs = reachable(shapes, [one["output"] for one in operations.values() if one["output"] != "Unit"])
+    names = sorted(name for name in inputs | outputs if shapes[name]["type"] == "structure")
+    head = "//! Requests and responses, generated from `model.json` by `reduce.py`. Do not edit.\n\n"
+    head += "use serde::{Deserialize, Serialize};\n\n"
+    return head + "\n".join(rust_struct(shapes, name, name in inputs, name in outputs) for name in names)
+
+
+def json_lines(table: Shapes) -> str:
+    return ",\n".join(f"    {json.dumps(name)}: {json.dumps(table[name], separators=(',', ':'))}" for name in sorted(table))
+
+
 def main() -> None:
-    release, data = source()
-    model = json.loads(data)
-    operations = {
-        name: {
+    if len(sys.argv) < 3:
+        sys.exit(__doc__)
+    service, output, wanted = sys.argv[1], pathlib.Path(sys.argv[2]), sys.argv[3:]
+    model = botocore.session.get_session().get_component("data_loader").load_service_model(service, "service-2")
+    shapes = {name: reduced(name, shape) for name, shape in model["shapes"].items()}
+    shapes["Unit"] = {"type": "structure", "members": {}}
+    operations: Shapes = {}
+    for name in wanted or model["operations"]:
+        operation = model["operations"][name]
+        operations[name] = {
             "input": operation["input"]["shape"],
-            "output": operation["output"]["shape"],
+            "output": operation.get("output", {"shape": "Unit"})["shape"],
             "errors": sorted(error["shape"] for error in operation.get("errors", [])),
         }
-        for name, operation in model["operations"].items()
-    }
-    shapes = {name: reduced(shape) for name, shape in model["shapes"].items()}
-    for name, members in BEYOND.items():
-        shapes[name]["members"] = dict(sorted({**shapes[name]["members"], **members}.items()))
-    roots = [name for op in operations.values() for name in (op["input"], op["output"], *op["errors"])]
-    kept = reachable(shapes, roots)
-
-    def lines(table: dict) -> str:
-        return ",\n".join(
-            f"    {json.dumps(name)}: {json.dumps(table[name], separators=(',', ':'))}" for name in sorted(table)
-        )
-
-    (HERE / "ecs.json").write_text(
+    kept = reachable(shapes, [name for one in operations.values() for name in (one["input"], one["output"], *one["errors"])])
+    output.write_text(
         "{\n"
-        f'  "source": {json.dumps(release)},\n'
+        f'  "source": "botocore {botocore.__version__}",\n'
         f'  "targetPrefix": {json.dumps(model["metadata"]["targetPrefix"])},\n'
-        '  "operations": {\n' + lines(operations) + "\n  },\n"
-        '  "shapes": {\n' + lines({name: shapes[name] for name in kept}) + "\n  }\n"
+        '  "operations": {\n' + json_lines(operations) + "\n  },\n"
+        '  "shapes": {\n' + json_lines({name: shapes[name] for name in kept}) + "\n  }\n"
         "}\n"
     )
-    print(f"{release}: {len(operations)} operations, {len(kept)} of {len(shapes)} shapes")
+    if wanted:
+        output.with_name("types.rs").write_text(rust_types(shapes, operations))
+    print(f"{service}: {len(operations)} operations, {len(kept)} shapes")
 
 
 if __name__ == "__main__":

@@ -47,6 +47,8 @@ pub struct Config {
     pub key_file: Option<PathBuf>,
     /// A silent instance loses its tasks after this long.
     pub lost_after: Span,
+    /// A service's task without a health check counts as healthy after running this long.
+    pub healthy_after: Span,
     /// Tasks of services that rebalancing begins to move within a minute, over all services; 0 = none.
     pub moves_per_minute: u64,
     /// How often the leader speaks to followers.
@@ -90,6 +92,7 @@ impl Default for Config {
             access_key: Vec::new(),
             key_file: None,
             lost_after: Span::from_millis(Policy::default().lost_after_ms),
+            healthy_after: Span::from_millis(Policy::default().healthy_after_ms),
             moves_per_minute: Policy::default().moves_per_minute,
             heartbeat: Span::from_millis(100),
             election: SpanRange {
@@ -183,6 +186,7 @@ impl Config {
     pub fn policy(&self) -> Policy {
         Policy {
             lost_after_ms: self.lost_after.as_millis(),
+            healthy_after_ms: self.healthy_after.as_millis(),
             moves_per_minute: self.moves_per_minute,
             stopped_kept_ms: self.stopped_kept.as_millis(),
             ..Policy::default()

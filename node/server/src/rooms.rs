@@ -37,7 +37,12 @@ impl Rooms {
     ) -> Self {
         let (leader_stop, leader) = (CancellationToken::new(), TaskTracker::new());
         let node = consensus.status().node;
-        let dispatch = Dispatch::new(consensus.clone(), realm.clone(), node);
+        let dispatch = Dispatch::new(
+            consensus.clone(),
+            realm.clone(),
+            Arc::clone(&keychain),
+            node,
+        );
         let planner = Planner::start(consensus.clone(), leader_stop.clone(), &leader);
         let steward = Steward::new(consensus.clone(), policy);
         leader.spawn(steward.run(leader_stop.clone()));

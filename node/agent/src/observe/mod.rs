@@ -2,8 +2,9 @@
 //! picture amounts to as ECS's statuses. Everything here only goes forward: an exit, a cause and a status are set once.
 //!
 //! An event costs what it changes, however many tasks are here: whatever changes a task touches it, and only touched tasks are settled,
-//! planned for and reported. Time alone changes only those that are to end or have ended: these are touched with every tick.
+//! planned for and reported. Time alone changes only those that are to end or have ended: these, and tasks that are still starting, are touched with every tick.
 
+pub(crate) mod order;
 mod settle;
 mod summary;
 
@@ -85,6 +86,8 @@ pub(crate) enum Phase {
     Starting,
     Created,
     Running,
+    /// It ended, and its restart policy starts it again unless the task is stopping.
+    AwaitingRestart(Exit),
     Exited(Exit),
 }
 
@@ -109,7 +112,7 @@ impl ObservedContainer {
     pub(crate) fn exit(&self) -> Option<&Exit> {
         match &self.phase {
             Phase::Exited(exit) => Some(exit),
-            Phase::Starting | Phase::Created | Phase::Running => None,
+            Phase::Starting | Phase::Created | Phase::Running | Phase::AwaitingRestart(_) => None,
         }
     }
 
@@ -147,7 +150,7 @@ impl ObservedContainer {
 
     fn has_been_started(&self) -> bool {
         match &self.phase {
-            Phase::Running => true,
+            Phase::Running | Phase::AwaitingRestart(_) => true,
             Phase::Exited(exit) => !exit.never_started,
             Phase::Starting | Phase::Created => false,
         }
@@ -164,6 +167,20 @@ impl ObservedTask {
     fn is_former(&self, instance_id: &str) -> bool {
         self.each()
             .any(|container| container.tag.instance_id != instance_id)
+    }
+
+    /// ECS's `lastStatus`.
+    pub(crate) fn status(&self) -> &'static str {
+        match (self.ended, self.ran) {
+            (true, _) => "STOPPED",
+            (false, true) => "RUNNING",
+            (false, false) => "PENDING",
+        }
+    }
+
+    /// When its first pull began and its last one ended, in Unix milliseconds; 0 if there was none.
+    pub(crate) fn pull_ms(&self) -> (i64, i64) {
+        (self.pull_started_ms, self.pull_stopped_ms)
     }
 
     /// The newest assignment any of its containers came from.
@@ -218,6 +235,11 @@ impl Observed {
         self.tasks.iter()
     }
 
+    /// The task, if it is here.
+    pub(crate) fn task(&self, id: &TaskId) -> Option<&ObservedTask> {
+        self.tasks.get(id)
+    }
+
     /// Those of the tasks `ids` that are here.
     pub(crate) fn among<'a>(
         &'a self,
@@ -239,9 +261,12 @@ impl Observed {
             .extend(self.tasks.keys().chain(assigned).cloned());
     }
 
-    /// The same of those that are to end, or have ended: they alone have deadlines.
+    /// The same of those that are to end, or have ended: they have deadlines, and so have those that wait to start.
     pub(crate) fn touch_ending(&mut self) {
-        let ending = self.tasks.iter().filter(|(_, task)| task.cause.is_some());
+        let ending = self
+            .tasks
+            .iter()
+            .filter(|(_, task)| task.cause.is_some() || !task.ran);
         self.touched.extend(ending.map(|(id, _)| *id));
     }
 
@@ -310,9 +335,21 @@ impl Observed {
         match (&container.phase, sighting.state) {
             (Phase::Created, Seen::Running) => container.phase = Phase::Running,
             (Phase::Created | Phase::Running, Seen::Exited(exit)) => {
-                container.phase = Phase::Exited(exit);
+                let restarts = container
+                    .tag
+                    .restart_policy
+                    .as_ref()
+                    .is_some_and(|policy| policy.restarts(&exit));
+                container.phase = if restarts {
+                    Phase::AwaitingRestart(exit)
+                } else {
+                    Phase::Exited(exit)
+                };
             }
-            (Phase::Exited(_) | Phase::Starting, _) | (_, Seen::Created | Seen::Running) => {}
+            // An agent that died had asked for the restart.
+            (Phase::AwaitingRestart(_), Seen::Running) => container.phase = Phase::Running,
+            (Phase::Exited(_) | Phase::Starting | Phase::AwaitingRestart(_), _)
+            | (_, Seen::Created | Seen::Running) => {}
         }
         // Of what has ended, the last that was seen says how well it was.
         if container.phase == Phase::Running {
@@ -364,16 +401,7 @@ impl Observed {
                         (earliest, task.pull_stopped_ms.max(to));
                 }
             }
-            Err(error) => {
-                let exit = Exit {
-                    code: None,
-                    reason: error.to_string(),
-                    never_started: true,
-                    at_ms: wall_ms,
-                    last_output: String::new(),
-                };
-                container.phase = Phase::Exited(exit);
-            }
+            Err(error) => container.phase = Phase::Exited(never_started(&error, wall_ms)),
         }
     }
 
@@ -458,12 +486,24 @@ impl Observed {
     }
 }
 
+fn never_started(error: &StartError, wall_ms: i64) -> Exit {
+    Exit {
+        code: None,
+        reason: error.to_string(),
+        never_started: true,
+        started_ms: None,
+        at_ms: wall_ms,
+        last_output: String::new(),
+    }
+}
+
 fn lost(wall_ms: i64) -> Exit {
     let reason = "ContainerNotFoundError: the container is no longer on the instance".to_owned();
     Exit {
         code: None,
         reason,
         never_started: false,
+        started_ms: None,
         at_ms: wall_ms,
         last_output: String::new(),
     }

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 
 use tokio::time::Instant;
 
-use super::{Cause, Observed, ObservedContainer, ObservedTask, Phase, lost};
+use super::order::{Readiness, readiness};
+use super::{Cause, Observed, ObservedContainer, ObservedTask, Phase, lost, never_started};
 use crate::assigned::{Assigned, AssignedTask};
-use crate::runtime::{Exit, StartError, TaskId};
+use crate::runtime::{StartError, TaskId};
 
 impl Observed {
     /// Draws the conclusions that last about all tasks that were touched, and says which these are: of others there is nothing new.
@@ -29,6 +30,9 @@ impl Observed {
             };
             if let Some(task) = task.filter(|task| task.began || seen.ran) {
                 add_lost(task, seen, now, wall_ms);
+            }
+            if let Some(task) = task.filter(|_| seen.cause.is_none()) {
+                fail_blocked(task, seen, now, wall_ms);
             }
             let is_given_up =
                 seen.is_former(&self.instance_id) || assigned.is_given_up(id, seen.fencing());
@@ -75,21 +79,41 @@ fn add_lost(task: &AssignedTask, seen: &mut ObservedTask, now: Instant, wall_ms:
     }
 }
 
-/// Made and never started, and now it never will be.
+/// Fails the containers whose dependencies can no longer be met, and then those that depend on these.
+fn fail_blocked(task: &AssignedTask, seen: &mut ObservedTask, now: Instant, wall_ms: i64) {
+    let next = |seen: &ObservedTask| {
+        let mut missing = task
+            .containers
+            .iter()
+            .filter(|(name, _)| !seen.containers.contains_key(*name));
+        missing.find_map(|(name, spec)| match readiness(task, seen, spec, now) {
+            Readiness::Never(why) => Some((name, spec, why)),
+            Readiness::Ready | Readiness::Waiting => None,
+        })
+    };
+    // An essential container that has ended is the task's cause, not what it did to its dependents.
+    while let Some((name, spec, why)) = next(seen).filter(|_| seen.essential_exit().is_none()) {
+        let exit = never_started(
+            &StartError::CannotStart(format!("dependency not met: {why}")),
+            wall_ms,
+        );
+        seen.containers.insert(
+            name.clone(),
+            ObservedContainer::new(spec.tag.clone(), Phase::Exited(exit), now),
+        );
+    }
+}
+
+/// The task is stopping: a container that was created is never started, and one that ended is not restarted.
 fn bury_created(seen: &mut ObservedTask, wall_ms: i64) {
-    for container in seen
-        .containers
-        .values_mut()
-        .filter(|container| container.phase == Phase::Created)
-    {
-        let exit = Exit {
-            code: None,
-            reason: StartError::Cancelled.to_string(),
-            never_started: true,
-            at_ms: wall_ms,
-            last_output: String::new(),
-        };
-        container.phase = Phase::Exited(exit);
+    for container in seen.containers.values_mut() {
+        match &container.phase {
+            Phase::Created => {
+                container.phase = Phase::Exited(never_started(&StartError::Cancelled, wall_ms));
+            }
+            Phase::AwaitingRestart(exit) => container.phase = Phase::Exited(exit.clone()),
+            Phase::Starting | Phase::Running | Phase::Exited(_) => {}
+        }
     }
 }
 
@@ -104,6 +128,9 @@ fn cause(
     }
     if is_given_up {
         return Some(Cause::GivenUp);
+    }
+    if let Some(error) = task.and_then(|task| task.error.clone()) {
+        return Some(Cause::FailedToStart(error));
     }
     match seen.essential_exit() {
         Some(exit) if exit.never_started => Some(Cause::FailedToStart(exit.reason.clone())),

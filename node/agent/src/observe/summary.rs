@@ -22,11 +22,6 @@ pub(super) fn summarise(
         status: unseen_status.to_owned(),
         ..Default::default()
     });
-    let status = match (seen.ended, seen.ran) {
-        (true, _) => "STOPPED",
-        (false, true) => "RUNNING",
-        (false, false) => "PENDING",
-    };
     let (stop_code, reason) = match &seen.cause {
         Some(Cause::EssentialExited) => (
             "EssentialContainerExited",
@@ -45,7 +40,7 @@ pub(super) fn summarise(
         .filter(|_| seen.ended);
     wire::TaskObserved {
         task_id: id.to_string(),
-        status: status.to_owned(),
+        status: seen.status().to_owned(),
         containers: seen.each().map(summarise_container).chain(unseen).collect(),
         pull_started_ms: seen.pull_started_ms,
         pull_stopped_ms: seen.pull_stopped_ms,
@@ -58,7 +53,7 @@ pub(super) fn summarise(
 fn summarise_container(container: &ObservedContainer) -> wire::ContainerObserved {
     let status = match container.phase {
         Phase::Starting | Phase::Created => "PENDING",
-        Phase::Running => "RUNNING",
+        Phase::Running | Phase::AwaitingRestart(_) => "RUNNING",
         Phase::Exited(_) => "STOPPED",
     };
     let bindings = if container.has_been_started() {

@@ -94,6 +94,7 @@ mod tests {
             code: Some(1),
             reason: String::new(),
             never_started: false,
+            started_ms: None,
             at_ms,
             last_output: String::new(),
         };

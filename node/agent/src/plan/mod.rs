@@ -3,6 +3,8 @@
 
 mod cleanup;
 #[cfg(test)]
+mod order_tests;
+#[cfg(test)]
 mod properties;
 
 use std::collections::BTreeSet;
@@ -13,6 +15,7 @@ use tokio::time::Instant;
 pub(crate) use cleanup::Keep;
 
 use crate::assigned::{Assigned, AssignedTask};
+use crate::observe::order::{Readiness, may_stop, readiness};
 use crate::observe::{Observed, ObservedContainer, ObservedTask, Phase};
 use crate::runtime::{ContainerSpec, Key, TaskId};
 
@@ -24,6 +27,8 @@ const KILL_AGAIN: Duration = Duration::from_secs(5);
 pub(crate) enum Action {
     /// Pull if needed, make and start.
     Start(Box<ContainerSpec>),
+    /// Start an ended container again, as its restart policy says.
+    Restart(Box<ContainerSpec>),
     /// Give up a start that has not come to a container yet.
     Cancel(Key),
     /// Ask it to stop.
@@ -48,7 +53,7 @@ pub(crate) fn plan(
     let mut actions = Vec::new();
     for (id, seen) in observed.among(touched) {
         match (assigned.task(id), &seen.cause) {
-            (Some(task), None) => start_missing(task, seen, &mut actions),
+            (Some(task), None) => start_missing(task, seen, observed, now, &mut actions),
             (None, None) => {}
             (_, Some(_)) => stop_all(seen, now, &mut actions),
         }
@@ -59,14 +64,23 @@ pub(crate) fn plan(
     actions
 }
 
-fn start_missing(task: &AssignedTask, seen: &ObservedTask, actions: &mut Vec<Action>) {
+fn start_missing(
+    task: &AssignedTask,
+    seen: &ObservedTask,
+    observed: &Observed,
+    now: Instant,
+    actions: &mut Vec<Action>,
+) {
     // Containers of a later assignment are here: this one is an echo.
     if seen.fencing() > task.fencing {
         return;
     }
     for (name, spec) in &task.containers {
         match seen.containers.get(name).map(|container| &container.phase) {
+            None if readiness(task, seen, spec, now) != Readiness::Ready => {}
+            None | Some(Phase::Created) if observed.is_volume_busy(&spec.tag.key.task, spec) => {}
             None | Some(Phase::Created) => actions.push(Action::Start(spec.clone())),
+            Some(Phase::AwaitingRestart(_)) => actions.push(Action::Restart(spec.clone())),
             Some(Phase::Starting | Phase::Running | Phase::Exited(_)) => {}
         }
     }
@@ -77,11 +91,17 @@ fn stop_all(seen: &ObservedTask, now: Instant, actions: &mut Vec<Action>) {
         let key = container.tag.key.clone();
         match container.phase {
             Phase::Starting if !container.cancelled => actions.push(Action::Cancel(key)),
-            Phase::Running => actions.extend(stop_step(container, now).map(|step| step(key))),
+            Phase::Running if may_stop(seen, container) => {
+                actions.extend(stop_step(container, now).map(|step| step(key)));
+            }
             Phase::Exited(_) if container.runs_on => {
                 actions.extend(stop_step(container, now).map(|step| step(key)));
             }
-            Phase::Starting | Phase::Created | Phase::Exited(_) => {}
+            Phase::Starting
+            | Phase::Created
+            | Phase::Running
+            | Phase::AwaitingRestart(_)
+            | Phase::Exited(_) => {}
         }
     }
 }

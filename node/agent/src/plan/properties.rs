@@ -227,6 +227,7 @@ impl World {
                 code: Some(code),
                 reason: String::new(),
                 never_started: false,
+                started_ms: None,
                 at_ms,
                 last_output: String::new(),
             });
@@ -260,7 +261,7 @@ impl World {
             self.judge_removal(key);
         }
         match action {
-            Action::Start(spec) => self.observed.starting(spec, self.now),
+            Action::Start(spec) | Action::Restart(spec) => self.observed.starting(spec, self.now),
             Action::Forget(task) => self.observed.forget(*task),
             Action::Cancel(key) | Action::Stop(key) | Action::Kill(key) | Action::Remove(key) => {
                 let container = self
@@ -286,7 +287,7 @@ impl World {
         }
         self.now += Duration::from_millis(1);
         match self.under_way.remove(0) {
-            Action::Start(spec) => self.finish_start(&spec, is_good),
+            Action::Start(spec) | Action::Restart(spec) => self.finish_start(&spec, is_good),
             Action::Kill(key) => self.exit(&key, 137),
             // A container may be deaf to it.
             Action::Stop(key) if is_good => self.exit(&key, 143),

@@ -41,7 +41,7 @@ pub async fn import_image(
     tar: Bytes,
 ) -> Result<(), AgentError> {
     let imported = async {
-        Docker::connect(config.docker_host.as_deref())
+        Docker::connect(config)
             .await?
             .import(image, changes, tar)
             .await
@@ -51,12 +51,7 @@ pub async fn import_image(
 
 /// Removes an image that [`import_image`] made, unless containers of others need it.
 pub async fn remove_image(config: &Config, image: &str) -> Result<(), AgentError> {
-    let removed = async {
-        Docker::connect(config.docker_host.as_deref())
-            .await?
-            .remove_image(image)
-            .await
-    };
+    let removed = async { Docker::connect(config).await?.remove_image(image).await };
     removed.await.map_err(docker_failed)
 }
 
@@ -79,14 +74,14 @@ pub(crate) async fn select(config: &Config) -> Result<Selected, AgentError> {
         RuntimeChoice::Process => Ok(Selected::Process {
             why: "asked for".to_owned(),
         }),
-        RuntimeChoice::Docker => match Docker::connect(config.docker_host.as_deref()).await {
+        RuntimeChoice::Docker => match Docker::connect(config).await {
             Ok(docker) => Ok(Selected::Docker(Box::new(docker))),
             Err(source) => Err(AgentError::Runtime {
                 runtime: "docker",
                 source,
             }),
         },
-        RuntimeChoice::Auto => Ok(match Docker::connect(config.docker_host.as_deref()).await {
+        RuntimeChoice::Auto => Ok(match Docker::connect(config).await {
             Ok(docker) => Selected::Docker(Box::new(docker)),
             Err(error) => Selected::Process {
                 why: format!("no Docker engine: {error}"),

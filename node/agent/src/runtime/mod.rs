@@ -6,21 +6,22 @@
 pub(crate) mod choice;
 mod docker;
 mod health;
+mod interface;
+pub mod options;
 mod output;
 pub(crate) mod process;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::fmt;
-use std::future::Future;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tokio::sync::Notify;
-use tokio_util::sync::CancellationToken;
 
+pub(crate) use docker::with_digest;
 pub(crate) use health::OUTPUT_MOST;
 pub use health::{Health, HealthCheck, HealthStatus};
+pub use interface::{ContainerDetails, MetadataRoute, Pulled, Release, Runtime};
+use options::{ContainerOptions, RestartPolicy, TaskSetup};
 pub(crate) use process::Process;
 
 /// The id of a task: 32 hex digits, so that it is fit for a file name and a label.
@@ -139,6 +140,15 @@ pub struct Tag {
     /// Ids of the GPUs that are its own. (Containers of older agents have none.)
     #[serde(default)]
     pub gpus: Vec<String>,
+    /// The containers of its task that stop after it.
+    #[serde(default)]
+    pub depends_on: Vec<String>,
+    /// When it is started again after it ended.
+    #[serde(default)]
+    pub restart_policy: Option<RestartPolicy>,
+    /// The sticky volumes of its task.
+    #[serde(default)]
+    pub sticky_volumes: Vec<String>,
 }
 
 /// How a container reaches the network.
@@ -196,6 +206,73 @@ pub struct ContainerSpec {
     /// What is checked while it runs. Without one nothing is, whatever its image says. (Records of older agents have none.)
     #[serde(default)]
     pub health_check: Option<HealthCheck>,
+    /// Its ARN.
+    #[serde(default)]
+    pub arn: String,
+    /// Further members of its definition.
+    #[serde(default)]
+    pub options: Arc<ContainerOptions>,
+    /// What it shares with the other containers of its task.
+    #[serde(default)]
+    pub task: Arc<TaskSetup>,
+    /// Whether all tasks of its deployment run one image digest.
+    #[serde(default)]
+    pub pins_digest: bool,
+    /// That digest, if it is decided.
+    #[serde(default)]
+    pub pinned_digest: String,
+    /// What was fetched for this start.
+    #[serde(skip)]
+    pub resolved: Resolved,
+}
+
+/// Values that are fetched when a container starts. They include secrets, so they are neither stored nor logged.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Resolved {
+    /// Variables from secrets and environment files, and the metadata URLs.
+    pub environment: BTreeMap<String, String>,
+    /// The content of read-only files, by their paths in the container.
+    pub files: BTreeMap<String, String>,
+    /// The log driver's options with the `secretOptions`, if the container has secrets.
+    pub log_options: Option<BTreeMap<String, String>>,
+    /// From `repositoryCredentials`.
+    pub login: Option<RegistryLogin>,
+}
+
+/// A user of an image registry.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RegistryLogin {
+    /// The user's name.
+    pub username: String,
+    /// The password or token.
+    pub password: String,
+}
+
+impl fmt::Debug for Resolved {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Resolved")
+    }
+}
+
+impl NetworkMode {
+    /// ECS's word for it.
+    pub(crate) fn as_str(&self) -> &'static str {
+        match self {
+            Self::Bridge => "bridge",
+            Self::Host => "host",
+            Self::None => "none",
+            Self::Awsvpc(_) => "awsvpc",
+        }
+    }
+}
+
+/// An error's message followed by those of its causes.
+pub(crate) fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
+    let chain = std::iter::successors(Some(error), |error| error.source());
+    chain
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join(": ")
 }
 
 impl ContainerSpec {
@@ -213,6 +290,7 @@ impl ContainerSpec {
             .map(|(name, value)| (name.to_owned(), value.clone()))
             .into();
         environment.extend(self.environment.clone());
+        environment.extend(self.resolved.environment.clone());
         environment
     }
 }
@@ -250,6 +328,9 @@ pub struct Exit {
     pub reason: String,
     /// It never ran.
     pub never_started: bool,
+    /// When it started, in Unix milliseconds; absent where that is not known.
+    #[serde(default)]
+    pub started_ms: Option<i64>,
     /// Unix milliseconds.
     pub at_ms: i64,
     /// What it printed last, where it did not end with 0. (Records of older agents have none.)
@@ -299,7 +380,7 @@ pub enum RuntimeError {
 }
 
 /// Why a container did not start; the text becomes the container's `reason`, in ECS's words.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StartError {
     /// There is no such image, or no way to it.
     CannotPull(String),
@@ -307,6 +388,8 @@ pub enum StartError {
     CannotCreate(String),
     /// The container was made, and did not start.
     CannotStart(String),
+    /// A secret, an environment file or a volume could not be provided.
+    CannotInitialize(String),
     /// The task was stopped before its container existed.
     Cancelled,
 }
@@ -317,39 +400,10 @@ impl fmt::Display for StartError {
             Self::CannotPull(text) => write!(formatter, "CannotPullContainerError: {text}"),
             Self::CannotCreate(text) => write!(formatter, "CannotCreateContainerError: {text}"),
             Self::CannotStart(text) => write!(formatter, "CannotStartContainerError: {text}"),
+            Self::CannotInitialize(text) => {
+                write!(formatter, "ResourceInitializationError: {text}")
+            }
             Self::Cancelled => formatter.write_str("Task stopped before its container was created"),
         }
     }
-}
-
-/// What runs containers, and their health checks. Each call is safe to repeat.
-pub trait Runtime: Send + Sync + 'static {
-    /// Its name (`docker`, `process`), and the version of it.
-    fn version(&self) -> (&'static str, String);
-
-    /// Every container of the given instances, in any state.
-    fn list(
-        &self,
-        instances: &[String],
-    ) -> impl Future<Output = Result<Vec<Sighting>, RuntimeError>> + Send;
-
-    /// Makes the container unless it exists, starts it unless it ran. `cancel` is heeded until the container exists.
-    fn start(
-        &self,
-        spec: &ContainerSpec,
-        cancel: &CancellationToken,
-    ) -> impl Future<Output = Result<Started, StartError>> + Send;
-
-    /// Sends a signal; content if the container ended already.
-    fn signal(
-        &self,
-        runtime_id: &str,
-        signal: StopSignal,
-    ) -> impl Future<Output = Result<(), RuntimeError>> + Send;
-
-    /// Removes a stopped container and all that it left; content if there is none.
-    fn remove(&self, runtime_id: &str) -> impl Future<Output = Result<(), RuntimeError>> + Send;
-
-    /// Pokes whenever a container may have changed, or its health. Runs until dropped; may miss things, the agent looks by itself too.
-    fn watch(&self, poke: Arc<Notify>) -> impl Future<Output = Infallible> + Send;
 }

@@ -174,6 +174,7 @@ impl Conversation {
         self.say(Said::FullSet(wire::FullSet {
             applied_index,
             assignments,
+            more: false,
         }));
     }
 
@@ -280,7 +281,7 @@ impl AgentGateway for Gateway {
                         drop(say.send(Ok(echo)));
                     }
                     Some(Heard::Heartbeat(_)) => {}
-                    Some(Heard::Register(_)) | None => break,
+                    Some(Heard::Register(_) | Heard::Request(_)) | None => break,
                 }
             }
         });

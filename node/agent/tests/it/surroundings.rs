@@ -71,6 +71,7 @@ impl Machine {
                 code: Some(code),
                 reason: String::new(),
                 never_started: false,
+                started_ms: None,
                 at_ms: NOW_MS,
                 last_output: String::new(),
             });

@@ -30,6 +30,7 @@ impl Desk<'_> {
         };
         self.state.put_family(family, record);
         self.state.put_definition(TaskDefinition {
+            feature_cache: crate::documents::FeatureCache::default(),
             id: id.clone(),
             status: DefinitionStatus::Active,
             document: document.clone(),

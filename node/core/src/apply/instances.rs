@@ -1,5 +1,6 @@
 //! Container instances: registered, connected, disconnected, deregistered, lost.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_bugs::{Bug, is_seeded};
@@ -7,11 +8,15 @@ use quorate_bugs::{Bug, is_seeded};
 use super::Desk;
 use crate::command::{Change, NewInstance, Rejection, Reply};
 use crate::ids::{InstanceId, SessionId};
-use crate::state::{Instance, InstanceStatus, Resources, StopCode};
+use crate::state::{Instance, InstanceStatus, Resources, RuntimeOutage, StopCode};
+use crate::time::Millis;
 
 /// stoppedReason of tasks whose instance was lost.
 pub(super) const LOST_REASON: &str =
     "Container instance lost: its agent was not heard from for too long.";
+/// stoppedReason of tasks whose container runtime was down for too long.
+const EVICTED_REASON: &str =
+    "Container instance impaired: its container runtime did not answer for too long.";
 /// stoppedReason of tasks whose instance was deregistered by force.
 pub(super) const DEREGISTERED_REASON: &str = "Container instance deregistered.";
 
@@ -74,6 +79,8 @@ impl Desk<'_> {
             registered_at: self.now,
             connection_changed_at: self.now,
             change_count: 1,
+            runtime_outage: None,
+            sticky_volumes: BTreeMap::new(),
         }
     }
 
@@ -186,6 +193,40 @@ impl Desk<'_> {
         self.give_up_tasks(id, StopCode::InfrastructureHealth, LOST_REASON);
         self.touch(Change::Instance(id));
         Ok(Reply::Done)
+    }
+
+    pub(super) fn set_runtime_health(
+        &mut self,
+        id: InstanceId,
+        session: SessionId,
+        error: Option<&str>,
+    ) -> Result<Reply, Rejection> {
+        let before = self.instance_in_session(id, session)?.clone();
+        if before.runtime_outage.is_some() == error.is_some() {
+            return Ok(Reply::Done);
+        }
+        let mut instance = before.clone();
+        instance.runtime_outage = error.map(|error| RuntimeOutage {
+            since: self.now,
+            error: error.into(),
+        });
+        instance.change_count += 1;
+        self.put_instance(instance);
+        self.touch(Change::Instance(id));
+        self.stir_followers(&before.cluster);
+        self.welcome(Some(&before), id);
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn evict_tasks(&mut self, id: InstanceId, since: Millis) -> Reply {
+        let outage = self
+            .state
+            .instance(&id)
+            .and_then(|one| one.runtime_outage.as_ref());
+        if outage.is_some_and(|outage| outage.since == since) {
+            self.give_up_tasks(id, StopCode::InfrastructureHealth, EVICTED_REASON);
+        }
+        Reply::Done
     }
 
     /// The instance, if `session` is still its newest.

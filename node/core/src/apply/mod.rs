@@ -19,6 +19,7 @@ mod steps;
 mod tags;
 mod task_sets;
 mod tasks;
+mod volumes;
 mod waiting;
 
 use std::collections::BTreeSet;
@@ -82,6 +83,7 @@ fn forget(state: &mut State) {
     state.tokens.forget(before, FORGET_PER_ENTRY);
     state.service_tokens.forget(before, FORGET_PER_ENTRY);
     state.past_task_sets.forget(before, FORGET_PER_ENTRY);
+    state.table.expire(state.now, FORGET_PER_ENTRY);
 }
 
 /// Starts tasks in a view for whoever plans on from there: they were placed on it, and fit.
@@ -89,7 +91,7 @@ pub(crate) fn foresee(view: &mut State, tasks: &[NewTask]) {
     let mut desk = Desk::of(view);
     for new in tasks {
         desk.reserve_one(new);
-        desk.start(new, None);
+        desk.start(new, None, None);
     }
 }
 
@@ -139,6 +141,7 @@ impl Desk<'_> {
         Ok(reply)
     }
 
+    #[expect(clippy::too_many_lines, reason = "one arm for each command")]
     fn carry_out(&mut self, command: &Command) -> Result<Reply, Rejection> {
         match command {
             Command::CreateCluster {
@@ -242,6 +245,22 @@ impl Desk<'_> {
                 ..
             } => self.start_tasks(token.as_ref(), tasks, waiting),
             Command::PlaceTasks(step) => self.place_tasks(step),
+            Command::Transact(transaction) => {
+                self.state.table.transact(transaction)?;
+                Ok(Reply::Transaction(transaction.response.clone()))
+            }
+            Command::SetRuntimeHealth {
+                instance,
+                session,
+                error,
+            } => self.set_runtime_health(*instance, *session, error.as_deref()),
+            Command::EvictTasks { instance, since } => Ok(self.evict_tasks(*instance, *since)),
+            Command::PinImage {
+                deployment,
+                container,
+                digest,
+            } => self.pin_image(*deployment, container, digest),
+            Command::ReleaseVolume { cluster, name } => self.release_volume(cluster, name),
         }
     }
 
@@ -291,6 +310,8 @@ fn is_worth_remembering(command: &Command) -> bool {
         | Command::UpdateProvider { .. }
         | Command::DeleteProvider { .. }
         | Command::PutClusterCapacity { .. }
+        | Command::Transact(_)
+        | Command::ReleaseVolume { .. }
         | Command::QueueTasks { .. } => true,
         Command::Disconnect { .. }
         | Command::PurgeDefinitions
@@ -301,6 +322,9 @@ fn is_worth_remembering(command: &Command) -> bool {
         | Command::RecordNode { .. }
         | Command::RaiseVersion(_)
         | Command::StepService(_)
+        | Command::SetRuntimeHealth { .. }
+        | Command::EvictTasks { .. }
+        | Command::PinImage { .. }
         | Command::PlaceTasks(_) => false,
         #[cfg(feature = "next-version")]
         Command::Rehearse => false,

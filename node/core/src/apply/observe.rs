@@ -5,7 +5,7 @@ use quorate_bugs::{Bug, is_seeded};
 
 use super::Desk;
 use crate::command::{Change, ContainerObserved, Rejection, Reply, TaskObserved};
-use crate::ids::{InstanceId, SessionId};
+use crate::ids::{DeploymentId, InstanceId, SessionId};
 use crate::state::health::is_healthy;
 use crate::state::{Container, ContainerStatus, DesiredStatus, Health, StopCode, Task, TaskStatus};
 
@@ -20,6 +20,22 @@ impl Desk<'_> {
         for seen in tasks {
             self.observe_task(instance, seen);
         }
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn pin_image(
+        &mut self,
+        deployment: DeploymentId,
+        container: &str,
+        digest: &str,
+    ) -> Result<Reply, Rejection> {
+        let revision = self.state.revision(deployment);
+        let mut revision = revision
+            .ok_or(Rejection::DeploymentNotFound(deployment))?
+            .clone();
+        let pinned = revision.image_digests.entry(container.to_owned());
+        pinned.or_insert_with(|| digest.to_owned());
+        self.state.put_revision(revision);
         Ok(Reply::Done)
     }
 
@@ -92,6 +108,7 @@ impl Desk<'_> {
             }
             TaskStatus::Running => {
                 task.started_at = Some(self.now);
+                self.confirm_volumes(task);
                 task.last = TaskStatus::Running;
                 task.version += 1;
             }

@@ -158,6 +158,7 @@ impl Desk<'_> {
     /// What a deployment brings, for as long as it is needed.
     pub(super) fn put_revision_of(&mut self, service: &ServiceKey, new: &NewDeployment) {
         self.state.put_revision(Revision {
+            image_digests: std::collections::BTreeMap::new(),
             id: new.id,
             service: service.clone(),
             document: new.document.clone(),

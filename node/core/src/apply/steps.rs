@@ -33,7 +33,7 @@ impl Desk<'_> {
                 name: step.key.name.clone(),
                 deployment: start.deployment,
             };
-            self.start(&start.task, Some(member));
+            self.start(&start.task, Some(member), step.healthy_after_ms);
         }
         for stop in &step.stop {
             self.stop_member(&step.key, stop)?;

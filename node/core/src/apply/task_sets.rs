@@ -94,7 +94,9 @@ impl Desk<'_> {
         let mut service = self.external_service(&key.service)?;
         let place = place(&service, key)?;
         let one = &service.deployments[place];
-        let is_wanted = one.set.as_ref().is_some_and(|s| service.wanted_of(s) > 0);
+        // State version 1 refused a task set that was scaled above zero, and its entries must replay with the same result.
+        let is_wanted = self.state.version() < crate::StateVersion::WORKLOADS
+            && one.set.as_ref().is_some_and(|s| service.wanted_of(s) > 0);
         if !deletion.force {
             match service.status_of(one) {
                 TaskSetStatus::Primary => return Err(TaskSetRejection::Primary(key.clone()).into()),

@@ -52,7 +52,7 @@ impl Desk<'_> {
         }
         self.reserve_all(instances);
         for new in tasks {
-            self.start(new, None);
+            self.start(new, None, None);
         }
         for new in waiting {
             self.join_queue(new);
@@ -117,14 +117,17 @@ impl Desk<'_> {
                         .ok_or_else(gone)?,
                 );
             }
+            let is_tied_elsewhere = self.is_tied_elsewhere(new, &view);
             let instance = view.get_mut(&new.instance).expect("inserted above");
             let fits = instance.takes_tasks()
+                && !is_tied_elsewhere
                 && instance.cluster == new.cluster
                 && has_room(instance, new);
             if !fits || !self.is_free_for(new, origin) || !ids.insert(new.id) {
                 return Err(gone());
             }
             reserve(instance, new);
+            self.tie_volumes(instance, new);
         }
         Ok(view)
     }
@@ -149,6 +152,7 @@ impl Desk<'_> {
     pub(super) fn reserve_one(&mut self, new: &NewTask) {
         if let Some(mut instance) = self.state.instance(&new.instance).cloned() {
             reserve(&mut instance, new);
+            self.tie_volumes(&mut instance, new);
             self.put_instance(instance);
         }
     }
@@ -166,8 +170,14 @@ impl Desk<'_> {
 
     /// Starts a task that was checked, and whose place is reserved. One that waited is as old as it was, and has the
     /// tags that it has by now.
-    pub(super) fn start(&mut self, new: &NewTask, service: Option<Membership>) {
+    pub(super) fn start(
+        &mut self,
+        new: &NewTask,
+        service: Option<Membership>,
+        healthy_after_ms: Option<u64>,
+    ) {
         let mut task = self.new_task(new, service);
+        task.healthy_after_ms = healthy_after_ms;
         if let Some(waited) = self.state.waiting_task(&new.id) {
             task.created_at = waited.created_at;
             task.tags.clone_from(&waited.new.tags);
@@ -218,6 +228,7 @@ impl Desk<'_> {
             service,
             healthy_at: None,
             protected_until: None,
+            healthy_after_ms: None,
         }
     }
 

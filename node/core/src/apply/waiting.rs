@@ -83,7 +83,7 @@ impl Desk<'_> {
         let instances = self.check_all(&tasks, Origin::Queue)?;
         self.reserve_all(instances);
         for new in tasks {
-            self.start(new, None);
+            self.start(new, None, None);
         }
         queue.steps += 1;
         queue.look_at = if queue.changes == step.seen_changes {

@@ -101,6 +101,9 @@ pub struct ServiceStep {
     /// What instance would let it spread its tasks better.
     #[serde(default)]
     pub crowd: Crowd,
+    /// The `healthy-after` setting for the tasks that it starts; `None`: ECS's 40 s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub healthy_after_ms: Option<u64>,
 }
 
 /// A task that a service starts.

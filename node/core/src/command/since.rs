@@ -11,6 +11,17 @@ impl Command {
     #[must_use]
     pub fn since(&self) -> StateVersion {
         match self {
+            Command::RegisterDefinition { spec, .. } if !spec.sticky_volumes.is_empty() => {
+                StateVersion::WORKLOADS
+            }
+            Command::StepService(step) if step.healthy_after_ms.is_some() => {
+                StateVersion::WORKLOADS
+            }
+            Command::Transact(_)
+            | Command::SetRuntimeHealth { .. }
+            | Command::EvictTasks { .. }
+            | Command::PinImage { .. }
+            | Command::ReleaseVolume { .. } => StateVersion::WORKLOADS,
             Command::CreateCluster { .. }
             | Command::UpdateCluster { .. }
             | Command::DeleteCluster { .. }
@@ -57,7 +68,7 @@ impl Command {
             | Command::QueueTasks { .. }
             | Command::PlaceTasks(_) => StateVersion::FIRST,
             #[cfg(feature = "next-version")]
-            Command::Rehearse => StateVersion(2),
+            Command::Rehearse => StateVersion::NEWEST,
         }
     }
 }

@@ -23,7 +23,6 @@ impl Launch {
     /// Works `overrides` into `definition`.
     #[must_use]
     pub fn new(definition: &DefinitionSpec, overrides: &Overrides) -> Self {
-        let number = |text: &Option<String>| text.as_deref().and_then(|t| t.trim().parse().ok());
         let containers = definition.containers.iter().map(|container| {
             let mut container = container.clone();
             let mine = |o: &&ContainerOverride| o.name.as_deref() == Some(container.name.as_str());
@@ -40,8 +39,8 @@ impl Launch {
         });
         Self {
             network_mode: definition.network_mode,
-            cpu_units: number(&overrides.cpu).unwrap_or(definition.cpu_units),
-            memory_mib: number(&overrides.memory).unwrap_or(definition.memory_mib),
+            cpu_units: overrides.cpu_units().unwrap_or(definition.cpu_units),
+            memory_mib: overrides.memory_mib().unwrap_or(definition.memory_mib),
             containers: containers.collect(),
         }
     }
@@ -87,11 +86,12 @@ fn work_in(container: &mut LaunchContainer, change: &ContainerOverride) {
             .environment
             .insert(pair.name.clone(), pair.value.clone());
     }
-    container.cpu_units = change.cpu.unwrap_or(container.cpu_units);
-    container.memory_mib = change.memory.unwrap_or(container.memory_mib);
-    container.memory_reservation_mib = change
-        .memory_reservation
-        .unwrap_or(container.memory_reservation_mib);
+    // Terraform sends 0 for a size that is not set.
+    let set = |size: Option<u64>| size.filter(|size| *size > 0);
+    container.cpu_units = set(change.cpu).unwrap_or(container.cpu_units);
+    container.memory_mib = set(change.memory).unwrap_or(container.memory_mib);
+    container.memory_reservation_mib =
+        set(change.memory_reservation).unwrap_or(container.memory_reservation_mib);
 }
 
 #[cfg(test)]

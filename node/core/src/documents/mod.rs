@@ -18,7 +18,8 @@ pub use capacity::{
     check_weights,
 };
 pub use definition::{
-    ContainerSpec, DefinitionError, DefinitionSpec, HealthCheck, NetworkMode, PortSpec, Protocol,
+    ContainerSpec, DefinitionError, DefinitionSpec, FeatureCache, Features, HealthCheck,
+    NetworkMode, PortSpec, Protocol,
 };
 pub use launch::{Launch, LaunchContainer};
 pub use overrides::{ContainerOverride, Overrides};

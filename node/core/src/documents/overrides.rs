@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::definition::{cpu_units, memory_mib};
+
 /// ECS's limit for the text of overrides.
 pub const OVERRIDES_MAX_CHARS: usize = 8192;
 
@@ -36,6 +38,8 @@ pub struct ContainerOverride {
     pub memory: Option<u64>,
     /// Soft memory limit, MiB.
     pub memory_reservation: Option<u64>,
+    /// Instead of the definition's files, unless it is empty.
+    pub environment_files: Vec<Value>,
 }
 
 /// A variable.
@@ -53,6 +57,40 @@ impl Overrides {
     /// and kept in the task's document.
     pub fn parse(document: &Map<String, Value>) -> Result<Self, serde_json::Error> {
         Self::deserialize(document)
+    }
+
+    /// Task-level CPU units, if they are overridden.
+    #[must_use]
+    pub fn cpu_units(&self) -> Option<u64> {
+        cpu_units(self.cpu.as_deref()?)
+            .ok()
+            .filter(|units| *units > 0)
+    }
+
+    /// Task-level memory, if it is overridden.
+    #[must_use]
+    pub fn memory_mib(&self) -> Option<u64> {
+        memory_mib(self.memory.as_deref()?)
+            .ok()
+            .filter(|mib| *mib > 0)
+    }
+
+    /// Whether a node of the first release would read them differently: it knows neither units nor environment files.
+    #[must_use]
+    pub fn changes_meaning_between_releases(&self) -> bool {
+        let has_unit = |size: &Option<String>| {
+            size.as_deref()
+                .is_some_and(|text| text.contains(char::is_alphabetic))
+        };
+        self.has_environment_files() || has_unit(&self.cpu) || has_unit(&self.memory)
+    }
+
+    /// Whether any container gets other environment files.
+    #[must_use]
+    pub fn has_environment_files(&self) -> bool {
+        self.container_overrides
+            .iter()
+            .any(|one| !one.environment_files.is_empty())
     }
 
     /// The first override that names no container of `known`.

@@ -31,6 +31,8 @@ pub struct Policy {
     pub stopped_kept_ms: u64,
     /// How many tasks, of all services together, begin to be moved within a minute to be spread better; 0: none ever.
     pub moves_per_minute: u64,
+    /// How long a service's task without a health check must run to count as healthy.
+    pub healthy_after_ms: u64,
 }
 
 impl Default for Policy {
@@ -41,6 +43,7 @@ impl Default for Policy {
             stop_grace_ms: 120_000,
             stopped_kept_ms: 3_600_000,
             moves_per_minute: 10,
+            healthy_after_ms: crate::state::health::STEADY_MS,
         }
     }
 }
@@ -88,7 +91,7 @@ pub fn duties(
     mint: &mut Mint,
 ) -> Vec<Command> {
     let now = now.max(state.now());
-    let mut owed = instances::owed(state, heard, policy);
+    let mut owed = instances::owed(state, heard, policy, now);
     owed.extend(tasks::owed(state, policy, now));
     owed.extend(definitions::owed(state, now));
     waiting::owe(state, now, mint, &mut owed);

@@ -6,6 +6,7 @@ use super::services::work_in;
 use crate::apply::foresee;
 use crate::command::{Command, NewTask, QueueStep, Wish};
 use crate::documents::{Launch, Overrides};
+use crate::ids::ClusterName;
 use crate::mint::Mint;
 use crate::placement::{Need, Order, Pool, Problem, Rules, find};
 use crate::state::{Queue, State, WaitingTask};
@@ -68,7 +69,7 @@ fn look(state: &State, queue: &Queue, now: Millis, mint: &mut Mint) -> QueueStep
 fn place(view: &State, run: &[&WaitingTask], steps: u64, mint: &mut Mint) -> Vec<NewTask> {
     let Some(kind) = run
         .first()
-        .and_then(|first| Kind::of(view, &first.new.wish))
+        .and_then(|first| Kind::of(view, &first.new.cluster, &first.new.wish))
     else {
         return Vec::new();
     };
@@ -113,15 +114,15 @@ struct Kind<'a> {
 
 impl<'a> Kind<'a> {
     /// `None` if its definition or provider is gone, or what was written does not parse, which `apply` and RunTask do not let happen.
-    fn of(view: &'a State, wish: &'a Wish) -> Option<Self> {
+    fn of(view: &'a State, cluster: &ClusterName, wish: &'a Wish) -> Option<Self> {
         let definition = view.definition(&wish.definition)?;
         let overrides = Overrides::parse(&wish.overrides.object()).ok()?;
-        let launch = Launch::new(&definition.spec, &overrides);
+        let launch = definition.launch(&overrides);
         let rules = Rules::read(&definition.spec, &wish.constraints, &wish.strategies).ok()?;
         Some(Self {
             wish,
             definition,
-            need: Need::new(&launch, &definition.spec.requires_attributes),
+            need: Need::of(view, cluster, definition, &overrides),
             launch,
             rules: rules.within(Pool::of(view, &wish.provider)?),
         })

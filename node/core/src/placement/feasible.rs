@@ -10,6 +10,7 @@ use super::pool::Pool;
 use super::problem::{Candidate, Need, Problem};
 use super::rules::Constraint;
 use crate::documents::{PortSpec, Protocol};
+use crate::ids::InstanceId;
 use crate::state::{HostPort, InstanceStatus};
 
 /// Why an instance does not take a task. Printed as ECS's failure reason (RunTask, StartTask).
@@ -17,6 +18,10 @@ use crate::state::{HostPort, InstanceStatus};
 pub enum Refusal {
     /// It is not of the capacity provider.
     Capacity(Pool),
+    /// This sticky volume is on that other instance.
+    Volume(String, InstanceId),
+    /// Its container runtime does not answer.
+    RuntimeDown,
     /// It is DRAINING or INACTIVE.
     NotActive,
     /// Its agent is not connected.
@@ -57,6 +62,10 @@ impl Refusal {
             Self::Capacity(pool) => {
                 format!("The container instance is not of capacity provider {pool}.")
             }
+            Self::Volume(name, holder) => {
+                format!("The sticky volume {name} is on container instance {holder}.")
+            }
+            Self::RuntimeDown => "Its container runtime does not answer.".to_owned(),
             Self::MemberOf(expression) => format!("It does not satisfy: {expression}"),
             Self::NotActive
             | Self::AgentDisconnected
@@ -75,6 +84,8 @@ impl fmt::Display for Refusal {
             Self::Capacity(_) => "CapacityProvider placement constraint unsatisfied.",
             Self::NotActive => "INACTIVE",
             Self::AgentDisconnected => "AGENT",
+            Self::RuntimeDown => "CONTAINER_RUNTIME",
+            Self::Volume(..) => "VOLUME",
             Self::Overcommitted | Self::Memory => "RESOURCE:MEMORY",
             Self::Cpu => "RESOURCE:CPU",
             Self::Ports(_) => "RESOURCE:PORTS",
@@ -111,6 +122,10 @@ pub(super) fn has_room(problem: &Problem<'_>, candidate: &Candidate<'_>) -> bool
 
 /// Comes first: what other instances lack is no reason.
 fn check_pool(problem: &Problem<'_>, candidate: &Candidate<'_>) -> Result<(), Refusal> {
+    let mut volumes = problem.need.volumes.iter();
+    if let Some((name, holder)) = volumes.find(|(_, holder)| *holder != candidate.instance.id) {
+        return Err(Refusal::Volume(name.clone(), *holder));
+    }
     for constraint in &problem.rules.constraints {
         match constraint {
             Constraint::Capacity(pool) if !pool.has(candidate.instance) => {
@@ -129,6 +144,9 @@ fn check_agent(candidate: &Candidate<'_>) -> Result<(), Refusal> {
     }
     if !instance.connected {
         return Err(Refusal::AgentDisconnected);
+    }
+    if instance.runtime_outage.is_some() {
+        return Err(Refusal::RuntimeDown);
     }
     if instance.is_overcommitted {
         return Err(Refusal::Overcommitted);

@@ -64,7 +64,7 @@ impl<'a> Order<'a> {
             tags: self.tags.clone(),
             launch_type: self.launch_type.to_owned(),
             provider: self.provider.cloned(),
-            stop_timeout_ms: self.definition.spec.stop_timeout_ms(),
+            stop_timeout_ms: self.definition.stop_timeout_ms(),
             enable_execute_command: self.enable_execute_command,
         }
     }
@@ -82,7 +82,7 @@ impl<'a> Order<'a> {
             reserved: self.reserved(&[]),
             started_by: self.started_by.to_owned(),
             tags: self.tags.clone(),
-            stop_timeout_ms: self.definition.spec.stop_timeout_ms(),
+            stop_timeout_ms: self.definition.stop_timeout_ms(),
             enable_execute_command: self.enable_execute_command,
             service: None,
         }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::documents::{Launch, PortSpec};
+use crate::documents::definition::features::S3_CAPABILITY;
+use crate::documents::{Launch, Overrides, PortSpec};
 use crate::ids::{ClusterName, InstanceId};
 use crate::placement::{Refusal, Rules};
-use crate::state::{HostPort, Instance, InstanceStatus, State};
+use crate::state::{HostPort, Instance, InstanceStatus, State, TaskDefinition};
 
 /// A wish: `count` tasks of one kind, in one cluster.
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +40,8 @@ pub struct Need {
     pub ports: Vec<PortSpec>,
     /// Attributes that the instance must have, by name.
     pub attributes: Vec<String>,
+    /// Its sticky volumes that are tied already, each with the instance that holds it.
+    pub volumes: Vec<(String, InstanceId)>,
 }
 
 impl Need {
@@ -55,7 +58,30 @@ impl Need {
                 .flat_map(|container| container.ports.clone())
                 .collect(),
             attributes: attributes.to_vec(),
+            volumes: Vec::new(),
         }
+    }
+
+    /// What a task of `definition` with these overrides needs in `cluster` now.
+    #[must_use]
+    pub fn of(
+        state: &State,
+        cluster: &ClusterName,
+        definition: &TaskDefinition,
+        overrides: &Overrides,
+    ) -> Self {
+        let mut need = Self::new(&definition.launch(overrides), &[]);
+        need.attributes
+            .extend(definition.required_attributes().cloned());
+        if overrides.has_environment_files() {
+            need.attributes.push(S3_CAPABILITY.to_owned());
+        }
+        for name in &definition.spec.sticky_volumes {
+            let holder = state.volume_holder(cluster, name);
+            need.volumes
+                .extend(holder.map(|holder| (name.clone(), holder.id)));
+        }
+        need
     }
 }
 

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::documents::{DefinitionSpec, Document, Tags};
+use crate::documents::{
+    DefinitionSpec, Document, FeatureCache, Features, Launch, NetworkMode, Overrides, Tags,
+};
 use crate::ids::DefinitionId;
 use crate::time::Millis;
 
@@ -56,6 +58,62 @@ pub struct TaskDefinition {
     /// When to look whether it still has users; only while it is being deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub purge_at: Option<Millis>,
+    /// See [`Self::features`].
+    #[serde(skip)]
+    pub feature_cache: FeatureCache,
+}
+
+impl TaskDefinition {
+    /// What the document asks for beyond `spec`. Derived on first use.
+    #[must_use]
+    pub fn features(&self) -> &Features {
+        self.feature_cache
+            .get_or_derive(|| Features::of(&self.document.object()))
+    }
+
+    /// The definition with `overrides` applied and its port ranges expanded.
+    #[must_use]
+    pub fn launch(&self, overrides: &Overrides) -> Launch {
+        let mut launch = Launch::new(&self.spec, overrides);
+        let uses_host_ports = launch.network_mode == NetworkMode::Host;
+        for (container, features) in launch
+            .containers
+            .iter_mut()
+            .zip(&self.features().containers)
+        {
+            container
+                .ports
+                .extend(features.range_ports.iter().cloned().map(|mut port| {
+                    if uses_host_ports {
+                        port.host_port = port.container_port;
+                    }
+                    port
+                }));
+        }
+        launch
+    }
+
+    /// The attributes that an instance needs to run it.
+    pub fn required_attributes(&self) -> impl Iterator<Item = &String> {
+        let (stored, derived) = (
+            &self.spec.requires_attributes,
+            &self.features().required_attributes,
+        );
+        stored
+            .iter()
+            .chain(derived.iter().filter(|name| !stored.contains(name)))
+    }
+
+    /// The longest that a task may take to stop. Containers that depend on each other stop one after the other.
+    #[must_use]
+    pub fn stop_timeout_ms(&self) -> u64 {
+        let dependents = self
+            .features()
+            .containers
+            .iter()
+            .filter(|one| one.has_dependencies);
+        self.spec.stop_timeout_ms() * (1 + dependents.count() as u64)
+    }
 }
 
 /// A family: which revisions exist.

@@ -9,6 +9,10 @@ use crate::time::Millis;
 /// this long does not count as a failure when it ends, and ends a row of failures.
 pub const STEADY_MS: u64 = 40_000;
 
+fn steady_ms(task: &Task) -> u64 {
+    task.healthy_after_ms.unwrap_or(STEADY_MS)
+}
+
 /// When the task becomes healthy if nothing happens to it; `None`: not by waiting.
 #[must_use]
 pub fn healthy_at(task: &Task) -> Option<Millis> {
@@ -16,7 +20,7 @@ pub fn healthy_at(task: &Task) -> Option<Millis> {
     Some(if task.has_health_check() {
         well_since
     } else {
-        well_since.plus_ms(STEADY_MS)
+        well_since.plus_ms(steady_ms(task))
     })
 }
 
@@ -24,7 +28,7 @@ pub fn healthy_at(task: &Task) -> Option<Millis> {
 #[must_use]
 pub fn steady_at(task: &Task) -> Option<Millis> {
     let well_since = well_since(task).filter(|_| runs(task))?;
-    Some(well_since.plus_ms(STEADY_MS))
+    Some(well_since.plus_ms(steady_ms(task)))
 }
 
 /// Since when nothing speaks against the task: its start, or the first HEALTHY since it last was not.
@@ -61,5 +65,5 @@ fn runs(task: &Task) -> bool {
 #[must_use]
 pub(crate) fn was_steady(task: &Task, now: Millis) -> bool {
     let ended = task.execution_stopped_at.map_or(now, |at| at.min(now));
-    well_since(task).is_some_and(|at| at.plus_ms(STEADY_MS) <= ended)
+    well_since(task).is_some_and(|at| at.plus_ms(steady_ms(task)) <= ended)
 }

@@ -45,6 +45,24 @@ pub struct InstanceVersion {
     pub docker_version: String,
 }
 
+/// A container runtime that does not answer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RuntimeOutage {
+    /// When the agent first reported it.
+    pub since: Millis,
+    /// The error that the agent got.
+    pub error: Arc<str>,
+}
+
+/// A sticky volume on the instance that holds its data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StickyVolume {
+    /// When the first task that mounts it was placed.
+    pub tied_at: Millis,
+    /// Whether a task has run with it.
+    pub has_data: bool,
+}
+
 /// A container instance. Each task that begins or ends makes a new one: what is large and stays the same is shared.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Instance {
@@ -91,6 +109,12 @@ pub struct Instance {
     pub connection_changed_at: Millis,
     /// Rises by one with each change of the instance or its resources, as ECS counts (`version`).
     pub change_count: u64,
+    /// Set while its agent reports that the container runtime does not answer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runtime_outage: Option<RuntimeOutage>,
+    /// The sticky volumes that are tied to it, by name. They stay when it is deregistered.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub sticky_volumes: BTreeMap<String, StickyVolume>,
 }
 
 impl Instance {
@@ -138,7 +162,7 @@ impl Instance {
     pub fn takes_tasks(&self) -> bool {
         let is_in_service = self.status == InstanceStatus::Active
             || self.status == InstanceStatus::Draining && is_seeded(Bug::DrainedTakesTasks);
-        is_in_service && self.connected && !self.is_overcommitted
+        is_in_service && self.connected && !self.is_overcommitted && self.runtime_outage.is_none()
     }
 
     /// Whether its tasks hold more than it has.

@@ -41,7 +41,7 @@ use dated::Dated;
 pub use definition::{DefinitionStatus, FamilyRecord, TaskDefinition};
 pub(crate) use ground::{Free, Ground, Group, GroupZone, ZoneMap};
 pub use health_status::Health;
-pub use instance::{Instance, InstanceStatus, InstanceVersion};
+pub use instance::{Instance, InstanceStatus, InstanceVersion, RuntimeOutage, StickyVolume};
 pub use node::{Invitation, NodeRecord};
 pub use provider::{CapacityProvider, ProviderStatus};
 pub use resources::{HostPort, PortBinding, PortRange, Resources};
@@ -62,6 +62,7 @@ use crate::ids::{
     ClusterName, DefinitionId, DeploymentId, Family, InstanceId, NodeId, ProviderName, RequestId,
     ServiceKey, ServiceName, TaskId,
 };
+use crate::table::Table;
 use crate::time::Millis;
 use crate::version::StateVersion;
 
@@ -98,6 +99,7 @@ pub struct State {
     pub(crate) past_task_sets: PastTaskSets,
     /// By their ids.
     pub(crate) access_keys: Map<String, Arc<AccessKey>>,
+    pub(crate) table: Table,
     pub(crate) index: Indexes,
 }
 
@@ -249,6 +251,19 @@ impl State {
             .instances_by_cluster
             .range((cluster.clone(), low)..=(cluster.clone(), high));
         ids.filter_map(|(_, id)| self.instance(id))
+    }
+
+    /// The instance that a sticky volume is tied to. Costs a walk over the cluster's instances.
+    #[must_use]
+    pub fn volume_holder(&self, cluster: &ClusterName, volume: &str) -> Option<&Instance> {
+        self.instances_in(cluster)
+            .find(|one| one.sticky_volumes.contains_key(volume))
+    }
+
+    /// The generic table.
+    #[must_use]
+    pub fn table(&self) -> &Table {
+        &self.table
     }
 
     /// What placement looks at in a cluster; none where there never was an instance.

@@ -1,12 +1,14 @@
 //! What stays of a deployment: the revision that it brought, and the service deployment that tells its story.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::documents::{Document, RevisionSpec, Stage};
 use crate::ids::{DeploymentId, ServiceKey};
 use crate::time::Millis;
 
-/// A service revision: what one deployment brought. Never changes.
+/// A service revision: what one deployment brought. Only its image digests are added later.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revision {
     /// Its number, also of its deployment.
@@ -19,6 +21,9 @@ pub struct Revision {
     pub spec: RevisionSpec,
     /// When.
     pub created_at: Millis,
+    /// The image digest that its tasks run, by container name (`versionConsistency`).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub image_digests: BTreeMap<String, String>,
 }
 
 /// `serviceDeployments[].status`; only forward.

@@ -255,6 +255,9 @@ pub struct Task {
     /// Until when the service does not stop it for scaling, deployments and draining.
     #[serde(default)]
     pub protected_until: Option<Millis>,
+    /// The `healthy-after` setting when its service started it; `None`: ECS's 40 s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub healthy_after_ms: Option<u64>,
 }
 
 /// Which service a task belongs to, for life.

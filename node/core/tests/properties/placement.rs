@@ -183,6 +183,7 @@ pub(crate) fn need() -> impl Strategy<Value = Need> {
         gpus,
         ports,
         attributes,
+        volumes: Vec::new(),
     })
 }
 

@@ -7,7 +7,7 @@
 //! at MS apply [COMMAND, ...]     one entry of several
 //! at MS apply request N COMMAND  the same, as request N; otherwise each has a request of its own
 //! at MS duties office=MS iN=MS   what a leader owes at that time, that long in office, having heard of iN that long ago
-//! place COUNT KEY=VALUE ...      cluster, group, cpu, memory, gpus, ports (`tcp/80`; port 0 is any), attributes, distinct=yes, seed,
+//! place COUNT KEY=VALUE ...      cluster, group, cpu, memory, gpus, ports (`tcp/80`; port 0 is any), attributes, volumes, distinct=yes, seed,
 //!                                provider, strategies (`spread:instanceId`, `binpack:cpu`, `random`); last `where EXPRESSION` (memberOf)
 //! place on iN KEY=VALUE ...      the same, on one instance
 //! place why KEY=VALUE ...        the same: why the next goes where it goes
@@ -275,17 +275,24 @@ impl Stage {
             },
             Err(error) => return self.say(&format!("invalid {error}")),
         };
+        let cluster = words
+            .text("cluster", "default")
+            .parse()
+            .expect("a cluster's name");
+        let holder = |name: &str| {
+            Some((
+                name.to_owned(),
+                self.state.volume_holder(&cluster, name)?.id,
+            ))
+        };
         let need = Need {
+            volumes: words.list("volumes").filter_map(holder).collect(),
             cpu_units: words.number("cpu", 100),
             memory_mib: words.number("memory", 100),
             gpus: words.number("gpus", 0),
             ports: words.list("ports").map(port_spec).collect(),
             attributes: words.list("attributes").map(str::to_owned).collect(),
         };
-        let cluster = words
-            .text("cluster", "default")
-            .parse()
-            .expect("a cluster's name");
         let mut problem = Problem {
             state: &self.state,
             cluster: &cluster,

@@ -23,19 +23,21 @@ variants!(Command, COMMANDS, command: CreateCluster, DeleteCluster, RegisterDefi
     StopTask, RegisterInstance, Disconnect, DeregisterInstance, PutAttributes, DeleteAttributes, SetDraining, LoseInstance,
     Observe, ExpireStops, Forget, RecordNode, RaiseVersion, CreateService, UpdateService, DeleteService, StopDeployment, ContinueDeployment,
     StepService, UpdateCluster, DeleteDefinitions, PurgeDefinitions, Tag, Untag, PutSetting, ProtectTasks, CreateTaskSet, UpdateTaskSet, DeleteTaskSet, MakePrimary, CreateProvider, UpdateProvider, DeleteProvider,
-    PutClusterCapacity, QueueTasks, PlaceTasks, CreateAccessKey, UpdateAccessKey, DeleteAccessKey, ChangeNode);
+    PutClusterCapacity, QueueTasks, PlaceTasks, CreateAccessKey, UpdateAccessKey, DeleteAccessKey, ChangeNode,
+    Transact, SetRuntimeHealth, EvictTasks, PinImage, ReleaseVolume);
 variants!(Rejection, REJECTIONS, rejection: ClusterNotFound, ClusterInactive, ClusterHasInstances, ClusterHasTasks,
     DefinitionNotFound, DefinitionInactive, TokenConflict, NoLongerFits, TaskNotFound, InstanceNotFound, InstanceHasAgent, InstanceInactive,
     InstanceHasTasks, TooManyAttributes, InstanceElsewhere, StaleSession, NodeHasOtherStore, Outdated, ClusterHasServices,
     ServiceNotFound, ServiceNotActive, ServiceExists, ServiceDraining, ServiceScaled, ServiceMoved, DeploymentNotFound,
     NotPaused, DeploymentEnded, ProviderExists, ProviderNotFound, GroupTaken, ProviderAttached, ProviderNotAttached,
-    ProviderInUse, TooManyWaiting, QueueMoved, TaggedNotFound, TooManyTags, TaskSet, AccessKey, Node);
+    ProviderInUse, TooManyWaiting, QueueMoved, TaggedNotFound, TooManyTags, TaskSet, AccessKey, Node, VolumeNotTied, VolumeInUse,
+    Transaction);
 variants!(TaskSetRejection, OF_TASK_SETS, of_task_sets: NotExternal, External, Remain, NotFound, TooMany, Exists, Scaled, Primary,
     Draining);
 variants!(AccessKeyRejection, OF_ACCESS_KEYS, of_access_keys: NotFound, Exists, NotFirst, TooMany, Last, OtherKeyFile);
 variants!(NodeRejection, OF_NODES, of_nodes: Known, NotInvited, WrongToken, Expired, Used, Removed);
 variants!(Refusal, REFUSALS, refusal: Capacity, NotActive, AgentDisconnected, Overcommitted, Cpu, Memory, Ports, Gpu, Attribute, MemberOf,
-    DistinctInstance);
+    DistinctInstance, Volume, RuntimeDown);
 
 /// What has been shown.
 #[derive(Default)]

@@ -35,6 +35,9 @@ pub(crate) fn show(state: &State, what: &str) -> String {
         ["rollout", number] => state
             .service_deployment(DeploymentId(number.parse().expect("a number")))
             .map(of_rollout),
+        ["digests", number] => state
+            .revision(DeploymentId(number.parse().expect("a number")))
+            .map(|one| format!("{:?}", one.image_digests)),
         ["task", id] => state.task(&task(id).expect("show task tN")).map(of_task),
         ["instance", id] => state
             .instance(&instance(id).expect("show instance iN"))

@@ -211,6 +211,7 @@ impl Town {
             key,
             seen_steps,
             seen_changes: 0,
+            healthy_after_ms: None,
             seen_losses: 0,
             lost: Vec::new(),
             seen_mark: 0,

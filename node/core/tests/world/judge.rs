@@ -73,6 +73,7 @@ fn score(case: &Case<'_>, instance: &Instance, earlier: &[Placement]) -> Option<
         gpus,
         ports,
         attributes,
+        volumes,
     } = problem.need;
     let load = load(problem, instance, earlier);
     let has = &instance.registered;
@@ -85,6 +86,8 @@ fn score(case: &Case<'_>, instance: &Instance, earlier: &[Placement]) -> Option<
         && load.gpus + gpus <= has.gpus;
     let is_able = instance.status == InstanceStatus::Active
         && instance.connected
+        && instance.runtime_outage.is_none()
+        && volumes.iter().all(|(_, holder)| *holder == instance.id)
         && attributes
             .iter()
             .all(|name| value(instance, name).is_some());

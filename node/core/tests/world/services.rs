@@ -154,6 +154,7 @@ fn step() -> impl Strategy<Value = ServiceStep> {
                 mark: 0,
                 seen_changes,
                 seen_losses,
+                healthy_after_ms: None,
                 start,
                 stop,
                 wait: wait.into_iter().collect(),

@@ -18,6 +18,9 @@ pub(crate) const ROLE: Role = Role {
         Key::with_flag("attributes", "--attribute", Shape::Pairs),
         Key::new("cpu", Shape::Number),
         Key::new("memory", Shape::Number),
+        Key::new("efs", Shape::Pairs),
+        Key::new("image-cleanup-disk-percent", Shape::Number),
+        Key::new("metadata-port", Shape::Number),
         Key::with_flag("gpus", "--gpu", Shape::Texts),
         Key::with_flag("reserved-ports", "--reserved-port", Shape::Numbers),
     ],
@@ -44,7 +47,7 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "DIR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     data_dir: Option<String>,
-    /// What runs containers: docker, process, or auto (Docker where an engine answers) [default: auto]
+    /// What runs containers: docker, process, or auto (Docker if an engine answers at the first start); it cannot be changed later [default: auto]
     #[arg(long, value_name = "RUNTIME")]
     #[serde(skip_serializing_if = "Option::is_none")]
     runtime: Option<String>,
@@ -80,6 +83,34 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "SPAN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     cleanup_wait: Option<String>,
+    /// When images are pulled: default, always, once or prefer-cached [default: default]
+    #[arg(long, value_name = "WHEN")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    image_pull_behavior: Option<String>,
+    /// An image that this agent pulled is removed after it was unused for this long [default: 24h]
+    #[arg(long, value_name = "SPAN")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    image_cleanup_age: Option<String>,
+    /// Above this use of the engine's disk, unused images are removed sooner [default: 85]
+    #[arg(long, value_name = "PERCENT")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    image_cleanup_disk_percent: Option<String>,
+    /// Directory in which an EFS file system or access point is mounted, ID=PATH (repeatable; in the file: a table `efs`)
+    #[arg(long, value_name = "PAIR")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    efs: Vec<String>,
+    /// S3-compatible endpoint that holds environment files
+    #[arg(long, value_name = "URL")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    s3_endpoint: Option<String>,
+    /// Region that requests to it are signed for [default: us-east-1]
+    #[arg(long, value_name = "REGION")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    s3_region: Option<String>,
+    /// Port of the task metadata endpoint [default: a free one, chosen once]
+    #[arg(long, value_name = "PORT")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    metadata_port: Option<String>,
     #[command(flatten)]
     #[serde(flatten)]
     log: LogArgs,

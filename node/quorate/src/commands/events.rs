@@ -92,7 +92,7 @@ fn lost(error: ClientError, events: &Events) -> Failure {
 /// Writes a line now: whoever reads it may be waiting for it. Whether anybody still reads.
 fn write(line: &str) -> Result<bool, Failure> {
     let mut out = std::io::stdout().lock();
-    let written = writeln!(out, "{line}").and_then(|()| out.flush());
+    let written = writeln!(out, "{}", crate::escape::value(line)).and_then(|()| out.flush());
     match written {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::Asking;
 use crate::failure::Failure;
-use crate::render::{list, show, table, text};
+use crate::render::{list, show, table, text, time};
 
 /// What can be done with access keys.
 #[derive(Debug, Subcommand)]
@@ -81,13 +81,6 @@ fn keys_table(answer: &Value) -> String {
         &["KEY", "USER", "STATUS", "CREATED", "BY"],
         list(answer, "/accessKeys").iter().chain(one).map(row),
     )
-}
-
-/// Seconds since 1970, to the second.
-fn time(seconds: &Value) -> String {
-    let second = seconds.as_f64().map(|seconds| seconds as i64);
-    let time = second.and_then(|second| jiff::Timestamp::from_second(second).ok());
-    time.map_or_else(String::new, |time| time.to_string())
 }
 
 #[cfg(test)]

@@ -13,11 +13,13 @@ pub(crate) mod key;
 pub(crate) mod node;
 pub(crate) mod plan;
 pub(crate) mod recover;
+pub(crate) mod secret;
 pub(crate) mod server;
 pub(crate) mod service;
 pub(crate) mod status;
 pub(crate) mod task;
 pub(crate) mod upgrade;
+pub(crate) mod volume;
 pub(crate) mod why;
 
 use clap::Args;

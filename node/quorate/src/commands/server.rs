@@ -94,6 +94,10 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "SPAN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     lost_after: Option<String>,
+    /// A service's task without a health check counts as healthy after running this long [default: 40s]
+    #[arg(long, value_name = "SPAN")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    healthy_after: Option<String>,
     /// Tasks that rebalancing begins to move within a minute, over all services; 0: none [default: 10]
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]

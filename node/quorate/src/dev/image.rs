@@ -16,8 +16,6 @@ const PROGRAM: &str = "usr/bin/quorate";
 /// Where an executable looks for its loader: one of these, by the architecture. The loader is put into both.
 const LOADER_DIRECTORIES: [&str; 2] = ["lib", "lib64"];
 
-const BLOCK: usize = 512;
-
 /// The tar file.
 pub(crate) fn of(program: &Path) -> Result<Bytes, Failure> {
     let failed = |what: &Path| {
@@ -48,13 +46,11 @@ pub(crate) fn of(program: &Path) -> Result<Bytes, Failure> {
             library,
         ));
     }
-    let mut tar = Vec::new();
+    let mut tar = tar::Builder::new(Vec::new());
     for (name, path) in files {
         append(&mut tar, &name, &fs::read(&path).map_err(failed(&path))?).map_err(failed(&path))?;
     }
-    // Two empty blocks are the end.
-    tar.resize(tar.len() + 2 * BLOCK, 0);
-    Ok(tar.into())
+    Ok(tar.into_inner()?.into())
 }
 
 /// What a Dockerfile would say of the image.
@@ -81,33 +77,15 @@ fn libraries(maps: &str, program: &Path) -> BTreeSet<PathBuf> {
     paths.filter(is_library).collect()
 }
 
-/// One regular file in the ustar format, readable and executable by all.
-fn append(tar: &mut Vec<u8>, name: &str, content: &[u8]) -> io::Result<()> {
-    let mut header = [0_u8; BLOCK];
-    if name.len() > 100 || content.len() >= 0o77_777_777_777 {
-        return Err(io::Error::new(
-            io::ErrorKind::InvalidInput,
-            "its path or size is too long for a tar file",
-        ));
-    }
-    let mut put =
-        |at: usize, text: &str| header[at..at + text.len()].copy_from_slice(text.as_bytes());
-    put(0, name);
-    put(100, "0000755\0");
-    put(108, "0000000\0");
-    put(116, "0000000\0");
-    put(124, &format!("{:011o}\0", content.len()));
-    put(136, "00000000000\0");
-    // The checksum counts its own field as spaces.
-    put(148, "        ");
-    put(156, "0");
-    put(257, "ustar\x0000");
-    let sum: u32 = header.iter().map(|byte| u32::from(*byte)).sum();
-    header[148..156].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());
-    tar.extend_from_slice(&header);
-    tar.extend_from_slice(content);
-    tar.resize(tar.len().next_multiple_of(BLOCK), 0);
-    Ok(())
+/// One regular file, readable and executable by all.
+fn append(tar: &mut tar::Builder<Vec<u8>>, name: &str, content: &[u8]) -> io::Result<()> {
+    let mut header = tar::Header::new_gnu();
+    header.set_mode(0o755);
+    header.set_uid(0);
+    header.set_gid(0);
+    header.set_mtime(0);
+    header.set_size(content.len() as u64);
+    tar.append_data(&mut header, name, content)
 }
 
 #[cfg(test)]

@@ -13,21 +13,30 @@ use crate::logging::FILTER_DEFAULT;
 
 #[test]
 fn the_node_s_file_says_all_that_a_node_can_be_told() {
-    let config: quorate_server::Config = annotated(&server::ROLE, "node.toml");
+    let config: quorate_server::Config = annotated(
+        &server::ROLE,
+        "node.toml",
+        &quorate_server::Config::default(),
+    );
     config.check().unwrap();
 }
 
 #[test]
 fn the_agent_s_file_says_all_that_an_agent_can_be_told() {
-    let _: quorate_agent::Config = annotated(&agent::ROLE, "agent.toml");
+    // The packaged agent runs processes only if it is told to.
+    let packaged = quorate_agent::Config {
+        runtime: quorate_agent::RuntimeChoice::Docker,
+        ..quorate_agent::Config::default()
+    };
+    annotated(&agent::ROLE, "agent.toml", &packaged);
 }
 
 /// Holds a file of `deploy/` against the settings of a role, and gives what it says with every setting in force.
-fn annotated<C: Default + Serialize + DeserializeOwned>(role: &Role, name: &str) -> C {
+fn annotated<C: Serialize + DeserializeOwned>(role: &Role, name: &str, packaged: &C) -> C {
     let place = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy");
     let text = fs::read_to_string(place.join(name)).unwrap();
     let (shipped, log) = load_text::<C>(role, &text);
-    assert_eq!(table(&shipped), table(&C::default()), "{name}, as it is");
+    assert_eq!(table(&shipped), table(packaged), "{name}, as it is");
     assert_eq!(log, LogSettings::default(), "{name}, as it is");
 
     let full = in_force(&text);
@@ -45,7 +54,7 @@ fn annotated<C: Default + Serialize + DeserializeOwned>(role: &Role, name: &str)
     let (config, log) = load_text::<C>(role, &full);
     assert_eq!(log.log.as_deref(), Some(FILTER_DEFAULT), "log in {name}");
     // What has no value unless set is shown by an example.
-    let (config_said, defaults) = (table(&config), table(&C::default()));
+    let (config_said, defaults) = (table(&config), table(packaged));
     for (key, default) in defaults.iter().filter(|(_, default)| !is_empty(default)) {
         assert_eq!(config_said.get(key), Some(default), "{key} in {name}");
     }

@@ -2,6 +2,7 @@
 //! cluster to the next version when all its members know it.
 
 use std::io;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::ids::RequestId;
@@ -17,6 +18,10 @@ use super::start::StartError;
 
 /// The catalogue's entry for the version that the state on this disk has come to.
 pub(super) const CATALOGUED: &str = "state-version";
+
+/// Founders that start together record themselves well within this.
+const FIRST_VERSION_WAIT: Duration = Duration::from_secs(2);
+const FIRST_VERSION_POLL: Duration = Duration::from_millis(20);
 
 /// The log holds what this program does not know. To leave it out would make this node differ from the others for good.
 #[derive(Debug, thiserror::Error)]
@@ -92,5 +97,28 @@ pub(super) async fn raise(shared: &Shared) {
             ?outcome,
             "the state's version is not raised yet"
         ),
+    }
+}
+
+impl super::node::Consensus {
+    /// A new cluster begins at the first version and raises it once every founder has said what it knows. Waits for that, up to a few seconds,
+    /// unless an older program is a member: otherwise the first writes to a new cluster would be refused.
+    pub async fn await_first_version(&self, deadline: Instant) {
+        let is_settled = || {
+            let state = self.state();
+            state.version() > StateVersion::FIRST
+                || state
+                    .present_nodes()
+                    .any(|node| node.state_version == StateVersion::FIRST)
+        };
+        let waiting = async {
+            while !is_settled() {
+                raise(&self.shared).await;
+                tokio::time::sleep(FIRST_VERSION_POLL).await;
+            }
+        };
+        // A founder that has not started yet keeps the version where it is.
+        let _ = tokio::time::timeout_at(deadline.min(Instant::now() + FIRST_VERSION_WAIT), waiting)
+            .await;
     }
 }

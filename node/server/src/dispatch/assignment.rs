@@ -2,34 +2,57 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::documents::{ContainerSpec, HealthCheck, Launch, Overrides};
+use prost::Message as _;
+use quorate_core::documents::definition::features::ContainerFeatures;
+use quorate_core::documents::{ContainerSpec, HealthCheck, Overrides};
 use quorate_core::ids::TaskId;
 use quorate_core::state::{Container, DesiredStatus, PortBinding, Task};
-use quorate_core::{Realm, State};
+use quorate_core::{Realm, State, StateVersion};
 use quorate_proto::agent as wire;
+use serde_json::{Map, Value};
 
 use super::owed::Owed;
 
-/// Assignments in one delta: keeps a word far below what gRPC takes, even with the largest definitions.
-const ASSIGNMENTS_PER_DELTA: usize = 32;
+/// Encoded size at which a message is cut. On a slow link each message must arrive well within the time after which a node counts as silent.
+const PIECE_BYTES: usize = 32 << 10;
 
 /// Everything the agent must run or stop. `owed` is everything, as of a stream that has carried nothing.
-pub(super) fn full_set(state: &State, realm: &Realm, owed: &Owed) -> wire::FullSet {
-    wire::FullSet {
-        applied_index: state.applied_index(),
-        assignments: assignments(state, realm, &owed.told),
+/// An agent that accepts pieces gets several messages, others get one.
+pub(super) fn full_set(
+    state: &State,
+    realm: &Realm,
+    owed: &Owed,
+    accepts_pieces: bool,
+) -> Vec<wire::FullSet> {
+    let mut pieces = pieces(state, realm, &owed.told, accepts_pieces);
+    if !accepts_pieces || pieces.is_empty() {
+        pieces = vec![pieces.concat()];
     }
+    let count = pieces.len();
+    let messages = pieces
+        .into_iter()
+        .zip(1..)
+        .map(|(assignments, number)| wire::FullSet {
+            applied_index: state.applied_index(),
+            assignments,
+            more: number < count,
+        });
+    messages.collect()
 }
 
-/// What changed, in words of bounded size.
-pub(super) fn deltas(state: &State, realm: &Realm, owed: &Owed) -> Vec<wire::Delta> {
+/// What changed, in messages of bounded size.
+pub(super) fn deltas(
+    state: &State,
+    realm: &Realm,
+    owed: &Owed,
+    accepts_pieces: bool,
+) -> Vec<wire::Delta> {
     let applied_index = state.applied_index();
-    let told = owed
-        .told
-        .chunks(ASSIGNMENTS_PER_DELTA)
-        .map(|told| wire::Delta {
+    let told = pieces(state, realm, &owed.told, accepts_pieces)
+        .into_iter()
+        .map(|assignments| wire::Delta {
             applied_index,
-            assignments: assignments(state, realm, told),
+            assignments,
             forgotten_task_ids: Vec::new(),
         });
     let mut deltas: Vec<_> = told.collect();
@@ -43,9 +66,44 @@ pub(super) fn deltas(state: &State, realm: &Realm, owed: &Owed) -> Vec<wire::Del
     deltas
 }
 
-fn assignments(state: &State, realm: &Realm, told: &[(TaskId, bool)]) -> Vec<wire::Assignment> {
-    let tasks = told.iter().filter_map(|(id, _)| state.task(id));
-    tasks.map(|task| assignment(state, realm, task)).collect()
+/// The assignments in groups of about [`PIECE_BYTES`]. With `deduplicates`, tasks of one definition follow each other and only the first carries it.
+fn pieces(
+    state: &State,
+    realm: &Realm,
+    told: &[(TaskId, bool)],
+    deduplicates: bool,
+) -> Vec<Vec<wire::Assignment>> {
+    let mut tasks: Vec<&Task> = told.iter().filter_map(|(id, _)| state.task(id)).collect();
+    if deduplicates {
+        tasks.sort_by_key(|task| {
+            (
+                &task.definition,
+                task.overrides.text(),
+                task.service.as_ref().map(|member| member.deployment),
+            )
+        });
+    }
+    let (mut pieces, mut bytes) = (Vec::new(), PIECE_BYTES);
+    let mut previous: Option<wire::Assignment> = None;
+    for task in tasks {
+        let mut next = assignment(state, realm, task);
+        if deduplicates
+            && !previous
+                .as_ref()
+                .is_some_and(|previous| next.abbreviate(previous))
+        {
+            previous = Some(next.clone());
+        }
+        if bytes + next.encoded_len() > PIECE_BYTES {
+            pieces.push(Vec::new());
+            bytes = 0;
+        }
+        bytes += next.encoded_len();
+        if let Some(piece) = pieces.last_mut() {
+            piece.push(next);
+        }
+    }
+    pieces
 }
 
 fn assignment(state: &State, realm: &Realm, task: &Task) -> wire::Assignment {
@@ -54,12 +112,29 @@ fn assignment(state: &State, realm: &Realm, task: &Task) -> wire::Assignment {
         .expect("revisions are never removed: Invariant::TaskRefersToWhatExists");
     let overrides = Overrides::parse(&task.overrides.object())
         .expect("overrides are parsed before a task is placed");
-    let launch = Launch::new(&definition.spec, &overrides);
-    let containers = launch
-        .containers
-        .iter()
-        .zip(&task.containers)
-        .map(|(spec, placed)| container(realm, task, spec, placed));
+    let (launch, features) = (definition.launch(&overrides), definition.features());
+    let revision = task
+        .service
+        .as_ref()
+        .and_then(|member| state.revision(member.deployment));
+    let revision = revision.filter(|_| state.version() >= StateVersion::WORKLOADS);
+    let containers = launch.containers.iter().zip(&task.containers).enumerate();
+    let containers = containers.map(|(place, (spec, placed))| {
+        let mut container = container(realm, task, spec, placed);
+        if let Some(features) = features.containers.get(place) {
+            container.options_json = options_json(features, &overrides, &spec.name);
+            container.pins_digest = features.pins_image && revision.is_some();
+        }
+        let pinned = revision.and_then(|revision| revision.image_digests.get(&spec.name));
+        container.pinned_digest = pinned.cloned().unwrap_or_default();
+        container
+    });
+    let volumes = state
+        .instance(&task.instance)
+        .into_iter()
+        .flat_map(|one| &one.sticky_volumes);
+    let existing = volumes
+        .filter(|(name, volume)| volume.has_data && definition.spec.sticky_volumes.contains(name));
     wire::Assignment {
         task_id: task.id.to_string(),
         task_arn: realm.task(&task.cluster, task.id),
@@ -75,7 +150,32 @@ fn assignment(state: &State, realm: &Realm, task: &Task) -> wire::Assignment {
         group: task.group.clone(),
         incarnation: task.incarnation,
         known_status: task.last.as_str().to_owned(),
+        repeats_previous: false,
+        options_json: features.task_json.clone(),
+        existing_volumes: existing.map(|(name, _)| name.clone()).collect(),
+        service_name: task
+            .service
+            .as_ref()
+            .map(|member| member.name.to_string())
+            .unwrap_or_default(),
+        launch_type: task.launch_type.clone(),
     }
+}
+
+/// The container's options, with the environment files of its override if there are any.
+fn options_json(features: &ContainerFeatures, overrides: &Overrides, name: &str) -> String {
+    let mut all = overrides.container_overrides.iter();
+    let Some(change) =
+        all.find(|one| one.name.as_deref() == Some(name) && !one.environment_files.is_empty())
+    else {
+        return features.json.clone();
+    };
+    let mut options: Map<String, Value> = serde_json::from_str(&features.json).unwrap_or_default();
+    options.insert(
+        "environmentFiles".into(),
+        change.environment_files.clone().into(),
+    );
+    Value::Object(options).to_string()
 }
 
 fn container(
@@ -109,6 +209,7 @@ fn container(
         hostname: spec.hostname.clone(),
         health_check: spec.health_check.as_ref().map(health_check),
         gpus: signed(spec.gpus),
+        ..wire::Container::default()
     }
 }
 

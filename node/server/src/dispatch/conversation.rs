@@ -106,7 +106,7 @@ fn last_word(ending: &Ending) -> Option<Refused> {
     let code = match ending {
         Ending::Superseded => Code::Superseded,
         Ending::Gone => Code::Inactive,
-        Ending::Lapsed | Ending::Uncommitted(_) => Code::Retry,
+        Ending::Lapsed | Ending::Uncommitted(_) | Ending::Backlog => Code::Retry,
         Ending::Invalid(_) => Code::Invalid,
         Ending::Leaving | Ending::Parted | Ending::Silent | Ending::Stuck => return None,
     };
@@ -120,6 +120,7 @@ fn is_gone(ending: &Ending) -> bool {
         | Ending::Silent
         | Ending::Stuck
         | Ending::Uncommitted(_)
+        | Ending::Backlog
         | Ending::Invalid(_) => true,
         Ending::Leaving | Ending::Superseded | Ending::Gone | Ending::Lapsed => false,
     }

@@ -27,10 +27,12 @@ pub(super) struct Enrolled {
     pub(super) session: SessionId,
     pub(super) cluster: ClusterName,
     pub(super) incarnation: u64,
+    pub(super) accepts_pieces: bool,
 }
 
 /// Registers an agent. On return this node's state has the registration.
 pub(super) async fn enrol(desk: &Desk, register: Register) -> Result<Enrolled, Refused> {
+    let accepts_pieces = register.accepts_pieces;
     let fresh = entropy::mint().instance();
     let new = registration::parse(register, fresh, desk.node, &desk.realm)
         .map_err(|invalid| refused(Code::Invalid, invalid.to_string()))?;
@@ -51,6 +53,7 @@ pub(super) async fn enrol(desk: &Desk, register: Register) -> Result<Enrolled, R
         session: new.session,
         cluster: new.cluster,
         incarnation,
+        accepts_pieces,
     })
 }
 
@@ -91,8 +94,8 @@ async fn create_default(desk: &Desk, deadline: Instant) -> Result<(), Refused> {
         .map_err(|rejection| refusal(&rejection))
 }
 
-/// Waits until this node's own state has come as far as the registration.
-async fn catch_up(desk: &Desk, index: u64, deadline: Instant) -> Result<(), Refused> {
+/// Waits until this node's own state has come as far as `index`.
+pub(super) async fn catch_up(desk: &Desk, index: u64, deadline: Instant) -> Result<(), Refused> {
     let mut applied = desk.consensus.applied();
     let reached = timeout_at(deadline, applied.wait_for(|applied| *applied >= index)).await;
     match reached {
@@ -158,6 +161,9 @@ pub(super) fn refusal(rejection: &Rejection) -> Refused {
         | Rejection::ProviderInUse(_)
         | Rejection::TooManyWaiting(_)
         | Rejection::QueueMoved(_)
+        | Rejection::VolumeNotTied(_)
+        | Rejection::VolumeInUse { .. }
+        | Rejection::Transaction(_)
         | Rejection::TaskSet(_)
         | Rejection::AccessKey(_)
         | Rejection::Node(_) => {

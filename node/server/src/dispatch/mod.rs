@@ -9,6 +9,7 @@ mod enrol;
 mod owed;
 mod registration;
 mod report;
+mod requests;
 mod roster;
 mod session;
 mod submit;
@@ -31,6 +32,7 @@ use tokio_util::task::TaskTracker;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::consensus::Consensus;
+use crate::keychain::Keychain;
 use conversation::Conversation;
 use roster::Roster;
 
@@ -38,8 +40,8 @@ use roster::Roster;
 const STREAMS_MAX: usize = 20_000;
 /// Words on their way to one agent. An agent that does not take them in time is cut off and starts over elsewhere.
 const OUTBOX_WORDS: usize = 64;
-/// What one word of an agent may have: a full report of some ten thousand containers.
-const WORD_BYTES: usize = 4 << 20;
+/// What one word of an agent may have: agents of the first release send a full report in one message.
+const WORD_BYTES: usize = 16 << 20;
 
 /// A node's side of all conversations with agents. Clones are the same side.
 #[derive(Clone)]
@@ -51,6 +53,7 @@ pub struct Dispatch {
 struct Desk {
     consensus: Consensus,
     realm: Realm,
+    keychain: Arc<Keychain>,
     node: NodeId,
     roster: Roster,
     streams: Arc<Semaphore>,
@@ -64,10 +67,11 @@ impl Dispatch {
     /// Begins to follow the state, and serves agents once [`Dispatch::service`] is mounted; all of it runs on the caller's runtime,
     /// wherever the service is mounted.
     #[must_use]
-    pub fn new(consensus: Consensus, realm: Realm, node: NodeId) -> Self {
+    pub fn new(consensus: Consensus, realm: Realm, keychain: Arc<Keychain>, node: NodeId) -> Self {
         let desk = Arc::new(Desk {
             consensus,
             realm,
+            keychain,
             node,
             roster: Roster::default(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),

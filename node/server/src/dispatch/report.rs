@@ -14,11 +14,25 @@ const REASON_MAX_CHARS: usize = 1024;
 const OUTPUT_MAX_BYTES: usize = 1024;
 /// Ids and digests of engines have 64 hexadecimal digits and a prefix.
 const ENGINE_TEXT_MAX_CHARS: usize = 255;
-/// Containers of a task and ports of a container: ten times what a definition may have.
-const PARTS_MAX: usize = 100;
+/// Containers of a task: ten times what a definition may have.
+const CONTAINERS_MAX: usize = 100;
+/// Reported ports of one task that enter the log. With more, the task keeps the ports that were placed, which are the ones its agent uses.
+const BINDINGS_MAX: usize = 100;
+
+/// What the agent saw of one task. If that cannot be parsed, only the task's status is taken, or nothing; other tasks are not affected.
+pub(super) fn parse_or_salvage(seen: wire::TaskObserved) -> Option<TaskObserved> {
+    let essentials = seen.task_id.parse().ok().zip(task_status(&seen.status));
+    parse(seen).map(Some).unwrap_or_else(|Invalid(error)| {
+        tracing::warn!(
+            error = cut(&error, REASON_MAX_CHARS),
+            "ignoring the details of a task's report"
+        );
+        essentials.map(|(task, status)| TaskObserved::of(task, status))
+    })
+}
 
 /// What the agent saw of one task.
-pub(super) fn parse(seen: wire::TaskObserved) -> Result<TaskObserved, Invalid> {
+fn parse(mut seen: wire::TaskObserved) -> Result<TaskObserved, Invalid> {
     let task = seen
         .task_id
         .parse()
@@ -29,8 +43,19 @@ pub(super) fn parse(seen: wire::TaskObserved) -> Result<TaskObserved, Invalid> {
             seen.status
         ))
     })?;
-    if seen.containers.len() > PARTS_MAX {
+    if seen.containers.len() > CONTAINERS_MAX {
         return Err(Invalid(format!("task {task} has too many containers")));
+    }
+    if seen
+        .containers
+        .iter()
+        .map(|one| one.bindings.len())
+        .sum::<usize>()
+        > BINDINGS_MAX
+    {
+        seen.containers
+            .iter_mut()
+            .for_each(|one| one.bindings.clear());
     }
     let containers: Result<_, Invalid> = seen.containers.into_iter().map(container).collect();
     Ok(TaskObserved {
@@ -66,12 +91,6 @@ fn container(seen: wire::ContainerObserved) -> Result<ContainerObserved, Invalid
             )));
         }
     };
-    if seen.bindings.len() > PARTS_MAX {
-        return Err(Invalid(format!(
-            "container {} has too many ports",
-            seen.name
-        )));
-    }
     let bindings: Result<_, Invalid> = seen.bindings.into_iter().map(binding).collect();
     Ok(ContainerObserved {
         name: cut(&seen.name, ENGINE_TEXT_MAX_CHARS),
@@ -188,6 +207,25 @@ mod tests {
         assert_eq!(container.bindings[0].host.port, 61_000);
         assert_eq!(container.reason.len(), REASON_MAX_CHARS);
         assert_eq!(container.last_output, "\u{e9}".repeat(511) + "!");
+    }
+
+    #[test]
+    fn any_number_of_ports_can_be_reported() {
+        let mut many = seen();
+        many.containers[0].bindings = vec![many.containers[0].bindings[0].clone(); 3000];
+        let observed = parse(many).unwrap();
+        assert_eq!(observed.containers[0].exit_code, Some(137));
+        assert!(observed.containers[0].bindings.is_empty());
+    }
+
+    #[test]
+    fn a_malformed_container_still_lets_its_task_stop() {
+        let mut malformed = seen();
+        malformed.containers[0].status = "DEAD".into();
+        assert_eq!(
+            parse_or_salvage(malformed).unwrap().status,
+            TaskStatus::Stopped
+        );
     }
 
     #[test]

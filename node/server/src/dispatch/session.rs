@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Fuse, FusedFuture};
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use quorate_core::command::TaskObserved;
-use quorate_core::{Command, Item, Mint, Rejection, Reply};
-use quorate_proto::agent::{Ack, FromAgent, Nodes, Report, Welcome, from_agent};
+use quorate_core::{Command, Item, Mint, Rejection, Reply, StateVersion};
+use quorate_proto::agent::{Ack, FromAgent, Nodes, Report, Request, Response, Welcome, from_agent};
 use tokio::time::{Duration, Instant, sleep_until, timeout};
 use tonic::{Status, Streaming};
 
@@ -16,9 +17,9 @@ use super::conversation::Say;
 use super::enrol::Enrolled;
 use super::owed::{Sent, Standing, owed, owed_of, standing};
 use super::roster::{Entered, News};
-use super::submit::submit;
+use super::submit::{item, submit};
 use super::words::{HEARTBEAT, SILENCE, Word, as_ms, nodes};
-use super::{assignment, report};
+use super::{assignment, report, requests};
 use crate::consensus::ProposeError;
 use crate::entropy;
 
@@ -28,6 +29,10 @@ const REPORT_PATIENCE: Duration = Duration::from_secs(4);
 const TASKS_PER_COMMAND: usize = 25;
 /// Tasks that may wait while an earlier report is being committed: two full reports of the fullest instance.
 const TASKS_WAITING: usize = 20_000;
+/// Requests of one agent that are answered at once. Further ones are told to retry.
+const REQUESTS_MAX: usize = 256;
+/// Characters of a runtime's error that enter the log.
+const RUNTIME_ERROR_MAX_CHARS: usize = 255;
 
 /// Why a session ends.
 #[derive(Debug, thiserror::Error)]
@@ -48,6 +53,8 @@ pub(super) enum Ending {
     Lapsed,
     #[error("a report could not be committed: {0}")]
     Uncommitted(ProposeError),
+    #[error("too many reports wait to be committed")]
+    Backlog,
     #[error("{0}")]
     Invalid(String),
 }
@@ -63,6 +70,11 @@ pub(super) struct Session {
     reports: Reports,
     /// Of the ids under which reports are proposed.
     mint: Mint,
+    /// The last sign of life: a message from the agent, or its taking one that had to wait.
+    heard_at: Instant,
+    responses: FuturesUnordered<BoxFuture<'static, Response>>,
+    /// A change of the runtime's health that is being committed.
+    health_update: Fuse<BoxFuture<'static, ()>>,
 }
 
 impl Session {
@@ -77,6 +89,9 @@ impl Session {
             nodes: Nodes::default(),
             reports: Reports::default(),
             mint: entropy::mint(),
+            heard_at: Instant::now(),
+            responses: FuturesUnordered::new(),
+            health_update: Fuse::terminated(),
         }
     }
 
@@ -99,25 +114,25 @@ impl Session {
         let (desk, say) = (Arc::clone(&self.desk), self.say.clone());
         let mut leaving = pin!(desk.stop.cancelled());
         let mut parting = pin!(say.closed());
-        let mut heard_at = Instant::now();
-        let mut silence = pin!(sleep_until(heard_at + SILENCE));
+        let mut silence = pin!(sleep_until(self.heard_at + SILENCE));
         loop {
             tokio::select! {
                 () = &mut leaving => return Err(Ending::Leaving),
                 () = &mut parting => return Err(Ending::Parted),
                 () = &mut silence => {
-                    let due = heard_at + SILENCE;
+                    let due = self.heard_at + SILENCE;
                     if due <= Instant::now() {
                         return Err(Ending::Silent);
                     }
                     silence.as_mut().reset(due);
                 }
                 word = hear.message() => {
-                    heard_at = Instant::now();
                     self.take(word).await?;
                 }
                 news = self.entered.news() => self.tell(news).await?,
                 committed = &mut self.reports.committing => self.committed(committed).await?,
+                Some(response) = self.responses.next() => self.say(response).await?,
+                () = &mut self.health_update => {}
             }
         }
     }
@@ -146,8 +161,10 @@ impl Session {
         let all = owed(&state, self.me.instance, &sent);
         sent.note(&all);
         self.sent = sent;
-        let full = assignment::full_set(&state, &self.desk.realm, &all);
-        self.say(full).await
+        for piece in assignment::full_set(&state, &self.desk.realm, &all, self.me.accepts_pieces) {
+            self.say(piece).await?;
+        }
+        Ok(())
     }
 
     async fn tell(&mut self, news: News) -> Result<(), Ending> {
@@ -164,7 +181,8 @@ impl Session {
         }
         let changed = owed_of(&state, self.me.instance, &self.sent, &news.tasks);
         self.sent.note(&changed);
-        for delta in assignment::deltas(&state, &self.desk.realm, &changed) {
+        for delta in assignment::deltas(&state, &self.desk.realm, &changed, self.me.accepts_pieces)
+        {
             self.say(delta).await?;
         }
         Ok(())
@@ -174,9 +192,11 @@ impl Session {
         let Ok(Some(word)) = word else {
             return Err(Ending::Parted);
         };
-        self.desk.consensus.hear(&self.me.instance);
+        self.note_sign_of_life();
         match word.body {
-            Some(from_agent::Body::Heartbeat(heartbeat)) => {
+            Some(from_agent::Body::Request(request)) => self.take_request(request).await,
+            Some(from_agent::Body::Heartbeat(mut heartbeat)) => {
+                self.update_health(&std::mem::take(&mut heartbeat.runtime_error));
                 metrics::counter!("quorate_agent_heartbeats_total").increment(1);
                 if self.reports.acknowledged < self.reports.committed {
                     self.acknowledge().await?;
@@ -195,11 +215,55 @@ impl Session {
         }
     }
 
+    fn note_sign_of_life(&mut self) {
+        self.heard_at = Instant::now();
+        self.desk.consensus.hear(&self.me.instance);
+    }
+
+    /// Proposes the runtime's health if the state has another. Every heartbeat repeats it, so a failed proposal needs no retry.
+    fn update_health(&mut self, error: &str) {
+        let state = self.desk.consensus.state();
+        let is_recorded = state
+            .instance(&self.me.instance)
+            .is_none_or(|one| one.runtime_outage.is_none() == error.is_empty());
+        if is_recorded
+            || state.version() < StateVersion::WORKLOADS
+            || !self.health_update.is_terminated()
+        {
+            return;
+        }
+        let item = item(Command::SetRuntimeHealth {
+            instance: self.me.instance,
+            session: self.me.session,
+            error: (!error.is_empty())
+                .then(|| error.chars().take(RUNTIME_ERROR_MAX_CHARS).collect()),
+        });
+        self.health_update = commit(Arc::clone(&self.desk), vec![item])
+            .map(drop)
+            .boxed()
+            .fuse();
+    }
+
+    async fn take_request(&mut self, request: Request) -> Result<(), Ending> {
+        if self.responses.len() >= REQUESTS_MAX {
+            let busy = Response {
+                id: request.id,
+                error: "too many requests are in progress".into(),
+                retry: true,
+                ..Response::default()
+            };
+            return self.say(busy).await;
+        }
+        let response = requests::respond(Arc::clone(&self.desk), self.me.instance, request);
+        self.responses.push(response.boxed());
+        Ok(())
+    }
+
     async fn take_report(&mut self, report: Report) -> Result<(), Ending> {
         if report.seq <= self.reports.committed {
             return self.acknowledge().await;
         }
-        self.reports.add(report)?;
+        self.reports.add(report, &self.desk)?;
         self.commit_next().await
     }
 
@@ -263,8 +327,14 @@ impl Session {
 
     async fn say(&mut self, word: impl Into<Word>) -> Result<(), Ending> {
         let Word(word) = word.into();
+        let has_to_wait = self.say.capacity() == 0;
         match timeout(SILENCE, self.say.send(Ok(word))).await {
-            Ok(Ok(())) => Ok(()),
+            Ok(Ok(())) => {
+                if has_to_wait {
+                    self.note_sign_of_life();
+                }
+                Ok(())
+            }
             Ok(Err(_)) => Err(Ending::Parted),
             Err(_) => Err(Ending::Stuck),
         }
@@ -330,15 +400,19 @@ impl Default for Reports {
 
 impl Reports {
     /// Adds a report; one that is here already was only sent again.
-    fn add(&mut self, report: Report) -> Result<(), Ending> {
+    fn add(&mut self, report: Report, desk: &Desk) -> Result<(), Ending> {
         if report.seq <= self.newest {
             return Ok(());
         }
-        if self.waiting.len() + report.tasks.len() > TASKS_WAITING {
-            return Err(Ending::Invalid("too many tasks in one report".into()));
+        if self.waiting.len() > TASKS_WAITING {
+            return Err(Ending::Backlog);
         }
-        for seen in report.tasks {
-            let observed = report::parse(seen).map_err(|error| Ending::Invalid(error.0))?;
+        for mut observed in report
+            .tasks
+            .into_iter()
+            .filter_map(report::parse_or_salvage)
+        {
+            requests::redact(desk, &mut observed);
             self.waiting.push(observed);
         }
         self.newest = report.seq;

@@ -5,7 +5,9 @@ use std::time::Duration;
 use quorate_core::State;
 use quorate_proto::agent::refused::Code;
 use quorate_proto::agent::to_agent::Body;
-use quorate_proto::agent::{Ack, Delta, FullSet, Heartbeat, Nodes, Refused, ToAgent, Welcome};
+use quorate_proto::agent::{
+    Ack, Delta, FullSet, Heartbeat, Nodes, Refused, Response, ToAgent, Welcome,
+};
 
 /// How often an agent has to speak.
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -31,7 +33,9 @@ macro_rules! words {
     };
 }
 
-words!(Welcome, Refused, FullSet, Delta, Ack, Nodes, Heartbeat);
+words!(
+    Welcome, Refused, FullSet, Delta, Ack, Nodes, Heartbeat, Response
+);
 
 /// The last word of a stream.
 pub(super) fn refused(code: Code, message: impl Into<String>) -> Refused {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use quorate_core::Millis;
 use tokio::time::Instant;
 
+pub use crate::operations::Service;
 use crate::operations::exception::Exception;
 use crate::operations::{At, Shown};
 
@@ -28,62 +29,6 @@ pub struct Call {
     pub at: Option<At>,
     /// When the caller is told that time ran out; whatever is awaited for this call ends by then.
     pub deadline: Instant,
-}
-
-/// An AWS service that this control plane answers for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Service {
-    /// Amazon ECS, the reason why we are here.
-    Ecs,
-    /// AWS STS, of which clients need `GetCallerIdentity` to learn the account.
-    Sts,
-    /// AWS EC2, of which clients look at the machines behind container instances.
-    Ec2,
-    /// AWS Systems Manager, of which clients look at external instances.
-    Ssm,
-    /// Our own operations, such as `ListNodes`. They are signed for `ecs`; the prefix of their target tells them apart.
-    Quorate,
-}
-
-impl Service {
-    /// What stands before the dot in `X-Amz-Target` for our own operations.
-    pub const QUORATE_TARGET_PREFIX: &str = "Quorate_20261122";
-
-    /// The name in a signature's credential scope and in ARNs; of our own service, its name in the table of operations.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Ecs => "ecs",
-            Self::Sts => "sts",
-            Self::Ec2 => "ec2",
-            Self::Ssm => "ssm",
-            Self::Quorate => "quorate",
-        }
-    }
-
-    /// Whether its reads may look at the past.
-    pub(super) const fn has_a_past(self) -> bool {
-        match self {
-            Self::Ecs | Self::Quorate => true,
-            Self::Sts | Self::Ec2 | Self::Ssm => false,
-        }
-    }
-
-    /// The service with this name in a credential scope, if we answer for it.
-    pub fn named(name: &str) -> Option<Self> {
-        match name {
-            "ecs" => Some(Self::Ecs),
-            "sts" => Some(Self::Sts),
-            "ec2" => Some(Self::Ec2),
-            "ssm" => Some(Self::Ssm),
-            _ => None,
-        }
-    }
-}
-
-impl fmt::Display for Service {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
 }
 
 /// The verified identity behind a call. Only a listener that checked a signature makes one from outside data.

@@ -167,7 +167,8 @@ impl Gateway {
         call: &Call,
     ) -> Result<Answer, Exception> {
         let kind = operation.kind();
-        if call.at.is_some() && !(kind == Kind::Read && call.service.has_a_past()) {
+        if call.at.is_some() && !(kind == Kind::Read && call.service.supports_point_in_time_reads())
+        {
             return Err(Exception::invalid_parameter(format!(
                 "{} does not look at the past: call it without X-Quorate-At.",
                 operation.name
@@ -187,7 +188,7 @@ impl Gateway {
         }
     }
 
-    async fn here(&self, operation: &Operation, call: &Call) -> Result<Answer, Exception> {
+    async fn here(&self, operation: &'static Operation, call: &Call) -> Result<Answer, Exception> {
         self.operations
             .answer(operation, &request(call))
             .await

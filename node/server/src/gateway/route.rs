@@ -59,7 +59,7 @@ impl Route {
     pub(super) async fn attempt(
         &self,
         leadership: &Leadership,
-        operation: &Operation,
+        operation: &'static Operation,
         call: &Call,
     ) -> Tried {
         match &leadership.leader {
@@ -126,7 +126,7 @@ impl Route {
 }
 
 /// Tries here.
-async fn here(operations: &Operations, operation: &Operation, call: &Call) -> Tried {
+async fn here(operations: &Operations, operation: &'static Operation, call: &Call) -> Tried {
     match operations.change(operation, &request(call)).await {
         Ok(answer) => Tried::Answered(answer.map_or_else(Answer::from, Answer::from)),
         Err(Unsettled::NotLeader) => Tried::NotThere,

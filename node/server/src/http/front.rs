@@ -165,7 +165,9 @@ impl Front {
         if canonical_path(parts.uri.path()) != "/" {
             return Err(Refusal::no_such_path());
         }
-        let ask = seen.dialect.read(&parts.headers, body.bytes.clone())?;
+        let ask = seen
+            .dialect
+            .read(verified.service, &parts.headers, body.bytes.clone())?;
         seen.operation = Some(ask.operation);
         let call = Call {
             service: ask.service,

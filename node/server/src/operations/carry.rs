@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use quorate_core::ids::RequestId;
+use quorate_core::table::TransactionError;
 use quorate_core::{Command, Item, Policy, Realm, Rejection, Reply, State};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
@@ -133,19 +134,19 @@ impl Operations {
     /// Answers on this node's state as it is. Whoever wants a linearizable answer has waited for a barrier.
     pub async fn answer(
         &self,
-        operation: &Operation,
+        operation: &'static Operation,
         request: &Request,
     ) -> Result<Shown, Exception> {
         match operation.meaning {
             Meaning::Read(read) if request.at.is_none() => {
-                let input = Input::parse(operation.name, &request.body)?;
+                let input = Input::parse(operation, &request.body)?;
                 let state = self.consensus.state();
                 let body = read(&self.scene(&state, operation.name, request), input)?;
                 Ok(Shown::of(&state, body))
             }
             // A state of the past has to be made again.
             Meaning::Read(read) | Meaning::Reckon(read) => {
-                self.reckon(operation.name, read, request).await
+                self.reckon(operation, read, request).await
             }
             Meaning::Identity => Ok(Shown::without_state(callers::identity(&request.caller))),
             Meaning::Nodes => {
@@ -165,7 +166,7 @@ impl Operations {
     /// The same for an answer that may take seconds of work: where it holds up nobody, and few at once.
     async fn reckon(
         &self,
-        name: &'static str,
+        operation: &'static Operation,
         read: ReadFn,
         request: &Request,
     ) -> Result<Shown, Exception> {
@@ -173,20 +174,20 @@ impl Operations {
         let Ok(Ok(turn)) = waited else {
             return Err(Exception::new(
                 Kind::Throttling,
-                "Too much is being reckoned already; try again.",
+                "Too many expensive queries are running. Retry later.",
             ));
         };
         let (this, request) = (self.clone(), request.clone());
         let reckoned = self.consensus.aside(move || {
             let _turn = turn;
-            let input = Input::parse(name, &request.body)?;
+            let input = Input::parse(operation, &request.body)?;
             let state = past::state(&this.consensus, request.at)?;
-            let body = read(&this.scene(&state, name, &request), input)?;
+            let body = read(&this.scene(&state, operation.name, &request), input)?;
             Ok(Shown::of(&state, body))
         });
-        reckoned.await.unwrap_or_else(|error| {
-            Err(Exception::server(format!("It was not reckoned: {error}.")))
-        })
+        reckoned
+            .await
+            .unwrap_or_else(|error| Err(Exception::server(format!("The query failed: {error}."))))
     }
 
     /// Carries out a write, which this node does only if it leads.
@@ -223,7 +224,10 @@ impl Operations {
             };
             match self.carry_out(intent, request).await {
                 // What it was built on has moved: it is built anew.
-                Err(PlanError::Rejected(Rejection::ServiceMoved(_))) if tries < TRIES => {}
+                Err(PlanError::Rejected(
+                    Rejection::ServiceMoved(_)
+                    | Rejection::Transaction(TransactionError::Conflict(_)),
+                )) if tries < TRIES => {}
                 done => break done,
             }
         };
@@ -269,6 +273,7 @@ impl Operations {
         let term = self.consensus.leadership().borrow().term;
         if self.settled_term.load(Ordering::Acquire) < term {
             self.confirm(term, deadline).await?;
+            self.consensus.await_first_version(deadline).await;
             self.settled_term.fetch_max(term, Ordering::AcqRel);
         }
         Ok(term)
@@ -293,7 +298,7 @@ impl Operations {
         ask: impl FnOnce(&Scene<'_>, Input) -> Result<Intent, Exception>,
     ) -> Result<Intent, Exception> {
         let state = self.consensus.state();
-        let input = Input::parse(operation.name, &request.body)?;
+        let input = Input::parse(operation, &request.body)?;
         let scene = self.scene(&state, operation.name, request);
         if let Some(reply) = state.remembered(request.id) {
             let reply = reply.clone();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_core::arn::DefinitionReference;
 use quorate_core::documents::definition::DOCUMENT_MAX_BYTES;
-use quorate_core::documents::{DefinitionError, DefinitionSpec, Tag, Tags, tags};
+use quorate_core::documents::{DefinitionError, DefinitionSpec, NetworkMode, Tag, Tags, tags};
 use quorate_core::ids::{DefinitionId, Family};
 use quorate_core::state::{DefinitionStatus, FamilyRecord, TaskDefinition};
 use quorate_core::{Command, Reply};
@@ -76,19 +76,48 @@ pub(super) fn register(scene: &Scene<'_>, mut input: Input) -> Result<Intent, Ex
             "Invalid family: up to 255 letters, numbers, hyphens and underscores are allowed.",
         )
     })?;
-    let document = input.document();
-    if document.text().len() > DOCUMENT_MAX_BYTES {
+    if input.document().text().len() > DOCUMENT_MAX_BYTES {
         return Err(refusals::definition(&DefinitionError::TooLarge));
     }
     let spec =
         DefinitionSpec::parse(input.object()).map_err(|error| refusals::definition(&error))?;
+    fill_in(&mut input, &spec);
     Ok(Intent::Change(Command::RegisterDefinition {
         family,
-        document,
+        document: input.document(),
         spec: Arc::new(spec),
         tags: given,
         registered_by: scene.caller.arn.clone(),
     }))
+}
+
+/// Adds what ECS derives at registration. It is stored, so that definitions of earlier releases are described as they always were.
+fn fill_in(input: &mut Input, spec: &DefinitionSpec) {
+    let required = input
+        .object()
+        .get("requiresCompatibilities")
+        .and_then(Value::as_array);
+    let fits_fargate =
+        spec.network_mode == NetworkMode::Awsvpc && spec.cpu_units > 0 && spec.memory_mib > 0;
+    let is_fargate =
+        fits_fargate || required.is_some_and(|all| all.iter().any(|one| one == "FARGATE"));
+    let all = ["EXTERNAL", "EC2", "FARGATE"];
+    input.put("compatibilities", &all[..if is_fargate { 3 } else { 2 }]);
+    if !matches!(spec.network_mode, NetworkMode::Awsvpc | NetworkMode::Host) {
+        return;
+    }
+    let mut containers = input.take("containerDefinitions").unwrap_or_default();
+    let lists = containers
+        .as_array_mut()
+        .into_iter()
+        .flatten()
+        .filter_map(|one| one.get_mut("portMappings")?.as_array_mut());
+    for mapping in lists.flatten() {
+        if let Some(port) = mapping.get("containerPort").cloned() {
+            mapping["hostPort"] = port;
+        }
+    }
+    input.put("containerDefinitions", containers);
 }
 
 #[derive(Serialize)]

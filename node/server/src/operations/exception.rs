@@ -13,6 +13,8 @@ macro_rules! kinds {
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         pub enum Kind {
             $(#[doc = $doc] $variant,)*
+            /// An error of another service's model, by its code. Its status is 400.
+            Modeled(&'static str),
         }
 
         impl Kind {
@@ -21,12 +23,12 @@ macro_rules! kinds {
 
             /// The name that `__type` carries.
             pub const fn name(self) -> &'static str {
-                match self { $(Self::$variant => $name,)* }
+                match self { $(Self::$variant => $name,)* Self::Modeled(code) => code }
             }
 
             /// The HTTP status of the answer.
             pub const fn status(self) -> u16 {
-                match self { $(Self::$variant => $status,)* }
+                match self { $(Self::$variant => $status,)* Self::Modeled(_) => 400 }
             }
         }
     };
@@ -80,6 +82,11 @@ kinds! {
     Throttling = "ThrottlingException", 400, "Too many calls at once.";
     UnknownOperation = "UnknownOperationException", 400, "The service has no such operation.";
     UnrecognizedClient = "UnrecognizedClientException", 400, "The access key is not known.";
+}
+
+impl Kind {
+    /// What services other than ECS answer to input that breaks their model.
+    pub const VALIDATION: Self = Self::Modeled("ValidationException");
 }
 
 /// A refusal as the caller sees it.

@@ -202,7 +202,7 @@ fn update(scene: &Scene<'_>, cluster: &Cluster, mut change: Value) -> Result<Com
 /// The input of an operation that did not come through a listener.
 fn checked(operation: &str, input: &Value) -> Result<Input, Exception> {
     model::validate_input(operation, input)?;
-    Input::parse(operation, input.to_string().as_bytes())
+    Input::parse(super::find("ecs", operation)?, input.to_string().as_bytes())
 }
 
 fn command(intent: Intent) -> Result<Command, Exception> {

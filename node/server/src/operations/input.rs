@@ -7,22 +7,24 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
 
+use super::Operation;
 use super::exception::{Exception, Kind};
-use super::model;
 
 /// The input of one operation. The listener has checked its shape.
 #[derive(Debug, Clone)]
 pub(crate) struct Input(Map<String, Value>);
 
 impl Input {
-    /// Reads a body; an empty one is an empty object.
-    pub(crate) fn parse(operation: &str, body: &[u8]) -> Result<Self, Exception> {
+    /// Reads a body; an empty one is an empty object. Members that the operation's model lacks are dropped.
+    pub(crate) fn parse(operation: &Operation, body: &[u8]) -> Result<Self, Exception> {
         if body.is_empty() {
             return Ok(Self(Map::new()));
         }
         let unreadable = |error| Exception::new(Kind::Serialization, format!("{error}"));
         let mut input: Value = serde_json::from_slice(body).map_err(unreadable)?;
-        model::prune_input(operation, &mut input);
+        if let Some(model) = operation.model() {
+            model.prune_input(operation.name, &mut input);
+        }
         match input {
             Value::Object(object) => Ok(Self(object)),
             _ => Err(Exception::new(

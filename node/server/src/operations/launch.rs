@@ -18,7 +18,9 @@ use super::render::task::TaskJson;
 use super::render::{self, Failure};
 use super::strategy::{self, Item, LAUNCH_TYPE_DEFAULT, Launch};
 use super::tasks::TasksAnswer;
-use super::{Intent, Outcome, Scene, beyond, clusters, definitions, instances, network, refusals};
+use super::{
+    Intent, Outcome, Scene, clusters, definitions, instances, network, refusals, unsupported,
+};
 use crate::planner::{Place, RunAsk};
 
 /// ECS: tasks of one RunTask.
@@ -86,7 +88,8 @@ pub(super) fn run(scene: &Scene<'_>, mut input: Input) -> Result<Intent, Excepti
     if launch.strategy.is_empty() && live.next().is_none() {
         return Err(Exception::no_container_instances());
     }
-    let mut ask = wanted.ask(cluster, definition, launch)?;
+    unsupported::check_sticky(definition, count == 1)?;
+    let mut ask = wanted.ask(scene, cluster, definition, launch)?;
     (ask.count, ask.token) = (count, token);
     Ok(Intent::Run {
         ask: Box::new(ask),
@@ -111,7 +114,8 @@ pub(super) fn start(scene: &Scene<'_>, input: Input) -> Result<Intent, Exception
         launch_type: LAUNCH_TYPE_DEFAULT.to_owned(),
         strategy: Vec::new(),
     };
-    let mut ask = wanted.ask(cluster, definition, launch)?;
+    unsupported::check_sticky(definition, chosen.len() <= 1)?;
+    let mut ask = wanted.ask(scene, cluster, definition, launch)?;
     (ask.count, ask.place) = (chosen.len(), Place::On(chosen));
     Ok(Intent::Run {
         ask: Box::new(ask),
@@ -280,15 +284,17 @@ impl Wanted {
     /// The ask for one task anywhere.
     fn ask(
         self,
+        scene: &Scene<'_>,
         cluster: &Cluster,
         definition: &TaskDefinition,
         launch: Launch,
     ) -> Result<RunAsk, Exception> {
-        if let Some(what) = beyond::of(definition) {
-            return Err(refusals::unsupported(&what));
-        }
+        unsupported::check_runnable(scene, definition)?;
         network::check(definition, self.network_configuration.as_ref())?;
         let overrides = TaskOverrides::parse(&self.overrides, &definition.spec)?;
+        if overrides.parsed.changes_meaning_between_releases() {
+            unsupported::check_nodes(scene)?;
+        }
         let (constraints, strategies) = self.placement.of_service()?;
         let group = self.group.clone().filter(|group| !group.is_empty());
         let rules = self.placement.rules(&definition.spec)?;

@@ -1,12 +1,9 @@
-//! What each operation means. [`TABLE`] has all of them on one page; what stands in it are plain functions of state and input, and
-//! the little that waits is in `carry`. Called by `gateway`.
-//!
-//! A new operation: its function in the file of its noun, its row in the table, its tests beside the others.
+//! The handlers of the API: plain functions of state and input. `registry` lists the services, this file the operations of ECS and Quorate's own.
+//! The part that waits is in `carry`. Called by `gateway`.
 
 mod access_keys;
 mod agent_calls;
 mod attributes;
-mod beyond;
 mod callers;
 mod capacity;
 mod carry;
@@ -32,16 +29,24 @@ mod page;
 mod past;
 mod placement;
 mod protection;
+mod records;
 mod refusals;
+mod registry;
 mod render;
 mod rollouts;
+mod secrets;
 mod services;
 mod settings;
 mod side;
+mod ssm;
 mod strategy;
 mod tags;
+mod task_secrets;
 mod tasks;
+mod typed;
+mod unsupported;
 mod upgrade;
+mod volumes;
 
 use bytes::Bytes;
 use quorate_core::ids::{ClusterName, NodeId, RequestId};
@@ -51,6 +56,7 @@ use quorate_core::{Command, Millis, Policy, Realm, Reply, State};
 
 use self::exception::Exception;
 use self::input::Input;
+use self::registry::ServiceDefinition;
 use self::render::Failure;
 use self::services::task_sets;
 use crate::consensus::History;
@@ -63,8 +69,11 @@ pub use self::carry::{Operations, Request, Shown, Unsettled};
 pub(crate) use self::members::Welcome;
 pub(crate) use self::nodes::here as node_here;
 pub(crate) use self::past::moment;
+pub(crate) use self::protection::protect_task;
+pub use self::registry::{Protocol, Service, find};
 pub(crate) use self::render::event_shown;
 pub(crate) use self::side::session::{Session, secret as session_secret};
+pub(crate) use self::task_secrets::resolve as resolve_secret;
 pub use crate::consensus::At;
 
 /// One operation: a row of the table.
@@ -101,7 +110,57 @@ enum Meaning {
 
 use Meaning::{Govern, Identity, Nodes, Read, Reckon, Upgrade, Write};
 
-const TABLE: &[Operation] = &[
+const ECS: ServiceDefinition = ServiceDefinition {
+    name: "ecs",
+    signing_name: "ecs",
+    protocol: Protocol::Json {
+        target_prefix: "AmazonEC2ContainerServiceV20141113",
+    },
+    model: || Some(model::ecs()),
+    operations: ECS_OPERATIONS,
+};
+
+const STS: ServiceDefinition = ServiceDefinition {
+    name: "sts",
+    signing_name: "sts",
+    protocol: Protocol::Query,
+    model: || None,
+    operations: &[
+        row("sts", "GetCallerIdentity", Identity),
+        row("sts", "AssumeRole", Read(side::sts::assume_role)),
+    ],
+};
+
+const EC2: ServiceDefinition = ServiceDefinition {
+    name: "ec2",
+    signing_name: "ec2",
+    protocol: Protocol::Ec2Query,
+    model: || None,
+    operations: &[
+        row(
+            "ec2",
+            "DescribeInstances",
+            Read(side::ec2::describe_instances),
+        ),
+        row(
+            "ec2",
+            "DescribeNetworkInterfaces",
+            Read(side::ec2::describe_network_interfaces),
+        ),
+    ],
+};
+
+const QUORATE: ServiceDefinition = ServiceDefinition {
+    name: "quorate",
+    signing_name: "ecs",
+    protocol: Protocol::Json {
+        target_prefix: Service::QUORATE_TARGET_PREFIX,
+    },
+    model: || None,
+    operations: QUORATE_OPERATIONS,
+};
+
+const ECS_OPERATIONS: &[Operation] = &[
     // Clusters.
     ecs("CreateCluster", Write(clusters::create, clusters::created)),
     ecs("DeleteCluster", Write(clusters::delete, clusters::deleted)),
@@ -246,24 +305,9 @@ const TABLE: &[Operation] = &[
         Write(settings::delete, settings::changed),
     ),
     ecs("ListAccountSettings", Read(settings::list)),
-    // Other services, and our own.
-    row("sts", "GetCallerIdentity", Identity),
-    row("sts", "AssumeRole", Read(side::sts::assume_role)),
-    row(
-        "ec2",
-        "DescribeInstances",
-        Read(side::ec2::describe_instances),
-    ),
-    row(
-        "ec2",
-        "DescribeNetworkInterfaces",
-        Read(side::ec2::describe_network_interfaces),
-    ),
-    row(
-        "ssm",
-        "DescribeInstanceInformation",
-        Read(side::ssm::describe),
-    ),
+];
+
+const QUORATE_OPERATIONS: &[Operation] = &[
     row("quorate", "ListNodes", Nodes),
     row("quorate", "DescribeUpgrade", Upgrade),
     #[cfg(feature = "next-version")]
@@ -310,6 +354,17 @@ const TABLE: &[Operation] = &[
         Write(access_keys::delete, access_keys::changed),
     ),
     row("quorate", "DescribeTaskOutput", Read(output::describe)),
+    row("quorate", "ListVolumes", Read(volumes::list)),
+    row(
+        "quorate",
+        "ReleaseVolume",
+        Write(volumes::release, volumes::released),
+    ),
+    row(
+        "quorate",
+        "ValidateTaskDefinition",
+        Read(unsupported::validate),
+    ),
     row("quorate", "DescribeChanges", Reckon(changes::describe)),
     row("quorate", "DescribePlacement", Reckon(explain::describe)),
     row("quorate", "DescribePlan", Reckon(forecast::describe)),
@@ -347,19 +402,6 @@ impl Operation {
             Identity | Nodes | Upgrade => Kind::Here,
         }
     }
-}
-
-/// The operation of that name. One that ECS has and Quorate has not says so by name.
-pub fn find(service: &str, name: &str) -> Result<&'static Operation, Exception> {
-    let row = TABLE
-        .iter()
-        .find(|row| row.service == service && row.name == name);
-    row.ok_or_else(|| match model::operation(name) {
-        // Quorate's own agent is updated like any other program of its machine.
-        Some(name @ "UpdateContainerAgent") if service == "ecs" => Exception::of_agents(name),
-        Some(name) if service == "ecs" => Exception::unsupported(name),
-        _ => Exception::unknown_operation(name),
-    })
 }
 
 /// What an operation looks at.

@@ -29,6 +29,9 @@ struct Answer<'a> {
 struct Told<'a> {
     task_arn: String,
     containers: Vec<Printed<'a>>,
+    /// Members of the task's definition that it runs without.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    not_applied: Vec<&'a str>,
 }
 
 #[derive(Serialize)]
@@ -63,8 +66,14 @@ pub(super) fn describe(scene: &Scene<'_>, input: Input) -> Result<Bytes, Excepti
     Ok(render::body(&answer))
 }
 
-fn told<'a>(scene: &Scene<'_>, task: &'a Task) -> Told<'a> {
+fn told<'a>(scene: &Scene<'a>, task: &'a Task) -> Told<'a> {
+    let instance = scene.state.instance(&task.instance);
+    let has_attribute = |name: &str| instance.is_some_and(|one| one.attribute(name).is_some());
+    let definition = scene.state.definition(&task.definition);
     Told {
+        not_applied: definition
+            .map(|one| one.features().not_applied(has_attribute))
+            .unwrap_or_default(),
         task_arn: scene.realm.task(&task.cluster, task.id),
         containers: task.containers.iter().map(printed).collect(),
     }

@@ -2,18 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_core::documents::definition::features::set_members;
+use quorate_core::documents::definition::{check_s3_arn, cpu_units, memory_mib};
 use quorate_core::documents::overrides::OVERRIDES_MAX_CHARS;
 use quorate_core::documents::{ContainerSpec, DefinitionSpec, Document, Overrides};
 use serde_json::{Map, Value};
 
 use super::exception::Exception;
 use super::input::unreadable;
-use super::{beyond, refusals};
+use super::refusals;
 
 /// Members of the task's overrides that no agent can honour yet.
 const TASK_UNSUPPORTED: &[&str] = &["inferenceAcceleratorOverrides", "ephemeralStorage"];
 /// The same of one container's overrides.
-const CONTAINER_UNSUPPORTED: &[&str] = &["environmentFiles", "resourceRequirements"];
+const CONTAINER_UNSUPPORTED: &[&str] = &["resourceRequirements"];
 
 /// Overrides that fit their definition.
 pub(super) struct TaskOverrides {
@@ -37,6 +39,7 @@ impl TaskOverrides {
         let parsed = Overrides::parse(given).map_err(|error| unreadable("overrides", &error))?;
         check_names(&parsed, definition)?;
         check_sizes(&parsed)?;
+        check_files(&parsed)?;
         refuse_unsupported(given)?;
         Ok(Self { document, parsed })
     }
@@ -68,19 +71,31 @@ fn check_names(overrides: &Overrides, definition: &DefinitionSpec) -> Result<(),
     Ok(())
 }
 
-/// Task-level sizes are texts with plain numbers here: units are for definitions.
+/// Task-level sizes are written as in a definition.
 fn check_sizes(overrides: &Overrides) -> Result<(), Exception> {
-    for (what, size) in [("cpu", &overrides.cpu), ("memory", &overrides.memory)] {
-        if let Some(text) = size
-            .as_deref()
-            .filter(|text| text.trim().parse::<u32>().is_err())
-        {
+    let cpu = overrides.cpu.as_deref().map(cpu_units);
+    let memory = overrides.memory.as_deref().map(memory_mib);
+    for (what, size) in [("cpu", cpu), ("memory", memory)] {
+        let size = size
+            .transpose()
+            .map_err(|error| Exception::invalid_parameter(error.to_string()))?;
+        if let Some(size) = size.filter(|size| u32::try_from(*size).is_err()) {
             return Err(Exception::invalid_parameter(format!(
-                "Invalid '{what}' setting for task: {text}."
+                "Invalid '{what}' setting for task: {size}."
             )));
         }
     }
     Ok(())
+}
+
+fn check_files(overrides: &Overrides) -> Result<(), Exception> {
+    let mut files = overrides
+        .container_overrides
+        .iter()
+        .flat_map(|one| &one.environment_files);
+    let checked =
+        files.try_for_each(|file| check_s3_arn(file["value"].as_str().unwrap_or_default()));
+    checked.map_err(Exception::invalid_parameter)
 }
 
 fn refuse_unsupported(given: &Map<String, Value>) -> Result<(), Exception> {
@@ -89,8 +104,8 @@ fn refuse_unsupported(given: &Map<String, Value>) -> Result<(), Exception> {
         .into_iter()
         .flatten()
         .filter_map(Value::as_object);
-    let of_task = beyond::said(given, TASK_UNSUPPORTED);
-    let mut of_containers = containers.filter_map(|one| beyond::said(one, CONTAINER_UNSUPPORTED));
+    let of_task = set_members(given, TASK_UNSUPPORTED).next();
+    let mut of_containers = containers.flat_map(|one| set_members(one, CONTAINER_UNSUPPORTED));
     match of_task.or_else(|| of_containers.next()) {
         Some(member) => Err(refusals::unsupported(&format!("{member} in overrides"))),
         None => Ok(()),

@@ -21,8 +21,9 @@ const PAGE_MAX: usize = 100;
 /// What of a token is the seal: 128 bits of HMAC-SHA256 (RFC 2104, section 5).
 const SEAL_BYTES: usize = 16;
 
-const MAX_RESULTS: &str = "maxResults";
-const NEXT_TOKEN: &str = "nextToken";
+/// The paging members, as ECS spells them and as other services do.
+const MAX_RESULTS: [&str; 2] = ["maxResults", "MaxResults"];
+const NEXT_TOKEN: [&str; 2] = ["nextToken", "NextToken"];
 
 /// Which page a caller asks for.
 pub(super) struct Paging {
@@ -53,8 +54,11 @@ impl Paging {
     /// What a call's input asks for.
     pub(super) fn of(scene: &Scene<'_>, input: &Input) -> Result<Self, Exception> {
         let mut rest = input.clone();
-        let max_results = rest.take(MAX_RESULTS).and_then(|number| number.as_i64());
-        let token = rest.take(NEXT_TOKEN);
+        let max_results = MAX_RESULTS
+            .iter()
+            .find_map(|name| rest.take(name))
+            .and_then(|number| number.as_i64());
+        let token = NEXT_TOKEN.iter().find_map(|name| rest.take(name));
         let key = scene.keychain.derive("page tokens");
         let mut seal = Hmac::new_from_slice(&key).expect("HMAC takes a key of any length");
         seal.update(scene.operation.as_bytes());

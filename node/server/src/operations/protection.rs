@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use quorate_core::state::{Cluster, DesiredStatus, Task};
-use quorate_core::{Command, Reply};
+use quorate_core::{Command, Reply, State};
 use serde::{Deserialize, Serialize};
 
 use super::exception::Exception;
@@ -33,14 +33,7 @@ struct Update {
 pub(super) fn update(scene: &Scene<'_>, input: Input) -> Result<Intent, Exception> {
     let update: Update = input.read()?;
     check_list("Tasks", &update.tasks, UPDATED_MAX)?;
-    let minutes = update.expires_in_minutes.unwrap_or(MINUTES);
-    let minutes = u64::try_from(minutes)
-        .ok()
-        .filter(|_| (1..=MINUTES_MAX).contains(&minutes))
-        .ok_or_else(|| {
-            let text = format!("expiresInMinutes must be between 1 and {MINUTES_MAX}.");
-            Exception::invalid_parameter(text)
-        })?;
+    let duration_ms = duration_ms(update.expires_in_minutes)?;
     let cluster = clusters::existing(scene, update.cluster.as_deref())?;
     let (mut found, mut failures) = members(scene, cluster, &update.tasks)?;
     if update.protection_enabled {
@@ -52,9 +45,47 @@ pub(super) fn update(scene: &Scene<'_>, input: Input) -> Result<Intent, Exceptio
     }
     let command = Command::ProtectTasks {
         tasks: found.iter().map(|task| task.id).collect(),
-        for_ms: update.protection_enabled.then_some(minutes * 60_000),
+        for_ms: update.protection_enabled.then_some(duration_ms),
     };
     Ok(Intent::ChangeSome { command, failures })
+}
+
+const NOT_VALID: (&str, &str) = (
+    "TASK_NOT_VALID",
+    "The task does not run, or no service started it.",
+);
+const BLOCKED: (&str, &str) = (
+    "DEPLOYMENT_BLOCKED",
+    "The service would have more protected tasks than it wants tasks.",
+);
+
+fn duration_ms(minutes: Option<i64>) -> Result<u64, Exception> {
+    match minutes.unwrap_or(MINUTES) {
+        minutes @ 1..=MINUTES_MAX => Ok(minutes.unsigned_abs() * 60_000),
+        _ => Err(Exception::invalid_parameter(format!(
+            "expiresInMinutes must be between 1 and {MINUTES_MAX}."
+        ))),
+    }
+}
+
+/// UpdateTaskProtection for a live task that asks through its agent: the command, or the reason and detail of the failure.
+pub(crate) fn protect_task(
+    state: &State,
+    task: &Task,
+    is_enabled: bool,
+    minutes: Option<i64>,
+) -> Result<Result<Command, (&'static str, &'static str)>, Exception> {
+    let duration_ms = duration_ms(minutes)?;
+    Ok(if task.service.is_none() {
+        Err(NOT_VALID)
+    } else if is_enabled && is_blocked(state, task, &[]) {
+        Err(BLOCKED)
+    } else {
+        Ok(Command::ProtectTasks {
+            tasks: vec![task.id],
+            for_ms: is_enabled.then_some(duration_ms),
+        })
+    })
 }
 
 /// Those of the named tasks that live and belong to a service; why the others are not among them.
@@ -72,8 +103,8 @@ fn members<'a>(
             (Some(_), Some(task)) => found.push(task),
             (Some(id), None) => failures.push(Failure {
                 arn: scene.realm.task(&cluster.name, id),
-                reason: "TASK_NOT_VALID".into(),
-                detail: Some("The task does not run, or no service started it.".into()),
+                reason: NOT_VALID.0.into(),
+                detail: Some(NOT_VALID.1.into()),
             }),
             (None, _) => {
                 failures.push(Failure::missing_in(
@@ -96,13 +127,11 @@ fn protectable<'a>(
 ) -> Vec<&'a Task> {
     let mut allowed = Vec::new();
     for task in found {
-        if is_blocked(scene, task, &allowed) {
+        if is_blocked(scene.state, task, &allowed) {
             failures.push(Failure {
                 arn: scene.realm.task(&task.cluster, task.id),
-                reason: "DEPLOYMENT_BLOCKED".into(),
-                detail: Some(
-                    "The service would have more protected tasks than it wants tasks.".into(),
-                ),
+                reason: BLOCKED.0.into(),
+                detail: Some(BLOCKED.1.into()),
             });
         } else {
             allowed.push(task);
@@ -113,14 +142,14 @@ fn protectable<'a>(
 
 /// Whether as many other tasks of its service are protected, or about to be, as the service wants (ECS): with one more it could
 /// neither be scaled in nor deployed.
-fn is_blocked(scene: &Scene<'_>, task: &Task, allowed: &[&Task]) -> bool {
+fn is_blocked(state: &State, task: &Task, allowed: &[&Task]) -> bool {
     let key = task.service_key();
-    let Some(service) = key.and_then(|key| scene.state.service(&key)) else {
+    let Some(service) = key.and_then(|key| state.service(&key)) else {
         return false;
     };
-    let now = scene.state.now();
+    let now = state.now();
     let is_allowed = |one: &Task| allowed.iter().any(|other| other.id == one.id);
-    let others = scene.state.live_tasks_of(&service.key).filter(|one| {
+    let others = state.live_tasks_of(&service.key).filter(|one| {
         one.id != task.id
             && one.desired == DesiredStatus::Running
             && (one.is_protected(now) || is_allowed(one))

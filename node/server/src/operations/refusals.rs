@@ -5,6 +5,7 @@ use quorate_core::command::{Missed, TaskSetRejection};
 use quorate_core::documents::{DefinitionError, StrategyError, TagError};
 use quorate_core::ids::{ClusterName, InstanceId, TaskId};
 use quorate_core::placement::Refused;
+use quorate_core::table::TransactionError;
 use quorate_core::{Realm, Rejection, State};
 
 use super::exception::{Exception, Kind};
@@ -28,6 +29,7 @@ pub(super) fn token_conflict(tasks: &[TaskId], state: &State, realm: &Realm) -> 
 }
 
 /// What the replicated state refused.
+#[expect(clippy::too_many_lines, reason = "one arm for each rejection")]
 pub(super) fn rejection(rejection: &Rejection, state: &State, realm: &Realm) -> Exception {
     match rejection {
         Rejection::ClusterNotFound(_) => Exception::cluster_not_found(),
@@ -103,6 +105,19 @@ pub(super) fn rejection(rejection: &Rejection, state: &State, realm: &Realm) -> 
         | Rejection::ProviderNotAttached { .. }
         | Rejection::ProviderInUse(_)
         | Rejection::TooManyWaiting(_) => capacity(rejection),
+        Rejection::VolumeNotTied(name) => Exception::new(
+            Kind::ResourceNotFound,
+            format!("No sticky volume {name} is tied to a container instance of this cluster."),
+        ),
+        Rejection::VolumeInUse { name, task } => Exception::new(
+            Kind::ResourceInUse,
+            format!("Task {task} mounts the volume {name}. Stop it, or drain its instance, first."),
+        ),
+        Rejection::Transaction(error @ TransactionError::Conflict(_)) => Exception::new(
+            Kind::Throttling,
+            format!("{error}. Nothing was changed; retry."),
+        ),
+        Rejection::Transaction(error) => Exception::new(Kind::ResourceInUse, format!("{error}.")),
         Rejection::TaskSet(rejection) => task_set(rejection),
         Rejection::AccessKey(rejection) => super::access_keys::refused(rejection),
         Rejection::Node(rejection) => Exception::invalid_parameter(format!("{rejection}.")),

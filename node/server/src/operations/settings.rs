@@ -1,7 +1,7 @@
 //! PutAccountSetting, PutAccountSettingDefault, DeleteAccountSetting, ListAccountSettings.
 //!
-//! Of ECS's settings one changes what Quorate does: containerInsights, which new clusters begin with. The others are listed with the value
-//! that holds here, and can be set to that value only: nothing is accepted and then ignored.
+//! Of ECS's settings one changes what Quorate does: containerInsights, which new clusters begin with. The others have no meaning
+//! here; they are stored and returned, so that Terraform can manage them.
 
 use bytes::Bytes;
 use quorate_core::{Command, Reply};
@@ -11,7 +11,7 @@ use super::exception::Exception;
 use super::input::Input;
 use super::page::{Order, Paging};
 use super::render;
-use super::{Intent, Outcome, Scene, refusals};
+use super::{Intent, Outcome, Scene};
 
 /// ECS: settings on a page.
 const PAGE: usize = 10;
@@ -30,12 +30,17 @@ const SETTINGS: &[Setting] = &[
     one(CONTAINER_INSIGHTS, "disabled", &["enabled", "enhanced"]),
     one("containerInstanceLongArnFormat", "enabled", &["disabled"]),
     one("defaultLogDriverMode", "non-blocking", &["blocking"]),
+    one("dualStackIPv6", "enabled", &["disabled"]),
     one("fargateEventWindows", "disabled", &["enabled"]),
     one("fargateFIPSMode", "disabled", &["enabled"]),
     one("fargateTaskRetirementWaitPeriod", "7", &["0", "14"]),
     one("guardDutyActivate", "off", &["on"]),
     one("serviceLongArnFormat", "enabled", &["disabled"]),
-    one("tagResourceAuthorization", "off", &["on"]),
+    one(
+        "tagResourceAuthorization",
+        "off",
+        &["on", "disabled", "enabled"],
+    ),
     one("taskLongArnFormat", "enabled", &["disabled"]),
 ];
 
@@ -87,18 +92,14 @@ pub(super) fn delete(scene: &Scene<'_>, input: Input) -> Result<Intent, Exceptio
 fn change(asked: &Asked, principal: Option<String>) -> Result<Intent, Exception> {
     let setting = known(asked.name.as_deref())?;
     let value = asked.value.as_deref().unwrap_or_default();
-    let can_be = setting.name == CONTAINER_INSIGHTS || value == setting.otherwise;
     if setting.name.ends_with("LongArnFormat") && value == "disabled" {
         // ECS's words, by which Terraform knows that there is nothing to put back.
         return Err(Exception::invalid_parameter(
             "You can no longer disable Long Arn settings",
         ));
     }
-    if !can_be && setting.others.contains(&value) {
-        let text = format!("Account setting {} {value}", setting.name);
-        return Err(refusals::unsupported(&text));
-    }
-    if value != setting.otherwise && !setting.others.contains(&value) {
+    // Terraform sets any setting to "disabled" when it destroys the resource.
+    if value != setting.otherwise && value != "disabled" && !setting.others.contains(&value) {
         return Err(Exception::invalid_parameter(format!(
             "The value of account setting {} can be {} or {}.",
             setting.name,

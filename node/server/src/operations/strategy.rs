@@ -97,7 +97,6 @@ pub(super) fn launch(
         strategy: Vec::new(),
     };
     if let Some(launch_type) = launch_type {
-        check_fargate(cluster, launch_type)?;
         return Ok(by_type(launch_type));
     }
     let mut strategy = read_weighed(scene, items)?;
@@ -201,22 +200,6 @@ pub(super) const OTHER_PLATFORM: &str = "platformVersion other than LATEST and 1
 /// Whether it is ECS's newest for FARGATE, by number or as such. It changes nothing here, so it may be said of any launch type.
 pub(super) fn is_known_platform(version: &str) -> bool {
     matches!(version, "" | "LATEST" | "1.4.0")
-}
-
-/// FARGATE runs on what the cluster has for it.
-fn check_fargate(cluster: &Cluster, launch_type: &str) -> Result<(), Exception> {
-    let has_it = cluster
-        .capacity
-        .providers
-        .contains(&ProviderName::fargate());
-    if launch_type != ProviderName::FARGATE || has_it {
-        return Ok(());
-    }
-    Err(Exception::invalid_parameter(format!(
-        "Cluster {name} has no capacity for launch type FARGATE. Give it some with put-cluster-capacity-providers --cluster {name} \
-         --capacity-providers FARGATE --default-capacity-provider-strategy [], and try again.",
-        name = cluster.name,
-    )))
 }
 
 /// ECS: a definition that says what it is compatible with runs on nothing else. Where a caller leaves the launch type to us, it is ours.

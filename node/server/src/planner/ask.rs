@@ -1,7 +1,7 @@
 //! What the planner is asked for, and how a placement becomes a command. Pure.
 
 use quorate_core::command::{Asked, ClientToken, Missed, NewTask, NewWaiting, Wish};
-use quorate_core::documents::{Document, Launch, Overrides, StrategyItem, Tags};
+use quorate_core::documents::{Document, Overrides, StrategyItem, Tags};
 use quorate_core::ids::{ClusterName, DefinitionId, InstanceId, RequestId};
 use quorate_core::placement::{Need, Order, Refused, Rules, Tender, place_beside};
 use quorate_core::{Command, Mint, Plan, Problem, State, place};
@@ -64,8 +64,8 @@ pub(crate) fn decide(state: &State, request: RequestId, ask: &RunAsk, mint: &mut
             missed: Vec::new(),
         };
     };
-    let launch = Launch::new(&definition.spec, &ask.overrides);
-    let need = Need::new(&launch, &definition.spec.requires_attributes);
+    let launch = definition.launch(&ask.overrides);
+    let need = Need::of(state, &ask.cluster, definition, &ask.overrides);
     let problem = Problem {
         state,
         cluster: &ask.cluster,

@@ -38,7 +38,9 @@ pub(super) async fn inflict(cluster: Cluster, fault: Fault) {
             let _ = over.run_until_cancelled(nemesis.flap(*number)).await;
         }
         (What::Operate(order), _) => {
-            let _ = over.run_until_cancelled(nemesis.operate(*order)).await;
+            let _ = over
+                .run_until_cancelled(Box::pin(nemesis.operate(*order)))
+                .await;
         }
         (_, Some(undo)) => {
             let _ = over.run_until_cancelled(tokio::time::sleep(span)).await;

@@ -1,6 +1,6 @@
 //! How a Docker engine is asked for the GPUs of a container.
 
-use super::DeviceRequest;
+use super::api::DeviceRequest;
 
 /// Asks for the devices of NVIDIA's with these ids, if there are any.
 pub(super) fn requests(ids: &[String]) -> Option<Vec<DeviceRequest>> {
@@ -18,20 +18,21 @@ pub(super) fn requests(ids: &[String]) -> Option<Vec<DeviceRequest>> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use super::super::{body, labels};
+    use super::super::create::{Prepared, body};
+    use super::super::labels;
     use crate::gpus::tests::asking;
 
     #[test]
     fn a_container_is_made_with_its_gpus_and_its_labels_tell_them() {
         let mut spec = asking("a", 2);
-        let without = body(&spec);
+        let without = body(&spec, Prepared::default());
         assert_eq!(without.host_config.unwrap().device_requests, None);
         assert_eq!(
             labels::tag(&without.labels.unwrap()).as_ref(),
             Some(&spec.tag)
         );
         spec.tag.gpus = ["GPU-a", "GPU-b"].map(str::to_owned).to_vec();
-        let with = body(&spec);
+        let with = body(&spec, Prepared::default());
         let requests = with.host_config.unwrap().device_requests.unwrap();
         assert_eq!(
             serde_json::to_value(requests).unwrap(),

@@ -15,6 +15,11 @@ const ESSENTIAL: &str = "org.quorate.essential";
 const STOP_TIMEOUT: &str = "org.quorate.stop-timeout-s";
 const PORTS: &str = "org.quorate.ports";
 const GPUS: &str = "org.quorate.gpus";
+const DEPENDS_ON: &str = "org.quorate.depends-on";
+const RESTART_POLICY: &str = "org.quorate.restart-policy";
+const STICKY_VOLUMES: &str = "org.quorate.sticky-volumes";
+/// On the holder of a task's namespaces: it stays while no container of the task runs.
+pub(super) const KEPT: &str = "org.quorate.kept";
 const ECS_TASK_ARN: &str = "com.amazonaws.ecs.task-arn";
 const ECS_CONTAINER: &str = "com.amazonaws.ecs.container-name";
 const ECS_CLUSTER: &str = "com.amazonaws.ecs.cluster";
@@ -37,6 +42,12 @@ pub(super) fn labels(spec: &ContainerSpec) -> HashMap<String, String> {
         (STOP_TIMEOUT, tag.stop_timeout_s.to_string()),
         (PORTS, ports.collect::<Vec<_>>().join(",")),
         (GPUS, tag.gpus.join(",")),
+        (DEPENDS_ON, tag.depends_on.join(",")),
+        (
+            RESTART_POLICY,
+            serde_json::json!(tag.restart_policy).to_string(),
+        ),
+        (STICKY_VOLUMES, tag.sticky_volumes.join(",")),
         (ECS_TASK_ARN, tag.task_arn.clone()),
         (ECS_CONTAINER, tag.key.container.clone()),
         (ECS_CLUSTER, tag.cluster_arn.clone()),
@@ -81,12 +92,15 @@ pub(super) fn tag(labels: &HashMap<String, String>) -> Option<Tag> {
         essential: text(ESSENTIAL)?.parse().ok()?,
         stop_timeout_s: text(STOP_TIMEOUT)?.parse().ok()?,
         ports: text(PORTS)?.split(',').filter_map(port).collect(),
-        // Containers of older agents do not have this one.
-        gpus: gpus(&text(GPUS).unwrap_or_default()),
+        // Containers of older agents do not have these.
+        gpus: list(&text(GPUS).unwrap_or_default()),
+        depends_on: list(&text(DEPENDS_ON).unwrap_or_default()),
+        restart_policy: text(RESTART_POLICY).and_then(|json| serde_json::from_str(&json).ok()),
+        sticky_volumes: list(&text(STICKY_VOLUMES).unwrap_or_default()),
     })
 }
 
-fn gpus(text: &str) -> Vec<String> {
+fn list(text: &str) -> Vec<String> {
     let ids = text.split(',').filter(|id| !id.is_empty());
     ids.map(str::to_owned).collect()
 }

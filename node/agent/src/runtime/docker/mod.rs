@@ -1,41 +1,52 @@
 //! Containers by a Docker engine. The labels of a container are all that is remembered of it; its name, made of task and
 //! container, is what keeps a second one from being made.
 
+mod api;
+mod auth;
+mod create;
 mod gpus;
 mod health;
+mod image_cleanup;
+mod images;
 mod labels;
+mod listing;
+mod metadata;
 mod network;
 mod pause;
+mod reference;
+mod task_cgroup;
+mod task_files;
+mod volumes;
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bollard::Docker as Engine;
-use bollard::body_full;
-use bollard::errors::Error as EngineError;
-use bollard::models::{
-    ContainerCreateBody, ContainerCreateResponse, ContainerInspectResponse, ContainerState,
-    ContainerSummary, ContainerSummaryStateEnum, DeviceRequest, HealthConfig, HealthStatusEnum,
-    HostConfig, HostConfigLogConfig, ImageInspect, PortBinding,
-};
-use bollard::query_parameters::{
-    CreateContainerOptionsBuilder, CreateImageOptionsBuilder, EventsOptionsBuilder,
-    KillContainerOptionsBuilder, ListContainersOptionsBuilder, LogsOptionsBuilder,
-    RemoveContainerOptionsBuilder, RemoveImageOptions,
-};
-use bytes::Bytes;
 use futures::StreamExt;
 use tokio::sync::{Mutex, Notify, Semaphore};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use reference::with_digest;
+
 use super::{
-    ContainerSpec, Exit, Health, HealthStatus, Key, NetworkMode, Port, Runtime, RuntimeError, Seen,
-    Sighting, StartError, Started, StopSignal, output,
+    ContainerDetails, ContainerSpec, Key, MetadataRoute, NetworkMode, Pulled, Release, Runtime,
+    RuntimeError, Sighting, StartError, Started, StopSignal, TaskId,
 };
-use crate::clock;
+use crate::config::Config;
+use crate::firelens;
+use api::{
+    ContainerCreateResponse, ContainerInspectResponse, ContainerStateStatusEnum,
+    CreateContainerOptionsBuilder, Engine, EngineError, EventsOptionsBuilder,
+    KillContainerOptionsBuilder, RemoveContainerOptionsBuilder, SystemInfo, absent_is_fine, failed,
+    is_status, text,
+};
+use create::Prepared;
+use image_cleanup::PulledImages;
+use listing::Looked;
+use task_files::TaskFiles;
 
 /// An engine that needs longer than this for its version is no engine to start tasks on.
 const ANSWER_WAIT: Duration = Duration::from_secs(3);
@@ -46,153 +57,114 @@ const EVENTS: [&str; 3] = ["die", "destroy", "health_status"];
 const STARTS_AT_ONCE: u32 = 4;
 /// Pause before events are asked for again after the engine went away.
 const EVENTS_AGAIN: Duration = Duration::from_secs(1);
-/// Billionths of a CPU, Docker's unit, in one of ECS's 1024ths.
-const NANO_PER_UNIT: u64 = 1_000_000_000 / 1024;
-const MIB: u64 = 1024 * 1024;
+/// What every engine applies.
+const CAPABILITIES: [&str; 6] = [
+    "ecs.capability.pid-ipc-namespace-sharing",
+    "quorate.capability.docker-options",
+    "quorate.capability.log-drivers",
+    "quorate.capability.registry-credentials",
+    "quorate.capability.ulimits",
+    "quorate.capability.volumes",
+];
 
 /// A Docker engine that has answered.
 pub(crate) struct Docker {
     engine: Engine,
-    version: String,
+    info: Box<SystemInfo>,
+    config: Config,
+    /// This machine's address on the default bridge.
+    gateway: Option<Ipv4Addr>,
+    /// Absent where a task cannot get a cgroup of its own.
+    cgroups: Option<task_cgroup::Driver>,
+    task_files: TaskFiles,
+    pulls: images::Pulls,
+    pulled_images: PulledImages,
     starts: Semaphore,
-    /// Who has it makes the network of a task.
+    /// Held while the holder of a task's namespaces is created.
     networks: Semaphore,
     /// By id, what looking at containers one by one has told.
     looked: Mutex<BTreeMap<String, Looked>>,
 }
 
-/// An image that is here.
-struct Provided {
-    /// Of its repository; empty for an image that was made here.
-    digest: String,
-    /// When a pull began and ended, if there was one.
-    pull_ms: Option<(i64, i64)>,
-}
-
-/// What need not be looked at again.
-enum Looked {
-    /// An exited container is never started again.
-    Ended(Exit),
-    /// A list tells how well a container is, but not what its check printed: that is looked at when the first changes.
-    Checked(Health),
-}
-
 impl Docker {
-    /// Connects to `host`, or to where `DOCKER_HOST` or else custom says, and agrees on a version of the API.
-    pub(crate) async fn connect(host: Option<&str>) -> Result<Self, RuntimeError> {
-        let engine = match host {
+    /// Connects to `docker-host`, or to where `DOCKER_HOST` or else custom says, and agrees on a version of the API.
+    pub(crate) async fn connect(config: &Config) -> Result<Self, RuntimeError> {
+        let engine = match &config.docker_host {
             Some(host) => Engine::connect_with_host(host),
             None => Engine::connect_with_defaults(),
         };
         let engine = engine.map_err(failed("find the Docker engine"))?;
-        match timeout(ANSWER_WAIT, negotiate(engine)).await {
-            Ok(Ok((engine, version))) => Ok(Self {
-                engine,
-                version,
-                starts: Semaphore::new(STARTS_AT_ONCE as usize),
-                networks: Semaphore::new(1),
-                looked: Mutex::default(),
-            }),
-            Ok(Err(error)) => Err(failed("reach the Docker engine")(error)),
-            Err(late) => Err(RuntimeError::Docker {
+        let engine = timeout(ANSWER_WAIT, engine.negotiate_version())
+            .await
+            .map_err(|late| RuntimeError::Docker {
                 doing: "reach the Docker engine",
                 message: late.to_string(),
-            }),
-        }
-    }
-
-    /// Makes sure that the image is here.
-    async fn provide(
-        &self,
-        image: &str,
-        cancel: &CancellationToken,
-    ) -> Result<Provided, StartError> {
-        match self.engine.inspect_image(image).await {
-            Ok(found) => {
-                return Ok(Provided {
-                    digest: digest(found),
-                    pull_ms: None,
-                });
-            }
-            Err(error) if is_status(&error, 404) => {}
-            Err(error) => return Err(StartError::CannotPull(text(&error))),
-        }
-        let pull_ms = self.pull(image, cancel).await?;
-        let found = self.engine.inspect_image(image).await;
-        Ok(Provided {
-            digest: found.map(digest).unwrap_or_default(),
-            pull_ms: Some(pull_ms),
+            })?;
+        let engine = engine.map_err(failed("reach the Docker engine"))?;
+        let info = Box::new(
+            engine
+                .info()
+                .await
+                .map_err(failed("reach the Docker engine"))?,
+        );
+        Ok(Self {
+            gateway: metadata::bridge_gateway(&engine).await,
+            cgroups: task_cgroup::Driver::of(&info),
+            engine,
+            info,
+            config: config.clone(),
+            task_files: TaskFiles::new(&config.data_dir),
+            pulls: images::Pulls::default(),
+            pulled_images: PulledImages::load(config.data_dir.join("images.json")),
+            starts: Semaphore::new(STARTS_AT_ONCE as usize),
+            networks: Semaphore::new(1),
+            looked: Mutex::default(),
         })
     }
 
-    /// When the pull began and ended.
-    async fn pull(
-        &self,
-        image: &str,
-        cancel: &CancellationToken,
-    ) -> Result<(i64, i64), StartError> {
-        let began_ms = clock::wall_ms();
-        let (name, tag) = split_reference(image);
-        let options = CreateImageOptionsBuilder::default()
-            .from_image(name)
-            .tag(tag)
-            .build();
-        let mut progress = Box::pin(self.engine.create_image(Some(options), None, None));
-        loop {
-            let step = tokio::select! {
-                () = cancel.cancelled() => return Err(StartError::Cancelled),
-                step = progress.next() => step,
-            };
-            match step {
-                Some(Ok(_)) => {}
-                Some(Err(error)) => return Err(StartError::CannotPull(text(&error))),
-                None => return Ok((began_ms, clock::wall_ms())),
+    /// With network mode `none`, the metadata endpoint can listen only in a namespace that exists before the container, and only as root.
+    fn shares_none_network(&self, spec: &ContainerSpec) -> bool {
+        spec.network == NetworkMode::None && self.cgroups.is_some()
+    }
+
+    /// Creates what the container needs on this machine.
+    async fn prepare(&self, spec: &ContainerSpec) -> Result<Prepared, StartError> {
+        let cannot = |error: std::io::Error| StartError::CannotInitialize(error.to_string());
+        let (key, setup) = (&spec.tag.key, &spec.task);
+        let mut prepared = Prepared {
+            mounts: self.mounts(spec).await?,
+            shares_none_network: self.shares_none_network(spec),
+            ..Prepared::default()
+        };
+        prepared
+            .mounts
+            .extend(self.task_files.write_secrets(spec).map_err(cannot)?);
+        if let Some(router) = &setup.firelens {
+            let directory = self.task_files.socket_directory(key.task).map_err(cannot)?;
+            prepared.firelens_socket = Some(directory.join(firelens::SOCKET_NAME));
+            if router.router == key.container {
+                prepared
+                    .mounts
+                    .push(volumes::bind(&directory, firelens::SOCKET_DIRECTORY, false));
             }
         }
-    }
-
-    /// Makes an image of one layer from a tar file, with the `changes` that a Dockerfile would make to it.
-    pub(crate) async fn import(
-        &self,
-        image: &str,
-        changes: &[String],
-        tar: Bytes,
-    ) -> Result<(), RuntimeError> {
-        let (name, tag) = split_reference(image);
-        let options = CreateImageOptionsBuilder::default()
-            .from_src("-")
-            .repo(name)
-            .tag(tag)
-            .changes(changes.to_vec())
-            .build();
-        let mut progress = Box::pin(self.engine.create_image(
-            Some(options),
-            Some(body_full(tar)),
-            None,
-        ));
-        while let Some(step) = progress.next().await {
-            step.map_err(failed("import an image"))?;
+        if let Some(driver) = self
+            .cgroups
+            .filter(|_| setup.cpu_units > 0 || setup.memory_mib > 0)
+        {
+            self.task_files.create_directory(key.task).map_err(cannot)?;
+            driver.create(key.task, setup).await.map_err(cannot)?;
+            prepared.cgroup_parent = Some(driver.parent(key.task));
         }
-        Ok(())
-    }
-
-    /// Removes an image; content if there is none, or if containers of others need it.
-    pub(crate) async fn remove_image(&self, image: &str) -> Result<(), RuntimeError> {
-        let removed = self
-            .engine
-            .remove_image(image, None::<RemoveImageOptions>, None)
-            .await;
-        absent_is_fine(removed.map(drop)).map_err(failed("remove an image"))
+        Ok(prepared)
     }
 
     /// Makes the container, or finds it: true if it has been started before.
     async fn create(&self, spec: &ContainerSpec) -> Result<(String, bool), StartError> {
+        let body = create::body(spec, self.prepare(spec).await?);
         let name = container_name(&spec.tag.key);
         let options = CreateContainerOptionsBuilder::default().name(&name).build();
-        let made = self
-            .engine
-            .create_container(Some(options), body(spec))
-            .await;
+        let made = Box::pin(self.engine.create_container(Some(options), body)).await;
         self.made_or_found(made, &name, &spec.tag.instance_id).await
     }
 
@@ -223,108 +195,45 @@ impl Docker {
                 "the name {name} is taken by a container of another instance"
             )));
         }
-        let is_fresh = found.state.as_ref().is_some_and(is_created);
+        let is_fresh = found
+            .state
+            .as_ref()
+            .is_some_and(|state| state.status == Some(ContainerStateStatusEnum::CREATED));
         Ok((found.id.unwrap_or_else(|| name.to_owned()), !is_fresh))
     }
 
-    /// Every container that an agent made, those that hold networks too.
-    async fn summaries(&self) -> Result<Vec<ContainerSummary>, RuntimeError> {
-        let filters = HashMap::from([("label", vec![labels::INSTANCE])]);
-        let options = ListContainersOptionsBuilder::default()
-            .all(true)
-            .filters(&filters)
-            .build();
-        let summaries = self.engine.list_containers(Some(options)).await;
-        summaries.map_err(failed("list containers"))
-    }
-
-    async fn sight(&self, summary: ContainerSummary) -> Result<Option<Sighting>, RuntimeError> {
-        let listed = health::of_summary(&summary);
-        let (Some(id), Some(tag)) = (summary.id, summary.labels.as_ref().and_then(labels::tag))
-        else {
-            return Ok(None);
-        };
-        let state = match summary.state {
-            Some(ContainerSummaryStateEnum::CREATED) => Some(Seen::Created),
-            Some(ContainerSummaryStateEnum::EXITED | ContainerSummaryStateEnum::DEAD) => {
-                self.exit(&id).await?.map(Seen::Exited)
+    async fn watch_events(&self, poke: Arc<Notify>) -> Infallible {
+        loop {
+            let filters = HashMap::from([
+                ("type", vec!["container"]),
+                ("label", vec![labels::INSTANCE]),
+                ("event", EVENTS.to_vec()),
+            ]);
+            let mut events = Box::pin(self.engine.events(Some(
+                EventsOptionsBuilder::default().filters(&filters).build(),
+            )));
+            while let Some(Ok(_)) = events.next().await {
+                poke.notify_one();
             }
-            Some(ContainerSummaryStateEnum::REMOVING) => None,
-            _ => Some(Seen::Running),
-        };
-        let health = match (&state, listed) {
-            (Some(Seen::Running), Some(listed)) => Some(self.health(&id, listed).await?),
-            _ => None,
-        };
-        Ok(state.map(|state| Sighting {
-            tag,
-            runtime_id: id,
-            state,
-            health,
-        }))
-    }
-
-    /// How well a container is that was listed as `listed`.
-    async fn health(&self, id: &str, listed: HealthStatus) -> Result<Health, RuntimeError> {
-        if let Some(Looked::Checked(known)) = self.looked.lock().await.get(id)
-            && known.status == listed
-        {
-            return Ok(known.clone());
+            sleep(EVENTS_AGAIN).await;
+            poke.notify_one();
         }
-        let health = match self.engine.inspect_container(id, None).await {
-            Ok(found) => health::of_state(&found.state.unwrap_or_default()),
-            Err(error) if is_status(&error, 404) => Health::default(),
-            Err(error) => return Err(failed("inspect a container")(error)),
-        };
-        let looked = Looked::Checked(health.clone());
-        self.looked.lock().await.insert(id.to_owned(), looked);
-        Ok(health)
-    }
-
-    async fn exit(&self, id: &str) -> Result<Option<Exit>, RuntimeError> {
-        if let Some(Looked::Ended(exit)) = self.looked.lock().await.get(id) {
-            return Ok(Some(exit.clone()));
-        }
-        let state = match self.engine.inspect_container(id, None).await {
-            Ok(found) => found.state.unwrap_or_default(),
-            Err(error) if is_status(&error, 404) => return Ok(None),
-            Err(error) => return Err(failed("inspect a container")(error)),
-        };
-        let mut exit = exit_of(&state);
-        if output::is_wanted(&exit) {
-            exit.last_output = self.last_output(id).await;
-        }
-        let looked = Looked::Ended(exit.clone());
-        self.looked.lock().await.insert(id.to_owned(), looked);
-        Ok(Some(exit))
-    }
-
-    /// What the engine cannot give says nothing: how a container ended is worth more.
-    async fn last_output(&self, id: &str) -> String {
-        let options = LogsOptionsBuilder::default()
-            .stdout(true)
-            .stderr(true)
-            .tail(&output::LINES_MOST.to_string())
-            .build();
-        let mut printed = Vec::new();
-        let mut parts = Box::pin(self.engine.logs(id, Some(options)));
-        while let Some(Ok(part)) = parts.next().await {
-            printed.extend_from_slice(&part.into_bytes());
-        }
-        output::tail(&printed)
     }
 }
 
 impl Runtime for Docker {
     fn version(&self) -> (&'static str, String) {
-        ("docker", self.version.clone())
+        (
+            "docker",
+            self.info.server_version.clone().unwrap_or_default(),
+        )
     }
 
     async fn list(&self, instances: &[String]) -> Result<Vec<Sighting>, RuntimeError> {
         let summaries = self.summaries().await?;
         if !network::unused(&summaries, instances).is_empty() {
             // Before their tasks are seen to have ended: then others are given the ports.
-            self.release(instances).await?;
+            self.remove_unused_holders(instances).await?;
         }
         let mut sightings = Vec::new();
         for summary in summaries {
@@ -344,14 +253,11 @@ impl Runtime for Docker {
         spec: &ContainerSpec,
         cancel: &CancellationToken,
     ) -> Result<Started, StartError> {
-        let Provided { digest, pull_ms } = self.provide(&spec.image, cancel).await?;
         let turn = cancel.run_until_cancelled(self.starts.acquire()).await;
         let _turn = turn
             .ok_or(StartError::Cancelled)?
             .expect("nobody closes the starts");
-        if let NetworkMode::Awsvpc(ports) = &spec.network {
-            self.share(&spec.tag, ports).await?;
-        }
+        self.share(spec).await?;
         let (runtime_id, has_been_started) = self.create(spec).await?;
         if !has_been_started
             && let Err(error) = self.engine.start_container(&runtime_id, None).await
@@ -361,9 +267,8 @@ impl Runtime for Docker {
             return Err(StartError::CannotStart(text(&error)));
         }
         Ok(Started {
-            image_digest: digest,
             runtime_id,
-            pull_ms,
+            ..Started::default()
         })
     }
 
@@ -392,128 +297,102 @@ impl Runtime for Docker {
     }
 
     async fn watch(&self, poke: Arc<Notify>) -> Infallible {
-        loop {
-            let filters = HashMap::from([
-                ("type", vec!["container"]),
-                ("label", vec![labels::INSTANCE]),
-                ("event", EVENTS.to_vec()),
-            ]);
-            let mut events = Box::pin(self.engine.events(Some(
-                EventsOptionsBuilder::default().filters(&filters).build(),
-            )));
-            while let Some(Ok(_)) = events.next().await {
-                poke.notify_one();
-            }
-            sleep(EVENTS_AGAIN).await;
-            poke.notify_one();
+        tokio::select! {
+            never = self.watch_events(poke) => never,
+            never = Box::pin(self.clean_images()) => never,
         }
     }
-}
 
-/// Agrees on a version of the API, and asks for the engine's own.
-async fn negotiate(engine: Engine) -> Result<(Engine, String), EngineError> {
-    let engine = engine.negotiate_version().await?;
-    let version = engine.version().await?.version.unwrap_or_default();
-    Ok((engine, version))
-}
+    fn capabilities(&self) -> Vec<String> {
+        let files = [
+            "quorate.capability.firelens",
+            "quorate.capability.secret-files",
+        ];
+        let files = files.into_iter().filter(|_| TaskFiles::has_tmpfs());
+        let cgroup = self.cgroups.map(|_| "quorate.capability.task-cgroup");
+        let efs = self.config.efs.keys().map(|id| format!("quorate.efs.{id}"));
+        CAPABILITIES
+            .into_iter()
+            .chain(files)
+            .chain(cgroup)
+            .map(str::to_owned)
+            .chain(efs)
+            .collect()
+    }
 
-fn digest(image: ImageInspect) -> String {
-    let first = image.repo_digests.into_iter().flatten().next();
-    first
-        .and_then(|digest| digest.split_once('@').map(|(_, digest)| digest.to_owned()))
-        .unwrap_or_default()
+    async fn pull(&self, spec: &ContainerSpec) -> Result<Pulled, StartError> {
+        Box::pin(self.provide(spec)).await
+    }
+
+    async fn restart(&self, spec: &ContainerSpec) -> Result<Option<Started>, StartError> {
+        let cannot = |error| StartError::CannotStart(text(&error));
+        self.share(spec).await?;
+        let found = self
+            .engine
+            .inspect_container(&container_name(&spec.tag.key), None)
+            .await;
+        let runtime_id = found.map_err(cannot)?.id.unwrap_or_default();
+        self.engine
+            .start_container(&runtime_id, None)
+            .await
+            .map_err(cannot)?;
+        self.looked.lock().await.remove(&runtime_id);
+        Ok(Some(Started {
+            runtime_id,
+            ..Started::default()
+        }))
+    }
+
+    async fn release(&self, task: TaskId, stage: Release) -> Result<(), RuntimeError> {
+        if !self.task_files.has_directory(task) {
+            return Ok(());
+        }
+        let system = |source| RuntimeError::System {
+            doing: "remove the files and the cgroup of a task".to_owned(),
+            source,
+        };
+        self.task_files.remove_secrets(task).map_err(system)?;
+        self.remove_holder(&network::name(&task)).await?;
+        let cgroup = match self.cgroups {
+            Some(driver) => driver.remove(task).await,
+            None => Ok(()),
+        };
+        // Right after the task's end the engine may not have removed the containers' own cgroups yet.
+        if stage == Release::Removed {
+            self.remove_volumes(task).await?;
+            cgroup
+                .and_then(|()| self.task_files.remove_directory(task))
+                .map_err(system)?;
+        }
+        Ok(())
+    }
+
+    fn unreleased(&self) -> Vec<TaskId> {
+        self.task_files.tasks()
+    }
+
+    async fn metadata_route(
+        &self,
+        spec: &ContainerSpec,
+    ) -> Result<Option<MetadataRoute>, StartError> {
+        self.route(spec).await
+    }
+
+    async fn metadata_routes(&self) -> Vec<MetadataRoute> {
+        self.routes().await
+    }
+
+    async fn details(&self, key: &Key) -> Option<ContainerDetails> {
+        Box::pin(self.inspect_details(key)).await
+    }
+
+    async fn stats(&self, key: &Key) -> Option<serde_json::Value> {
+        self.sample_stats(key).await
+    }
 }
 
 fn container_name(key: &Key) -> String {
     format!("quorate-{}-{}", key.task, key.container)
-}
-
-fn body(spec: &ContainerSpec) -> ContainerCreateBody {
-    let text = |value: &String| Some(value.clone()).filter(|value| !value.is_empty());
-    let words = |values: &Vec<String>| Some(values.clone()).filter(|values| !values.is_empty());
-    // Whoever is in a network that is there already has its hostname, and no port to map.
-    let is_guest = matches!(spec.network, NetworkMode::Host | NetworkMode::Awsvpc(_));
-    let ports = if is_guest {
-        &[]
-    } else {
-        spec.tag.ports.as_slice()
-    };
-    ContainerCreateBody {
-        hostname: text(&spec.hostname).filter(|_| !is_guest),
-        user: text(&spec.user),
-        working_dir: text(&spec.working_directory),
-        image: Some(spec.image.clone()),
-        entrypoint: words(&spec.entry_point),
-        cmd: words(&spec.command),
-        env: Some(
-            spec.full_environment()
-                .into_iter()
-                .map(|(name, value)| format!("{name}={value}"))
-                .collect(),
-        ),
-        exposed_ports: Some(ports.iter().map(Port::to_string).collect()),
-        labels: Some(labels::labels(spec)),
-        healthcheck: Some(health::config(spec.health_check.as_ref())),
-        host_config: Some(host_config(spec, ports)),
-        ..Default::default()
-    }
-}
-
-fn host_config(spec: &ContainerSpec, ports: &[Port]) -> HostConfig {
-    let limit = |number: u64| i64::try_from(number).ok().filter(|number| *number > 0);
-    let network = match &spec.network {
-        NetworkMode::Bridge => "bridge".to_owned(),
-        NetworkMode::Host => "host".to_owned(),
-        NetworkMode::None => "none".to_owned(),
-        NetworkMode::Awsvpc(_) => format!("container:{}", network::name(&spec.tag.key.task)),
-    };
-    HostConfig {
-        memory: limit(spec.memory_mib * MIB),
-        memory_reservation: limit(spec.memory_reservation_mib * MIB),
-        cpu_shares: limit(shares(spec.cpu_shares)),
-        nano_cpus: limit(spec.cpu_limit_units * NANO_PER_UNIT),
-        device_requests: gpus::requests(&spec.tag.gpus),
-        network_mode: Some(network),
-        port_bindings: Some(network::bindings(ports)),
-        privileged: Some(spec.privileged),
-        readonly_rootfs: Some(spec.readonly_root),
-        log_config: Some(HostConfigLogConfig {
-            typ: Some("json-file".to_owned()),
-            config: None,
-        }),
-        ..Default::default()
-    }
-}
-
-fn is_created(state: &ContainerState) -> bool {
-    state.status == Some(bollard::models::ContainerStateStatusEnum::CREATED)
-}
-
-/// One is less than the kernel takes: it is passed on as two (ECS, ContainerDefinition `cpu`).
-fn shares(units: u64) -> u64 {
-    match units {
-        1 => 2,
-        units => units,
-    }
-}
-
-fn exit_of(state: &ContainerState) -> Exit {
-    let reason = match state.error.as_deref() {
-        _ if state.oom_killed == Some(true) => super::OUT_OF_MEMORY.to_owned(),
-        Some(error) if !error.is_empty() => format!("DockerStateError: {error}"),
-        _ => String::new(),
-    };
-    let finished = state
-        .finished_at
-        .as_deref()
-        .and_then(|text| text.parse::<jiff::Timestamp>().ok());
-    Exit {
-        code: state.exit_code.and_then(|code| i32::try_from(code).ok()),
-        reason,
-        never_started: false,
-        at_ms: finished.map_or_else(clock::wall_ms, jiff::Timestamp::as_millisecond),
-        last_output: String::new(),
-    }
 }
 
 fn stop_signal(found: ContainerInspectResponse) -> String {
@@ -522,64 +401,4 @@ fn stop_signal(found: ContainerInspectResponse) -> String {
         .and_then(|config| config.stop_signal)
         .filter(|signal| !signal.is_empty());
     signal.unwrap_or_else(|| "SIGTERM".to_owned())
-}
-
-/// Name and tag (or digest) of an image reference. Without a tag the engine would pull every tag there is.
-fn split_reference(image: &str) -> (&str, &str) {
-    if let Some((name, digest)) = image.split_once('@') {
-        return (name, digest);
-    }
-    match image.rsplit_once(':') {
-        Some((name, tag)) if !tag.contains('/') => (name, tag),
-        _ => (image, "latest"),
-    }
-}
-
-fn failed(doing: &'static str) -> impl FnOnce(EngineError) -> RuntimeError {
-    move |error| RuntimeError::Docker {
-        doing,
-        message: text(&error),
-    }
-}
-
-/// The engine's own words, without the client's around them.
-fn text(error: &EngineError) -> String {
-    match error {
-        EngineError::DockerResponseServerError { message, .. } => message.clone(),
-        EngineError::DockerStreamError { error } => error.clone(),
-        other => other.to_string(),
-    }
-}
-
-fn is_status(error: &EngineError, status: u16) -> bool {
-    matches!(error, EngineError::DockerResponseServerError { status_code, .. } if *status_code == status)
-}
-
-/// 404: it is gone. 409: it does not run (signal), or it is being removed (remove).
-fn absent_is_fine(result: Result<(), EngineError>) -> Result<(), EngineError> {
-    match result {
-        Err(error) if is_status(&error, 404) || is_status(&error, 409) => Ok(()),
-        other => other,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn references_are_split_where_docker_splits_them() {
-        assert_eq!(split_reference("busybox"), ("busybox", "latest"));
-        assert_eq!(
-            split_reference("host:5000/a/b"),
-            ("host:5000/a/b", "latest")
-        );
-        assert_eq!(split_reference("host:5000/a/b:v1"), ("host:5000/a/b", "v1"));
-        assert_eq!(split_reference("a/b@sha256:00"), ("a/b", "sha256:00"));
-    }
-
-    #[test]
-    fn one_unit_of_cpu_is_as_few_shares_as_the_kernel_takes() {
-        assert_eq!([0, 1, 2, 1024].map(shares), [0, 2, 2, 1024]);
-    }
 }

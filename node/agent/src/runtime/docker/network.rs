@@ -1,25 +1,41 @@
-//! The network of an `awsvpc` task. A container that does nothing holds it, as Amazon's agent has it, with all ports of the task; the task's own
-//! containers join it. Its name, made of the task, keeps a second one from being made.
+//! The namespaces that the containers of a task share: the network of an `awsvpc` or `none` task, and those of `pidMode` and `ipcMode` `task`.
+//! A container that does nothing holds them, as with Amazon's agent, and has the task's ports. Its name keeps a second one from being made.
 //!
-//! It goes with the first listing that shows nobody in it. So nothing has to be remembered, and an agent that dies at any step leaves nothing for good.
+//! A holder is removed by the first listing that shows no container of its task running. One that must outlast such a moment, because containers
+//! start in order or restart, is labelled as kept and is removed when the task is released.
 
 use std::collections::{BTreeSet, HashMap};
 
 use futures::future::join_all;
 use tracing::warn;
 
-use super::{
+use super::api::{
     ContainerCreateBody, ContainerSummary, ContainerSummaryStateEnum,
-    CreateContainerOptionsBuilder, Docker, HostConfig, PortBinding, RemoveContainerOptionsBuilder,
-    STARTS_AT_ONCE, absent_is_fine, is_status, labels, pause, text,
+    CreateContainerOptionsBuilder, HostConfig, PortBinding, RemoveContainerOptionsBuilder,
+    absent_is_fine, failed, is_status, text,
 };
-use crate::runtime::{Port, RuntimeError, StartError, Tag, TaskId};
+use super::create::{extra_hosts, non_blank, non_empty, sysctls};
+use super::{Docker, STARTS_AT_ONCE, labels, pause};
+use crate::runtime::{ContainerSpec, NetworkMode, Port, RuntimeError, StartError, TaskId};
 
 impl Docker {
-    /// Makes the network of the task that `tag` is of, unless it is there. Only who has one of the starts may ask for it, and has to use it before he
-    /// gives that back.
-    pub(super) async fn share(&self, tag: &Tag, ports: &[Port]) -> Result<(), StartError> {
-        let id = self.make_network(tag, ports).await?;
+    /// Starts the holder of the container's task, if it needs one. Unless the holder is kept, the caller must have one of the starts until its
+    /// container exists.
+    pub(super) async fn share(&self, spec: &ContainerSpec) -> Result<(), StartError> {
+        let (options, shares_none) = (&spec.task.options, self.shares_none_network(spec));
+        let shares_others = options.pid_mode == "task" || options.ipc_mode == "task";
+        if !matches!(spec.network, NetworkMode::Awsvpc(_)) && !shares_none && !shares_others {
+            return Ok(());
+        }
+        let mut body = body(spec, shares_none);
+        if spec.task.is_ordered || shares_none {
+            let created = self.task_files.create_directory(spec.tag.key.task);
+            created.map_err(|error| StartError::CannotInitialize(error.to_string()))?;
+            body.labels
+                .get_or_insert_default()
+                .insert(labels::KEPT.to_owned(), "true".to_owned());
+        }
+        let id = Box::pin(self.create_holder(spec, body)).await?;
         // The engine is content if it runs.
         let started = self.engine.start_container(&id, None).await;
         started.map_err(|error| StartError::CannotStart(text(&error)))
@@ -27,7 +43,11 @@ impl Docker {
 
     /// One after the other: the containers of a task are started together, and the engine cannot show what it is still making under a name. Nor is
     /// the image made twice.
-    async fn make_network(&self, tag: &Tag, ports: &[Port]) -> Result<String, StartError> {
+    async fn create_holder(
+        &self,
+        spec: &ContainerSpec,
+        body: ContainerCreateBody,
+    ) -> Result<String, StartError> {
         let turn = self.networks.acquire().await;
         let _turn = turn.expect("nobody closes the networks");
         let image = self.engine.inspect_image(pause::IMAGE).await;
@@ -36,31 +56,35 @@ impl Docker {
             let imported = self.import(pause::IMAGE, &changes, pause::tar()).await;
             imported.map_err(|error| StartError::CannotCreate(error.to_string()))?;
         }
-        let name = name(&tag.key.task);
+        let name = name(&spec.tag.key.task);
         let options = CreateContainerOptionsBuilder::default().name(&name).build();
-        let made = self
-            .engine
-            .create_container(Some(options), body(tag, ports))
-            .await;
-        let found = self.made_or_found(made, &name, &tag.instance_id).await;
+        let made = self.engine.create_container(Some(options), body).await;
+        let found = self.made_or_found(made, &name, &spec.tag.instance_id).await;
         found.map(|(id, _)| id)
     }
 
-    /// Removes the networks of these instances that nobody uses. Starts have to wait: one may have made a network just now that it is about to use.
-    pub(super) async fn release(&self, instances: &[String]) -> Result<(), RuntimeError> {
+    /// Removes the holders of these instances that nobody uses. Starts have to wait: one may have made a holder just now that it is about to use.
+    pub(super) async fn remove_unused_holders(
+        &self,
+        instances: &[String],
+    ) -> Result<(), RuntimeError> {
         let turns = self.starts.acquire_many(STARTS_AT_ONCE).await;
         let _turns = turns.expect("nobody closes the starts");
         let unused = unused(&self.summaries().await?, instances);
         let removals = unused.into_iter().map(|id| async move {
-            let options = RemoveContainerOptionsBuilder::default().force(true).build();
-            let removed = self.engine.remove_container(&id, Some(options)).await;
             // The next listing shows it again.
-            if let Err(error) = absent_is_fine(removed) {
-                warn!(%id, error = %text(&error), "network not removed");
+            if let Err(error) = self.remove_holder(&id).await {
+                warn!(%id, %error, "network not removed");
             }
         });
         join_all(removals).await;
         Ok(())
+    }
+
+    pub(super) async fn remove_holder(&self, id: &str) -> Result<(), RuntimeError> {
+        let options = RemoveContainerOptionsBuilder::default().force(true).build();
+        let removed = self.engine.remove_container(id, Some(options)).await;
+        absent_is_fine(removed).map_err(failed("remove the holder of a task's namespaces"))
     }
 }
 
@@ -80,7 +104,8 @@ pub(super) fn unused(listing: &[ContainerSummary], instances: &[String]) -> Vec<
         .filter_map(|one| label(one, labels::TASK))
         .collect();
     let unused = holders.into_iter().filter(|one| {
-        label(one, labels::INSTANCE).is_some_and(|instance| instances.contains(instance))
+        label(one, labels::KEPT).is_none()
+            && label(one, labels::INSTANCE).is_some_and(|instance| instances.contains(instance))
             && label(one, labels::TASK).is_some_and(|task| !used.contains(task))
     });
     unused.filter_map(|one| one.id.clone()).collect()
@@ -118,14 +143,36 @@ pub(super) fn bindings(ports: &[Port]) -> HashMap<String, Option<Vec<PortBinding
     bindings
 }
 
-fn body(tag: &Tag, ports: &[Port]) -> ContainerCreateBody {
+fn body(spec: &ContainerSpec, shares_none: bool) -> ContainerCreateBody {
+    let (mode, ports) = match &spec.network {
+        NetworkMode::Awsvpc(ports) => ("bridge", ports.as_slice()),
+        NetworkMode::Bridge | NetworkMode::Host | NetworkMode::None => ("none", &[][..]),
+    };
+    let shares_network = mode == "bridge" || shares_none;
+    let network = Some(spec.task.shared_network.clone())
+        .filter(|_| shares_network)
+        .unwrap_or_default();
+    let options = &spec.task.options;
     ContainerCreateBody {
         image: Some(pause::IMAGE.to_owned()),
+        hostname: non_blank(&network.hostname),
         exposed_ports: Some(ports.iter().map(Port::to_string).collect()),
-        labels: Some(labels::of_network(tag)),
+        labels: Some(labels::of_network(&spec.tag)),
         host_config: Some(HostConfig {
-            network_mode: Some("bridge".to_owned()),
+            network_mode: Some(mode.to_owned()),
             port_bindings: Some(bindings(ports)),
+            dns: non_empty(&network.dns_servers),
+            dns_search: non_empty(&network.dns_search_domains),
+            extra_hosts: extra_hosts(&network.extra_hosts),
+            sysctls: sysctls(
+                network
+                    .system_controls
+                    .iter()
+                    .filter(|one| one.is_of_network()),
+            ),
+            ipc_mode: (options.ipc_mode == "task").then(|| "shareable".to_owned()),
+            // Process 1 of a shared namespace has to reap orphans.
+            init: (options.pid_mode == "task").then_some(true),
             ..Default::default()
         }),
         ..Default::default()

@@ -33,30 +33,16 @@ pub(super) fn changes() -> [String; 1] {
 
 /// The image's files, as an engine imports them.
 pub(super) fn tar() -> Bytes {
-    const BLOCK: usize = 512;
     let program = program();
-    let size = format!("{:011o}", program.len());
-    let fields = [
-        (0, PROGRAM),
-        (100, "0000755"), // all may run it
-        (108, "0000000"), // root's
-        (116, "0000000"),
-        (124, size.as_str()),
-        (136, "00000000000"), // of 1970
-        (148, "        "),    // the checksum, which counts itself as spaces
-        (156, "0"),           // a file
-        (257, "ustar\x0000"),
-    ];
-    let mut tar = vec![0_u8; BLOCK];
-    for (at, text) in fields {
-        tar[at..at + text.len()].copy_from_slice(text.as_bytes());
-    }
-    let sum: u32 = tar.iter().map(|byte| u32::from(*byte)).sum();
-    tar[148..156].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());
-    tar.extend(program);
-    // The last block is filled up; two empty ones are the end.
-    tar.resize(tar.len().next_multiple_of(BLOCK) + 2 * BLOCK, 0);
-    tar.into()
+    let mut header = tar::Header::new_ustar();
+    header.set_size(program.len() as u64);
+    header.set_mode(0o755);
+    let mut archive = tar::Builder::new(Vec::new());
+    let written = archive.append_data(&mut header, PROGRAM, program.as_slice());
+    written
+        .and_then(|()| archive.into_inner())
+        .expect("the archive is written to memory")
+        .into()
 }
 
 /// A static program for the processor that this one is for: ELF's header, one segment's, and the code.

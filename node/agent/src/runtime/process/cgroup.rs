@@ -11,11 +11,11 @@ use tokio::time::sleep;
 
 use crate::runtime::ContainerSpec;
 
-const ROOT: &str = "/sys/fs/cgroup";
+pub(crate) const ROOT: &str = "/sys/fs/cgroup";
 /// Under this name the cgroups of all tasks are together.
 const OURS: &str = "quorate";
-const PERIOD_US: u64 = 100_000;
-const MIB: u64 = 1024 * 1024;
+pub(crate) const PERIOD_US: u64 = 100_000;
+pub(crate) const MIB: u64 = 1024 * 1024;
 /// The kernel lets go of a cgroup some time after the last process in it is gone.
 const REMOVE_TRIES: u32 = 100;
 const REMOVE_AGAIN: Duration = Duration::from_millis(20);
@@ -31,7 +31,7 @@ pub(super) struct Limits {
 
 impl Limits {
     /// Those of a container.
-    pub(super) fn of(spec: &ContainerSpec) -> Self {
+    fn of(spec: &ContainerSpec) -> Self {
         Self {
             memory_mib: spec.memory_mib,
             memory_reservation_mib: spec.memory_reservation_mib,
@@ -61,6 +61,25 @@ pub(super) struct Group {
 }
 
 impl Group {
+    /// Makes the group of a container. With several containers and task-level limits it is below one group that limits the whole task.
+    pub(super) fn of_container(name: &str, spec: &ContainerSpec) -> Self {
+        let task = &spec.task;
+        if task.container_count < 2 || task.cpu_units == 0 && task.memory_mib == 0 {
+            return Self::create(name, &Limits::of(spec));
+        }
+        let of_task = Limits {
+            memory_mib: task.memory_mib,
+            cpu_limit_units: task.cpu_units,
+            ..Limits::default()
+        };
+        let parent = spec.tag.key.task.to_string();
+        Self::create(&parent, &of_task);
+        let group = Self::create(&format!("{parent}/{name}"), &Limits::of(spec));
+        // A sibling that ended in between may have removed the parent, which was then created again without limits.
+        Self::create(&parent, &of_task);
+        group
+    }
+
     /// Makes a group called `name` with `limits`, below the cgroup of this process where the kernel lets it.
     pub(super) fn create(name: &str, limits: &Limits) -> Self {
         let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
@@ -140,10 +159,12 @@ impl Group {
     fn is_discarded(&self) -> bool {
         let is_all_gone = self.directories.iter().all(|directory| is_gone(directory));
         // The directory of all goes with the last; while there are others, it cannot.
-        let ours = self
-            .directories
-            .iter()
-            .filter_map(|directory| directory.parent());
+        let ours = self.directories.iter().flat_map(|directory| {
+            let parents = directory.ancestors().skip(1).take(2);
+            parents.filter(|parent| {
+                parent.ends_with(OURS) || parent.parent().is_some_and(|above| above.ends_with(OURS))
+            })
+        });
         ours.for_each(|ours| drop(fs::remove_dir(ours)));
         is_all_gone
     }
@@ -170,17 +191,19 @@ fn oom_kills(text: &str) -> u64 {
     counts.max().unwrap_or(0)
 }
 
-/// Own cgroup first, so that whoever limits the agent limits its tasks; but a cgroup with processes in it, as that one is, can
-/// pass no controllers on unless it is the root.
+/// Own cgroup first, so that whoever limits the agent limits its tasks; but a cgroup with processes in it can pass no controllers on unless it is
+/// the root. A systemd service stays inside its unit's subtree, where `DelegateSubgroup=` keeps the unit's own cgroup free of processes.
 fn parents_v2(own: &str) -> Vec<PathBuf> {
     let path = own
         .lines()
         .find_map(|line| line.strip_prefix("0::"))
         .unwrap_or("/");
-    vec![
-        Path::new(ROOT).join(path.trim_start_matches('/')),
-        PathBuf::from(ROOT),
-    ]
+    let own = Path::new(ROOT).join(path.trim_start_matches('/'));
+    let unit = own
+        .ancestors()
+        .find(|one| one.extension().is_some_and(|suffix| suffix == "service"));
+    let fallback = unit.unwrap_or(Path::new(ROOT)).to_owned();
+    vec![own, fallback]
 }
 
 /// Without a parent that passes controllers on there are no limits, but all of its processes are still found and killed as one.
@@ -255,7 +278,7 @@ fn weight(shares: u64) -> u64 {
 }
 
 /// Time in each period for so many 1024ths of a CPU; the kernel takes no less than a millisecond.
-fn quota_us(units: u64) -> u64 {
+pub(crate) fn quota_us(units: u64) -> u64 {
     (units * PERIOD_US / 1024).max(1_000)
 }
 

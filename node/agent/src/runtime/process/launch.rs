@@ -8,8 +8,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use rustix::fs::Access;
+use rustix::process::{Resource, Rlimit, setrlimit};
 
 use crate::runtime::ContainerSpec;
+use crate::runtime::options::Ulimit;
 
 /// The image that means this executable.
 const SAMPLE_APP: &str = "quorate/sample-app";
@@ -18,6 +20,56 @@ const VISIBLE_GPUS: [&str; 2] = ["NVIDIA_VISIBLE_DEVICES", "CUDA_VISIBLE_DEVICES
 /// What a process gets that is told no other; the agent's own environment is none of its business.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
+/// Values that must not be written to disk reach the shim and its children as variables with this prefix.
+const RESOLVED: &str = "QUORATE_RESOLVED_";
+
+/// The variables that carry a container's secrets and other resolved values to its shim.
+pub(super) fn resolved_variables(spec: &ContainerSpec) -> impl Iterator<Item = (String, &String)> {
+    spec.resolved
+        .environment
+        .iter()
+        .map(|(name, value)| (format!("{RESOLVED}{name}"), value))
+}
+
+/// In a child of the shim: puts what [`resolved_variables`] carried back into the specification.
+pub(super) fn restore_resolved(spec: &mut ContainerSpec) {
+    let carried = std::env::vars_os().filter_map(|(name, value)| {
+        Some((
+            name.to_str()?.strip_prefix(RESOLVED)?.to_owned(),
+            value.into_string().ok()?,
+        ))
+    });
+    spec.resolved.environment.extend(carried);
+}
+
+fn set_limit(limit: &Ulimit) -> Result<(), String> {
+    let resource = match limit.name.as_str() {
+        "core" => Resource::Core,
+        "cpu" => Resource::Cpu,
+        "data" => Resource::Data,
+        "fsize" => Resource::Fsize,
+        "locks" => Resource::Locks,
+        "memlock" => Resource::Memlock,
+        "msgqueue" => Resource::Msgqueue,
+        "nice" => Resource::Nice,
+        "nofile" => Resource::Nofile,
+        "nproc" => Resource::Nproc,
+        "rss" => Resource::Rss,
+        "rtprio" => Resource::Rtprio,
+        "rttime" => Resource::Rttime,
+        "sigpending" => Resource::Sigpending,
+        "stack" => Resource::Stack,
+        other => return Err(format!("ulimit {other} is not known")),
+    };
+    // A negative limit is unlimited.
+    let (current, maximum) = (
+        u64::try_from(limit.soft_limit).ok(),
+        u64::try_from(limit.hard_limit).ok(),
+    );
+    setrlimit(resource, Rlimit { current, maximum })
+        .map_err(|error| format!("set ulimit {}: {error}", limit.name))
+}
+
 /// Says why `spec` cannot be run here, before anything is made for it.
 pub(super) fn check(spec: &ContainerSpec) -> Result<(), String> {
     Launch::of(spec, Path::new("/")).map(|_| ())
@@ -25,7 +77,12 @@ pub(super) fn check(spec: &ContainerSpec) -> Result<(), String> {
 
 /// Becomes the process. Returns only if that failed.
 pub(super) fn exec(spec: &ContainerSpec, work: &Path) -> String {
-    become_one(Launch::of(spec, work), work)
+    let limits = spec.options.ulimits.iter();
+    become_one(
+        Launch::of(spec, work)
+            .and_then(|launch| limits.clone().try_for_each(set_limit).map(|()| launch)),
+        work,
+    )
 }
 
 /// Becomes a run of `words` beside the process: in its directory and environment, as its user. Returns only if that failed.
@@ -196,12 +253,11 @@ impl User {
                 let groups = fs::read_to_string("/etc/group").ok()?;
                 self::entry(&groups, group)?.get(2)?.parse().ok()
             }),
-            None => Some(
-                entry
-                    .as_ref()
-                    .and_then(|entry| entry.get(3)?.parse().ok())
-                    .unwrap_or(0),
-            ),
+            // A number that no user has is also the group, so that it never runs in root's.
+            None => entry
+                .as_ref()
+                .and_then(|entry| entry.get(3)?.parse().ok())
+                .or(uid),
         };
         match (uid, gid) {
             (Some(uid), Some(gid)) => Ok(Self { uid, gid }),
@@ -212,11 +268,12 @@ impl User {
     }
 }
 
+/// The line of `/etc/passwd` or `/etc/group` with this name or number.
 fn entry<'a>(table: &'a str, name: &str) -> Option<Vec<&'a str>> {
     let mut entries = table
         .lines()
         .map(|line| line.split(':').collect::<Vec<_>>());
-    entries.find(|fields| fields.first() == Some(&name))
+    entries.find(|fields| fields.first() == Some(&name) || fields.get(2) == Some(&name))
 }
 
 #[cfg(test)]
@@ -229,6 +286,14 @@ mod tests {
     fn users_are_found_by_name_and_by_number() {
         assert_eq!(User::find("root"), Ok(User { uid: 0, gid: 0 }));
         assert_eq!(User::find("12:34"), Ok(User { uid: 12, gid: 34 }));
+        assert_eq!(User::find("65534"), User::find("nobody"));
+        assert_eq!(
+            User::find("54321"),
+            Ok(User {
+                uid: 54321,
+                gid: 54321
+            })
+        );
         assert!(User::find("nobody-of-that-name").is_err());
     }
 

@@ -3,18 +3,20 @@
 //!
 //! `entryPoint` and `command` name an executable of the host. Without either, the image is taken as the path of one. The image
 //! `quorate/sample-app` is this very executable, run as `sample-app`. `privileged`, `readonlyRootFilesystem`, `hostname` and
-//! the network modes have no meaning here and are passed over.
+//! the network modes have no meaning here.
 //!
 //! Every process runs under a shim (see [`shim`]), which outlives the agent and writes down how it ended. In the data directory:
 //! `containers/TASK-NAME/{spec.json, shim.json, stdout, stderr, work/}`, and `exits/TASK-NAME.json` and `health/TASK-NAME.json`.
 
-mod cgroup;
+pub(super) mod cgroup;
 mod check;
 mod launch;
+mod logs;
 mod record;
 mod shim;
 
 use std::convert::Infallible;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
@@ -30,7 +32,8 @@ use tokio_util::sync::CancellationToken;
 pub use shim::{PROCESS_SHIM, shim_main};
 
 use super::{
-    ContainerSpec, Exit, Runtime, RuntimeError, Seen, Sighting, StartError, Started, StopSignal,
+    ContainerSpec, Exit, MetadataRoute, Runtime, RuntimeError, Seen, Sighting, StartError, Started,
+    StopSignal,
 };
 use crate::clock;
 use record::{Files, ShimRecord};
@@ -45,6 +48,8 @@ const NAME_MOST: usize = 128;
 /// Every exit changes the directory of exits, and every change of health that of health; a look at one is a single call, however
 /// many processes there are.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+const LOOPBACK: MetadataRoute = MetadataRoute::Address(IpAddr::V4(Ipv4Addr::LOCALHOST));
 
 /// The process runtime of one data directory.
 pub(crate) struct Process {
@@ -109,8 +114,9 @@ impl Process {
         Ok(Seen::Exited(exit))
     }
 
-    async fn launch(&self, files: &Files) -> Result<(), StartError> {
+    async fn launch(&self, files: &Files, spec: &ContainerSpec) -> Result<(), StartError> {
         let mut command = Command::new(SHIM);
+        command.envs(launch::resolved_variables(spec));
         command
             .arg(PROCESS_SHIM)
             .arg("run")
@@ -176,7 +182,7 @@ impl Runtime for Process {
             files.create(spec).map_err(cannot_create)?;
         }
         if self.state(&files).map_err(cannot_create)? == Seen::Created
-            && let Err(error) = self.launch(&files).await
+            && let Err(error) = self.launch(&files, spec).await
         {
             // Of what never ran nothing is worth keeping.
             files.remove().map_err(cannot_create)?;
@@ -223,6 +229,32 @@ impl Runtime for Process {
         files.remove().map_err(system("remove what a process left"))
     }
 
+    fn capabilities(&self) -> Vec<String> {
+        let cgroup = self
+            .has_limits()
+            .then_some("quorate.capability.task-cgroup");
+        cgroup
+            .into_iter()
+            .chain(["quorate.capability.ulimits"])
+            .map(str::to_owned)
+            .collect()
+    }
+
+    async fn restart(&self, spec: &ContainerSpec) -> Result<Option<Started>, StartError> {
+        let reset = Files::of(&self.home, &spec.tag.key).reset();
+        reset
+            .map(|()| None)
+            .map_err(|error| StartError::CannotStart(error.to_string()))
+    }
+
+    async fn metadata_route(&self, _: &ContainerSpec) -> Result<Option<MetadataRoute>, StartError> {
+        Ok(Some(LOOPBACK))
+    }
+
+    async fn metadata_routes(&self) -> Vec<MetadataRoute> {
+        vec![LOOPBACK]
+    }
+
     async fn watch(&self, poke: Arc<Notify>) -> Infallible {
         let places = [record::EXITS, record::HEALTH].map(|place| self.home.join(place));
         let changed = || {
@@ -258,6 +290,7 @@ fn end_without_shim(record: &ShimRecord) -> Exit {
         code: None,
         reason,
         never_started: false,
+        started_ms: None,
         at_ms: clock::wall_ms(),
         last_output: String::new(),
     }

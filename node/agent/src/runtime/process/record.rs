@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::process::Pid;
@@ -103,6 +104,13 @@ impl Files {
         durable::write_by_way_of(&self.directory, &self.health, &serde_json::to_vec(health)?)
     }
 
+    /// Makes an ended process look as if it had never been started. The exit goes last, so that a crash leaves it ended or created.
+    pub(super) fn reset(&self) -> io::Result<()> {
+        durable::remove_file(&self.path("shim.json"))?;
+        durable::remove_file(&self.health)?;
+        durable::remove_file(&self.exit)
+    }
+
     /// Removes everything; the exit last, since without it the rest would look lost.
     pub(super) fn remove(&self) -> io::Result<()> {
         durable::remove_dir(&self.directory)?;
@@ -120,6 +128,9 @@ pub(super) fn prepare(home: &Path) -> io::Result<()> {
     for files in &known {
         if files.spec()?.is_none() {
             files.remove()?;
+        } else {
+            // The first release let every user read it, and it holds the environment.
+            fs::set_permissions(files.path("spec.json"), fs::Permissions::from_mode(0o600))?;
         }
     }
     clear_words(home, &known)
@@ -257,6 +268,7 @@ mod tests {
             code: Some(137),
             reason: String::new(),
             never_started: false,
+            started_ms: None,
             at_ms: 1,
             last_output: String::new(),
         };

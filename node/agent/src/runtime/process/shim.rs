@@ -8,7 +8,7 @@
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
@@ -21,11 +21,13 @@ use rustix::process::{
 };
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{Signal as UnixSignal, SignalKind, signal};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::cgroup::{Group, Limits};
+use super::cgroup::Group;
 use super::check::carry_out;
 use super::launch;
+use super::logs::RotatingFile;
 use super::record::{self, Files, ProcessMark, ShimRecord, Stat};
 use crate::clock;
 use crate::runtime::{ContainerSpec, Exit, OUT_OF_MEMORY, StartError, output};
@@ -50,6 +52,9 @@ const LOOK_AGAIN: Duration = Duration::from_millis(1);
 const SWEEP_AGAIN: Duration = Duration::from_millis(10);
 /// More rounds than this are needed only by a process the kernel itself cannot end.
 const SWEEP_ROUNDS: u32 = 500;
+
+/// After the sweep the pipes are closed, unless a process passed them on to a stranger.
+const DRAIN_WAIT: Duration = Duration::from_secs(2);
 
 /// The entry of `process-shim`: `args` are the words after it. The binary must call this before it starts a runtime or threads.
 pub fn shim_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
@@ -108,8 +113,9 @@ async fn supervise(files: &Files) -> io::Result<()> {
         .spec()?
         .ok_or_else(|| io::Error::other("there is nothing to run"))?;
     let signals = Signals::listen()?;
-    let group = Group::create(files.id(), &Limits::of(&spec));
-    let status = match start(files, &group) {
+    let (group, started_ms) = (Group::of_container(files.id(), &spec), clock::wall_ms());
+    let mut copying = JoinSet::new();
+    let status = match start(files, &group, &mut copying) {
         Ok(child) => {
             let running = Cell::new(None);
             let checking = carry_out(spec.health_check.as_ref(), files, &group, &running);
@@ -118,18 +124,20 @@ async fn supervise(files: &Files) -> io::Result<()> {
         Err(error) => Err(error),
     };
     sweep(&group).await;
-    let exit = status.map(|status| exit(files, status, &group));
+    let _ = timeout(DRAIN_WAIT, copying.join_all()).await;
+    let exit = status.map(|status| Exit {
+        started_ms: Some(started_ms),
+        ..exit(files, status, &group)
+    });
     group.remove().await;
     files.write_exit(&exit?)
 }
 
-fn start(files: &Files, group: &Group) -> io::Result<Child> {
-    let log = |name| {
-        File::options()
-            .create(true)
-            .append(true)
-            .open(files.path(name))
-    };
+fn start(files: &Files, group: &Group, copying: &mut JoinSet<()>) -> io::Result<Child> {
+    let (stdout, stderr) = (
+        RotatingFile::open(files.path("stdout"))?,
+        RotatingFile::open(files.path("stderr"))?,
+    );
     let mut command = Command::new("/proc/self/exe");
     command
         .args([PROCESS_SHIM, "exec"])
@@ -138,9 +146,11 @@ fn start(files: &Files, group: &Group) -> io::Result<Child> {
         .args(group.directories());
     command
         .stdin(Stdio::null())
-        .stdout(log("stdout")?)
-        .stderr(log("stderr")?);
-    let child = command.spawn()?;
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let mut child = command.spawn()?;
+    copying.spawn(stdout.copy_from(child.stdout.take().expect("stdout is piped")));
+    copying.spawn(stderr.copy_from(child.stderr.take().expect("stderr is piped")));
     let pid = pid(&child)?;
     let cgroups = group.directories().to_vec();
     files.write_shim(&ShimRecord {
@@ -266,6 +276,7 @@ fn exit(files: &Files, status: ExitStatus, group: &Group) -> Exit {
             code: None,
             reason: StartError::CannotStart(reason).to_string(),
             never_started: true,
+            started_ms: None,
             at_ms,
             last_output: String::new(),
         };
@@ -285,6 +296,7 @@ fn exit(files: &Files, status: ExitStatus, group: &Group) -> Exit {
         code,
         reason,
         never_started: false,
+        started_ms: None,
         at_ms,
         last_output: String::new(),
     };
@@ -322,9 +334,10 @@ fn become_check(files: &Files, cgroups: &[OsString]) -> ExitCode {
 }
 
 fn prepare(files: &Files, cgroups: &[OsString]) -> io::Result<ContainerSpec> {
-    let spec = files
+    let mut spec = files
         .spec()?
         .ok_or_else(|| io::Error::other("there is nothing to run"))?;
+    launch::restore_resolved(&mut spec);
     setsid()?;
     Group::from_directories(cgroups.iter().map(PathBuf::from).collect()).enter()?;
     Ok(spec)

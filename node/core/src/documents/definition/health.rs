@@ -38,14 +38,19 @@ pub(super) struct RawHealthCheck {
 }
 
 impl RawHealthCheck {
-    /// The check, or what ECS would not take about it.
-    pub(super) fn into_check(self) -> Result<HealthCheck, String> {
+    /// `NONE` is Docker's way to say that nothing is checked.
+    pub(super) fn is_disabled(&self) -> bool {
+        self.command == ["NONE"]
+    }
+
+    /// The check, or why ECS would refuse it. ECS registers a bare command, which runs as `CMD`.
+    pub(super) fn into_check(mut self) -> Result<HealthCheck, String> {
         let is_known = matches!(
             self.command.first().map(String::as_str),
             Some("CMD" | "CMD-SHELL")
         );
         if !is_known {
-            return Err("The health check command must start with CMD or CMD-SHELL.".into());
+            self.command.insert(0, "CMD".to_owned());
         }
         // The engine would be handed nothing to run, and the container would stay UNKNOWN for ever.
         if self.command[1..].iter().all(|word| word.trim().is_empty()) {

@@ -2,17 +2,22 @@
 //!
 //! Source of the rules: ECS operation RegisterTaskDefinition; refusals carry the text of its `ClientException`.
 
+pub mod features;
 mod health;
 mod raw;
 mod references;
+mod runnable;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+pub use features::{FeatureCache, Features};
 pub use health::HealthCheck;
 use raw::RawDefinition;
+pub use raw::{cpu_units, memory_mib};
+pub use runnable::{PORTS_MAX, check_s3_arn};
 
 /// ECS's quota of containers in one definition.
 pub const CONTAINERS_MAX: usize = 10;
@@ -147,6 +152,9 @@ pub struct DefinitionSpec {
     /// `runtimePlatform.cpuArchitecture` as agents report it (`x86_64`, `arm64`); empty for any.
     #[serde(default)]
     pub cpu_architecture: String,
+    /// Names of the mounted sticky volumes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sticky_volumes: Vec<String>,
 }
 
 /// Why ECS would refuse a definition (`ClientException`); the texts are what clients show.
@@ -198,9 +206,14 @@ impl DefinitionSpec {
     pub fn parse(document: &Map<String, Value>) -> Result<Self, DefinitionError> {
         let raw = RawDefinition::deserialize(document)
             .map_err(|error| DefinitionError::Task(format!("Invalid task definition: {error}")))?;
-        let spec = raw.into_spec()?;
+        let mut spec = raw.into_spec()?;
         spec.check_containers()?;
         references::check(document, &spec)?;
+        let features = Features::of(document);
+        runnable::check(document, &spec, &features)?;
+        spec.requires_attributes
+            .extend(features.required_attributes);
+        spec.sticky_volumes = features.sticky_volumes;
         Ok(spec)
     }
 
@@ -430,10 +443,10 @@ mod tests {
         assert!(of(host).contains("must match"));
         let port = r#"{"containerDefinitions":[{"name":"a","image":"x","memory":9,"portMappings":[{"containerPort":70000}]}]}"#;
         assert!(of(port).contains("between 1 and 65535"));
-        let check = r#"{"containerDefinitions":[{"name":"a","image":"x","memory":9,"healthCheck":{"command":["true"]}}]}"#;
+        let check = r#"{"containerDefinitions":[{"name":"a","image":"x","memory":9,"healthCheck":{"command":["CMD"]}}]}"#;
         assert_eq!(
             of(check),
-            "Invalid setting for container 'a'. The health check command must start with CMD or CMD-SHELL."
+            "Invalid setting for container 'a'. The health check command must not be empty."
         );
     }
 }

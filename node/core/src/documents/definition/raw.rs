@@ -54,7 +54,7 @@ struct RawPair {
     value: Option<String>,
 }
 
-/// A mapping of one port. Ranges are kept in the document alone: no task of such a definition is started.
+/// A mapping of one port. Ranges are read by `features`.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct RawPort {
@@ -121,6 +121,7 @@ impl RawDefinition {
                 .unwrap_or(0),
             containers: containers?,
             requires_attributes: Vec::new(),
+            sticky_volumes: Vec::new(),
             member_of: member_of(self.placement_constraints)?,
             cpu_architecture: self.runtime_platform.cpu_architecture.to_lowercase(),
         };
@@ -162,7 +163,8 @@ impl RawContainer {
             .filter(|raw| raw.container_port_range.is_empty())
             .map(|raw| raw.into_spec(&name, mode))
             .collect();
-        let health_check = self.health_check.map(RawHealthCheck::into_check);
+        let health_check = self.health_check.filter(|check| !check.is_disabled());
+        let health_check = health_check.map(RawHealthCheck::into_check);
         let health_check = health_check
             .transpose()
             .map_err(|why| DefinitionError::Setting {
@@ -209,7 +211,10 @@ impl RawPort {
             .filter(|port| *port > 0)
             .ok_or_else(|| wrong("containerPort", inside))?;
         let same = matches!(mode, NetworkMode::Host | NetworkMode::Awsvpc);
-        let outside = self.host_port.unwrap_or(if same { inside } else { 0 });
+        let outside =
+            self.host_port
+                .filter(|port| *port != 0)
+                .unwrap_or(if same { inside } else { 0 });
         let host_port = u16::try_from(outside).map_err(|_| wrong("hostPort", outside))?;
         Ok(PortSpec {
             container_port,
@@ -254,8 +259,11 @@ fn gpus(container: &str, requirements: &[RawRequirement]) -> Result<u64, Definit
         })
 }
 
-/// Task-level CPU: units (`512`) or vCPUs (`.5 vCPU`), as ECS accepts them.
-fn cpu_units(text: &str) -> Result<u64, DefinitionError> {
+/// Task-level CPU: units (`512`) or vCPUs (`.5 vCPU`), as ECS accepts them. Empty is 0, not set.
+pub fn cpu_units(text: &str) -> Result<u64, DefinitionError> {
+    if text.is_empty() {
+        return Ok(0);
+    }
     let wrong = || DefinitionError::Task(format!("Invalid 'cpu' setting for task: {text}."));
     match strip_unit(text, "vcpu") {
         Some(cores) => thousandths(cores).and_then(of_1024).ok_or_else(wrong),
@@ -263,8 +271,11 @@ fn cpu_units(text: &str) -> Result<u64, DefinitionError> {
     }
 }
 
-/// Task-level memory: MiB (`1024`) or GB (`1 GB`), as ECS accepts them.
-fn memory_mib(text: &str) -> Result<u64, DefinitionError> {
+/// Task-level memory: MiB (`1024`) or GB (`1 GB`), as ECS accepts them. Empty is 0, not set.
+pub fn memory_mib(text: &str) -> Result<u64, DefinitionError> {
+    if text.is_empty() {
+        return Ok(0);
+    }
     let wrong = || DefinitionError::Task(format!("Invalid 'memory' setting for task: {text}."));
     match strip_unit(text, "gb") {
         Some(gigabytes) => thousandths(gigabytes).and_then(of_1024).ok_or_else(wrong),

@@ -24,6 +24,8 @@ struct Container {
     links: Vec<String>,
     mount_points: Vec<MountPoint>,
     volumes_from: Vec<VolumesFrom>,
+    firelens_configuration: Value,
+    log_configuration: Value,
 }
 
 #[derive(Default, Deserialize)]
@@ -179,7 +181,23 @@ fn check_order(containers: &[Container]) -> Result<(), DefinitionError> {
         .iter()
         .map(|container| {
             let others = container.depends_on.iter();
-            let others = others.map(|other| other.container_name.as_str());
+            let links = container
+                .links
+                .iter()
+                .filter_map(|link| link.split(':').next());
+            let sources = container
+                .volumes_from
+                .iter()
+                .filter_map(|from| from.source_container.as_deref());
+            let is_routed = container.log_configuration["logDriver"] == "awsfirelens";
+            let routers = containers.iter().filter(|one| {
+                is_routed && !one.firelens_configuration.is_null() && one.name != container.name
+            });
+            let others = others
+                .map(|other| other.container_name.as_str())
+                .chain(links)
+                .chain(sources)
+                .chain(routers.map(|one| one.name.as_str()));
             (container.name.as_str(), others.collect())
         })
         .collect();

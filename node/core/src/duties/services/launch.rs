@@ -44,7 +44,7 @@ impl<'a> Kind<'a> {
         let definition = sight.state.definition(&deployment.definition)?;
         let rules = rules(sight.service, definition);
         let rules = rules.map_err(|why| unreadable(sight, plan, &why)).ok()?;
-        let launch = Launch::new(&definition.spec, &Overrides::default());
+        let launch = definition.launch(&Overrides::default());
         let revision = sight.state.revision(deployment.id)?;
         let is_fargate =
             revision.spec.launch_type == ProviderName::FARGATE && revision.spec.strategy.is_empty();
@@ -52,7 +52,12 @@ impl<'a> Kind<'a> {
             deployment,
             definition,
             revision,
-            need: Need::new(&launch, &definition.spec.requires_attributes),
+            need: Need::of(
+                sight.state,
+                &sight.service.key.cluster,
+                definition,
+                &Overrides::default(),
+            ),
             launch,
             rules: if is_fargate {
                 rules.within(Pool::fargate())
@@ -205,12 +210,16 @@ pub(super) fn step_max(sight: &Sight<'_>, deployment: &Deployment) -> usize {
     let definition = sight.state.definition(&deployment.definition);
     let tags = definition.map(|one| task_tags(sight.service, one));
     let containers = definition.into_iter().flat_map(|one| &one.spec.containers);
+    let ranges = definition
+        .into_iter()
+        .flat_map(|one| &one.features().containers);
+    let range_bytes: usize = ranges.map(|one| 150 * one.range_ports.len()).sum();
     let containers = containers.map(|one| 300 + one.image.len() + 150 * one.ports.len());
     let tags = tags
         .iter()
         .flatten()
         .map(|tag| 20 + tag.key.len() + tag.value.len());
-    let task_bytes = 700 + containers.sum::<usize>() + tags.sum::<usize>();
+    let task_bytes = 700 + range_bytes + containers.sum::<usize>() + tags.sum::<usize>();
     (STEP_BYTES / task_bytes).max(1)
 }
 
@@ -371,7 +380,7 @@ pub(super) fn is_meant_for<'a>(
             Constraint::MemberOf(expression) => expression.holds(&facts),
             Constraint::Capacity(pool) => pool.has(instance),
         };
-        let mut required = definition.spec.requires_attributes.iter();
+        let mut required = definition.required_attributes();
         required.all(|name| instance.attribute(name).is_some())
             && rules.constraints.iter().all(holds)
     })
@@ -393,8 +402,8 @@ fn no_room(sight: &Sight<'_>, plan: &mut Plan, refused: &[Refused]) {
 /// How far an instance came with a task before it refused it: the one that came farthest is the closest match.
 pub(super) fn closeness(why: &Refusal) -> u8 {
     match why {
-        Refusal::Capacity(_) | Refusal::NotActive => 0,
-        Refusal::AgentDisconnected => 1,
+        Refusal::Capacity(_) | Refusal::Volume(..) | Refusal::NotActive => 0,
+        Refusal::AgentDisconnected | Refusal::RuntimeDown => 1,
         Refusal::Overcommitted => 2,
         Refusal::Attribute(_) => 3,
         Refusal::Cpu => 4,

@@ -80,7 +80,9 @@ pub(super) fn owe(
 fn lost(state: &State, owed: &[Command]) -> BTreeMap<ServiceKey, Vec<InstanceId>> {
     let mut lost: BTreeMap<ServiceKey, Vec<InstanceId>> = BTreeMap::new();
     for command in owed {
-        let Command::LoseInstance { instance, .. } = command else {
+        let (Command::LoseInstance { instance, .. } | Command::EvictTasks { instance, .. }) =
+            command
+        else {
             continue;
         };
         let tasks = state.live_tasks_on(instance);

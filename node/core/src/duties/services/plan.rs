@@ -9,8 +9,10 @@ use super::words;
 use crate::command::{NewEvent, NewWaiting, ServiceStart, ServiceStep, ServiceStop, Turn};
 use crate::ids::{DeploymentId, TaskId};
 use crate::mint::Mint;
+use crate::state::health::STEADY_MS;
 use crate::state::{Crowd, Topic};
 use crate::time::Millis;
+use crate::version::StateVersion;
 
 /// ECS: the same message is not said again within six hours, unless its cause changed.
 const SAY_AGAIN_MS: u64 = 6 * 60 * 60 * 1000;
@@ -153,6 +155,8 @@ impl Plan {
             seen_changes: service.changes,
             seen_losses: service.losses,
             lost: Vec::new(),
+            healthy_after_ms: Some(sight.policy.healthy_after_ms)
+                .filter(|ms| *ms != STEADY_MS && sight.state.version() >= StateVersion::WORKLOADS),
             start: self.start,
             stop: self.stop,
             wait: self.wait,

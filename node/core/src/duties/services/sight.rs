@@ -174,12 +174,26 @@ impl<'a> Sight<'a> {
 
     /// Fewest healthy tasks that a decision may leave.
     pub(super) fn healthy_min(&self) -> u64 {
+        if self.has_sticky_volume() {
+            return 0;
+        }
         self.service.spec.healthy_min_of(self.desired)
     }
 
     /// Most tasks that a start may lead to.
     pub(super) fn running_max(&self) -> u64 {
+        if self.has_sticky_volume() {
+            return self.desired.min(1);
+        }
         self.service.spec.running_max_of(self.desired)
+    }
+
+    /// A service with a sticky volume stops its task before it starts the next, whatever its percentages allow.
+    fn has_sticky_volume(&self) -> bool {
+        let definition = self
+            .lead
+            .and_then(|lead| self.state.definition(&lead.definition));
+        definition.is_some_and(|one| !one.spec.sticky_volumes.is_empty())
     }
 
     /// Whether all tasks are wanted ones, healthy, and as many as wanted.

@@ -1,5 +1,7 @@
 //! What services say, in ECS's words: deploy tools read them.
 
+use std::collections::BTreeSet;
+
 use super::launch::closeness;
 use super::plan::Plan;
 use super::sight::{Member, Sight, Standing};
@@ -32,6 +34,7 @@ pub(super) fn moves(sight: &Sight<'_>, plan: &mut Plan) {
         let text = format!("(task {task}) failed container health checks.");
         plan.say(of(sight, text));
     }
+    not_applied(sight, plan);
     let started: Vec<TaskId> = plan.start.iter().map(|start| start.task.id).collect();
     if !started.is_empty() {
         let text = format!("has started {} tasks: {}.", started.len(), list(&started));
@@ -155,6 +158,9 @@ pub(super) fn protected(sight: &Sight<'_>) -> String {
 
 /// Why a task was not placed: no instances at all, or what is in the way on the one that came closest.
 pub(super) fn not_placed(sight: &Sight<'_>, refused: &[Refused]) -> String {
+    if let Some(message) = waits_for_volume(sight, refused) {
+        return message;
+    }
     let head =
         "was unable to place a task because no container instance met all of its requirements.";
     // Of those that came equally far, the lowest id.
@@ -168,6 +174,55 @@ pub(super) fn not_placed(sight: &Sight<'_>, refused: &[Refused]) -> String {
         ),
     };
     of(sight, format!("{head} {why} {MORE}"))
+}
+
+/// For a service whose sticky volume is tied: the instance that holds it, and why that one takes no task.
+fn waits_for_volume(sight: &Sight<'_>, refused: &[Refused]) -> Option<String> {
+    let definition = sight.state.definition(&sight.lead?.definition)?;
+    let mut volumes = definition.spec.sticky_volumes.iter();
+    let cluster = &sight.service.key.cluster;
+    let (name, holder) =
+        volumes.find_map(|name| Some((name, sight.state.volume_holder(cluster, name)?.id)))?;
+    let why = match refused
+        .iter()
+        .find(|one| one.instance == holder)
+        .map(|one| &one.why)
+    {
+        None => "is deregistered.".to_owned(),
+        Some(Refusal::NotActive) => "is draining.".to_owned(),
+        Some(Refusal::AgentDisconnected) => "is disconnected.".to_owned(),
+        Some(other) => in_the_way(other),
+    };
+    let text = format!(
+        "is waiting for (container-instance {holder}), which holds the sticky volume {name} and {why} \
+         To start elsewhere with an empty volume, run: quorate volume release {name}"
+    );
+    Some(of(sight, text))
+}
+
+/// Reports once which members of a definition are not applied where a task starts.
+fn not_applied(sight: &Sight<'_>, plan: &mut Plan) {
+    let messages = plan.start.iter().filter_map(|start| {
+        let definition = sight.state.definition(&start.task.definition)?;
+        let instance = sight.state.instance(&start.task.instance)?;
+        let members = definition
+            .features()
+            .not_applied(|name| instance.attribute(name).is_some());
+        let text = || {
+            format!(
+                "(task definition {}) runs without: {}.",
+                definition.id,
+                members.join(", ")
+            )
+        };
+        (!members.is_empty()).then(|| of(sight, text()))
+    });
+    for message in messages.collect::<BTreeSet<_>>() {
+        let mut events = sight.state.events_of(&sight.service.key);
+        if !events.any(|event| event.message == message) {
+            plan.say(message);
+        }
+    }
 }
 
 /// Rules that were taken when they were written, and that this version cannot read.
@@ -185,6 +240,8 @@ fn in_the_way(why: &Refusal) -> String {
         Refusal::Capacity(_)
         | Refusal::NotActive
         | Refusal::AgentDisconnected
+        | Refusal::RuntimeDown
+        | Refusal::Volume(..)
         | Refusal::Gpu
         | Refusal::MemberOf(_)
         | Refusal::DistinctInstance => format!("encountered error \"{why}\"."),

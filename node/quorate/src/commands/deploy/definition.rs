@@ -94,6 +94,39 @@ fn place(containers: &[Value], new: &NewImage) -> Result<usize, Failure> {
     })
 }
 
+/// Checks the definition against what only the service knows: its network configuration and how many tasks it runs.
+pub(super) fn check_fits(
+    service: &Value,
+    definition: &Map<String, Value>,
+    sticky_volumes: &[Value],
+) -> Result<(), Failure> {
+    let is_awsvpc = definition
+        .get("networkMode")
+        .is_some_and(|mode| mode == "awsvpc");
+    if is_awsvpc
+        && service
+            .pointer("/networkConfiguration/awsvpcConfiguration")
+            .is_none()
+    {
+        return Err(Failure::new(
+            Exit::Failed,
+            "the definition uses networkMode awsvpc, and the service has no networkConfiguration",
+        )
+        .next(
+            "register the definition, then give the service both with `aws ecs update-service`",
+        ));
+    }
+    let is_single =
+        service["desiredCount"].as_u64() <= Some(1) && service["schedulingStrategy"] != "DAEMON";
+    match sticky_volumes.first() {
+        Some(name) if !is_single => Err(Failure::new(
+            Exit::Failed,
+            format!("the sticky volume {name} needs a REPLICA service of at most one task"),
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// Whether the health of its tasks is what checks say, and not for how long they run.
 pub(super) fn has_health_check(definition: &Map<String, Value>) -> bool {
     let containers = definition.get("containerDefinitions");

@@ -139,6 +139,7 @@ async fn begin(args: &DeployArgs, asking: &Asking, screen: &Screen) -> Result<Ta
     let current = json!({"taskDefinition": service["taskDefinition"], "include": ["TAGS"]});
     let current = call("DescribeTaskDefinition", current).await?;
     let definition = wanted(args, current)?;
+    check_deployable(&client, service, &definition).await?;
     let has_health_check = has_health_check(&definition);
     // Repeated where its outcome is unknown: a revision that nobody uses does no harm.
     let registered = call("RegisterTaskDefinition", Value::Object(definition)).await?;
@@ -170,6 +171,26 @@ async fn begin(args: &DeployArgs, asking: &Asking, screen: &Screen) -> Result<Ta
     Ok(target)
 }
 
+/// Refuses a definition that the service would refuse, before it is registered.
+async fn check_deployable(
+    client: &Client,
+    service: &Value,
+    definition: &Map<String, Value>,
+) -> Result<(), Failure> {
+    let validated = match client
+        .call_quorate("ValidateTaskDefinition", Value::Object(definition.clone()))
+        .await
+    {
+        // A node of the first release cannot validate. During an election, the calls that follow wait for a leader.
+        Err(ClientError::Exception { code, .. }) if code == "UnknownOperationException" => {
+            Value::Null
+        }
+        Err(error) if error.is_passing() => Value::Null,
+        answer => answer?,
+    };
+    definition::check_fits(service, definition, list(&validated, "/stickyVolumes"))
+}
+
 /// The definition to register: the file's, else the service's, with the images that are to be deployed.
 fn wanted(args: &DeployArgs, current: Value) -> Result<Map<String, Value>, Failure> {
     let Value::Object(current) = current else {
@@ -180,6 +201,7 @@ fn wanted(args: &DeployArgs, current: Value) -> Result<Map<String, Value>, Failu
         None => current,
         Some(file) => {
             let mut given = registrable(handed_in::object(file)?);
+            handed_in::check_members(file, "RegisterTaskDefinition", &given)?;
             if let (None, Some(family)) = (given.get("family"), current.get("family")) {
                 given.insert("family".into(), family.clone());
             }
@@ -321,7 +343,7 @@ fn because(cause: Option<&Cause>) -> String {
         let printed = cause.printed.iter().map(|line| format!("\n    {line}"));
         format!(
             "\n  first cause: {}{}",
-            cause.what,
+            crate::escape::value(&cause.what),
             printed.collect::<String>()
         )
     })

@@ -11,8 +11,9 @@ use tokio::time::Instant;
 
 use super::cause::Cause;
 use super::watch::{Progress, Target, View};
+use crate::escape;
 use crate::failure::Failure;
-use crate::render::{Format, print};
+use crate::render::{Format, print, print_over};
 
 /// Events that stay below the bars.
 const EVENTS_SHOWN: usize = 5;
@@ -170,12 +171,8 @@ impl Block {
     /// Draws over what it drew before: up, and everything below away.
     fn draw(&mut self, target: &Target, view: &View) -> Result<(), Failure> {
         let text = self.text(target, view, width());
-        let up = match self.lines {
-            0 => String::new(),
-            lines => format!("\x1b[{lines}A\r\x1b[J"),
-        };
-        self.lines = text.lines().count();
-        print(&(up + &text))
+        let drawn = std::mem::replace(&mut self.lines, text.lines().count());
+        print_over(drawn, &text)
     }
 
     fn text(&self, target: &Target, view: &View, width: usize) -> String {
@@ -281,7 +278,7 @@ fn lines(view: &View) -> String {
 }
 
 fn line(at: Duration, text: &str) -> String {
-    format!("{:>7.1}s  {text}\n", at.as_secs_f64())
+    format!("{:>7.1}s  {}\n", at.as_secs_f64(), escape::value(text))
 }
 
 /// An object for each look that brought a change, with the API's own names where it has them.

@@ -134,7 +134,7 @@ pub(crate) async fn run(command: ServiceCommand, asking: &Asking) -> Result<(), 
 
 /// Creates once, whatever has to be repeated: the call carries a token.
 async fn create(args: &CreateArgs, client: &Client) -> Result<Value, Failure> {
-    let mut body = args.wanted.members()?;
+    let mut body = args.wanted.members("CreateService")?;
     if let Some(name) = &args.name {
         body.insert("serviceName".into(), json!(name));
     }
@@ -181,7 +181,7 @@ fn complete(body: &Map<String, Value>) -> Result<(), Failure> {
 
 /// Not repeated: a forced deployment would be forced twice.
 async fn update(args: &UpdateArgs, client: &Client) -> Result<Value, Failure> {
-    let mut body = args.wanted.members()?;
+    let mut body = args.wanted.members("UpdateService")?;
     if let Some(service) = &args.service {
         body.insert("service".into(), json!(service));
     }

@@ -35,7 +35,7 @@ pub(super) struct Wanted {
     /// The same, and then go back to what ran before
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     rollback: Option<bool>,
-    /// All of the request as JSON, as for `aws ecs ... --cli-input-json` (`-`: standard input); flags win over it
+    /// All of the request as JSON or YAML, as for `aws ecs ... --cli-input-json` (`-`: standard input); flags win over it
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     /// Name or ARN of the cluster [default: default]
@@ -45,9 +45,13 @@ pub(super) struct Wanted {
 
 impl Wanted {
     /// The request, but for what its operation alone takes.
-    pub(super) fn members(&self) -> Result<Map<String, Value>, Failure> {
-        let file = self.file.as_deref().map(handed_in::object).transpose()?;
-        Ok(self.over(file.unwrap_or_default()))
+    pub(super) fn members(&self, operation: &str) -> Result<Map<String, Value>, Failure> {
+        let Some(file) = &self.file else {
+            return Ok(self.over(Map::new()));
+        };
+        let given = handed_in::object(file)?;
+        handed_in::check_members(file, operation, &given)?;
+        Ok(self.over(given))
     }
 
     /// What the flags say, over what stands in a file.

@@ -15,6 +15,9 @@ use crate::failure::{Exit, Failure};
 use crate::outline::outline;
 use crate::render::{Format, list, print, show, text};
 
+/// The most tasks that one call describes.
+const DESCRIBED_AT_ONCE: usize = 100;
+
 /// What can be done with tasks.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TaskCommand {
@@ -261,31 +264,41 @@ async fn describe(args: &TasksArgs, client: &Client, output: Format) -> Result<(
     refused(&answer).map_or(Ok(()), Err)
 }
 
-/// Containers that failed are shown with what they printed last.
+/// Adds what DescribeTasks has no member for: what failed containers printed last, and what of the definition is not applied.
 async fn add_output(args: &TasksArgs, client: &Client, answer: &mut Value) -> Result<(), Failure> {
-    let failed = list(answer, "/tasks").iter().filter(|task| {
-        let mut ends = list(task, "/containers").iter();
-        ends.any(|one| one["exitCode"].as_i64().is_some_and(|code| code != 0))
-    });
-    let failed: Vec<String> = failed.map(|task| text(task, "/taskArn")).collect();
-    if failed.is_empty() {
-        return Ok(());
-    }
-    let body = json!({"cluster": args.cluster, "tasks": failed});
-    let told = client.call_quorate("DescribeTaskOutput", body).await?;
-    let told = list(&told, "/tasks").iter();
-    let told = told.flat_map(|task| list(task, "/containers").iter().map(move |one| (task, one)));
-    for (task, container) in told {
-        let mine = answer["tasks"].as_array_mut().into_iter().flatten();
-        let mine = mine.filter(|one| one["taskArn"] == task["taskArn"]);
-        let mut mine = mine
-            .filter_map(|one| one["containers"].as_array_mut())
-            .flatten();
-        if let Some(mine) = mine.find(|one| one["name"] == container["name"]) {
-            mine["lastOutput"] = container["lastOutput"].clone();
+    let arns = arns(answer);
+    let tasks = answer["tasks"]
+        .as_array_mut()
+        .map_or(&mut [][..], Vec::as_mut_slice);
+    for some in arns.chunks(DESCRIBED_AT_ONCE) {
+        let body = json!({"cluster": args.cluster, "tasks": some});
+        let told = client.call_quorate("DescribeTaskOutput", body).await?;
+        for extra in list(&told, "/tasks") {
+            let same = tasks
+                .iter_mut()
+                .filter(|task| task["taskArn"] == extra["taskArn"]);
+            same.for_each(|task| merge_output(task, extra));
         }
     }
     Ok(())
+}
+
+fn merge_output(task: &mut Value, extra: &Value) {
+    if !list(extra, "/notApplied").is_empty() {
+        task["notApplied"] = extra["notApplied"].clone();
+    }
+    let has_failed = |one: &Value| one["exitCode"].as_i64().is_some_and(|code| code != 0);
+    if !list(task, "/containers").iter().any(has_failed) {
+        return;
+    }
+    for container in task["containers"].as_array_mut().into_iter().flatten() {
+        if let Some(told) = list(extra, "/containers")
+            .iter()
+            .find(|one| one["name"] == container["name"])
+        {
+            container["lastOutput"] = told["lastOutput"].clone();
+        }
+    }
 }
 
 async fn stop(args: &StopArgs, client: &Client, output: Format) -> Result<(), Failure> {

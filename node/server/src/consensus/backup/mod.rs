@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_core::State;
-use quorate_core::snapshot::{Digest, FORMAT};
+use quorate_core::snapshot::{self, Digest};
 use quorate_proto::peer;
 
 use super::node::Consensus;
@@ -73,7 +73,7 @@ impl Consensus {
             term: status.leadership.term,
             at_ms: self.clock().wall().0,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            state_format: FORMAT,
+            state_format: snapshot::format_of(&state),
             node: status.node.0,
             members: members.collect(),
             key_file: state.key_file().unwrap_or_default().to_owned(),

@@ -54,7 +54,12 @@ impl Node {
         let directory = tempfile::tempdir().unwrap();
         let config = ConsensusConfig::new(NodeId(1), vec![me], directory.path().join("node"));
         let consensus = consensus::start(config).await.unwrap();
-        let dispatch = Dispatch::new(consensus.clone(), realm(), NodeId(1));
+        let dispatch = Dispatch::new(
+            consensus.clone(),
+            realm(),
+            std::sync::Arc::new(crate::Keychain::new([7; 32])),
+            NodeId(1),
+        );
         let stop = CancellationToken::new();
         let serving = Server::builder()
             .add_service(consensus.raft_service())

@@ -22,7 +22,7 @@ fn a_new_stream_is_owed_what_is_live_and_nothing_else() {
         .unwrap();
     let all = owed(&world.state, instance(1), &Sent::default());
     assert_eq!(all.told, [(task(1), false)]);
-    let full = full_set(&world.state, &realm(), &all);
+    let full = full_set(&world.state, &realm(), &all, false).remove(0);
     assert_eq!(full.applied_index, world.state.applied_index());
     assert_eq!(full.assignments.len(), 1);
 }
@@ -33,7 +33,10 @@ fn an_assignment_has_the_overrides_the_ports_and_the_fencing_token() {
     world.apply(start(1, instance(1))).unwrap();
     let assigned = world.state.task(&task(1)).unwrap().assigned_index;
     let all = owed(&world.state, instance(1), &Sent::default());
-    let assignment = full_set(&world.state, &realm(), &all).assignments.remove(0);
+    let assignment = full_set(&world.state, &realm(), &all, false)
+        .remove(0)
+        .assignments
+        .remove(0);
     assert_eq!(
         (assignment.fencing_index, assignment.incarnation),
         (assigned, 1)
@@ -120,7 +123,7 @@ fn many_assignments_go_out_in_several_deltas() {
         world.apply(start(number, instance(1))).unwrap();
     }
     let all = owed(&world.state, instance(1), &Sent::default());
-    let deltas = deltas(&world.state, &realm(), &all);
+    let deltas = deltas(&world.state, &realm(), &all, false);
     let sizes: Vec<_> = deltas.iter().map(|delta| delta.assignments.len()).collect();
     assert_eq!(sizes, [32, 1]);
 }
@@ -166,7 +169,7 @@ impl Listener {
 
     fn of_full_set(state: &State) -> Self {
         let all = owed(state, instance(1), &Sent::default());
-        let full = full_set(state, &realm(), &all);
+        let full = full_set(state, &realm(), &all, false).remove(0);
         let pairs = full
             .assignments
             .into_iter()
@@ -196,7 +199,7 @@ proptest! {
             if look {
                 let owed = owed_of(&world.state, instance(1), &sent, &std::mem::take(&mut world.news));
                 sent.note(&owed);
-                deltas(&world.state, &realm(), &owed).into_iter().for_each(|delta| listener.hear(delta));
+                deltas(&world.state, &realm(), &owed, false).into_iter().for_each(|delta| listener.hear(delta));
                 prop_assert_eq!(&listener, &Listener::of_full_set(&world.state));
                 prop_assert_eq!(super::super::owed::owed(&world.state, instance(1), &sent), Owed::default());
             }

@@ -118,18 +118,21 @@ async fn who_does_not_wait_for_acknowledgements_has_them_with_a_heartbeat() {
         })
         .await;
     }
-    let heartbeat = wire::Heartbeat { sent_ms: 7 };
+    let heartbeat = wire::Heartbeat {
+        sent_ms: 7,
+        ..wire::Heartbeat::default()
+    };
     // A session hears of what is committed a moment after the state shows it.
     let mut acknowledged = 0;
     while acknowledged < 2 {
-        agent.say(Say::Heartbeat(heartbeat)).await;
+        agent.say(Say::Heartbeat(heartbeat.clone())).await;
         let mut heard = agent.next_but_nodes().await;
         if let Some(Hear::Ack(ack)) = heard {
             assert!(ack.seq > acknowledged);
             acknowledged = ack.seq;
             heard = agent.next_but_nodes().await;
         }
-        assert_eq!(heard, Some(Hear::Heartbeat(heartbeat)));
+        assert_eq!(heard, Some(Hear::Heartbeat(heartbeat.clone())));
     }
     node.end().await;
 }
@@ -163,11 +166,17 @@ async fn an_agent_that_comes_back_finds_its_instance_and_its_tasks() {
     let (mut newest, _) = registered(&node, 3, &id).await;
     assert_eq!(back.refused().await.0, Code::Superseded);
     newest
-        .say(Say::Heartbeat(wire::Heartbeat { sent_ms: 7 }))
+        .say(Say::Heartbeat(wire::Heartbeat {
+            sent_ms: 7,
+            ..wire::Heartbeat::default()
+        }))
         .await;
     assert_eq!(
         newest.next_but_nodes().await,
-        Some(Hear::Heartbeat(wire::Heartbeat { sent_ms: 7 }))
+        Some(Hear::Heartbeat(wire::Heartbeat {
+            sent_ms: 7,
+            ..wire::Heartbeat::default()
+        }))
     );
     node.end().await;
     assert_eq!(newest.next_but_nodes().await, None);

@@ -59,8 +59,13 @@ pub(in super::super) fn refusal(service: &str, parts: &Parts, body: &[u8]) -> Ex
     Exception::new(
         Kind::UnknownOperation,
         format!(
-            "{service}: {operation} is not known here. Quorate answers for ECS, and for what its clients ask of STS, EC2 and SSM; point other \
-             clients elsewhere (AWS_ENDPOINT_URL_ECS instead of AWS_ENDPOINT_URL)."
+            "{service}: {operation} is not known here. Quorate answers for {}; point other \
+             clients elsewhere (AWS_ENDPOINT_URL_ECS instead of AWS_ENDPOINT_URL).",
+            Service::all()
+                .filter(|one| *one != Service::Quorate)
+                .map(Service::name)
+                .collect::<Vec<_>>()
+                .join(", ")
         ),
     )
 }

@@ -9,10 +9,12 @@ use crate::gateway::Service;
 use crate::operations::exception::{Exception, Kind};
 use crate::operations::{self, model};
 
-const SSM_TARGET_PREFIX: &str = "AmazonSSM";
-
-/// What a request asks for.
-pub(super) fn read(headers: &HeaderMap, body: Bytes) -> Result<Ask, Exception> {
+/// What a request asks for. `signed_for` is the service in its signature.
+pub(super) fn read(
+    signed_for: Service,
+    headers: &HeaderMap,
+    body: Bytes,
+) -> Result<Ask, Exception> {
     let content_type = media_type(headers)?;
     if ![
         "application/x-amz-json-1.1",
@@ -30,18 +32,21 @@ pub(super) fn read(headers: &HeaderMap, body: Bytes) -> Result<Ask, Exception> {
             "The header X-Amz-Target must name the operation.",
         )
     })?;
-    let (service, name) = match target.split_once('.') {
-        Some((prefix, name)) if prefix == model::target_prefix() => (Service::Ecs, name),
-        Some((Service::QUORATE_TARGET_PREFIX, name)) => (Service::Quorate, name),
-        Some((SSM_TARGET_PREFIX, name)) => (Service::Ssm, name),
-        _ => return Err(Exception::unknown_operation(target)),
-    };
+    let named = target
+        .split_once('.')
+        .and_then(|(prefix, name)| Some((Service::with_target_prefix(prefix)?, name)));
+    let (service, name) = named.ok_or_else(|| Exception::unknown_operation(target))?;
+    if service.signing_name() != signed_for.signing_name() {
+        let message = format!(
+            "Credential should be scoped to correct service: '{}'.",
+            service.signing_name()
+        );
+        return Err(Exception::new(Kind::InvalidSignature, message));
+    }
     let operation = operations::find(service.name(), name)?.name;
-    match service {
-        Service::Ecs => model::check_input(operation, &body)?,
-        Service::Quorate | Service::Ssm | Service::Sts | Service::Ec2 => {
-            model::parse(&body)?;
-        }
+    match service.model_of(operation) {
+        Some(model) => model.check_input(operation, &body)?,
+        None => drop(model::parse(&body)?),
     }
     Ok(Ask {
         service,

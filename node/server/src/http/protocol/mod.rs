@@ -18,6 +18,7 @@ use super::front::HEADERS;
 use super::outgoing::Outgoing;
 use super::sigv4::single;
 use crate::gateway::{Answer, Service};
+use crate::operations::Protocol;
 use crate::operations::exception::{Exception, Kind};
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
@@ -112,10 +113,10 @@ impl From<Refusal> for Answer {
 
 impl Dialect {
     pub(super) fn of(service: Service) -> Self {
-        match service {
-            Service::Ecs | Service::Quorate | Service::Ssm => Self::Json,
-            Service::Sts => Self::Query,
-            Service::Ec2 => Self::Ec2,
+        match service.protocol() {
+            Protocol::Json { .. } => Self::Json,
+            Protocol::Query => Self::Query,
+            Protocol::Ec2Query => Self::Ec2,
         }
     }
 
@@ -129,11 +130,15 @@ impl Dialect {
     }
 
     /// What a verified request asks for.
-    pub(super) fn read(self, headers: &HeaderMap, body: Bytes) -> Result<Ask, Exception> {
+    pub(super) fn read(
+        self,
+        service: Service,
+        headers: &HeaderMap,
+        body: Bytes,
+    ) -> Result<Ask, Exception> {
         match self {
-            Self::Json => json::read(headers, body),
-            Self::Query => form::read(Service::Sts, headers, &body),
-            Self::Ec2 => form::read(Service::Ec2, headers, &body),
+            Self::Json => json::read(service, headers, body),
+            Self::Query | Self::Ec2 => form::read(service, headers, &body),
             Self::RestJson | Self::RestXml | Self::Cbor => {
                 unreachable!("no service of ours speaks it")
             }

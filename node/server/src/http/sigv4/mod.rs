@@ -18,6 +18,7 @@ pub(super) mod tests;
 use jiff::{SignedDuration, Timestamp};
 use quorate_core::Millis;
 use sha2::{Digest, Sha256};
+use std::collections::BTreeSet;
 use subtle::ConstantTimeEq;
 
 pub(super) use self::canonical::{Head, canonical_path};
@@ -124,7 +125,13 @@ fn check_scope(claim: &Claim<'_>, region: &str) -> Result<Service, Exception> {
         )));
     }
     Service::named(claim.service).ok_or_else(|| {
-        invalid("Credential should be scoped to correct service: 'ecs', 'sts', 'ec2' or 'ssm'.")
+        let names: BTreeSet<String> = Service::all()
+            .map(|one| format!("'{}'", one.signing_name()))
+            .collect();
+        invalid(format!(
+            "Credential should be scoped to correct service: {}.",
+            Vec::from_iter(names).join(", ")
+        ))
     })
 }
 

@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
 use super::super::exception::{Exception, Kind};
@@ -126,21 +128,28 @@ fn check_scalar(shape: &Shape, value: &Value) -> Result<(), Fault> {
             allowed,
             length,
             pattern,
+            is_sensitive,
         } => {
             let text = value
                 .as_str()
                 .ok_or_else(|| Fault::wrong_type(value, "a String"))?;
+            let value = if *is_sensitive { &Value::Null } else { value };
             if !allowed.is_empty() && !allowed.iter().any(|one| one == text) {
                 let set = format!("satisfy enum value set: [{}]", allowed.join(", "));
                 return Err(Fault::constraint(value, set));
             }
             check_length(value, text.chars().count(), *length)?;
             match pattern {
-                Some(pattern) if !pattern.matches(text) => {
+                Some(pattern) if !pattern.is_match(text) => {
                     Err(Fault::constraint(value, "contain allowed characters only"))
                 }
                 _ => Ok(()),
             }
+        }
+        Shape::Blob { length } => {
+            let bytes = value.as_str().and_then(|text| STANDARD.decode(text).ok());
+            let bytes = bytes.ok_or_else(|| Fault::wrong_type(value, "a base64 Blob"))?;
+            check_length(&Value::Null, bytes.len(), *length)
         }
         Shape::Integer { range } => {
             let number = value.as_i64().and_then(|number| i32::try_from(number).ok());
@@ -220,7 +229,7 @@ impl Fault {
     }
 
     /// The refusal that a caller sees, in the words that AWS's services use.
-    pub(super) fn exception(&self) -> Exception {
+    pub(super) fn exception(&self, invalid: Kind) -> Exception {
         let path = self.path();
         match &self.problem {
             Problem::Type { found, wanted } => {
@@ -239,14 +248,17 @@ impl Fault {
                 format!("More than one member of the union is set at {path}"),
             ),
             Problem::Missing => {
-                Exception::invalid_parameter(format!("{} can not be blank.", capitalised(&path)))
+                Exception::new(invalid, format!("{} can not be blank.", capitalised(&path)))
             }
             Problem::Unknown => {
-                Exception::invalid_parameter(format!("{path} is not a member of the model."))
+                Exception::new(invalid, format!("{path} is not a member of the model."))
             }
-            Problem::Constraint { value, constraint } => Exception::invalid_parameter(format!(
-                "1 validation error detected: Value '{value}' at '{path}' failed to satisfy constraint: Member must {constraint}"
-            )),
+            Problem::Constraint { value, constraint } => Exception::new(
+                invalid,
+                format!(
+                    "1 validation error detected: Value '{value}' at '{path}' failed to satisfy constraint: Member must {constraint}"
+                ),
+            ),
         }
     }
 
@@ -297,6 +309,7 @@ fn shown(value: &Value) -> String {
     match value {
         Value::String(text) => text.chars().take(SHOWN).collect(),
         Value::Array(items) => format!("a list of {}", items.len()),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::Object(_) => value.to_string(),
+        Value::Null => "(not shown)".to_owned(),
+        Value::Bool(_) | Value::Number(_) | Value::Object(_) => value.to_string(),
     }
 }

@@ -141,6 +141,7 @@ impl<'de> Visitor<'de> for Glance<'_> {
             allowed,
             length,
             pattern,
+            ..
         } = self.shape
         else {
             return Err(refused());
@@ -148,7 +149,9 @@ impl<'de> Visitor<'de> for Glance<'_> {
         let is_allowed = allowed.is_empty() || allowed.iter().any(|one| one == text);
         let fits = is_allowed
             && length.hold(text.chars().count() as f64)
-            && pattern.is_none_or(|pattern| pattern.matches(text));
+            && pattern
+                .as_ref()
+                .is_none_or(|pattern| pattern.is_match(text));
         let is_blank = text.is_empty();
         taken(fits).map(|seen| if is_blank { Seen::Blank } else { seen })
     }

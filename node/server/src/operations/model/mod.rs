@@ -1,8 +1,7 @@
-//! The ECS service model as data: which operations exist and what their inputs and outputs look like.
+//! Service models as data: which operations exist and what their inputs and outputs look like.
 //!
-//! `node/server/model/ecs.json` is the public model without its prose (see `reduce.py` beside it). It is parsed once.
-//! Listeners check every input against it before the call goes anywhere; tests check every output. What a valid input
-//! *means* is not here but in the operation itself.
+//! Each model is botocore's without its prose (see `reduce.py`), embedded and parsed once. Listeners check every input against it before the call
+//! goes anywhere; tests check every output. The free functions of this module use the ECS model.
 
 mod check;
 mod glance;
@@ -19,16 +18,20 @@ use self::check::Direction;
 use self::shape::{ShapeId, Shapes};
 use super::exception::{Exception, Kind};
 
-/// The model, embedded so that a node needs no file to know its own API.
-const SOURCE: &str = include_str!("../../../model/ecs.json");
+static MODEL: LazyLock<Model> = LazyLock::new(|| {
+    Model::embedded(
+        include_str!("../../../model/ecs.json"),
+        Kind::InvalidParameter,
+    )
+});
 
-static MODEL: LazyLock<Model> =
-    LazyLock::new(|| Model::parse(SOURCE).expect("the embedded model is tested to parse"));
-
-struct Model {
+/// The model of one service.
+pub struct Model {
     target_prefix: String,
     operations: BTreeMap<String, Operation>,
     shapes: Shapes,
+    /// The error for input that breaks a constraint.
+    invalid: Kind,
 }
 
 struct Operation {
@@ -37,20 +40,79 @@ struct Operation {
     errors: Vec<String>,
 }
 
-/// The names of all operations, sorted.
+impl Model {
+    /// Parses the output of `reduce.py`. `invalid` is the service's error for input that breaks a constraint.
+    ///
+    /// # Panics
+    /// If it does not parse; a test parses every embedded model.
+    pub fn embedded(source: &str, invalid: Kind) -> Self {
+        Self::parse(source, invalid).expect("embedded models are tested to parse")
+    }
+
+    /// The operation's name as the model owns it, if the model has it.
+    pub fn operation(&self, name: &str) -> Option<&str> {
+        self.operations
+            .get_key_value(name)
+            .map(|(name, _)| name.as_str())
+    }
+
+    /// Checks a body as the operation's input, without building its value unless it is refused.
+    pub fn check_input(&self, operation: &str, body: &[u8]) -> Result<(), Exception> {
+        let known = self.operations.get(operation);
+        if known.is_some_and(|known| self.shapes.takes(known.input, body)) {
+            return Ok(());
+        }
+        self.validate_input(operation, &parse(body)?)
+    }
+
+    /// Checks a value as the operation's input. Members that the model does not know pass, as they do on AWS; `null` is the same as absent.
+    ///
+    /// Wrong types are `SerializationException`. Missing members, unknown enum values and broken limits get the service's error and name the member.
+    pub fn validate_input(&self, operation: &str, input: &Value) -> Result<(), Exception> {
+        let known = self.operations.get(operation);
+        let known = known.ok_or_else(|| Exception::unknown_operation(operation))?;
+        let checked = self.shapes.check(known.input, input, Direction::Input);
+        checked.map_err(|fault| fault.exception(self.invalid))
+    }
+
+    /// Drops from a checked input the members that the model does not know, and those that are `null`.
+    pub fn prune_input(&self, operation: &str, input: &mut Value) {
+        if let Some(operation) = self.operations.get(operation) {
+            self.shapes.prune(operation.input, input);
+        }
+    }
+
+    /// The first member of `input` that the model does not know: its path, and the members that are known there.
+    pub fn unknown_member(&self, operation: &str, input: &Value) -> Option<(String, Vec<&str>)> {
+        self.shapes
+            .unknown_member(self.operations.get(operation)?.input, input)
+    }
+
+    /// Checks a value as the operation's output, strictly: an unknown member, a `null` and a broken limit are all errors.
+    pub fn check_output(&self, operation: &str, output: &Value) -> Result<(), String> {
+        let known = self.operations.get(operation);
+        let known = known.ok_or_else(|| format!("no operation {operation}"))?;
+        let checked = self.shapes.check(known.output, output, Direction::Output);
+        checked.map_err(|fault| format!("{operation}: {}", fault.exception(self.invalid).message()))
+    }
+}
+
+/// The ECS model.
+pub fn ecs() -> &'static Model {
+    &MODEL
+}
+
+/// The names of all ECS operations, sorted.
 pub fn operations() -> impl Iterator<Item = &'static str> {
     MODEL.operations.keys().map(String::as_str)
 }
 
-/// The operation's name as the model owns it, if the model has it: fit for a metric's label.
+/// [`Model::operation`] of ECS.
 pub fn operation(name: &str) -> Option<&'static str> {
-    MODEL
-        .operations
-        .get_key_value(name)
-        .map(|(name, _)| name.as_str())
+    MODEL.operation(name)
 }
 
-/// What stands before the dot in `X-Amz-Target`.
+/// What stands before the dot in ECS's `X-Amz-Target`.
 pub fn target_prefix() -> &'static str {
     &MODEL.target_prefix
 }
@@ -60,65 +122,37 @@ pub fn parse(body: &[u8]) -> Result<Value, Exception> {
     json::parse(body)
 }
 
-/// Parses a body and checks it as the operation's input.
+/// Parses a body and checks it as the input of an ECS operation.
 pub fn parse_input(operation: &str, body: &[u8]) -> Result<Value, Exception> {
     let input = parse(body)?;
     validate_input(operation, &input)?;
     Ok(input)
 }
 
-/// Checks a body as [`parse_input`] does, for those who do not need what is in it.
+/// [`Model::check_input`] of ECS.
 pub fn check_input(operation: &str, body: &[u8]) -> Result<(), Exception> {
-    let known = MODEL.operations.get(operation);
-    if known.is_some_and(|known| MODEL.shapes.takes(known.input, body)) {
-        return Ok(());
-    }
-    parse_input(operation, body).map(drop)
+    MODEL.check_input(operation, body)
 }
 
-/// Checks a value as the operation's input. Members that the model does not know pass, as they do on AWS; `null` is the
-/// same as absent.
-///
-/// Wrong types are `SerializationException`; missing members, unknown enum values and broken limits are
-/// `InvalidParameterException` and name the member.
+/// [`Model::validate_input`] of ECS.
 pub fn validate_input(operation: &str, input: &Value) -> Result<(), Exception> {
-    let Some(operation) = MODEL.operations.get(operation) else {
-        return Err(Exception::unknown_operation(operation));
-    };
-    MODEL
-        .shapes
-        .check(operation.input, input, Direction::Input)
-        .map_err(|fault| fault.exception())
+    MODEL.validate_input(operation, input)
 }
 
-/// Drops from a checked input what has no meaning: members that the model does not know, and members that are `null`. What is
-/// left may be kept and shown again.
+/// [`Model::prune_input`] of ECS.
 pub fn prune_input(operation: &str, input: &mut Value) {
-    if let Some(operation) = MODEL.operations.get(operation) {
-        MODEL.shapes.prune(operation.input, input);
-    }
+    MODEL.prune_input(operation, input);
 }
 
-/// Checks a value as the operation's output, strictly: an unknown member, a `null` and a broken limit are all errors.
+/// [`Model::check_output`] of ECS.
 pub fn check_output(operation: &str, output: &Value) -> Result<(), String> {
-    let model = MODEL
-        .operations
-        .get(operation)
-        .ok_or_else(|| format!("no operation {operation}"))?;
-    MODEL
-        .shapes
-        .check(model.output, output, Direction::Output)
-        .map_err(|fault| format!("{operation}: {}", fault.exception().message()))
+    MODEL.check_output(operation, output)
 }
 
-/// Whether the model lists this exception among the operation's errors.
+/// Whether the ECS model lists this exception among the operation's errors.
 pub fn declares(operation: &str, exception: Kind) -> bool {
-    MODEL.operations.get(operation).is_some_and(|operation| {
-        operation
-            .errors
-            .iter()
-            .any(|error| error == exception.name())
-    })
+    let known = MODEL.operations.get(operation);
+    known.is_some_and(|known| known.errors.iter().any(|error| error == exception.name()))
 }
 
 #[cfg(test)]

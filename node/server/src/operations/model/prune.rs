@@ -5,6 +5,32 @@ use serde_json::Value;
 use super::shape::{Shape, ShapeId, Shapes};
 
 impl Shapes {
+    /// The path of the first member that [`Self::prune`] would drop as unknown, and the members that its structure has.
+    pub(super) fn unknown_member(&self, id: ShapeId, value: &Value) -> Option<(String, Vec<&str>)> {
+        match (self.get(id), value) {
+            (Shape::Structure(structure), Value::Object(given)) => {
+                given.iter().find_map(|(name, item)| {
+                    let Some(shape) = structure.members.get(name) else {
+                        return Some((
+                            name.clone(),
+                            structure.members.keys().map(String::as_str).collect(),
+                        ));
+                    };
+                    let (path, known) = self.unknown_member(*shape, item)?;
+                    let dot = if path.starts_with('[') { "" } else { "." };
+                    Some((format!("{name}{dot}{path}"), known))
+                })
+            }
+            (Shape::List { member, .. }, Value::Array(items)) => {
+                items.iter().enumerate().find_map(|(place, item)| {
+                    let (path, known) = self.unknown_member(*member, item)?;
+                    Some((format!("[{place}].{path}"), known))
+                })
+            }
+            _ => None,
+        }
+    }
+
     /// Drops, at every level, unknown members and members that are `null`.
     pub(super) fn prune(&self, id: ShapeId, value: &mut Value) {
         match (self.get(id), value) {

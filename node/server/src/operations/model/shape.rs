@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use regex::Regex;
 use serde::Deserialize;
 
-use super::{Model, Operation};
+use super::{Kind, Model, Operation};
 
 /// A shape's place in [`Shapes`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +37,13 @@ pub(super) enum Shape {
     String {
         allowed: Vec<String>,
         length: Bounds,
-        pattern: Option<Pattern>,
+        pattern: Option<Regex>,
+        /// Errors must not repeat the value.
+        is_sensitive: bool,
+    },
+    /// Bytes in base64.
+    Blob {
+        length: Bounds,
     },
     Integer {
         range: Bounds,
@@ -74,36 +81,9 @@ impl Bounds {
     }
 }
 
-/// The patterns that the model uses, each as a rule for one character; a length is the shape's own affair.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Pattern {
-    /// Letters, separators and numbers of any script, and `_ . : / = + - @`.
-    Tag,
-    /// ASCII letters and digits, and `. * -`.
-    InstanceType,
-}
-
-impl Pattern {
-    fn parse(source: &str) -> Result<Self, String> {
-        match source {
-            r"([\p{L}\p{Z}\p{N}_.:/=+\-@]*)" => Ok(Self::Tag),
-            r"[a-zA-Z0-9\.\*\-]+" => Ok(Self::InstanceType),
-            other => Err(format!("pattern {other} has no rule here")),
-        }
-    }
-
-    pub(super) fn matches(self, text: &str) -> bool {
-        match self {
-            Self::Tag => text.chars().all(|c| {
-                c.is_alphanumeric()
-                    || (c.is_whitespace() && !c.is_control())
-                    || "_.:/=+-@".contains(c)
-            }),
-            Self::InstanceType => text
-                .chars()
-                .all(|c| c.is_ascii_alphanumeric() || ".*-".contains(c)),
-        }
-    }
+/// A model's pattern, which has to match the whole string.
+fn anchored(pattern: &str) -> Result<Regex, String> {
+    Regex::new(&format!("^(?:{pattern})$")).map_err(|error| error.to_string())
 }
 
 #[derive(Deserialize)]
@@ -132,6 +112,8 @@ struct ShapeSource {
     union: bool,
     #[serde(default)]
     document: bool,
+    #[serde(default)]
+    sensitive: bool,
     member: Option<String>,
     value: Option<String>,
     #[serde(default, rename = "enum")]
@@ -142,7 +124,7 @@ struct ShapeSource {
 }
 
 impl Model {
-    pub(super) fn parse(source: &str) -> Result<Self, String> {
+    pub(super) fn parse(source: &str, invalid: Kind) -> Result<Self, String> {
         let source: Source = serde_json::from_str(source).map_err(|error| error.to_string())?;
         let ids: HashMap<&str, ShapeId> = source
             .shapes
@@ -183,6 +165,7 @@ impl Model {
             target_prefix: source.target_prefix,
             operations,
             shapes: Shapes(shapes),
+            invalid,
         })
     }
 }
@@ -217,8 +200,10 @@ impl ShapeSource {
             "string" => Shape::String {
                 allowed: self.allowed.clone(),
                 length: bounds,
-                pattern: self.pattern.as_deref().map(Pattern::parse).transpose()?,
+                pattern: self.pattern.as_deref().map(anchored).transpose()?,
+                is_sensitive: self.sensitive,
             },
+            "blob" => Shape::Blob { length: bounds },
             "integer" => Shape::Integer { range: bounds },
             "long" => Shape::Long { range: bounds },
             "double" => Shape::Double { range: bounds },

@@ -35,7 +35,8 @@ fn note(shown: &mut Echo<'_>, realm: &Realm, definition: &TaskDefinition) {
     shown.put("revision", definition.id.revision);
     shown.put("status", definition.status.as_str());
     shown.put("requiresAttributes", needed);
-    shown.put_whole("compatibilities", &["EXTERNAL", "EC2", "FARGATE"]);
+    // The first release did not store this.
+    shown.fill("compatibilities", json!(["EXTERNAL", "EC2", "FARGATE"]));
     shown.put("registeredAt", definition.registered_at.as_epoch_seconds());
     shown.put("registeredBy", definition.registered_by.as_str());
     if let Some(at) = definition.deregistered_at {

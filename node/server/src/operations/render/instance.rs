@@ -187,7 +187,7 @@ fn set(name: &'static str, values: Vec<String>) -> ResourceJson {
 #[serde(rename_all = "camelCase")]
 struct HealthJson {
     overall_status: &'static str,
-    details: [HealthDetailJson; 1],
+    details: Vec<HealthDetailJson>,
 }
 
 #[derive(Serialize)]
@@ -197,20 +197,43 @@ struct HealthDetailJson {
     status: &'static str,
     last_updated: f64,
     last_status_change: f64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status_reason: Option<String>,
 }
 
 impl HealthJson {
     fn of(instance: &Instance, now: Millis) -> Self {
-        let status = if instance.connected { "OK" } else { "IMPAIRED" };
-        let detail = HealthDetailJson {
+        let status = |is_ok: bool| if is_ok { "OK" } else { "IMPAIRED" };
+        let outage = instance.runtime_outage.as_ref();
+        let mut details = vec![HealthDetailJson {
             r#type: "AGENT_CONNECTIVITY",
-            status,
+            status: status(instance.connected),
             last_updated: now.as_epoch_seconds(),
             last_status_change: instance.connection_changed_at.as_epoch_seconds(),
-        };
+            status_reason: None,
+        }];
+        if outage.is_some()
+            || instance
+                .attribute("quorate.capability.runtime-health")
+                .is_some()
+        {
+            details.push(HealthDetailJson {
+                r#type: "CONTAINER_RUNTIME",
+                status: if instance.connected {
+                    status(outage.is_none())
+                } else {
+                    "INSUFFICIENT_DATA"
+                },
+                last_updated: now.as_epoch_seconds(),
+                last_status_change: outage
+                    .map_or(instance.connection_changed_at, |outage| outage.since)
+                    .as_epoch_seconds(),
+                status_reason: outage.map(|outage| outage.error.to_string()),
+            });
+        }
         Self {
-            overall_status: status,
-            details: [detail],
+            overall_status: status(instance.connected && outage.is_none()),
+            details,
         }
     }
 }

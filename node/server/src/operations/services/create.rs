@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use super::super::exception::Exception;
 use super::super::input::{Input, check_client_token};
 use super::super::strategy::{self, Launch};
-use super::super::{Intent, Outcome, Scene, beyond, clusters, definitions, network, refusals};
+use super::super::{Intent, Outcome, Scene, clusters, definitions, network, refusals, unsupported};
 use super::spec::{OF_REVISION, Wanted, refuse_unsupported_revision};
 use super::{asks, external, is_empty};
 
@@ -103,6 +103,7 @@ fn first(
         ));
     }
     let definition = runnable(scene, definition)?;
+    unsupported::check_sticky_service(definition, spec)?;
     let is_asked = of_revision.contains_key("launchType");
     let launch = launch(scene, cluster, spec, &mut of_revision)?;
     strategy::check_compatible(definition, &launch, is_asked)?;
@@ -155,10 +156,8 @@ fn split(mut input: Input) -> (Map<String, Value>, Map<String, Value>) {
 /// The definition, if agents can run it.
 pub(super) fn runnable<'a>(scene: &Scene<'a>, text: &str) -> Result<&'a TaskDefinition, Exception> {
     let definition = definitions::usable(scene, text)?;
-    match beyond::of(definition) {
-        Some(what) => Err(refusals::unsupported(&what)),
-        None => Ok(definition),
-    }
+    unsupported::check_runnable(scene, definition)?;
+    Ok(definition)
 }
 
 /// What the service's tasks are launched on. A default strategy of the cluster does not concern daemons.

@@ -77,6 +77,7 @@ pub(in super::super) fn create(scene: &Scene<'_>, mut input: Input) -> Result<In
     let cluster = clusters::active(scene, &service.key.cluster)?;
     let launch = strategy::of_revision(scene, cluster, &mut of_revision)?;
     strategy::check_compatible(definition, &launch, is_asked)?;
+    super::super::unsupported::check_sticky(definition, false)?;
     Ok(Intent::Change(Command::CreateTaskSet(Box::new(
         NewTaskSet {
             service: service.key.clone(),

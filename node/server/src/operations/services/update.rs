@@ -2,6 +2,7 @@
 
 use quorate_core::Command;
 use quorate_core::command::{NewDeployment, ServiceUpdate};
+use quorate_core::documents::definition::features::is_set;
 use quorate_core::documents::{Controller, NetworkMode, Scheduling};
 use quorate_core::state::{Cluster, Revision, Service, ServiceStatus};
 use serde::Deserialize;
@@ -10,10 +11,14 @@ use serde_json::{Map, Value};
 use super::super::exception::{Exception, Kind};
 use super::super::input::Input;
 use super::super::strategy::Said;
-use super::super::{Intent, Scene, clusters, definitions, network, refusals, strategy};
+use super::super::{
+    Intent, Scene, clusters, definitions, network, refusals, strategy, unsupported,
+};
 use super::create::{deployment, document, runnable};
 use super::spec::{OF_REVISION, Wanted, refuse_unsupported_revision};
 use super::{external, is_empty, named};
+
+const SERVICE_CONNECT: &str = "serviceConnectConfiguration";
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -50,6 +55,13 @@ pub(in super::super) fn update(scene: &Scene<'_>, mut input: Input) -> Result<In
     let mut spec = Wanted::read(&of_service)?.spec()?;
     if spec.controller != service.spec.controller {
         return Err(refusals::unsupported("Another deploymentController"));
+    }
+    let running = deploy
+        .as_ref()
+        .map(|one| &one.spec.definition)
+        .or(service.primary().map(|one| &one.definition));
+    if let Some(definition) = running.and_then(|id| scene.state.definition(id)) {
+        unsupported::check_sticky_service(definition, &spec)?;
     }
     if spec.scheduling == Scheduling::Daemon {
         spec.desired_count = service.spec.desired_count;
@@ -125,9 +137,17 @@ fn deploys(
         all.remove(network::MEMBER);
     }
     given.remove("taskDefinition");
-    let differs = given
-        .iter()
-        .any(|(member, value)| !is_empty(value) && all.get(member) != Some(value));
+    // Terraform removes Service Connect by sending it disabled, and expects it to be gone.
+    let drops_connect = given.get(SERVICE_CONNECT).is_some_and(|given| {
+        !is_set(given) && (given.get("enabled").is_none() || all.contains_key(SERVICE_CONNECT))
+    });
+    let loses_connect = drops_connect
+        && given.remove(SERVICE_CONNECT).is_some()
+        && all.remove(SERVICE_CONNECT).is_some();
+    let differs = loses_connect
+        || given
+            .iter()
+            .any(|(member, value)| !is_empty(value) && all.get(member) != Some(value));
     all.extend(given);
     if let Some(text) = wanted {
         all.insert("taskDefinition".into(), text.into());

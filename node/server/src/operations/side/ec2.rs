@@ -89,9 +89,6 @@ pub(in super::super) fn describe_instances(
     mut input: Input,
 ) -> Result<Bytes, Exception> {
     let limit = number(&mut input, "MaxResults")?;
-    if let Some(token) = input.take("NextToken") {
-        input.put("nextToken", token);
-    }
     if let Some(limit) = limit {
         input.put("maxResults", limit.clamp(1, PAGE_MAX));
     }

@@ -1,8 +1,10 @@
-//! `node/OPERATIONS.md` says what each operation of the model comes to, and what keeps a task definition from running. `UPDATE_OPERATIONS=1` writes it anew.
+//! `docs/api-coverage.md` says what each operation of the model comes to, and what keeps a task definition from running. `UPDATE_OPERATIONS=1` writes it anew.
 
 use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
+
+use quorate_core::documents::definition::features;
 
 use super::*;
 
@@ -38,17 +40,18 @@ fn page() -> String {
         .filter(|(_, (what, _))| *what == "works")
         .count();
     let mut page = format!(
-        "# The operations of the ECS API\n\n\
-         Of the {} operations of the public model {works} work and {} refuse by name. Made by a test from the model and from the table of\n\
-         operations (`UPDATE_OPERATIONS=1 cargo nextest run --workspace -E 'test(coverage)'`); what is beyond ECS is in the README.\n\n\
-         | operation | here | |\n| --- | --- | --- |\n",
+        "# API coverage\n\n\
+         A test generates this page from the models and the registry: `UPDATE_OPERATIONS=1 tests/run -E 'test(coverage)'`.\n\n\
+         ## ECS\n\n\
+         Of the {} operations of the public model, {works} work and {} are refused by name.\n\n\
+         | Operation | Status | Note |\n| --- | --- | --- |\n",
         rows.len(),
         rows.len() - works,
     );
     for (name, (what, more)) in rows {
         writeln!(page, "| {name} | {what} | {more} |").unwrap();
     }
-    page + &not_run()
+    page + &not_run() + &other_services()
 }
 
 /// The members of task definitions that are refused where tasks are to be started.
@@ -56,18 +59,38 @@ fn not_run() -> String {
     let names = |members: &[&str]| format!("`{}`", members.join("`, `"));
     format!(
         "\n## Task definitions that do not run\n\n\
-         Any can be registered and described. RunTask, StartTask and services refuse, by name and with `UnsupportedFeatureException`, one that\n\
-         says something in a member that agents cannot give yet:\n\n\
-         - of the task: {}, and an `operatingSystemFamily` other than LINUX;\n\
-         - of a container: {}, `resourceRequirements` other than GPU, and a `containerPortRange` in `portMappings`.\n",
-        names(beyond::TASK),
-        names(beyond::CONTAINER),
+         Any definition can be registered. RunTask, StartTask and services refuse one that sets these members, with `UnsupportedFeatureException`:\n\n\
+         - Task: {}, and an `operatingSystemFamily` other than LINUX.\n\
+         - Container: {}, and `resourceRequirements` other than GPU.\n\
+         - Mounted volume: {}.\n",
+        names(features::UNSUPPORTED_TASK_MEMBERS),
+        names(features::UNSUPPORTED_CONTAINER_MEMBERS),
+        names(features::UNSUPPORTED_VOLUME_MEMBERS),
     )
+}
+
+fn other_services() -> String {
+    let mut text = "\n## Other services\n\nOperations that are not listed are refused by name.\n\n| Service | Operations |\n| --- | --- |\n".to_owned();
+    for service in Service::all().filter(|service| *service != Service::Ecs) {
+        // The upgrade tests' build has one more.
+        let names = service
+            .operations()
+            .iter()
+            .map(|row| row.name)
+            .filter(|name| *name != "RehearseUpgrade");
+        writeln!(
+            text,
+            "| `{service}` | {} |",
+            names.collect::<Vec<_>>().join(", ")
+        )
+        .unwrap();
+    }
+    text
 }
 
 #[test]
 fn the_page_of_operations_is_true() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../OPERATIONS.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/api-coverage.md");
     let page = page();
     if std::env::var_os("UPDATE_OPERATIONS").is_some() {
         fs::write(&path, &page).unwrap();
@@ -75,7 +98,7 @@ fn the_page_of_operations_is_true() {
     let kept = fs::read_to_string(&path).unwrap_or_default();
     assert!(
         kept == page,
-        "node/OPERATIONS.md is not what the table says: UPDATE_OPERATIONS=1 writes it"
+        "docs/api-coverage.md is not what the table says: UPDATE_OPERATIONS=1 writes it"
     );
 }
 

@@ -182,7 +182,11 @@ fn a_call_that_is_repeated_fails_where_it_failed() {
             "{told}"
         );
         // The same request, at a leader that finds its reply in the state.
-        let input = Input::parse(operation, input.to_string().as_bytes()).unwrap();
+        let input = Input::parse(
+            find("ecs", operation).unwrap(),
+            input.to_string().as_bytes(),
+        )
+        .unwrap();
         let again = super::super::launch::failures_again(&desk.scene(operation), input).unwrap();
         assert_eq!(json!(again), told["failures"]);
     }

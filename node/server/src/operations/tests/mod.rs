@@ -35,7 +35,8 @@ use quorate_core::ids::{ClusterName, InstanceId, NodeId, RequestId, SessionId, T
 use quorate_core::state::{
     ContainerStatus, DesiredStatus, Health, InstanceVersion, Resources, TaskStatus,
 };
-use quorate_core::{Entry, Heard, Item, Mint, Rejection, apply, duties};
+use quorate_core::version::Raise;
+use quorate_core::{Entry, Heard, Item, Mint, Rejection, StateVersion, apply, duties, snapshot};
 use serde_json::{Value, json};
 
 use super::exception::Kind as Refused;
@@ -44,7 +45,7 @@ use crate::consensus::HistoryLimits;
 use crate::planner::decide;
 
 /// A control plane without nodes: the state, and operations on it.
-struct Desk {
+pub(super) struct Desk {
     state: State,
     realm: Realm,
     caller: Caller,
@@ -61,7 +62,7 @@ struct Desk {
 
 impl Desk {
     /// With the default cluster.
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let mut desk = Self {
             state: State::default(),
             realm: Realm {
@@ -89,7 +90,18 @@ impl Desk {
                 caught_up: BTreeSet::from([NodeId(1)]),
             },
         };
-        desk.ok("CreateCluster", json!({}));
+        let raise = Raise {
+            to: StateVersion::WORKLOADS,
+            members: Vec::new(),
+        };
+        let create = Command::CreateCluster {
+            name: ClusterName::default_cluster(),
+            tags: Vec::new(),
+            document: Default::default(),
+            capacity: Default::default(),
+        };
+        desk.apply_all(vec![Command::RaiseVersion(raise), create])
+            .unwrap();
         desk
     }
 
@@ -102,15 +114,22 @@ impl Desk {
     }
 
     fn apply(&mut self, command: Command) -> Result<Reply, Rejection> {
-        let (index, request) = (self.state.applied_index() + 1, self.mint.request());
+        self.apply_all(vec![command])
+    }
+
+    /// Applies one entry, and returns the outcome of its first command.
+    fn apply_all(&mut self, commands: Vec<Command>) -> Result<Reply, Rejection> {
+        let index = self.state.applied_index() + 1;
+        let items = commands.into_iter().map(|command| Item {
+            request: self.mint.request(),
+            command,
+            by: None,
+        });
+        let items = items.collect();
         // A second passes with each entry.
         let entry = Entry {
             at: Millis(index * 1000 + self.idle_ms),
-            items: vec![Item {
-                request,
-                command,
-                by: None,
-            }],
+            items,
         };
         let encoded = entry.encode();
         self.history.keep(&self.state, index, entry.at, &encoded);
@@ -125,15 +144,49 @@ impl Desk {
         assert_eq!(model::check_input(operation, body.as_bytes()), checked);
         checked?;
         let row = find("ecs", operation)?;
-        let input = Input::parse(operation, body.as_bytes())?;
+        let input = Input::parse(row, body.as_bytes())?;
         let answer = self.answer(row, input)?;
         model::check_output(operation, &answer).unwrap();
         Ok(answer)
     }
 
+    /// Calls an operation of any service that has a model.
+    pub(super) fn call_service(
+        &mut self,
+        service: &str,
+        operation: &str,
+        input: Value,
+    ) -> Result<Value, Exception> {
+        let (row, body) = (find(service, operation)?, input.to_string());
+        let model = row.model().unwrap();
+        model.check_input(operation, body.as_bytes())?;
+        let answer = self.answer(row, Input::parse(row, body.as_bytes())?)?;
+        model.check_output(operation, &answer).unwrap();
+        Ok(answer)
+    }
+
+    /// What a task gets for a `valueFrom`.
+    pub(super) fn secret(&self, reference: &str) -> Result<String, Exception> {
+        resolve_secret(&self.state, &self.realm, &self.keychain, reference)
+    }
+
+    /// The state as a snapshot, which must read back as the same state.
+    pub(super) fn snapshot(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        snapshot::write(&self.state, &mut bytes).unwrap();
+        assert_eq!(snapshot::read(&mut bytes.as_slice()).unwrap(), self.state);
+        bytes
+    }
+
+    /// Lets time pass, and applies an entry after it.
+    pub(super) fn skip_ms(&mut self, ms: u64) {
+        self.idle_ms += ms;
+        self.apply(Command::PurgeDefinitions).unwrap();
+    }
+
     /// An operation of our own, which the model does not know.
     fn own(&mut self, operation: &str, input: Value) -> Result<Value, Exception> {
-        let input = Input::parse(operation, input.to_string().as_bytes())?;
+        let input = Input::parse(find("quorate", operation)?, input.to_string().as_bytes())?;
         self.answer(find("quorate", operation)?, input)
     }
 

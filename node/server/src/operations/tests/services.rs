@@ -93,7 +93,11 @@ fn what_authors_wrote_is_shown_with_the_rest_in_the_order_of_names() {
         let Read(read) = find("ecs", operation).unwrap().meaning else {
             panic!("{operation} reads");
         };
-        let input = Input::parse(operation, input.to_string().as_bytes()).unwrap();
+        let input = Input::parse(
+            find("ecs", operation).unwrap(),
+            input.to_string().as_bytes(),
+        )
+        .unwrap();
         let answer = read(&desk.scene(operation), input).unwrap();
         let text = String::from_utf8(answer.to_vec()).unwrap();
         // Values have their members in that order at every level.

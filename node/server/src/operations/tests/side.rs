@@ -3,7 +3,7 @@
 use super::*;
 
 fn of(desk: &mut Desk, service: &str, operation: &str, input: Value) -> Result<Value, Exception> {
-    let input = Input::parse(operation, input.to_string().as_bytes())?;
+    let input = Input::parse(find(service, operation)?, input.to_string().as_bytes())?;
     desk.answer(find(service, operation)?, input)
 }
 

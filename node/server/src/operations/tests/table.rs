@@ -3,16 +3,34 @@
 use super::*;
 
 #[test]
-fn every_row_of_ecs_is_an_operation_of_the_model_and_appears_once() {
-    for (place, row) in TABLE.iter().enumerate() {
-        assert!(
-            row.service != "ecs" || model::operation(row.name) == Some(row.name),
-            "{}",
-            row.name
-        );
-        let is_twin = |other: &Operation| other.service == row.service && other.name == row.name;
-        assert!(!TABLE[..place].iter().any(is_twin), "{} twice", row.name);
+fn every_operation_is_in_its_service_once_and_ecs_has_all_of_its_own_in_the_model() {
+    for service in Service::all() {
+        let rows = service.operations();
+        for (place, row) in rows.iter().enumerate() {
+            assert_eq!(row.service, service.name());
+            assert!(
+                row.model().is_some() || service != Service::Ecs,
+                "{}",
+                row.name
+            );
+            assert!(
+                rows[..place].iter().all(|other| other.name != row.name),
+                "{} twice",
+                row.name
+            );
+        }
     }
+    assert_eq!(
+        Service::with_target_prefix(model::target_prefix()),
+        Some(Service::Ecs)
+    );
+}
+
+#[test]
+fn an_input_is_pruned_by_the_model_of_its_own_service() {
+    let row = find("secretsmanager", "TagResource").unwrap();
+    let input = Input::parse(row, br#"{"SecretId":"a","resourceArn":"b"}"#).unwrap();
+    assert_eq!(input.document().text(), r#"{"SecretId":"a"}"#);
 }
 
 #[test]

@@ -255,6 +255,7 @@ impl Machine {
                 code: Some(code),
                 reason: String::new(),
                 never_started: false,
+                started_ms: None,
                 at_ms,
                 last_output: String::new(),
             });

@@ -156,6 +156,7 @@ impl Stage {
             seen_mark: service.step_mark,
             mark: 0,
             seen_changes: service.changes,
+            healthy_after_ms: None,
             seen_losses: service.losses,
             lost: Vec::new(),
             start: Vec::new(),

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::super::exception::Exception;
 use super::super::input::Input;
 use super::super::page::{Order, Paging};
+use super::super::side::{ADDRESS, instances};
 use super::super::{Scene, render};
-use super::{ADDRESS, instances};
 
 /// SSM: instances on a page, unless the caller says otherwise.
 const PAGE: usize = 10;
@@ -59,12 +59,7 @@ struct Information<'a> {
 }
 
 /// DescribeInstanceInformation, with filters of both forms: `InstanceIds`, `PingStatus`, `PlatformTypes`, `ResourceType`, `AgentVersion`.
-pub(in super::super) fn describe(scene: &Scene<'_>, mut input: Input) -> Result<Bytes, Exception> {
-    for (theirs, ours) in [("MaxResults", "maxResults"), ("NextToken", "nextToken")] {
-        if let Some(value) = input.take(theirs) {
-            input.put(ours, value);
-        }
-    }
+pub(super) fn describe(scene: &Scene<'_>, input: Input) -> Result<Bytes, Exception> {
     let paging = Paging::of(scene, &input)?;
     paging.check_at_most(PAGE_MAX)?;
     let asked: Asked = input.read()?;

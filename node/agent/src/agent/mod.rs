@@ -1,6 +1,8 @@
 //! The agent itself: one loop that hears the session, the runtime and the clock, keeps the picture, asks `plan` what to do, has
 //! it done, and tells the control plane what it sees. It holds no wish that it could not find again from labels and a full set.
 
+mod wiring;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,23 +12,25 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, error, info, warn};
+use tracing::{debug, info, warn};
+
+pub(crate) use wiring::{Services, run_with};
+pub use wiring::{Surroundings, run_in};
 
 use crate::assigned::{self, Assigned};
 use crate::clock::Clock;
 use crate::config::AgentError;
-use crate::connect::Connect;
 use crate::gpus;
-use crate::host::Host;
-use crate::identity::Identity;
+use crate::launch::Launcher;
+use crate::metadata::{Query, TaskView};
 use crate::observe::Observed;
 use crate::plan::{Action, Keep, plan};
 use crate::report::Reporter;
 use crate::runtime::{
-    ContainerSpec, Key, Port, Runtime, RuntimeError, Sighting, StartError, Started, StopSignal,
-    TaskId,
+    ContainerSpec, Key, Port, Release, Runtime, RuntimeError, Sighting, StartError, Started,
+    StopSignal, TaskId, with_causes,
 };
-use crate::session::{Addresses, Heard, Numbered, Session};
+use crate::session::{Heard, Numbered, Session};
 
 /// Deadlines (stop timeouts, cleanups) are looked at this often.
 const TICK: Duration = Duration::from_millis(500);
@@ -34,117 +38,32 @@ const TICK: Duration = Duration::from_millis(500);
 const LOOK_EVERY: u32 = 10;
 /// Every so many ticks all tasks are gone through, though nothing has changed them, for the same reason. It costs what is here, not what happens.
 const REVIEW_EVERY: u32 = 120;
-/// Words from the session that wait for the agent; it is always quicker than a node.
-const INBOX: usize = 64;
-/// Reports on their way to the session, which is as quick as the agent. Beyond that they wait for the next turn.
-const REPORTS: usize = 4;
 /// On its way out the agent lets started work come to its end, so that no half-made container is left.
 const FAREWELL: Duration = Duration::from_secs(5);
 
-/// All that an agent meets beside itself. A real machine's is made of [`Config`](crate::Config) by [`run`](crate::run).
-#[derive(Debug)]
-pub struct Surroundings<R> {
-    /// The nodes to begin with.
-    pub nodes: Addresses,
-    /// Who the agent is.
-    pub identity: Identity,
-    /// What it has to offer.
-    pub host: Host,
-    /// What runs its containers.
-    pub runtime: R,
-    /// How it reaches nodes.
-    pub connect: Connect,
-    /// Its wall clock.
-    pub clock: Clock,
-    /// How long the containers of an ended task stay after its end.
-    pub cleanup_wait: Duration,
-}
-
-/// Runs an agent in these surroundings until `shutdown`, or until it must not go on. Its tasks run on in either case, also where the future is
-/// dropped, which is how an agent is killed.
-///
-/// `turn` is called once the agent has its runtime and knows its containers, and from then on with every turn of its loop, twice a second at
-/// least: who hears no more of it has an agent that hangs.
-///
-/// # Errors
-/// If the runtime does not answer at the start, the identity cannot be kept, or the control plane refuses this agent for good.
-pub async fn run_in<R: Runtime>(
-    surroundings: Surroundings<R>,
-    shutdown: CancellationToken,
-    turn: impl FnMut(),
-) -> Result<(), AgentError> {
-    let Surroundings {
-        nodes,
-        identity,
-        host,
-        runtime,
-        connect,
-        clock,
-        cleanup_wait,
-    } = surroundings;
-    let version = runtime.version();
-    info!(runtime = version.0, version = %version.1, "agent starts");
-    let instances = identity.all();
-    let began = Instant::now();
-    let found = runtime
-        .list(&instances)
-        .await
-        .map_err(|source| AgentError::Runtime {
-            runtime: version.0,
-            source,
-        })?;
-    info!(
-        containers = found.len(),
-        "found containers of an earlier life"
-    );
-    let (heard_by, heard) = mpsc::channel(INBOX);
-    let (reports, reports_out) = mpsc::channel(REPORTS);
-    let mut observed = Observed::new(identity.instance_id().to_owned());
-    observed.absorb(found, began, clock.wall_ms());
-    // The first turn fills it, before the session speaks.
-    let (own_ports, own_ports_out) = watch::channel(BTreeMap::new());
-    let gpus = host.gpus.clone();
-    let session = Session {
-        host,
-        addresses: nodes.recalled(&identity),
-        identity,
-        connect,
-        own_ports: own_ports_out,
-        reports: reports_out,
-        heard: heard_by,
-    };
-    let agent = Agent {
-        runtime: Arc::new(runtime),
-        clock,
-        cleanup_wait,
-        gpus,
-        instances,
-        assigned: Assigned::default(),
-        observed,
-        reporter: Reporter::default(),
-        reports,
-        own_ports,
-        session: 0,
-        work: JoinSet::new(),
-        cancels: BTreeMap::new(),
-        poke: Arc::new(Notify::new()),
-        is_looking: false,
-        must_look_again: false,
-        removed_at: None,
-    };
-    agent.run(session, heard, shutdown, turn).await
-}
+/// A runtime that takes longer than this to list its containers is hung.
+const LIST_WAIT: Duration = Duration::from_secs(30);
+/// The runtime counts as down after this many failed listings in a row.
+const FAILURES_UNTIL_DOWN: u32 = 2;
 
 /// Work done elsewhere, come to its end.
 enum Done {
     Started(Key, Result<Started, StartError>),
     Signalled(Key, Result<(), RuntimeError>),
     Removed(Key, Result<(), RuntimeError>),
+    Released(TaskId, Result<(), RuntimeError>),
     Looked(Instant, Result<Vec<Sighting>, RuntimeError>),
 }
 
 struct Agent<R> {
     runtime: Arc<R>,
+    launcher: Arc<Launcher<R>>,
+    zone: Option<String>,
+    /// Set while the runtime is down. Nothing is started meanwhile.
+    runtime_error: watch::Sender<Option<String>>,
+    failed_listings: u32,
+    /// Ended tasks whose namespaces and secrets were released.
+    released: BTreeSet<TaskId>,
     clock: Clock,
     /// How long ended containers stay.
     cleanup_wait: Duration,
@@ -174,7 +93,7 @@ impl<R: Runtime> Agent<R> {
     async fn run(
         mut self,
         session: Session,
-        mut heard: mpsc::Receiver<Heard>,
+        (mut heard, mut queries): (mpsc::Receiver<Heard>, mpsc::Receiver<Query>),
         shutdown: CancellationToken,
         mut turn: impl FnMut(),
     ) -> Result<(), AgentError> {
@@ -192,16 +111,18 @@ impl<R: Runtime> Agent<R> {
                 ended = &mut talking => break ended,
                 never = &mut watching => match never {},
                 Some(word) = heard.recv() => self.hear(word),
+                Some((task, respond)) = queries.recv() => drop(respond.send(self.view(&task))),
                 Some(done) = self.work.join_next() => self.finish(done.expect("work does not panic and is not aborted")),
                 () = poke.notified() => self.look(),
                 _ = tick.tick() => {
                     ticks = ticks.wrapping_add(1);
                     if ticks.is_multiple_of(REVIEW_EVERY) {
                         self.observed.touch_all(&self.assigned);
+                        self.release_unknown();
                     } else {
                         self.observed.touch_ending();
                     }
-                    if ticks.is_multiple_of(LOOK_EVERY) {
+                    if ticks.is_multiple_of(LOOK_EVERY) || self.failed_listings > 0 {
                         self.look();
                     }
                 }
@@ -222,8 +143,45 @@ impl<R: Runtime> Agent<R> {
         for action in plan(&self.assigned, &self.observed, &touched, now, keep) {
             self.begin(action, now);
         }
+        let ended = self
+            .observed
+            .among(&touched)
+            .filter(|(id, task)| task.ended && !self.released.contains(id));
+        for task in ended.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.released.insert(task);
+            self.release(task, Release::Ended);
+        }
         self.note_ports(&touched);
         self.report(touched);
+    }
+
+    fn view(&self, task: &TaskId) -> Option<TaskView> {
+        Some(TaskView {
+            assigned: self.assigned.task(task).cloned(),
+            observed: self.observed.task(task)?.clone(),
+            zone: self.zone.clone(),
+        })
+    }
+
+    fn release(&mut self, task: TaskId, stage: Release) {
+        if let Some(endpoint) = &self.launcher.metadata {
+            endpoint.close(task);
+        }
+        let runtime = self.runtime.clone();
+        self.work
+            .spawn(async move { Done::Released(task, runtime.release(task, stage).await) });
+    }
+
+    /// Removes what is left of tasks that are neither assigned nor here: an agent died over them, or a release failed.
+    fn release_unknown(&mut self) {
+        for task in self.runtime.unreleased() {
+            if self.assigned.is_complete()
+                && self.assigned.task(&task).is_none()
+                && self.observed.task(&task).is_none()
+            {
+                self.release(task, Release::Removed);
+            }
+        }
     }
 
     /// Tells the control plane what is new of these tasks, and of those that it could not be told of before.
@@ -269,7 +227,9 @@ impl<R: Runtime> Agent<R> {
 
     fn begin(&mut self, action: Action, now: Instant) {
         match action {
-            Action::Start(spec) => self.start(*spec, now),
+            Action::Start(_) | Action::Restart(_) if self.runtime_error.borrow().is_some() => {}
+            Action::Start(spec) => self.start(*spec, false, now),
+            Action::Restart(spec) => self.start(*spec, true, now),
             Action::Cancel(key) => {
                 if let Some(cancel) = self.cancels.get(&key) {
                     cancel.cancel();
@@ -284,24 +244,27 @@ impl<R: Runtime> Agent<R> {
             Action::Forget(task) => {
                 debug!(%task, "forgotten");
                 self.observed.forget(task);
+                self.released.remove(&task);
+                self.release(task, Release::Removed);
             }
         }
     }
 
-    fn start(&mut self, mut spec: ContainerSpec, now: Instant) {
-        info!(container = %spec.tag.key, image = %spec.image, "starting");
+    fn start(&mut self, mut spec: ContainerSpec, is_restart: bool, now: Instant) {
+        info!(container = %spec.tag.key, image = %spec.image, is_restart, "starting");
         let chosen = gpus::choose(&spec, &self.gpus, &self.observed);
         let equipped = chosen.map(|gpus| spec.tag.gpus = gpus);
         self.observed.starting(&spec, now);
         let cancel = CancellationToken::new();
         self.cancels.insert(spec.tag.key.clone(), cancel.clone());
-        let runtime = self.runtime.clone();
+        let (launcher, key) = (self.launcher.clone(), spec.tag.key.clone());
         self.work.spawn(async move {
             let result = match equipped {
-                Ok(()) => runtime.start(&spec, &cancel).await,
+                Ok(()) if is_restart => Box::pin(launcher.restart(spec, &cancel)).await,
+                Ok(()) => Box::pin(launcher.start(spec, &cancel)).await,
                 Err(too_few) => Err(too_few),
             };
-            Done::Started(spec.tag.key, result)
+            Done::Started(key, result)
         });
     }
 
@@ -345,8 +308,14 @@ impl<R: Runtime> Agent<R> {
         (self.is_looking, self.must_look_again) = (true, false);
         let (runtime, instances, began) =
             (self.runtime.clone(), self.instances.clone(), Instant::now());
-        self.work
-            .spawn(async move { Done::Looked(began, runtime.list(&instances).await) });
+        self.work.spawn(async move {
+            let listing = timeout(LIST_WAIT, runtime.list(&instances)).await;
+            let hung = |_| RuntimeError::System {
+                doing: "list containers".to_owned(),
+                source: std::io::ErrorKind::TimedOut.into(),
+            };
+            Done::Looked(began, listing.map_err(hung).flatten())
+        });
     }
 
     fn finish(&mut self, done: Done) {
@@ -364,7 +333,10 @@ impl<R: Runtime> Agent<R> {
             Done::Signalled(key, Err(error)) => {
                 warn!(container = %key, error = &error as &dyn std::error::Error, "not signalled");
             }
-            Done::Signalled(_, Ok(())) => {}
+            Done::Signalled(_, Ok(())) | Done::Released(_, Ok(())) => {}
+            Done::Released(task, Err(error)) => {
+                warn!(%task, error = &error as &dyn std::error::Error, "task resources not removed");
+            }
             Done::Removed(key, result) => {
                 self.removed_at = Some(now);
                 match result {
@@ -381,15 +353,30 @@ impl<R: Runtime> Agent<R> {
                 if is_stale || self.must_look_again {
                     self.look();
                 }
-                match result {
-                    Ok(_) if is_stale => {}
-                    Ok(listing) => self.absorb(listing, began),
-                    Err(error) => warn!(
-                        error = &error as &dyn std::error::Error,
-                        "cannot see containers"
-                    ),
+                self.note_health(result.as_ref().err());
+                if let Some(listing) = result.ok().filter(|_| !is_stale) {
+                    self.absorb(listing, began);
                 }
             }
+        }
+    }
+
+    fn note_health(&mut self, error: Option<&RuntimeError>) {
+        self.failed_listings = error.map_or(0, |_| self.failed_listings.saturating_add(1));
+        match error {
+            Some(error) if self.failed_listings == FAILURES_UNTIL_DOWN => {
+                let error = with_causes(error);
+                warn!(
+                    error,
+                    "the container runtime is down; this instance takes no tasks until it answers"
+                );
+                self.runtime_error.send_replace(Some(error));
+            }
+            None if self.runtime_error.send_replace(None).is_some() => {
+                info!("the container runtime answers again");
+                self.observed.touch_all(&self.assigned);
+            }
+            Some(_) | None => {}
         }
     }
 
@@ -423,6 +410,7 @@ impl<R: Runtime> Agent<R> {
                 let tasks = self.parse(set.assignments);
                 self.assigned.replace(set.applied_index, tasks);
                 self.reporter.open();
+                self.release_unknown();
             }
             Heard::Delta(delta) => {
                 let tasks = self.parse(delta.assignments);
@@ -443,15 +431,8 @@ impl<R: Runtime> Agent<R> {
     }
 
     fn parse(&self, assignments: Vec<wire::Assignment>) -> Vec<(TaskId, assigned::AssignedTask)> {
-        let parsed = assignments
-            .into_iter()
-            .map(|assignment| assigned::parse(assignment, &self.observed.instance_id));
-        parsed
-            .filter_map(|task| {
-                task.map_err(|malformed| error!(%malformed, "passed over"))
-                    .ok()
-            })
-            .collect()
+        let parse = |assignment| assigned::parse_or_fail(assignment, &self.observed.instance_id);
+        assignments.into_iter().filter_map(parse).collect()
     }
 
     /// Lets starts come to their end or give up; what runs, runs on.

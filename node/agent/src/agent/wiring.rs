@@ -1,0 +1,180 @@
+//! Connects the parts of an agent: session, runtime, launcher, metadata endpoint and the loop.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Notify, mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tracing::info;
+
+use super::Agent;
+use crate::addresses::Addresses;
+use crate::assigned::Assigned;
+use crate::clock::Clock;
+use crate::config::AgentError;
+use crate::connect::Connect;
+use crate::host::Host;
+use crate::identity::Identity;
+use crate::launch::Launcher;
+use crate::metadata::{self, Endpoint, Listening};
+use crate::node_client::NodeClient;
+use crate::observe::Observed;
+use crate::report::Reporter;
+use crate::runtime::Runtime;
+use crate::s3::S3;
+use crate::session::Session;
+
+/// Words from the session that wait for the agent; it is always quicker than a node.
+const INBOX: usize = 64;
+/// Reports on their way to the session, which is as quick as the agent. Beyond that they wait for the next turn.
+const REPORTS: usize = 4;
+
+/// What only an agent on a real machine has.
+#[derive(Default)]
+pub(crate) struct Services {
+    pub(crate) metadata: Option<(Endpoint, mpsc::UnboundedReceiver<Listening>)>,
+    pub(crate) s3: Option<S3>,
+}
+
+/// All that an agent meets beside itself. A real machine's is made of [`Config`](crate::Config) by [`run`](crate::run).
+#[derive(Debug)]
+pub struct Surroundings<R> {
+    /// The nodes to begin with.
+    pub nodes: Addresses,
+    /// Who the agent is.
+    pub identity: Identity,
+    /// What it has to offer.
+    pub host: Host,
+    /// What runs its containers.
+    pub runtime: R,
+    /// How it reaches nodes.
+    pub connect: Connect,
+    /// Its wall clock.
+    pub clock: Clock,
+    /// How long the containers of an ended task stay after its end.
+    pub cleanup_wait: Duration,
+}
+
+/// Runs an agent in these surroundings until `shutdown`, or until it must not go on. Its tasks run on in either case, also where the future is
+/// dropped, which is how an agent is killed.
+///
+/// `turn` is called once the agent has its runtime and knows its containers, and from then on with every turn of its loop, twice a second at
+/// least: who hears no more of it has an agent that hangs.
+///
+/// # Errors
+/// If the runtime does not answer at the start, the identity cannot be kept, or the control plane refuses this agent for good.
+pub async fn run_in<R: Runtime>(
+    surroundings: Surroundings<R>,
+    shutdown: CancellationToken,
+    turn: impl FnMut(),
+) -> Result<(), AgentError> {
+    run_with(surroundings, Services::default(), shutdown, turn).await
+}
+
+#[expect(clippy::too_many_lines, reason = "it only connects the parts")]
+pub(crate) async fn run_with<R: Runtime>(
+    surroundings: Surroundings<R>,
+    services: Services,
+    shutdown: CancellationToken,
+    turn: impl FnMut(),
+) -> Result<(), AgentError> {
+    let Surroundings {
+        nodes,
+        identity,
+        host,
+        runtime,
+        connect,
+        clock,
+        cleanup_wait,
+    } = surroundings;
+    let version = runtime.version();
+    info!(runtime = version.0, version = %version.1, "agent starts");
+    let instances = identity.all();
+    let began = Instant::now();
+    let found = runtime
+        .list(&instances)
+        .await
+        .map_err(|source| AgentError::Runtime {
+            runtime: version.0,
+            source,
+        })?;
+    info!(
+        containers = found.len(),
+        "found containers of an earlier life"
+    );
+    let (heard_by, heard) = mpsc::channel(INBOX);
+    let (reports, reports_out) = mpsc::channel(REPORTS);
+    let mut observed = Observed::new(identity.instance_id().to_owned());
+    observed.absorb(found, began, clock.wall_ms());
+    // The first turn fills it, before the session speaks.
+    let (own_ports, own_ports_out) = watch::channel(BTreeMap::new());
+    let (gpus, zone) = (
+        host.gpus.clone(),
+        host.attributes.get("ecs.availability-zone").cloned(),
+    );
+    let (runtime_error, runtime_error_out) = watch::channel(None);
+    let (runtime, (node, requests)) = (Arc::new(runtime), NodeClient::new());
+    let (queries, queries_out) = mpsc::channel(INBOX);
+    // Owns the metadata server, which ends with the agent.
+    let mut servers = JoinSet::new();
+    let mut endpoint = None;
+    if let Some((opened, listeners)) = services.metadata {
+        let opened = endpoint.insert(Arc::new(opened));
+        for route in runtime.metadata_routes().await {
+            opened.listen(&route);
+        }
+        let server = metadata::Server {
+            endpoint: Arc::clone(opened),
+            runtime: Arc::clone(&runtime),
+            node: node.clone(),
+            queries,
+        };
+        servers.spawn(server.run(listeners));
+    }
+    let session = Session {
+        host,
+        addresses: nodes.recalled(&identity),
+        identity,
+        connect,
+        own_ports: own_ports_out,
+        reports: reports_out,
+        heard: heard_by,
+        runtime_error: runtime_error_out,
+        requests,
+    };
+    let agent = Agent {
+        launcher: Arc::new(Launcher {
+            runtime: Arc::clone(&runtime),
+            node,
+            metadata: endpoint,
+            s3: services.s3,
+        }),
+        runtime,
+        zone,
+        runtime_error,
+        failed_listings: 0,
+        released: BTreeSet::new(),
+        clock,
+        cleanup_wait,
+        gpus,
+        instances,
+        assigned: Assigned::default(),
+        observed,
+        reporter: Reporter::default(),
+        reports,
+        own_ports,
+        session: 0,
+        work: JoinSet::new(),
+        cancels: BTreeMap::new(),
+        poke: Arc::new(Notify::new()),
+        is_looking: false,
+        must_look_again: false,
+        removed_at: None,
+    };
+    agent
+        .run(session, (heard, queries_out), shutdown, turn)
+        .await
+}

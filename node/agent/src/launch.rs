@@ -1,0 +1,250 @@
+//! The steps of starting one container: fetch its secrets and files, pull its image, open its metadata endpoint, then hand it to the runtime.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_proto::agent::PinImage;
+use quorate_proto::agent::request::Kind;
+use serde::Deserialize;
+use tokio_util::sync::CancellationToken;
+
+use crate::metadata::Endpoint;
+use crate::node_client::NodeClient;
+use crate::runtime::options::{Firelens, LogConfiguration};
+use crate::runtime::{
+    ContainerSpec, NetworkMode, Pulled, RegistryLogin, Runtime, StartError, Started,
+};
+use crate::s3::{S3, parse_environment_file};
+use crate::{firelens, runtime};
+
+/// Starts containers. Clones share everything.
+pub(crate) struct Launcher<R> {
+    pub(crate) runtime: Arc<R>,
+    pub(crate) node: NodeClient,
+    pub(crate) metadata: Option<Arc<Endpoint>>,
+    pub(crate) s3: Option<S3>,
+}
+
+impl<R: Runtime> Launcher<R> {
+    /// Starts a container that ended again, as its restart policy says.
+    pub(crate) async fn restart(
+        &self,
+        spec: ContainerSpec,
+        cancel: &CancellationToken,
+    ) -> Result<Started, StartError> {
+        match self.runtime.restart(&spec).await? {
+            Some(started) => Ok(started),
+            None => self.start(spec, cancel).await,
+        }
+    }
+
+    pub(crate) async fn start(
+        &self,
+        mut spec: ContainerSpec,
+        cancel: &CancellationToken,
+    ) -> Result<Started, StartError> {
+        let prepared = cancel
+            .run_until_cancelled(Box::pin(self.prepare(&mut spec)))
+            .await;
+        let pulled = prepared.ok_or(StartError::Cancelled)??;
+        if let Some(endpoint) = &self.metadata
+            && let Some(route) = self.runtime.metadata_route(&spec).await?
+        {
+            spec.resolved
+                .environment
+                .extend(endpoint.variables(&route, &spec.tag.key));
+        }
+        let started = self.runtime.start(&spec, cancel).await?;
+        Ok(Started {
+            image_digest: pulled.digest,
+            pull_ms: pulled.pull_ms,
+            ..started
+        })
+    }
+
+    async fn prepare(&self, spec: &mut ContainerSpec) -> Result<Pulled, StartError> {
+        self.read_environment_files(spec).await?;
+        if spec.options.has_secrets() {
+            let values = self.secrets(spec, &spec.tag.key.container).await?;
+            apply_secrets(spec, &values)?;
+        }
+        if let Some(router) = spec.task.clone().firelens.as_ref() {
+            self.configure_firelens(spec, router).await?;
+        }
+        self.pull(spec).await
+    }
+
+    /// The first task of a deployment to pull an image decides its digest. A task that pulled another one pulls again.
+    async fn pull(&self, spec: &mut ContainerSpec) -> Result<Pulled, StartError> {
+        if !spec.pinned_digest.is_empty() {
+            spec.image = runtime::with_digest(&spec.image, &spec.pinned_digest);
+        }
+        let pulled = self.runtime.pull(spec).await?;
+        if !spec.pins_digest || !pulled.is_of_repository || spec.image.contains('@') {
+            return Ok(pulled);
+        }
+        let pin = PinImage {
+            container: spec.tag.key.container.clone(),
+            digest: pulled.digest.clone(),
+        };
+        let answer = self
+            .node
+            .request(spec.tag.key.task, Kind::PinImage(pin))
+            .await;
+        let digest = answer
+            .map_err(StartError::CannotPull)?
+            .remove("digest")
+            .unwrap_or_default();
+        spec.image = runtime::with_digest(&spec.image, &digest);
+        if digest == pulled.digest {
+            Ok(pulled)
+        } else {
+            self.runtime.pull(spec).await
+        }
+    }
+
+    async fn secrets(
+        &self,
+        spec: &ContainerSpec,
+        container: &str,
+    ) -> Result<BTreeMap<String, String>, StartError> {
+        let values = self
+            .node
+            .request(spec.tag.key.task, Kind::Secrets(container.to_owned()))
+            .await;
+        values.map_err(|why| {
+            StartError::CannotInitialize(format!("unable to pull secrets or registry auth: {why}"))
+        })
+    }
+
+    async fn read_object(&self, arn: &str) -> Result<String, StartError> {
+        let text = match &self.s3 {
+            Some(s3) => s3.read(arn).await,
+            None => Err("the agent has no s3-endpoint".to_owned()),
+        };
+        text.map_err(|why| StartError::CannotInitialize(format!("failed to download {arn}: {why}")))
+    }
+
+    /// As in ECS, `environment` wins over the files, and an earlier file over a later one.
+    async fn read_environment_files(&self, spec: &mut ContainerSpec) -> Result<(), StartError> {
+        for file in &spec.options.environment_files {
+            for (name, value) in parse_environment_file(&self.read_object(&file.value).await?) {
+                if !spec.environment.contains_key(&name) {
+                    spec.resolved.environment.entry(name).or_insert(value);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn configure_firelens(
+        &self,
+        spec: &mut ContainerSpec,
+        router: &Firelens,
+    ) -> Result<(), StartError> {
+        if spec.options.uses_firelens() {
+            let host = match spec.network {
+                NetworkMode::Awsvpc(_) => "127.0.0.1",
+                NetworkMode::Bridge => &router.router,
+                NetworkMode::Host | NetworkMode::None => return Ok(()),
+            };
+            let variables = [
+                ("FLUENT_HOST", host),
+                ("FLUENT_PORT", firelens::FORWARD_PORT),
+            ];
+            for (name, value) in variables {
+                spec.environment
+                    .entry(name.to_owned())
+                    .or_insert_with(|| value.to_owned());
+            }
+        }
+        if spec.tag.key.container != router.router {
+            return Ok(());
+        }
+        let mut outputs = firelens::Outputs::new();
+        for (container, log) in &router.outputs {
+            let values = if log.secret_options.is_empty() {
+                BTreeMap::new()
+            } else {
+                self.secrets(spec, container).await?
+            };
+            outputs.insert(container.clone(), log_options(log, &values)?);
+        }
+        let (path, external) = firelens::paths(router);
+        let text = firelens::configuration(router, spec, &outputs)
+            .map_err(StartError::CannotInitialize)?;
+        spec.resolved.files.insert(path.to_owned(), text);
+        let options = &router.configuration.options;
+        if options
+            .get("config-file-type")
+            .is_some_and(|kind| kind == "s3")
+        {
+            let text = self
+                .read_object(options.get("config-file-value").map_or("", String::as_str))
+                .await?;
+            spec.resolved.files.insert(external.to_owned(), text);
+        }
+        Ok(())
+    }
+}
+
+fn value_of<'a>(
+    values: &'a BTreeMap<String, String>,
+    reference: &str,
+) -> Result<&'a String, StartError> {
+    let value = values.get(reference);
+    value.ok_or_else(|| {
+        StartError::CannotInitialize(format!("the node sent no value for secret {reference}"))
+    })
+}
+
+fn log_options(
+    log: &LogConfiguration,
+    values: &BTreeMap<String, String>,
+) -> Result<BTreeMap<String, String>, StartError> {
+    let mut options = log.options.clone();
+    for secret in &log.secret_options {
+        options.insert(
+            secret.name.clone(),
+            value_of(values, &secret.value_from)?.clone(),
+        );
+    }
+    Ok(options)
+}
+
+/// Puts each value where the definition wants it. No error may quote a value.
+fn apply_secrets(
+    spec: &mut ContainerSpec,
+    values: &BTreeMap<String, String>,
+) -> Result<(), StartError> {
+    #[derive(Deserialize)]
+    struct Login {
+        username: String,
+        password: String,
+    }
+    let (options, resolved) = (&spec.options, &mut spec.resolved);
+    for secret in &options.secrets {
+        let value = value_of(values, &secret.value_from)?.clone();
+        if secret.name.starts_with('/') {
+            resolved.files.insert(secret.name.clone(), value);
+        } else if value.contains('\0') {
+            return Err(StartError::CannotInitialize(format!(
+                "secret {} contains a NUL byte, which a variable cannot hold",
+                secret.value_from
+            )));
+        } else {
+            resolved.environment.insert(secret.name.clone(), value);
+        }
+    }
+    if let Some(log) = &options.log_configuration {
+        resolved.log_options = Some(log_options(log, values)?);
+    }
+    if let Some(credentials) = &options.repository_credentials {
+        let reference = &credentials.credentials_parameter;
+        let Login { username, password } = serde_json::from_str(value_of(values, reference)?).map_err(|_| {
+            StartError::CannotInitialize(format!("unable to get registry auth: secret {reference} is not a JSON object with username and password"))
+        })?;
+        resolved.login = Some(RegistryLogin { username, password });
+    }
+    Ok(())
+}

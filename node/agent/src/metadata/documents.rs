@@ -1,0 +1,110 @@
+//! The JSON documents of the metadata endpoint, with the member names of Amazon's agent. Pure.
+
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+use crate::assigned::AssignedTask;
+use crate::observe::{ObservedContainer, ObservedTask, Phase};
+use crate::runtime::{ContainerDetails, ContainerSpec, Tag};
+
+/// What the agent knows of one task at one moment.
+pub(crate) struct TaskView {
+    /// Absent between the agent's start and its first full set.
+    pub(crate) assigned: Option<AssignedTask>,
+    pub(crate) observed: ObservedTask,
+    pub(crate) zone: Option<String>,
+}
+
+impl TaskView {
+    fn spec(&self, name: &str) -> Option<&ContainerSpec> {
+        self.assigned
+            .as_ref()?
+            .containers
+            .get(name)
+            .map(Box::as_ref)
+    }
+
+    fn desired_status(&self) -> &'static str {
+        if self.observed.cause.is_some() {
+            "STOPPED"
+        } else {
+            "RUNNING"
+        }
+    }
+
+    /// `tag` is that of any of its containers.
+    pub(super) fn task(&self, tag: &Tag, containers: Vec<Value>) -> Value {
+        let (pull_started_ms, pull_stopped_ms) = self.observed.pull_ms();
+        let time = |ms: i64| {
+            Timestamp::from_millisecond(ms)
+                .ok()
+                .filter(|_| ms > 0)
+                .map(|time| time.to_string())
+        };
+        let limits = self.spec(&tag.key.container).map(|spec| {
+            let (cpu, memory) = (spec.task.cpu_units, spec.task.memory_mib);
+            without_nulls(json!({"CPU": (cpu > 0).then(|| cpu as f64 / 1024.0), "Memory": (memory > 0).then_some(memory)}))
+        });
+        let text = |get: fn(&AssignedTask) -> &String| {
+            self.assigned
+                .as_ref()
+                .map(get)
+                .filter(|text| !text.is_empty())
+        };
+        without_nulls(json!({
+            "Cluster": tag.cluster_arn,
+            "TaskARN": tag.task_arn,
+            "Family": tag.family,
+            "Revision": tag.revision,
+            "DesiredStatus": self.desired_status(),
+            "KnownStatus": self.observed.status(),
+            "Limits": limits,
+            "PullStartedAt": time(pull_started_ms),
+            "PullStoppedAt": time(pull_stopped_ms),
+            "AvailabilityZone": self.zone,
+            "LaunchType": text(|task| &task.launch_type),
+            "ServiceName": text(|task| &task.service_name),
+            "Containers": containers,
+        }))
+    }
+
+    pub(super) fn container(&self, seen: &ObservedContainer, details: &ContainerDetails) -> Value {
+        let (tag, spec) = (&seen.tag, self.spec(&seen.tag.key.container));
+        let ports = tag.ports.iter().map(|port| json!({"ContainerPort": port.container, "Protocol": port.protocol.as_str(), "HostPort": port.host}));
+        let known_status = match seen.phase {
+            Phase::Starting | Phase::Created if details.started_at.is_none() => "PENDING",
+            Phase::Exited(_) => "STOPPED",
+            _ => "RUNNING",
+        };
+        let log = spec.and_then(|spec| spec.options.log_configuration.as_ref());
+        let network = spec.map(|spec| json!([{"NetworkMode": spec.network.as_str(), "IPv4Addresses": details.addresses}]));
+        without_nulls(json!({
+            "DockerId": details.id.as_ref().or(seen.runtime_id.as_ref()),
+            "Name": tag.key.container,
+            "DockerName": details.name,
+            "Image": spec.map(|spec| &spec.image).or(details.image.as_ref()),
+            "ImageID": details.image_id,
+            "Ports": ports.collect::<Vec<_>>(),
+            "Labels": details.labels,
+            "DesiredStatus": self.desired_status(),
+            "KnownStatus": known_status,
+            "ExitCode": seen.exit().and_then(|exit| exit.code),
+            "Limits": spec.map(|spec| json!({"CPU": spec.cpu_shares.max(2), "Memory": spec.memory_mib})),
+            "CreatedAt": details.created_at,
+            "StartedAt": details.started_at,
+            "Type": "NORMAL",
+            "Health": seen.health.as_ref().map(|health| json!({"status": health.status.as_str(), "output": health.output})),
+            "LogDriver": log.map(|log| &log.log_driver),
+            "LogOptions": log.map(|log| &log.options),
+            "ContainerARN": spec.map(|spec| &spec.arn),
+            "Networks": network,
+        }))
+    }
+}
+
+fn without_nulls(mut object: Value) -> Value {
+    if let Some(members) = object.as_object_mut() {
+        members.retain(|_, value| !value.is_null());
+    }
+    object
+}

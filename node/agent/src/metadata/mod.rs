@@ -1,0 +1,200 @@
+//! The task metadata endpoint (version 4) and the task protection endpoint.
+//!
+//! A container's URL holds its key and a MAC of it, so it cannot read another task's metadata. Port and MAC key are kept in the data directory,
+//! so the URL stays valid when the agent restarts.
+
+mod documents;
+mod server;
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::os::fd::AsFd as _;
+use std::path::Path;
+
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use parking_lot::Mutex;
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use serde::{Deserialize, Serialize};
+use sha2::Sha256;
+use tokio::sync::mpsc;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tracing::warn;
+
+pub(crate) use documents::TaskView;
+pub(crate) use server::{Query, Server};
+
+use crate::config::AgentError;
+use crate::runtime::{Key, MetadataRoute, TaskId};
+use crate::{clock, durable};
+
+/// Without a setting the port is drawn once from this many, starting at the port of Amazon's agent. Several agents can share a host.
+const PORT_FIRST: u16 = 51679;
+const PORT_COUNT: usize = 2000;
+/// 128 bits of HMAC-SHA256.
+const MAC_BYTES: usize = 16;
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+struct Stored {
+    port: u16,
+    key: String,
+}
+
+/// A listener, and the token that closes it.
+pub(crate) type Listening = (TcpListener, CancellationToken);
+
+/// The addresses at which containers reach the endpoint.
+pub(crate) struct Endpoint {
+    stored: Stored,
+    open: Mutex<BTreeMap<MetadataRoute, DropGuard>>,
+    listeners: mpsc::UnboundedSender<Listening>,
+}
+
+impl Endpoint {
+    /// Loads or creates the port and the key. The receiver gets each listener that is opened, at most one for each task.
+    pub(crate) fn open(
+        data_dir: &Path,
+        port: Option<u16>,
+    ) -> Result<(Self, mpsc::UnboundedReceiver<Listening>), AgentError> {
+        let path = data_dir.join("metadata.json");
+        let known: Option<Stored> = fs::read(&path)
+            .ok()
+            .and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let mut stored = known.clone().unwrap_or_else(|| Stored {
+            port: free_port(),
+            key: clock::unique(),
+        });
+        stored.port = port.unwrap_or(stored.port);
+        if known.as_ref() != Some(&stored) {
+            let bytes = serde_json::to_vec(&stored).expect("a number and a string are JSON");
+            durable::write(&path, &bytes).map_err(|source| AgentError::DataDir {
+                doing: "write",
+                path,
+                source,
+            })?;
+        }
+        let (listeners, receiver) = mpsc::unbounded_channel();
+        Ok((
+            Self {
+                stored,
+                open: Mutex::default(),
+                listeners,
+            },
+            receiver,
+        ))
+    }
+
+    /// The variables that tell a container its URLs. Empty if the endpoint cannot listen on its route.
+    pub(crate) fn variables(&self, route: &MetadataRoute, key: &Key) -> Vec<(String, String)> {
+        let Some(address) = self.listen(route) else {
+            return Vec::new();
+        };
+        let mac = hex::encode(&self.mac(key).finalize().into_bytes()[..MAC_BYTES]);
+        let url = |prefix| {
+            format!(
+                "http://{address}:{}/{prefix}/{}.{}.{mac}",
+                self.stored.port, key.task, key.container
+            )
+        };
+        vec![
+            ("ECS_CONTAINER_METADATA_URI_V4".to_owned(), url("v4")),
+            ("ECS_AGENT_URI".to_owned(), url("api")),
+        ]
+    }
+
+    /// Listens on a route unless it does already, and returns the address that containers connect to.
+    pub(crate) fn listen(&self, route: &MetadataRoute) -> Option<IpAddr> {
+        let port = self.stored.port;
+        let address = match route {
+            MetadataRoute::Address(address) => *address,
+            MetadataRoute::Namespace { .. } => Ipv4Addr::LOCALHOST.into(),
+        };
+        let mut open = self.open.lock();
+        if !open.contains_key(route) {
+            let bound = match route {
+                MetadataRoute::Address(_) => TcpListener::bind((address, port)),
+                MetadataRoute::Namespace { pid, .. } => bind_in_namespace(*pid, port),
+            };
+            let listener = bound
+                .inspect_err(|error| warn!(?route, port, %error, "cannot serve task metadata"))
+                .ok()?;
+            let closed = CancellationToken::new();
+            open.insert(route.clone(), closed.clone().drop_guard());
+            self.listeners.send((listener, closed)).ok()?;
+        }
+        Some(address)
+    }
+
+    /// Closes the listener inside a task's network namespace, which would keep that namespace alive.
+    pub(crate) fn close(&self, ended: TaskId) {
+        self.open.lock().retain(
+            |route, _| !matches!(route, MetadataRoute::Namespace { task, .. } if *task == ended),
+        );
+    }
+
+    /// The container that a URL was made for.
+    fn verify(&self, token: &str) -> Option<Key> {
+        let mut parts = token.splitn(3, '.');
+        let key = Key {
+            task: TaskId::parse(parts.next()?)?,
+            container: parts.next()?.to_owned(),
+        };
+        let mac = hex::decode(parts.next()?)
+            .ok()
+            .filter(|mac| mac.len() == MAC_BYTES)?;
+        self.mac(&key)
+            .verify_truncated_left(&mac)
+            .ok()
+            .map(|()| key)
+    }
+
+    fn mac(&self, key: &Key) -> Hmac<Sha256> {
+        let mac = Hmac::new_from_slice(self.stored.key.as_bytes())
+            .expect("HMAC takes a key of any length");
+        mac.chain_update(key.to_string())
+    }
+}
+
+fn free_port() -> u16 {
+    let draw = || PORT_FIRST + u16::try_from(clock::index_below(PORT_COUNT)).unwrap_or(0);
+    let mut candidates = std::iter::repeat_with(draw).take(PORT_COUNT);
+    candidates
+        .find(|port| TcpListener::bind((Ipv4Addr::UNSPECIFIED, *port)).is_ok())
+        .unwrap_or(PORT_FIRST)
+}
+
+/// A socket stays in the namespace it was created in. The thread that enters the namespace ends at once.
+fn bind_in_namespace(pid: i64, port: u16) -> io::Result<TcpListener> {
+    let namespace = File::open(format!("/proc/{pid}/ns/net"))?;
+    let thread = std::thread::Builder::new().spawn(move || {
+        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
+        TcpListener::bind((Ipv4Addr::LOCALHOST, port))
+    })?;
+    thread
+        .join()
+        .unwrap_or_else(|_| Err(io::Error::other("the thread panicked")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_is_valid_after_a_restart_and_only_for_its_container() {
+        let directory = tempfile::tempdir().unwrap();
+        let key = crate::gpus::tests::asking("a", 0).tag.key;
+        let route = MetadataRoute::Address(Ipv4Addr::LOCALHOST.into());
+        let url = || {
+            let (endpoint, _listeners) = Endpoint::open(directory.path(), None).unwrap();
+            (endpoint.variables(&route, &key).remove(0).1, endpoint)
+        };
+        let (first, _) = url();
+        let (second, endpoint) = url();
+        assert_eq!(first, second);
+        let token = first.rsplit('/').next().unwrap();
+        assert_eq!(endpoint.verify(token).as_ref(), Some(&key));
+        assert_eq!(endpoint.verify(&token.replace(".main.", ".other.")), None);
+        assert_eq!(endpoint.verify(&token[..token.len() - 2]), None);
+    }
+}

@@ -1,0 +1,238 @@
+//! The HTTP side of the metadata endpoint: accepting connections and routing requests.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use http::{Method, Request, Response, StatusCode};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use quorate_proto::agent::Protection;
+use quorate_proto::agent::request::Kind;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::{Endpoint, Listening, TaskView};
+use crate::node_client::NodeClient;
+use crate::observe::ObservedContainer;
+use crate::runtime::{Key, Runtime, TaskId};
+
+/// Connections of one listener that are served at once. Others wait in the kernel's backlog.
+const CONNECTIONS_MAX: usize = 256;
+/// A connection carries one request, and is closed after this in any case.
+const CONNECTION_WAIT: Duration = Duration::from_secs(15);
+/// How long a request that needs the control plane waits for it.
+const NODE_WAIT: Duration = Duration::from_secs(5);
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const BODY_MAX_BYTES: usize = 1024;
+
+/// A question to the agent's loop about one task.
+pub(crate) type Query = (TaskId, oneshot::Sender<Option<TaskView>>);
+
+type Failure = (StatusCode, String);
+
+/// Answers requests from what the agent's loop, the runtime and the control plane know.
+pub(crate) struct Server<R> {
+    pub(crate) endpoint: Arc<Endpoint>,
+    pub(crate) runtime: Arc<R>,
+    pub(crate) node: NodeClient,
+    pub(crate) queries: mpsc::Sender<Query>,
+}
+
+impl<R: Runtime> Server<R> {
+    /// Serves every listener that is opened, until dropped.
+    pub(crate) async fn run(self, mut listeners: mpsc::UnboundedReceiver<Listening>) {
+        let (server, mut tasks) = (Arc::new(self), JoinSet::new());
+        while let Some((listener, closed)) = listeners.recv().await {
+            while tasks.try_join_next().is_some() {}
+            match listener
+                .set_nonblocking(true)
+                .and_then(|()| TcpListener::from_std(listener))
+            {
+                Ok(listener) => {
+                    drop(tasks.spawn(
+                        closed.run_until_cancelled_owned(Arc::clone(&server).accept(listener)),
+                    ));
+                }
+                Err(error) => tracing::warn!(%error, "cannot serve task metadata"),
+            }
+        }
+    }
+
+    async fn accept(self: Arc<Self>, listener: TcpListener) {
+        let mut connections = JoinSet::new();
+        loop {
+            tokio::select! {
+                Some(_) = connections.join_next() => {}
+                accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
+                    Ok((stream, _)) => drop(connections.spawn(Arc::clone(&self).serve(stream))),
+                    Err(_) => sleep(ACCEPT_PAUSE).await,
+                },
+            }
+        }
+    }
+
+    async fn serve(self: Arc<Self>, stream: TcpStream) {
+        let service = service_fn(|request| async {
+            let (status, body) = self
+                .route(request)
+                .await
+                .unwrap_or_else(|(status, text)| (status, json!({ "error": {"Message": text} })));
+            let mut response = Response::new(Full::new(Bytes::from(body.to_string())));
+            *response.status_mut() = status;
+            response.headers_mut().insert(
+                http::header::CONTENT_TYPE,
+                http::HeaderValue::from_static("application/json"),
+            );
+            Ok::<_, Infallible>(response)
+        });
+        let connection = http1::Builder::new()
+            .keep_alive(false)
+            .half_close(true)
+            .serve_connection(TokioIo::new(stream), service);
+        // A client that goes away is not the agent's problem.
+        let _ = timeout(CONNECTION_WAIT, connection).await;
+    }
+
+    async fn route(&self, request: Request<Incoming>) -> Result<(StatusCode, Value), Failure> {
+        let (parts, body) = request.into_parts();
+        let not_found = || {
+            (
+                StatusCode::NOT_FOUND,
+                "no such container or path".to_owned(),
+            )
+        };
+        let mut path = parts.uri.path().trim_matches('/').splitn(3, '/');
+        let (prefix, token, rest) = (
+            path.next(),
+            path.next().unwrap_or_default(),
+            path.next().unwrap_or_default(),
+        );
+        let key = self.endpoint.verify(token).ok_or_else(not_found)?;
+        let view = self.view(key.task).await.ok_or_else(not_found)?;
+        let own = view
+            .observed
+            .containers
+            .get(&key.container)
+            .ok_or_else(not_found)?;
+        let document = match (&parts.method, prefix, rest) {
+            (&Method::GET, Some("v4"), "") => self.container(&view, own).await,
+            (&Method::GET, Some("v4"), "stats") => {
+                self.runtime.stats(&key).await.unwrap_or_default()
+            }
+            (&Method::GET, Some("v4"), "task") => self.task(&view, own).await,
+            (&Method::GET, Some("v4"), "task/stats") => self.task_stats(&view).await,
+            (&Method::GET, Some("v4"), "taskWithTags") => {
+                let (mut task, mut tags) = (
+                    self.task(&view, own).await,
+                    self.ask_node(&key, Kind::Tags(true)).await?,
+                );
+                for member in ["TaskTags", "ContainerInstanceTags"] {
+                    task[member] = tags[member].take();
+                }
+                task
+            }
+            (&Method::GET, Some("api"), "task-protection/v1/state") => {
+                self.ask_node(&key, Kind::Protection(Protection::default()))
+                    .await?
+            }
+            (&Method::PUT, Some("api"), "task-protection/v1/state") => {
+                self.ask_node(&key, Kind::Protection(protection(body).await?))
+                    .await?
+            }
+            _ => return Err(not_found()),
+        };
+        Ok((
+            if document.get("error").is_some() {
+                StatusCode::BAD_REQUEST
+            } else {
+                StatusCode::OK
+            },
+            document,
+        ))
+    }
+
+    async fn view(&self, task: TaskId) -> Option<TaskView> {
+        let (respond, response) = oneshot::channel();
+        self.queries.send((task, respond)).await.ok()?;
+        response.await.ok()?
+    }
+
+    async fn container(&self, view: &TaskView, seen: &ObservedContainer) -> Value {
+        view.container(
+            seen,
+            &self
+                .runtime
+                .details(&seen.tag.key)
+                .await
+                .unwrap_or_default(),
+        )
+    }
+
+    async fn task(&self, view: &TaskView, own: &ObservedContainer) -> Value {
+        let containers = view
+            .observed
+            .containers
+            .values()
+            .map(|seen| self.container(view, seen));
+        view.task(&own.tag, join_all(containers).await)
+    }
+
+    /// The statistics of each container, by its runtime id.
+    async fn task_stats(&self, view: &TaskView) -> Value {
+        let all = view.observed.containers.values().map(|seen| async {
+            let stats = self.runtime.stats(&seen.tag.key).await?;
+            Some((stats["id"].as_str()?.to_owned(), stats))
+        });
+        join_all(all).await.into_iter().flatten().collect()
+    }
+
+    async fn ask_node(&self, key: &Key, kind: Kind) -> Result<Value, Failure> {
+        let answer = timeout(NODE_WAIT, self.node.request(key.task, kind)).await;
+        let answer = answer.map_err(|_| {
+            (
+                StatusCode::GATEWAY_TIMEOUT,
+                "the control plane did not answer; retry".to_owned(),
+            )
+        })?;
+        let values = answer.map_err(|why| (StatusCode::BAD_REQUEST, why))?;
+        Ok(values
+            .get("json")
+            .and_then(|text| serde_json::from_str(text).ok())
+            .unwrap_or_else(|| json!({})))
+    }
+}
+
+async fn protection(body: Incoming) -> Result<Protection, Failure> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase", deny_unknown_fields)]
+    struct Wanted {
+        protection_enabled: bool,
+        expires_in_minutes: Option<i64>,
+    }
+    let invalid = |why: &dyn std::fmt::Display| {
+        (
+            StatusCode::BAD_REQUEST,
+            format!("invalid request of at most {BODY_MAX_BYTES} bytes: {why}"),
+        )
+    };
+    let body = Limited::new(body, BODY_MAX_BYTES)
+        .collect()
+        .await
+        .map_err(|error| invalid(&error))?;
+    let wanted: Wanted =
+        serde_json::from_slice(&body.to_bytes()).map_err(|error| invalid(&error))?;
+    Ok(Protection {
+        enabled: Some(wanted.protection_enabled),
+        minutes: wanted.expires_in_minutes,
+    })
+}

@@ -1,0 +1,57 @@
+//! Requests to the control plane on behalf of a task. They travel on the agent's session, and are repeated until a node answers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_proto::agent as wire;
+use quorate_proto::agent::request::Kind;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{sleep, timeout};
+
+use crate::runtime::TaskId;
+
+/// A node answers within four seconds. One of the first release never does.
+const ANSWER_WAIT: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// Requests that wait for the session; further callers wait for room.
+const QUEUE: usize = 64;
+
+/// A request, and where its response goes.
+pub(crate) type Pending = (wire::Request, oneshot::Sender<wire::Response>);
+
+/// Sends requests through the session.
+#[derive(Clone, Debug)]
+pub(crate) struct NodeClient(mpsc::Sender<Pending>);
+
+impl NodeClient {
+    /// A client, and the queue that the session takes its requests from.
+    pub(crate) fn new() -> (Self, mpsc::Receiver<Pending>) {
+        let (sender, receiver) = mpsc::channel(QUEUE);
+        (Self(sender), receiver)
+    }
+
+    /// The response's values, or a node's permanent error. Waits as long as the control plane is unreachable.
+    pub(crate) async fn request(
+        &self,
+        task: TaskId,
+        kind: Kind,
+    ) -> Result<BTreeMap<String, String>, String> {
+        loop {
+            let (respond, response) = oneshot::channel();
+            let request = wire::Request {
+                id: 0,
+                task_id: task.to_string(),
+                kind: Some(kind.clone()),
+            };
+            let exchange = async {
+                self.0.send((request, respond)).await.ok()?;
+                response.await.ok()
+            };
+            match timeout(ANSWER_WAIT, exchange).await {
+                Ok(Some(response)) if response.error.is_empty() => return Ok(response.values),
+                Ok(Some(response)) if !response.retry => return Err(response.error),
+                _ => sleep(RETRY_PAUSE).await,
+            }
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Container ordering (`dependsOn`): whether a container may start or stop now. Pure; it reads only what the runtime can show again after a restart.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::{Observed, ObservedContainer, ObservedTask};
+use crate::assigned::AssignedTask;
+use crate::runtime::options::{Condition, Dependency};
+use crate::runtime::{ContainerSpec, HealthStatus, TaskId};
+
+/// Whether the dependencies of a container are met.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Readiness {
+    Ready,
+    Waiting,
+    /// One of them can no longer be met, for this reason.
+    Never(String),
+}
+
+pub(crate) fn readiness(
+    task: &AssignedTask,
+    seen: &ObservedTask,
+    spec: &ContainerSpec,
+    now: Instant,
+) -> Readiness {
+    let mut result = Readiness::Ready;
+    for dependency in &spec.options.depends_on {
+        match of_dependency(task, seen, dependency, now) {
+            Readiness::Ready => {}
+            Readiness::Waiting => result = Readiness::Waiting,
+            Readiness::Never(why) => {
+                return Readiness::Never(format!("container {} {why}", dependency.container_name));
+            }
+        }
+    }
+    result
+}
+
+fn of_dependency(
+    task: &AssignedTask,
+    seen: &ObservedTask,
+    dependency: &Dependency,
+    now: Instant,
+) -> Readiness {
+    let Some(spec) = task.containers.get(&dependency.container_name) else {
+        return Readiness::Never("is not in the task".to_owned());
+    };
+    let Some(other) = seen.containers.get(&dependency.container_name) else {
+        return Readiness::Waiting;
+    };
+    let timeout_s = spec.options.start_timeout;
+    match (dependency.condition, other.exit()) {
+        (_, Some(exit)) if exit.never_started => {
+            Readiness::Never(format!("did not start: {}", exit.reason))
+        }
+        _ if !other.has_been_started() => Readiness::Waiting,
+        (Condition::Start, _) | (Condition::Complete, Some(_)) => Readiness::Ready,
+        (Condition::Success, Some(exit)) => match exit.code {
+            Some(0) => Readiness::Ready,
+            Some(code) => Readiness::Never(format!("exited with code {code}, not 0")),
+            None => Readiness::Never("ended without an exit code".to_owned()),
+        },
+        (Condition::Healthy, _) if other.health_status() == HealthStatus::Healthy => {
+            Readiness::Ready
+        }
+        (Condition::Healthy, Some(_)) => {
+            Readiness::Never("exited before it was healthy".to_owned())
+        }
+        // The time counts from its start, or from when this agent first saw it.
+        (_, None) if timeout_s > 0 && now >= other.changed_at + Duration::from_secs(timeout_s) => {
+            Readiness::Never(format!(
+                "did not meet its condition within its startTimeout of {timeout_s} s"
+            ))
+        }
+        (_, None) => Readiness::Waiting,
+    }
+}
+
+/// A container is stopped after all that depend on it have ended.
+pub(crate) fn may_stop(seen: &ObservedTask, container: &ObservedContainer) -> bool {
+    let name = &container.tag.key.container;
+    !seen
+        .each()
+        .any(|other| other.is_holding() && other.tag.depends_on.contains(name))
+}
+
+impl Observed {
+    /// Whether a task that is being stopped still uses a sticky volume of `spec`. That happens when an instance returns after its tasks were given up.
+    pub(crate) fn is_volume_busy(&self, task: &TaskId, spec: &ContainerSpec) -> bool {
+        let volumes = &spec.tag.sticky_volumes;
+        let uses_one = |other: &ObservedContainer| {
+            other.is_holding()
+                && other
+                    .tag
+                    .sticky_volumes
+                    .iter()
+                    .any(|name| volumes.contains(name))
+        };
+        !volumes.is_empty()
+            && self.tasks().any(|(id, other)| {
+                id != task && other.cause.is_some() && other.each().any(uses_one)
+            })
+    }
+}

@@ -1,0 +1,291 @@
+//! A container's specification as the body of Docker's create request. Pure.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+
+use super::api::{
+    ContainerCreateBody, DeviceMapping, HostConfig, HostConfigLogConfig, Mount, ResourcesUlimits,
+};
+use super::{container_name, gpus, health, labels, network};
+use crate::firelens::BUFFER_LIMIT;
+use crate::runtime::options::{Device, HostEntry, LinuxParameters, SystemControl};
+use crate::runtime::{ContainerSpec, Key, NetworkMode, Port};
+
+/// Billionths of a CPU, Docker's unit, in one of ECS's 1024ths.
+const NANO_PER_UNIT: u64 = 1_000_000_000 / 1024;
+const MIB: i64 = 1024 * 1024;
+/// Rotation of `json-file` logs, unless the definition says otherwise.
+const LOG_ROTATION: [(&str, &str); 2] = [("max-size", "20m"), ("max-file", "5")];
+
+/// What the runtime has prepared on this machine for one container.
+#[derive(Default)]
+pub(super) struct Prepared {
+    pub(super) mounts: Vec<Mount>,
+    /// The cgroup that limits the task as a whole.
+    pub(super) cgroup_parent: Option<String>,
+    /// The socket of the task's log router.
+    pub(super) firelens_socket: Option<PathBuf>,
+    /// Whether the task's `none` network is a namespace that its containers share.
+    pub(super) shares_none_network: bool,
+}
+
+pub(super) fn non_empty<T: Clone>(values: &[T]) -> Option<Vec<T>> {
+    (!values.is_empty()).then(|| values.to_vec())
+}
+
+pub(super) fn non_blank(text: &str) -> Option<String> {
+    (!text.is_empty()).then(|| text.to_owned())
+}
+
+pub(super) fn extra_hosts(entries: &[HostEntry]) -> Option<Vec<String>> {
+    non_empty(
+        &entries
+            .iter()
+            .map(|entry| format!("{}:{}", entry.hostname, entry.ip_address))
+            .collect::<Vec<_>>(),
+    )
+}
+
+pub(super) fn sysctls<'a>(
+    controls: impl Iterator<Item = &'a SystemControl>,
+) -> Option<HashMap<String, String>> {
+    Some(
+        controls
+            .filter(|one| !one.namespace.is_empty())
+            .map(|one| (one.namespace.clone(), one.value.clone()))
+            .collect(),
+    )
+}
+
+pub(super) fn body(spec: &ContainerSpec, prepared: Prepared) -> ContainerCreateBody {
+    let options = &spec.options;
+    // A container that joins the holder's network gets its hostname, DNS and ports from there.
+    let joins = matches!(spec.network, NetworkMode::Awsvpc(_)) || prepared.shares_none_network;
+    let ports = if joins || spec.network == NetworkMode::Host {
+        &[]
+    } else {
+        spec.tag.ports.as_slice()
+    };
+    let mut host_config = host_config(spec, prepared);
+    host_config.port_bindings = Some(network::bindings(ports));
+    host_config.sysctls = sysctls(
+        options
+            .system_controls
+            .iter()
+            .filter(|one| !(joins && one.is_of_network())),
+    );
+    if joins {
+        host_config.network_mode = Some(format!("container:{}", network::name(&spec.tag.key.task)));
+    } else {
+        host_config.network_mode = Some(
+            if options.disable_networking {
+                "none"
+            } else {
+                spec.network.as_str()
+            }
+            .to_owned(),
+        );
+        host_config.dns = non_empty(&options.dns_servers);
+        host_config.dns_search = non_empty(&options.dns_search_domains);
+        host_config.extra_hosts = extra_hosts(&options.extra_hosts);
+    }
+    let environment = spec.full_environment().into_iter();
+    ContainerCreateBody {
+        hostname: non_blank(&spec.hostname).filter(|_| !joins),
+        user: non_blank(&spec.user),
+        working_dir: non_blank(&spec.working_directory),
+        image: Some(spec.image.clone()),
+        entrypoint: non_empty(&spec.entry_point),
+        cmd: non_empty(&spec.command),
+        env: Some(
+            environment
+                .map(|(name, value)| format!("{name}={value}"))
+                .collect(),
+        ),
+        open_stdin: Some(options.interactive),
+        tty: Some(options.pseudo_terminal),
+        exposed_ports: Some(ports.iter().map(Port::to_string).collect()),
+        labels: Some(labels::labels(spec)),
+        healthcheck: Some(health::config(spec.health_check.as_ref())),
+        host_config: Some(host_config),
+        ..Default::default()
+    }
+}
+
+fn host_config(spec: &ContainerSpec, prepared: Prepared) -> HostConfig {
+    let (options, task) = (&spec.options, &spec.task.options);
+    let limit = |number: u64| i64::try_from(number).ok().filter(|number| *number > 0);
+    let bytes = |mib: u64| limit(mib).map(|mib| mib.saturating_mul(MIB));
+    let sibling = |name: &str| {
+        container_name(&Key {
+            task: spec.tag.key.task,
+            container: name.to_owned(),
+        })
+    };
+    let namespace = |mode: &str| match mode {
+        "task" => Some(format!("container:{}", network::name(&spec.tag.key.task))),
+        other => non_blank(other),
+    };
+    let router = spec.task.firelens.as_ref().filter(|_| {
+        options.uses_firelens()
+            && spec.network == NetworkMode::Bridge
+            && !options.disable_networking
+    });
+    let links = options
+        .links
+        .iter()
+        .chain(router.map(|one| &one.router))
+        .map(|link| {
+            let (name, alias) = link.split_once(':').unwrap_or((link, link));
+            format!("{}:{alias}", sibling(name))
+        });
+    let volumes_from = options.volumes_from.iter().map(|from| {
+        format!(
+            "{}:{}",
+            sibling(&from.source_container),
+            if from.read_only { "ro" } else { "rw" }
+        )
+    });
+    let ulimits = options.ulimits.iter().map(|one| ResourcesUlimits {
+        name: Some(one.name.clone()),
+        soft: Some(one.soft_limit),
+        hard: Some(one.hard_limit),
+    });
+    let memory = bytes(spec.memory_mib);
+    HostConfig {
+        memory,
+        memory_reservation: bytes(spec.memory_reservation_mib),
+        cpu_shares: limit(shares(spec.cpu_shares)),
+        nano_cpus: limit(spec.cpu_limit_units.saturating_mul(NANO_PER_UNIT))
+            .filter(|_| prepared.cgroup_parent.is_none()),
+        device_requests: gpus::requests(&spec.tag.gpus),
+        privileged: Some(spec.privileged),
+        readonly_rootfs: Some(spec.readonly_root),
+        security_opt: non_empty(&options.docker_security_options),
+        ipc_mode: namespace(&task.ipc_mode),
+        pid_mode: namespace(&task.pid_mode),
+        links: Some(links.collect()),
+        volumes_from: Some(volumes_from.collect()),
+        ulimits: Some(ulimits.collect()),
+        log_config: Some(log_config(spec, &prepared)),
+        mounts: Some(prepared.mounts),
+        cgroup_parent: prepared.cgroup_parent,
+        ..linux_config(&options.linux_parameters, memory)
+    }
+}
+
+fn linux_config(linux: &LinuxParameters, memory: Option<i64>) -> HostConfig {
+    let tmpfs = linux.tmpfs.iter().map(|one| {
+        let options = one
+            .mount_options
+            .iter()
+            .cloned()
+            .chain([format!("size={}m", one.size)]);
+        (
+            one.container_path.clone(),
+            options.collect::<Vec<_>>().join(","),
+        )
+    });
+    HostConfig {
+        cap_add: non_empty(&linux.capabilities.add),
+        cap_drop: non_empty(&linux.capabilities.drop),
+        devices: Some(linux.devices.iter().map(device).collect()),
+        init: linux.init_process_enabled.then_some(true),
+        shm_size: linux.shared_memory_size.map(|mib| mib.saturating_mul(MIB)),
+        tmpfs: Some(tmpfs.collect()),
+        // Docker's limit is for memory and swap together.
+        memory_swap: memory
+            .zip(linux.max_swap)
+            .map(|(memory, swap)| memory.saturating_add(swap.saturating_mul(MIB))),
+        memory_swappiness: linux.swappiness,
+        ..Default::default()
+    }
+}
+
+fn device(device: &Device) -> DeviceMapping {
+    // `read`, `write` and `mknod` are Docker's r, w and m.
+    let permissions: String = device
+        .permissions
+        .iter()
+        .filter_map(|word| word.chars().next())
+        .collect();
+    DeviceMapping {
+        path_on_host: Some(device.host_path.clone()),
+        path_in_container: non_blank(&device.container_path)
+            .or_else(|| Some(device.host_path.clone())),
+        cgroup_permissions: non_blank(&permissions).or_else(|| Some("rwm".to_owned())),
+    }
+}
+
+fn log_config(spec: &ContainerSpec, prepared: &Prepared) -> HostConfigLogConfig {
+    let log = spec.options.log_configuration.clone().unwrap_or_default();
+    let mut options: HashMap<String, String> = spec
+        .resolved
+        .log_options
+        .clone()
+        .unwrap_or(log.options)
+        .into_iter()
+        .collect();
+    let driver = match (log.log_driver.as_str(), &prepared.firelens_socket) {
+        ("awsfirelens", Some(socket)) => {
+            let buffer = options
+                .remove(BUFFER_LIMIT)
+                .map(|limit| ("fluentd-buffer-limit", limit));
+            let ours = [
+                ("fluentd-address", format!("unix://{}", socket.display())),
+                ("fluentd-async", "true".to_owned()),
+                ("fluentd-sub-second-precision", "true".to_owned()),
+                (
+                    "tag",
+                    format!("{}-firelens-{}", spec.tag.key.container, spec.tag.key.task),
+                ),
+            ];
+            options = ours
+                .into_iter()
+                .chain(buffer)
+                .map(|(name, value)| (name.to_owned(), value))
+                .collect();
+            "fluentd"
+        }
+        ("" | "json-file", _) => {
+            for (name, value) in LOG_ROTATION {
+                options
+                    .entry(name.to_owned())
+                    .or_insert_with(|| value.to_owned());
+            }
+            "json-file"
+        }
+        (other, _) => other,
+    };
+    HostConfigLogConfig {
+        typ: Some(driver.to_owned()),
+        config: Some(options),
+    }
+}
+
+/// ECS passes no `cpu`, 0 and 1 on as 2, the least that the kernel takes. Docker would read 0 as 1024.
+fn shares(units: u64) -> u64 {
+    units.max(2)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::gpus::tests::asking;
+
+    #[test]
+    fn a_container_without_cpu_gets_as_few_shares_as_the_kernel_takes() {
+        assert_eq!([0, 1, 2, 1024].map(shares), [2, 2, 2, 1024]);
+    }
+
+    #[test]
+    fn logs_rotate_by_default() {
+        let options = log_config(&asking("a", 0), &Prepared::default())
+            .config
+            .unwrap();
+        assert_eq!(
+            (options["max-size"].as_str(), options["max-file"].as_str()),
+            ("20m", "5")
+        );
+    }
+}

@@ -1,0 +1,223 @@
+//! Removes unused images that this agent pulled, by age and under disk pressure. Images that were already there are never removed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use super::Docker;
+use super::api::{ListContainersOptionsBuilder, failed, is_status};
+use crate::config::PullBehavior;
+use crate::runtime::RuntimeError;
+use crate::{clock, durable};
+
+/// The longest pause between two rounds. It is shorter where `image-cleanup-age` is.
+const ROUND_EVERY: Duration = Duration::from_secs(60);
+const ROUND_EVERY_LEAST: Duration = Duration::from_secs(1);
+/// Under disk pressure an image is kept this long, so that it is not removed between its pull and the creation of its container.
+const AGE_UNDER_PRESSURE: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct Record {
+    /// The names under which it was pulled.
+    references: BTreeSet<String>,
+    /// It was on this machine before the agent pulled it.
+    is_foreign: bool,
+    last_used_ms: i64,
+}
+
+/// The images that this agent pulled, by id. Kept in `images.json` in the data directory.
+pub(super) struct PulledImages {
+    path: PathBuf,
+    records: Mutex<BTreeMap<String, Record>>,
+}
+
+impl PulledImages {
+    /// A file that cannot be read means that no image is removed.
+    pub(super) fn load(path: PathBuf) -> Self {
+        let records = std::fs::read(&path)
+            .ok()
+            .and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        Self {
+            path,
+            records: Mutex::new(records.unwrap_or_default()),
+        }
+    }
+
+    pub(super) fn has(&self, id: &str) -> bool {
+        self.records.lock().contains_key(id)
+    }
+
+    /// A container is about to use the image. `pull` is the reference that was pulled, and whether that brought the image.
+    pub(super) fn note_use(&self, id: &str, pull: Option<(&str, bool)>) {
+        let mut records = self.records.lock();
+        let is_changed = pull.is_some_and(|(reference, is_new)| {
+            let record = records.entry(id.to_owned()).or_insert_with(|| Record {
+                is_foreign: !is_new,
+                ..Record::default()
+            });
+            // Another container's pull may have brought it a moment ago.
+            record.is_foreign &= !is_new;
+            record.references.insert(reference.to_owned())
+        });
+        if let Some(record) = records.get_mut(id) {
+            record.last_used_ms = clock::wall_ms();
+        }
+        if is_changed {
+            self.save(&records);
+        }
+    }
+
+    fn save(&self, records: &BTreeMap<String, Record>) {
+        let bytes = serde_json::to_vec(records).expect("records are strings and numbers");
+        if let Err(error) = durable::write(&self.path, &bytes) {
+            warn!(%error, path = %self.path.display(), "cannot record pulled images");
+        }
+    }
+
+    /// Marks the images in use, and returns the others, least recently used first.
+    fn unused(&self, in_use: &BTreeSet<String>, now_ms: i64) -> Vec<(String, Record)> {
+        let mut records = self.records.lock();
+        let mut unused = Vec::new();
+        for (id, record) in records.iter_mut().filter(|(_, record)| !record.is_foreign) {
+            if in_use.contains(id) {
+                record.last_used_ms = now_ms;
+            } else {
+                unused.push((id.clone(), record.clone()));
+            }
+        }
+        self.save(&records);
+        unused.sort_by_key(|(_, record)| record.last_used_ms);
+        unused
+    }
+}
+
+fn is_due(unused_ms: i64, age: Duration, is_disk_full: bool) -> bool {
+    let age = if is_disk_full {
+        age.min(AGE_UNDER_PRESSURE)
+    } else {
+        age
+    };
+    u128::try_from(unused_ms).is_ok_and(|unused_ms| unused_ms >= age.as_millis())
+}
+
+impl Docker {
+    pub(super) async fn clean_images(&self) -> Infallible {
+        loop {
+            sleep(
+                self.config
+                    .image_cleanup_age
+                    .duration()
+                    .clamp(ROUND_EVERY_LEAST, ROUND_EVERY),
+            )
+            .await;
+            let has_work = self.config.image_pull_behavior != PullBehavior::PreferCached
+                && !self.pulled_images.records.lock().is_empty();
+            if has_work && let Err(error) = self.clean_images_once().await {
+                warn!(%error, "unused images were not removed");
+            }
+        }
+    }
+
+    async fn clean_images_once(&self) -> Result<(), RuntimeError> {
+        let options = ListContainersOptionsBuilder::default().all(true).build();
+        let containers = self
+            .engine
+            .list_containers(Some(options))
+            .await
+            .map_err(failed("list containers"))?;
+        let in_use = containers
+            .into_iter()
+            .filter_map(|one| one.image_id)
+            .collect();
+        let now_ms = clock::wall_ms();
+        for (id, record) in self.pulled_images.unused(&in_use, now_ms) {
+            if is_due(
+                now_ms - record.last_used_ms,
+                self.config.image_cleanup_age.duration(),
+                self.is_disk_full(),
+            ) {
+                self.remove_pulled(&id, &record).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn remove_pulled(&self, id: &str, record: &Record) -> Result<(), RuntimeError> {
+        for reference in &record.references {
+            // A tag that has moved names another image now.
+            if self
+                .engine
+                .inspect_image(reference)
+                .await
+                .is_ok_and(|found| found.id.as_deref() == Some(id))
+            {
+                self.remove_image(reference).await?;
+            }
+        }
+        match self.engine.inspect_image(id).await {
+            // Somebody else gave it a name.
+            Ok(found)
+                if found
+                    .repo_tags
+                    .as_ref()
+                    .is_some_and(|tags| !tags.is_empty()) => {}
+            Ok(_) => self.remove_image(id).await?,
+            Err(error) if is_status(&error, 404) => {}
+            Err(error) => return Err(failed("inspect an image")(error)),
+        }
+        info!(id, references = ?record.references, "removed an unused image");
+        let mut records = self.pulled_images.records.lock();
+        records.remove(id);
+        self.pulled_images.save(&records);
+        Ok(())
+    }
+
+    fn is_disk_full(&self) -> bool {
+        let disk = self
+            .info
+            .docker_root_dir
+            .as_deref()
+            .and_then(|path| rustix::fs::statvfs(path).ok());
+        disk.is_some_and(|disk| {
+            let used = disk.f_blocks.saturating_sub(disk.f_bfree);
+            used * 100 > (used + disk.f_bavail) * u64::from(self.config.image_cleanup_disk_percent)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disk_pressure_shortens_the_age() {
+        let day = Duration::from_secs(86_400);
+        assert!(!is_due(3_600_000, day, false) && is_due(86_400_000, day, false));
+        assert!(
+            is_due(120_000, day, true) && !is_due(119_999, day, true) && !is_due(-1, day, true)
+        );
+    }
+
+    #[test]
+    fn only_unused_images_that_this_agent_brought_are_candidates() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("images.json");
+        let images = PulledImages::load(path.clone());
+        for (id, is_new) in [("used", true), ("unused", true), ("foreign", false)] {
+            images.note_use(id, Some((id, is_new)));
+        }
+        images.note_use("local", None);
+        let unused = PulledImages::load(path).unused(&["used".to_owned()].into(), 0);
+        assert_eq!(
+            unused.iter().map(|(id, _)| id.as_str()).collect::<Vec<_>>(),
+            ["unused"]
+        );
+    }
+}

@@ -1,0 +1,143 @@
+//! Turns the engine's list of containers into sightings, inspecting a container only when it has ended or its health has changed.
+
+use std::collections::HashMap;
+
+use futures::StreamExt as _;
+
+use super::api::{
+    ContainerState, ContainerSummary, ContainerSummaryStateEnum, ListContainersOptionsBuilder,
+    LogsOptionsBuilder, failed, is_status,
+};
+use super::{Docker, health, labels};
+use crate::clock;
+use crate::runtime::{
+    Exit, Health, HealthStatus, OUT_OF_MEMORY, RuntimeError, Seen, Sighting, output,
+};
+
+/// What need not be looked at again.
+pub(super) enum Looked {
+    /// An exit stays the same until the container is restarted.
+    Ended(Exit),
+    /// A list tells how well a container is, but not what its check printed: that is looked at when the first changes.
+    Checked(Health),
+}
+
+impl Docker {
+    /// Every container that an agent made, those that hold networks too.
+    pub(super) async fn summaries(&self) -> Result<Vec<ContainerSummary>, RuntimeError> {
+        let filters = HashMap::from([("label", vec![labels::INSTANCE])]);
+        let options = ListContainersOptionsBuilder::default()
+            .all(true)
+            .filters(&filters)
+            .build();
+        let summaries = self.engine.list_containers(Some(options)).await;
+        summaries.map_err(failed("list containers"))
+    }
+
+    pub(super) async fn sight(
+        &self,
+        summary: ContainerSummary,
+    ) -> Result<Option<Sighting>, RuntimeError> {
+        let listed = health::of_summary(&summary);
+        let (Some(id), Some(tag)) = (summary.id, summary.labels.as_ref().and_then(labels::tag))
+        else {
+            return Ok(None);
+        };
+        let state = match summary.state {
+            Some(ContainerSummaryStateEnum::CREATED) => Some(Seen::Created),
+            Some(ContainerSummaryStateEnum::EXITED | ContainerSummaryStateEnum::DEAD) => {
+                self.exit(&id).await?
+            }
+            Some(ContainerSummaryStateEnum::REMOVING) => None,
+            _ => Some(Seen::Running),
+        };
+        let health = match (&state, listed) {
+            (Some(Seen::Running), Some(listed)) => Some(self.health(&id, listed).await?),
+            _ => None,
+        };
+        Ok(state.map(|state| Sighting {
+            tag,
+            runtime_id: id,
+            state,
+            health,
+        }))
+    }
+
+    /// How well a container is that was listed as `listed`.
+    async fn health(&self, id: &str, listed: HealthStatus) -> Result<Health, RuntimeError> {
+        if let Some(Looked::Checked(known)) = self.looked.lock().await.get(id)
+            && known.status == listed
+        {
+            return Ok(known.clone());
+        }
+        let health = match self.engine.inspect_container(id, None).await {
+            Ok(found) => health::of_state(&found.state.unwrap_or_default()),
+            Err(error) if is_status(&error, 404) => Health::default(),
+            Err(error) => return Err(failed("inspect a container")(error)),
+        };
+        let looked = Looked::Checked(health.clone());
+        self.looked.lock().await.insert(id.to_owned(), looked);
+        Ok(health)
+    }
+
+    async fn exit(&self, id: &str) -> Result<Option<Seen>, RuntimeError> {
+        if let Some(Looked::Ended(exit)) = self.looked.lock().await.get(id) {
+            return Ok(Some(Seen::Exited(exit.clone())));
+        }
+        let state = match self.engine.inspect_container(id, None).await {
+            Ok(found) => found.state.unwrap_or_default(),
+            Err(error) if is_status(&error, 404) => return Ok(None),
+            Err(error) => return Err(failed("inspect a container")(error)),
+        };
+        // It was restarted after it was listed.
+        if state.running == Some(true) {
+            return Ok(Some(Seen::Running));
+        }
+        let mut exit = exit_of(&state);
+        if output::is_wanted(&exit) {
+            exit.last_output = self.last_output(id).await;
+        }
+        let looked = Looked::Ended(exit.clone());
+        self.looked.lock().await.insert(id.to_owned(), looked);
+        Ok(Some(Seen::Exited(exit)))
+    }
+
+    /// What the engine cannot give says nothing: how a container ended is worth more.
+    async fn last_output(&self, id: &str) -> String {
+        let options = LogsOptionsBuilder::default()
+            .stdout(true)
+            .stderr(true)
+            .tail(&output::LINES_MOST.to_string())
+            .build();
+        let mut printed = Vec::new();
+        let mut parts = Box::pin(self.engine.logs(id, Some(options)));
+        while let Some(Ok(part)) = parts.next().await {
+            printed.extend_from_slice(&part.into_bytes());
+        }
+        output::tail(&printed)
+    }
+}
+
+fn exit_of(state: &ContainerState) -> Exit {
+    let reason = match state.error.as_deref() {
+        _ if state.oom_killed == Some(true) => OUT_OF_MEMORY.to_owned(),
+        Some(error) if !error.is_empty() => format!("DockerStateError: {error}"),
+        _ => String::new(),
+    };
+    let ms = |time: &Option<String>| {
+        Some(
+            time.as_deref()?
+                .parse::<jiff::Timestamp>()
+                .ok()?
+                .as_millisecond(),
+        )
+    };
+    Exit {
+        code: state.exit_code.and_then(|code| i32::try_from(code).ok()),
+        reason,
+        never_started: false,
+        started_ms: ms(&state.started_at),
+        at_ms: ms(&state.finished_at).unwrap_or_else(clock::wall_ms),
+        last_output: String::new(),
+    }
+}

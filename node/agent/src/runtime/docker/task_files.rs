@@ -1,0 +1,114 @@
+//! The files of a task on the host: its directory in the agent's data directory, and its secret files on tmpfs.
+//!
+//! The directory is created before anything else that has to be removed with the task, so it is how a later agent finds what is left.
+
+use std::fs::{self, DirBuilder, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+
+use super::api::Mount;
+use super::volumes::bind;
+use crate::durable;
+use crate::runtime::{ContainerSpec, TaskId};
+
+const SHARED_MEMORY: &str = "/dev/shm";
+/// `f_type` of tmpfs (`linux/magic.h`).
+const TMPFS_MAGIC: i128 = 0x0102_1994;
+
+pub(super) struct TaskFiles {
+    tasks: PathBuf,
+    secrets: PathBuf,
+}
+
+impl TaskFiles {
+    pub(super) fn new(data_dir: &Path) -> Self {
+        Self {
+            tasks: data_dir.join("tasks"),
+            secrets: Path::new(SHARED_MEMORY).join(format!(
+                "quorate-secrets-{}",
+                rustix::process::geteuid().as_raw()
+            )),
+        }
+    }
+
+    /// Whether secret files would stay in memory.
+    pub(super) fn has_tmpfs() -> bool {
+        rustix::fs::statfs(SHARED_MEMORY).is_ok_and(|found| i128::from(found.f_type) == TMPFS_MAGIC)
+    }
+
+    pub(super) fn create_directory(&self, task: TaskId) -> io::Result<PathBuf> {
+        let directory = self.tasks.join(task.to_string());
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&directory)?;
+        Ok(directory)
+    }
+
+    pub(super) fn has_directory(&self, task: TaskId) -> bool {
+        self.tasks.join(task.to_string()).exists()
+    }
+
+    /// The tasks that have a directory.
+    pub(super) fn tasks(&self) -> Vec<TaskId> {
+        let entries = fs::read_dir(&self.tasks).into_iter().flatten().flatten();
+        entries
+            .filter_map(|entry| TaskId::parse(entry.file_name().to_str()?))
+            .collect()
+    }
+
+    /// The directory in which the task's log router creates its socket, as whichever user it runs.
+    pub(super) fn socket_directory(&self, task: TaskId) -> io::Result<PathBuf> {
+        let directory = self.create_directory(task)?.join("socket");
+        fs::create_dir_all(&directory)?;
+        fs::set_permissions(&directory, Permissions::from_mode(0o777))?;
+        Ok(directory)
+    }
+
+    /// Writes the container's files to tmpfs and returns their mounts. Any user of the container can read them, and on the host only the agent's.
+    pub(super) fn write_secrets(&self, spec: &ContainerSpec) -> io::Result<Vec<Mount>> {
+        if spec.resolved.files.is_empty() {
+            return Ok(Vec::new());
+        }
+        let key = &spec.tag.key;
+        self.create_directory(key.task)?;
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.secrets)?;
+        // Anybody can create a name in /dev/shm.
+        let found = fs::symlink_metadata(&self.secrets)?;
+        if !found.is_dir()
+            || found.uid() != rustix::process::geteuid().as_raw()
+            || found.mode() & 0o077 != 0
+        {
+            return Err(io::Error::other(format!(
+                "{} is not a directory of the agent's user alone",
+                self.secrets.display()
+            )));
+        }
+        let directory = self.secrets.join(key.task.to_string()).join(&key.container);
+        fs::create_dir_all(&directory)?;
+        let files = spec
+            .resolved
+            .files
+            .iter()
+            .enumerate()
+            .map(|(number, (target, content))| {
+                let path = directory.join(number.to_string());
+                fs::write(&path, content)?;
+                fs::set_permissions(&path, Permissions::from_mode(0o644))?;
+                Ok(bind(&path, target, true))
+            });
+        files.collect()
+    }
+
+    pub(super) fn remove_secrets(&self, task: TaskId) -> io::Result<()> {
+        durable::remove_dir(&self.secrets.join(task.to_string()))
+    }
+
+    pub(super) fn remove_directory(&self, task: TaskId) -> io::Result<()> {
+        durable::remove_dir(&self.tasks.join(task.to_string()))
+    }
+}

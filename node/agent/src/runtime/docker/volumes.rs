@@ -1,0 +1,193 @@
+//! The volumes of a task: Docker volumes of either scope, host paths, and EFS file systems that the operator has mounted.
+
+use std::collections::HashMap;
+use std::path::Path;
+
+use super::api::{
+    ListVolumesOptionsBuilder, Mount, MountType, RemoveVolumeOptions, VolumeCreateRequest, failed,
+    is_status, text,
+};
+use super::create::non_blank;
+use super::{Docker, labels};
+use crate::runtime::options::{DockerVolume, EfsVolume, Volume};
+use crate::runtime::{ContainerSpec, RuntimeError, StartError, TaskId};
+
+/// A bind mount. Docker's `Mounts` take any path, while its `Binds` would split one at a colon.
+pub(super) fn bind(source: &Path, target: &str, is_read_only: bool) -> Mount {
+    Mount {
+        typ: Some(MountType::BIND),
+        source: Some(source.to_string_lossy().into_owned()),
+        target: Some(target.to_owned()),
+        read_only: Some(is_read_only),
+        ..Default::default()
+    }
+}
+
+impl Docker {
+    /// The container's mount points, with their volumes created where they should be.
+    pub(super) async fn mounts(&self, spec: &ContainerSpec) -> Result<Vec<Mount>, StartError> {
+        let mut mounts = Vec::new();
+        for point in spec
+            .options
+            .mount_points
+            .iter()
+            .filter(|point| !point.source_volume.is_empty())
+        {
+            let name = &point.source_volume;
+            let cannot =
+                |why: String| StartError::CannotInitialize(format!("volume {name}: {why}"));
+            let volume = spec
+                .task
+                .options
+                .volumes
+                .iter()
+                .find(|volume| volume.name == *name);
+            let volume = volume.ok_or_else(|| cannot("the task has no such volume".to_owned()))?;
+            let (kind, source) = self.provide_volume(spec, volume).await.map_err(cannot)?;
+            mounts.push(Mount {
+                typ: Some(kind),
+                ..bind(Path::new(&source), &point.container_path, point.read_only)
+            });
+        }
+        Ok(mounts)
+    }
+
+    async fn provide_volume(
+        &self,
+        spec: &ContainerSpec,
+        volume: &Volume,
+    ) -> Result<(MountType, String), String> {
+        if let Some(efs) = &volume.efs_volume_configuration {
+            return Ok((MountType::BIND, self.efs_directory(efs).await?));
+        }
+        if let Some(path) = non_blank(&volume.host.source_path) {
+            // As in ECS, a path that does not exist becomes a directory. If that fails, the engine says what is missing.
+            if Path::new(&path).is_absolute() && !Path::new(&path).exists() {
+                let _ = std::fs::create_dir_all(&path);
+            }
+            return Ok((MountType::BIND, path));
+        }
+        let docker = volume
+            .docker_volume_configuration
+            .clone()
+            .unwrap_or_default();
+        if docker.scope == "shared" {
+            self.provide_shared(spec, &volume.name, docker).await?;
+            return Ok((MountType::VOLUME, volume.name.clone()));
+        }
+        let task = spec.tag.key.task;
+        self.task_files
+            .create_directory(task)
+            .map_err(|error| error.to_string())?;
+        let name = format!("quorate-{task}-{}", volume.name);
+        let mut request = request(&name, docker);
+        request
+            .labels
+            .get_or_insert_default()
+            .insert(labels::TASK.to_owned(), task.to_string());
+        self.engine
+            .create_volume(request)
+            .await
+            .map_err(|error| text(&error))?;
+        Ok((MountType::VOLUME, name))
+    }
+
+    async fn provide_shared(
+        &self,
+        spec: &ContainerSpec,
+        name: &str,
+        docker: DockerVolume,
+    ) -> Result<(), String> {
+        match self.engine.inspect_volume(name).await {
+            Ok(_) => Ok(()),
+            Err(error) if !is_status(&error, 404) => Err(text(&error)),
+            Err(_)
+                if spec
+                    .task
+                    .existing_volumes
+                    .iter()
+                    .any(|existing| existing == name) =>
+            {
+                Err(format!(
+                    "this sticky volume held data on this instance and is gone. Restore it, or start empty with: quorate volume release {name}"
+                ))
+            }
+            Err(_) if docker.autoprovision => self
+                .engine
+                .create_volume(request(name, docker))
+                .await
+                .map(drop)
+                .map_err(|error| text(&error)),
+            Err(_) => {
+                Err("it does not exist on this instance, and autoprovision is off".to_owned())
+            }
+        }
+    }
+
+    async fn efs_directory(&self, efs: &EfsVolume) -> Result<String, String> {
+        let id = non_blank(&efs.authorization_config.access_point_id)
+            .unwrap_or_else(|| efs.file_system_id.clone());
+        let root = self
+            .config
+            .efs
+            .get(&id)
+            .ok_or_else(|| format!("{id} is not in the agent's `efs` setting"))?;
+        // A network file system may hang, so it is not touched on the agent's own threads.
+        let resolve = async |path: &Path| {
+            tokio::fs::canonicalize(path)
+                .await
+                .map_err(|error| format!("{}: {error}", path.display()))
+        };
+        let directory = resolve(&root.join(efs.root_directory.trim_start_matches('/'))).await?;
+        if !directory.starts_with(resolve(root).await?) {
+            return Err(format!(
+                "rootDirectory {} leads out of {id}",
+                efs.root_directory
+            ));
+        }
+        Ok(directory.to_string_lossy().into_owned())
+    }
+
+    /// Removes the task-scoped volumes. Shared ones are never removed.
+    pub(super) async fn remove_volumes(&self, task: TaskId) -> Result<(), RuntimeError> {
+        let filters = HashMap::from([("label", vec![format!("{}={task}", labels::TASK)])]);
+        let listed = self
+            .engine
+            .list_volumes(Some(
+                ListVolumesOptionsBuilder::default()
+                    .filters(&filters)
+                    .build(),
+            ))
+            .await;
+        let volumes = listed
+            .map_err(failed("list volumes"))?
+            .volumes
+            .unwrap_or_default();
+        for volume in volumes
+            .iter()
+            .filter(|volume| volume.name.starts_with(&format!("quorate-{task}-")))
+        {
+            match self
+                .engine
+                .remove_volume(&volume.name, None::<RemoveVolumeOptions>)
+                .await
+            {
+                Err(error) if !is_status(&error, 404) => {
+                    return Err(failed("remove a volume")(error));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+fn request(name: &str, docker: DockerVolume) -> VolumeCreateRequest {
+    VolumeCreateRequest {
+        name: Some(name.to_owned()),
+        driver: non_blank(&docker.driver),
+        driver_opts: Some(docker.driver_opts.into_iter().collect()),
+        labels: Some(docker.labels.into_iter().collect()),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,159 @@
+//! The trait that every container runtime implements. Methods with a default are for features that a runtime need not have.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::future::{Future, ready};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use super::{ContainerSpec, Key, RuntimeError, Sighting, StartError, Started, StopSignal, TaskId};
+
+/// An image that is on this machine.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Pulled {
+    /// Its manifest's digest; empty for an image that was built here.
+    pub digest: String,
+    /// Whether the digest is of the repository that the container names, so that other machines can pull it.
+    pub is_of_repository: bool,
+    /// Unix milliseconds at which a pull began and ended; absent if there was none.
+    pub pull_ms: Option<(i64, i64)>,
+}
+
+/// How much of a task is removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Release {
+    /// Its containers have ended: shared namespaces, secret files and its cgroup go.
+    Ended,
+    /// Its containers were removed: task-scoped volumes go as well.
+    Removed,
+}
+
+/// Where the metadata endpoint has to listen for a container to reach it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum MetadataRoute {
+    /// On an address of this machine.
+    Address(IpAddr),
+    /// On loopback in a task's own network namespace.
+    Namespace {
+        /// The task.
+        task: TaskId,
+        /// A process in that namespace.
+        pid: i64,
+    },
+}
+
+/// What the metadata endpoint shows of a container beyond what the agent tracks.
+#[derive(Clone, Debug, Default)]
+pub struct ContainerDetails {
+    /// The runtime's id for it.
+    pub id: Option<String>,
+    /// The runtime's name for it.
+    pub name: Option<String>,
+    /// The reference of its image.
+    pub image: Option<String>,
+    /// The id of its image.
+    pub image_id: Option<String>,
+    /// All its labels.
+    pub labels: BTreeMap<String, String>,
+    /// RFC 3339.
+    pub created_at: Option<String>,
+    /// RFC 3339; absent before its start.
+    pub started_at: Option<String>,
+    /// Its IPv4 addresses.
+    pub addresses: Vec<String>,
+}
+
+/// What runs containers, and their health checks. Each call is safe to repeat.
+pub trait Runtime: Send + Sync + 'static {
+    /// Its name (`docker`, `process`), and the version of it.
+    fn version(&self) -> (&'static str, String);
+
+    /// Every container of the given instances, in any state.
+    fn list(
+        &self,
+        instances: &[String],
+    ) -> impl Future<Output = Result<Vec<Sighting>, RuntimeError>> + Send;
+
+    /// Makes the container unless it exists, starts it unless it ran. `cancel` is heeded until the container exists.
+    fn start(
+        &self,
+        spec: &ContainerSpec,
+        cancel: &CancellationToken,
+    ) -> impl Future<Output = Result<Started, StartError>> + Send;
+
+    /// Sends a signal; content if the container ended already.
+    fn signal(
+        &self,
+        runtime_id: &str,
+        signal: StopSignal,
+    ) -> impl Future<Output = Result<(), RuntimeError>> + Send;
+
+    /// Removes a stopped container and all that it left; content if there is none.
+    fn remove(&self, runtime_id: &str) -> impl Future<Output = Result<(), RuntimeError>> + Send;
+
+    /// Pokes whenever a container may have changed, or its health. Runs until dropped; may miss things, the agent looks by itself too.
+    fn watch(&self, poke: Arc<Notify>) -> impl Future<Output = Infallible> + Send;
+
+    /// The attributes that say which members of a task definition it applies.
+    fn capabilities(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Makes the container's image available. Dropping the future abandons the pull.
+    fn pull(
+        &self,
+        _spec: &ContainerSpec,
+    ) -> impl Future<Output = Result<Pulled, StartError>> + Send {
+        ready(Ok(Pulled::default()))
+    }
+
+    /// Starts an ended container again. `None`: the runtime only reset it, and `start` has to follow.
+    fn restart(
+        &self,
+        _spec: &ContainerSpec,
+    ) -> impl Future<Output = Result<Option<Started>, StartError>> + Send {
+        ready(Err(StartError::CannotStart(
+            "this runtime does not restart containers".to_owned(),
+        )))
+    }
+
+    /// Removes what a task has beside its containers.
+    fn release(
+        &self,
+        _task: TaskId,
+        _stage: Release,
+    ) -> impl Future<Output = Result<(), RuntimeError>> + Send {
+        ready(Ok(()))
+    }
+
+    /// The tasks of which [`Self::release`] may have something to remove, including those of an earlier agent.
+    fn unreleased(&self) -> Vec<TaskId> {
+        Vec::new()
+    }
+
+    /// How the container will reach the metadata endpoint; `None` if it cannot.
+    fn metadata_route(
+        &self,
+        _spec: &ContainerSpec,
+    ) -> impl Future<Output = Result<Option<MetadataRoute>, StartError>> + Send {
+        ready(Ok(None))
+    }
+
+    /// The routes that containers of an earlier agent may be using.
+    fn metadata_routes(&self) -> impl Future<Output = Vec<MetadataRoute>> + Send {
+        ready(Vec::new())
+    }
+
+    /// What only the runtime knows of a container.
+    fn details(&self, _key: &Key) -> impl Future<Output = Option<ContainerDetails>> + Send {
+        ready(None)
+    }
+
+    /// A container's resource usage in the format of Docker's stats API.
+    fn stats(&self, _key: &Key) -> impl Future<Output = Option<serde_json::Value>> + Send {
+        ready(None)
+    }
+}

@@ -1,0 +1,81 @@
+//! Copies a process's output from a pipe into a file that is rotated, so that a talkative task cannot fill the disk.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::PathBuf;
+
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+
+/// Size at which a file is rotated, and how many older files are kept: 50 MiB for each of the two streams.
+const FILE_BYTES: u64 = 10 << 20;
+const OLDER_FILES: u32 = 4;
+const BUFFER_BYTES: usize = 16 << 10;
+
+/// `NAME`, and the older `NAME.1`, `NAME.2` and so on.
+pub(super) struct RotatingFile {
+    path: PathBuf,
+    file: File,
+    length: u64,
+    limit: u64,
+}
+
+impl RotatingFile {
+    pub(super) fn open(path: PathBuf) -> io::Result<Self> {
+        let file = File::options()
+            .create(true)
+            .append(true)
+            .mode(0o600)
+            .open(&path)?;
+        let length = file.metadata()?.len();
+        Ok(Self {
+            path,
+            file,
+            length,
+            limit: FILE_BYTES,
+        })
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if self.length >= self.limit {
+            let older = |number: u32| self.path.with_extension(number.to_string());
+            for number in (1..OLDER_FILES).rev() {
+                // It does not exist before that many rotations.
+                let _ = fs::rename(older(number), older(number + 1));
+            }
+            fs::rename(&self.path, older(1))?;
+            *self = Self {
+                limit: self.limit,
+                ..Self::open(self.path.clone())?
+            };
+        }
+        self.length += bytes.len() as u64;
+        self.file.write_all(bytes)
+    }
+
+    /// Copies until the pipe is closed. Output that cannot be written is dropped, so that a full disk does not block the process.
+    pub(super) async fn copy_from(mut self, mut pipe: impl AsyncRead + Unpin) {
+        let mut buffer = vec![0; BUFFER_BYTES];
+        while let Ok(count @ 1..) = pipe.read(&mut buffer).await {
+            let _ = self.write(&buffer[..count]);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_newest_files_are_kept() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut log = RotatingFile::open(directory.path().join("stdout")).unwrap();
+        log.limit = 1;
+        (0..9).for_each(|number| log.write(number.to_string().as_bytes()).unwrap());
+        let read = |name: &str| fs::read_to_string(directory.path().join(name)).ok();
+        assert_eq!(
+            ["stdout", "stdout.1", "stdout.4", "stdout.5"].map(read),
+            [Some("8".into()), Some("7".into()), Some("4".into()), None]
+        );
+    }
+}

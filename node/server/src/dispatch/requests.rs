@@ -1,0 +1,244 @@
+//! Answers to what an agent asks on behalf of one of its tasks: secrets, the deployment's image digest, tags and task protection.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::documents::Tags;
+use quorate_core::ids::InstanceId;
+use quorate_core::state::Task;
+use quorate_core::{Command, State};
+use quorate_proto::agent::request::Kind;
+use quorate_proto::agent::{PinImage, Protection, Request, Response};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::Desk;
+use super::submit::{item, submit};
+use crate::clock;
+use crate::operations::{protect_task, resolve_secret};
+
+/// Agents repeat a request after five seconds.
+const PATIENCE: Duration = Duration::from_secs(4);
+/// A SHA-512 digest with its prefix is shorter.
+const DIGEST_MAX_BYTES: usize = 255;
+
+/// Why a request has no result.
+enum Failure {
+    /// The same request may succeed later, or at another node.
+    Transient(String),
+    Permanent(String),
+}
+
+/// Answers one request of the agent of `instance`. An agent can ask only about the live tasks of its own instance.
+pub(super) async fn respond(desk: Arc<Desk>, instance: InstanceId, request: Request) -> Response {
+    let id = request.id;
+    let (values, error, retry) = match values(&desk, instance, request).await {
+        Ok(values) => (values, String::new(), false),
+        Err(Failure::Transient(error)) => (BTreeMap::new(), error, true),
+        Err(Failure::Permanent(error)) => (BTreeMap::new(), error, false),
+    };
+    Response {
+        id,
+        error,
+        retry,
+        values,
+    }
+}
+
+async fn values(
+    desk: &Desk,
+    instance: InstanceId,
+    request: Request,
+) -> Result<BTreeMap<String, String>, Failure> {
+    let state = desk.consensus.state();
+    let task = request.task_id.parse().ok().and_then(|id| state.task(&id));
+    let task = task.filter(|task| task.instance == instance && task.holds_resources());
+    // This node may not have applied the task's assignment yet.
+    let task = task.ok_or_else(|| {
+        Failure::Transient("the task does not run on this container instance".into())
+    })?;
+    let (name, value) = match request.kind {
+        Some(Kind::Secrets(container)) => return secrets(desk, &state, task, &container),
+        Some(Kind::PinImage(pin)) => ("digest", pin_image(desk, task, pin).await?),
+        Some(Kind::Tags(_)) => ("json", tags(&state, task).to_string()),
+        Some(Kind::Protection(wanted)) => (
+            "json",
+            protection(desk, &state, task, wanted).await?.to_string(),
+        ),
+        None => {
+            return Err(Failure::Permanent(
+                "this node does not know the request; upgrade it".into(),
+            ));
+        }
+    };
+    Ok(BTreeMap::from([(name.to_owned(), value)]))
+}
+
+/// The values of the secrets that the container's definition names, by reference.
+fn secrets(
+    desk: &Desk,
+    state: &State,
+    task: &Task,
+    container: &str,
+) -> Result<BTreeMap<String, String>, Failure> {
+    let place = task.containers.iter().position(|one| one.name == container);
+    let features = place.and_then(|place| {
+        state
+            .definition(&task.definition)?
+            .features()
+            .containers
+            .get(place)
+    });
+    let features =
+        features.ok_or_else(|| Failure::Permanent("the task has no such container".into()))?;
+    let resolve =
+        |reference: &String| match resolve_secret(state, &desk.realm, &desk.keychain, reference) {
+            Ok(value) => Ok((reference.clone(), value)),
+            Err(error) => Err(Failure::Permanent(format!(
+                "unable to retrieve secret {reference}: {error}"
+            ))),
+        };
+    features.secrets.iter().map(resolve).collect()
+}
+
+/// Proposes the digest that the agent resolved, and returns the one that the deployment runs.
+async fn pin_image(desk: &Desk, task: &Task, pin: PinImage) -> Result<String, Failure> {
+    let is_digest = pin.digest.len() <= DIGEST_MAX_BYTES
+        && pin
+            .digest
+            .bytes()
+            .all(|b| b.is_ascii_alphanumeric() || b == b':');
+    let is_valid = is_digest && task.containers.iter().any(|one| one.name == pin.container);
+    let Some(deployment) = task
+        .service
+        .as_ref()
+        .filter(|_| is_valid)
+        .map(|member| member.deployment)
+    else {
+        return Err(Failure::Permanent(
+            "only a container of a service's task can pin an image digest".into(),
+        ));
+    };
+    let pinned = || {
+        desk.consensus
+            .state()
+            .revision(deployment)?
+            .image_digests
+            .get(&pin.container)
+            .cloned()
+    };
+    if pinned().is_none() {
+        let (container, digest) = (pin.container.clone(), pin.digest.clone());
+        commit(
+            desk,
+            Command::PinImage {
+                deployment,
+                container,
+                digest,
+            },
+        )
+        .await?;
+    }
+    Ok(pinned().unwrap_or(pin.digest))
+}
+
+fn tags(state: &State, task: &Task) -> Value {
+    let object = |tags: &Tags| -> Value {
+        tags.iter()
+            .map(|tag| (tag.key.clone(), tag.value.clone()))
+            .collect()
+    };
+    let of_instance = state
+        .instance(&task.instance)
+        .map(|instance| object(&instance.tags));
+    json!({"TaskTags": object(&task.tags), "ContainerInstanceTags": of_instance})
+}
+
+/// Reads or sets the task's protection, and returns the body that Amazon's agent would answer with.
+async fn protection(
+    desk: &Desk,
+    state: &State,
+    task: &Task,
+    wanted: Protection,
+) -> Result<Value, Failure> {
+    let arn = desk.realm.task(&task.cluster, task.id);
+    let enabled = wanted.enabled.unwrap_or(false);
+    match protect_task(state, task, enabled, wanted.minutes) {
+        Ok(Ok(command)) if wanted.enabled.is_some() => commit(desk, command).await?,
+        Ok(Ok(_)) => {}
+        Ok(Err((reason, detail))) => {
+            return Ok(json!({"failure": {"Arn": arn, "Reason": reason, "Detail": detail}}));
+        }
+        Err(error) => {
+            return Ok(
+                json!({"error": {"Arn": arn, "Code": error.kind().name(), "Message": error.message()}}),
+            );
+        }
+    }
+    let state = desk.consensus.state();
+    let now = desk.consensus.clock().wall().max(state.now());
+    let until = state
+        .task(&task.id)
+        .and_then(|task| task.protected_until)
+        .filter(|until| *until > now);
+    let expiration = until.map(|until| clock::timestamp(until).to_string());
+    Ok(
+        json!({"protection": {"TaskArn": arn, "ProtectionEnabled": until.is_some(), "ExpirationDate": expiration}}),
+    )
+}
+
+/// Returns when this node has applied the command.
+async fn commit(desk: &Desk, command: Command) -> Result<(), Failure> {
+    let deadline = Instant::now() + PATIENCE;
+    let settled = submit(&desk.consensus, item(command), deadline).await;
+    let settled = settled.map_err(|error| Failure::Transient(error.to_string()))?;
+    settled
+        .outcome
+        .map_err(|rejection| Failure::Permanent(rejection.to_string()))?;
+    let applied = super::enrol::catch_up(desk, settled.index, deadline).await;
+    applied.map_err(|refused| Failure::Transient(refused.message))
+}
+
+/// Replaces the values of the task's secrets in what its containers printed, before that text enters the log.
+pub(super) fn redact(desk: &Desk, seen: &mut quorate_core::command::TaskObserved) {
+    let texts = seen
+        .containers
+        .iter_mut()
+        .flat_map(|one| [&mut one.last_output, &mut one.reason]);
+    let mut texts: Vec<&mut String> = texts
+        .chain([&mut seen.reason])
+        .filter(|text| !text.is_empty())
+        .collect();
+    if texts.is_empty() {
+        return;
+    }
+    let state = desk.consensus.state();
+    let Some(definition) = state
+        .task(&seen.task)
+        .and_then(|task| state.definition(&task.definition))
+    else {
+        return;
+    };
+    let references = definition
+        .features()
+        .containers
+        .iter()
+        .flat_map(|one| &one.secrets);
+    for value in
+        references.filter_map(|one| resolve_secret(&state, &desk.realm, &desk.keychain, one).ok())
+    {
+        // Output is cut to its last lines, so each line of a value is matched by itself. Very short ones would match ordinary text.
+        for line in value
+            .lines()
+            .map(str::trim)
+            .filter(|line| line.len() >= REDACTED.len())
+        {
+            texts
+                .iter_mut()
+                .for_each(|text| **text = text.replace(line, REDACTED));
+        }
+    }
+}
+
+const REDACTED: &str = "****";
