@@ -123,7 +123,10 @@ fn does_the_main_job(output: &Output) {
 /// Deploys, scales, runs, and rolls back what does not come up: by what ecs-deploy says, and by what the service is then.
 #[tokio::test]
 async fn ecs_deploy_deploys_scales_runs_and_rolls_back_on_a_follower() {
-    let cluster = TestCluster::start(|_| {}).await;
+    let cluster = TestCluster::start(|options| {
+        options.node_arguments = vec!["--healthy-after=3s".to_owned()]
+    })
+    .await;
     let judge = before_a_follower(&cluster).await;
     let program = tool("QUORATE_ECS_DEPLOY", "ecs");
     let ecs_deploy = |arguments: &[&str]| {

@@ -9,13 +9,16 @@ use quorate_tests::ecs::CLUSTER;
 use quorate_tests::harness::{TestCluster, eventually, quorate_binary};
 use serde_json::{Value, json};
 
-/// Tasks are healthy after 40 s; then those that they replace are stopped.
+/// Tasks are healthy after `healthy-after`; then those that they replace are stopped.
 const DRAIN_LIMIT: Duration = Duration::from_secs(120);
 const TASKS: usize = 4;
 
 #[tokio::test]
 async fn why_names_the_winner_and_plan_foretells_the_drain() {
-    let cluster = TestCluster::start(|_| {}).await;
+    let cluster = TestCluster::start(|options| {
+        options.node_arguments = vec!["--healthy-after=3s".to_owned()]
+    })
+    .await;
     let any = cluster.any();
     let shell = Shell::of(&cluster).await;
     let definition = any.register_sleeper("steady").await;

@@ -89,7 +89,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("operations", &["planner", "consensus"]),
     ("steward", &["planner", "consensus"]),
     ("planner", &["consensus"]),
-    ("dispatch", &["consensus"]),
+    ("dispatch", &["operations", "consensus"]),
     ("consensus", &[]),
 ];
 
@@ -109,6 +109,8 @@ const LIBRARIES: &[(&str, &[&str])] = &[
         &[
             "node/server/src/http/",
             "node/client/",
+            "node/agent/src/metadata/",
+            "node/agent/src/s3.rs",
             "node/quorate/src/sample_app",
         ],
     ),
@@ -328,7 +330,7 @@ fn each_line(folder: &str, mut judge: impl FnMut(&str, &str) -> Option<String>) 
 fn assert_lawful(broken: &[String]) {
     assert!(
         broken.is_empty(),
-        "the law (node/DESIGN.md) is broken:\n  {}",
+        "the rules in docs/contributing.md are broken:\n  {}",
         broken.join("\n  ")
     );
 }

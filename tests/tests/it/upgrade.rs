@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_client::ClientError;
 use quorate_tests::ecs::Ecs;
-use quorate_tests::harness::{TestCluster, eventually, next_binary, quorate_binary};
+use quorate_tests::harness::{TestCluster, built, eventually, next_binary, quorate_binary};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -44,7 +44,7 @@ async fn a_cluster_is_upgraded_under_load_and_can_go_back_until_its_state_has_th
     let plan = upgrade_plan(&cluster).await;
     assert_eq!(
         (&plan["stateVersion"], &plan["possibleStateVersion"]),
-        (&json!(1), &json!(2)),
+        (&json!(2), &json!(3)),
         "{plan}"
     );
     let mut behind = vec![order[1].clone(), order[2].clone()];
@@ -69,7 +69,7 @@ async fn a_cluster_is_upgraded_under_load_and_can_go_back_until_its_state_has_th
     cluster.serve().await;
 
     eventually("the state has the new version", RISE_LIMIT, || async {
-        (upgrade_plan(&cluster).await["stateVersion"] == 2).then_some(())
+        (upgrade_plan(&cluster).await["stateVersion"] == 3).then_some(())
     })
     .await;
     rehearse(&cluster, last)
@@ -82,6 +82,77 @@ async fn a_cluster_is_upgraded_under_load_and_can_go_back_until_its_state_has_th
     cluster.start(&order[0]).expect("a node starts on its data");
     cluster.serve().await;
     cluster.settled(&cluster.followers().await[0]).await;
+}
+
+#[tokio::test]
+async fn the_first_release_is_upgraded_node_by_node_and_its_agents_keep_working() {
+    let (released, new) = (
+        built("QUORATE_RELEASED_BIN", "a1446a1/quorate"),
+        quorate_binary(),
+    );
+    let mut cluster = TestCluster::start(|options| {
+        options.binary = released;
+        options.node_arguments = vec!["--snapshot-every".to_owned(), "100".to_owned()];
+    })
+    .await;
+    let ecs = cluster.any();
+    let plain = ecs.register_sleeper("plain").await;
+    let tasks = ecs.run(&plain, 2).await;
+    ecs.running(&tasks).await;
+    let processes = cluster.task_processes();
+    let load = Load::start(&cluster);
+    let secret = json!({"Name": "db", "SecretString": "value"});
+
+    for node in ["n1", "n2"] {
+        run(&mut cluster, node, &new).await;
+    }
+    let early = cluster
+        .ecs(&["n1"])
+        .client()
+        .call_secrets_manager("CreateSecret", secret.clone())
+        .await;
+    assert!(
+        matches!(early, Err(ClientError::Exception { status: 400, .. })),
+        "{early:?}"
+    );
+    ecs.stop(&ecs.run(&plain, 2).await).await;
+    run(&mut cluster, "n3", &new).await;
+    eventually("the state has the new version", RISE_LIMIT, || async {
+        (upgrade_plan(&cluster).await["stateVersion"] == 2).then_some(())
+    })
+    .await;
+    load.end().await;
+
+    // Old agents still take plain tasks, and none that they cannot run.
+    let made = ecs
+        .client()
+        .call_secrets_manager("CreateSecret", secret)
+        .await
+        .expect("every node knows secrets");
+    let container = json!({
+        "name": "main", "image": "app", "memory": 16, "command": ["sh", "-c", "exit ${#DB}"], "secrets": [{"name": "DB", "valueFrom": made["ARN"]}],
+    });
+    ecs.call(
+        "RegisterTaskDefinition",
+        json!({"family": "secret", "containerDefinitions": [container]}),
+    )
+    .await;
+    let refused = ecs
+        .call("RunTask", json!({"taskDefinition": "secret"}))
+        .await;
+    assert_eq!(refused["failures"][0]["reason"], "ATTRIBUTE", "{refused}");
+    run(&mut cluster, "a1", &new).await;
+    for task in ecs.stopped(&ecs.run("secret", 2).await).await {
+        assert_eq!(task["containers"][0]["exitCode"], "value".len(), "{task}");
+    }
+    let more = ecs.run(&plain, 4).await;
+    ecs.running(&more).await;
+    ecs.stop(&more).await;
+    ecs.running(&tasks).await;
+    assert_eq!(
+        (cluster.task_processes(), ecs.instances().await.len()),
+        (processes, 2)
+    );
 }
 
 /// Restarts a node in order, with this program, and waits until it serves.
@@ -123,7 +194,7 @@ async fn an_old_program_is_refused(cluster: &mut TestCluster, node: &str, old: &
     let log = cluster.log_tail(node);
     assert_eq!(code, Some(DISK), "{log}");
     assert!(
-        log.contains("the cluster's state has version 2") && log.contains("start this node with"),
+        log.contains("the cluster's state has version 3") && log.contains("start this node with"),
         "{log}"
     );
 }

@@ -52,7 +52,8 @@ fn draw_conclusions(
     is_given_up: bool,
     wall_ms: i64,
 ) {
-    let is_whole = task.is_none_or(|task| {
+    // Until its assignment arrives, nobody knows whether the task has containers that are yet to start.
+    let is_whole = task.map_or(is_given_up, |task| {
         task.containers
             .keys()
             .all(|name| seen.containers.contains_key(name))

@@ -53,6 +53,8 @@ fn decide(task: &wire::Assignment, listing: Vec<Sighting>, after_s: u64) -> (Vec
     let began = Instant::now();
     let now = began + Duration::from_secs(after_s);
     observed.absorb(listing, began, 0);
+    // It looks at its containers before a node has answered.
+    observed.settle(&mut assigned, began, 0);
     let (id, parsed) = assigned::parse(task.clone(), "mi-1").unwrap();
     assigned.replace(9, vec![(id, parsed)]);
     let touched = observed.settle(&mut assigned, now, 0);

@@ -1,4 +1,4 @@
-//! Which of several fitting instances is best: the least score. Its parts and their order are published in `node/DESIGN.md`.
+//! Which of several fitting instances is best: the least score. Its parts and their order are published in `docs/scheduling.md`.
 
 use std::cmp::Reverse;
 

@@ -1,12 +1,14 @@
 //! `quorate plan`: what would come of a change. Nothing is changed: the scheduler works on a copy of the state.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::Asking;
+use super::deploy::definition::registrable;
 use crate::failure::{Exit, Failure};
+use crate::handed_in;
 use crate::render::{list, short, show, table, text};
 
 pub(crate) const EXIT_CODES: &str = "\
@@ -63,7 +65,7 @@ pub(crate) struct LoseArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct DeployArgs {
-    /// A task definition as JSON, as for register-task-definition
+    /// A task definition as JSON or YAML, as for register-task-definition
     file: PathBuf,
     /// Name or ARN of the service that is deployed
     #[arg(long)]
@@ -124,19 +126,14 @@ fn thought(command: &PlanCommand) -> Result<Value, Failure> {
     })
 }
 
-fn definition(file: &PathBuf) -> Result<Value, Failure> {
-    let name = file.display();
-    let next = "give a file as for `aws ecs register-task-definition --cli-input-json`";
-    let content = std::fs::read_to_string(file).map_err(|error| {
-        Failure::new(Exit::Failed, format!("read {name}"))
-            .because(error)
-            .next(next)
-    })?;
-    serde_json::from_str(&content).map_err(|error| {
-        Failure::new(Exit::Failed, format!("{name} is not JSON"))
-            .because(error)
-            .next(next)
-    })
+/// A bad file is exit code 1 here, as it was in the first release.
+fn definition(file: &Path) -> Result<Value, Failure> {
+    let read = || {
+        let given = registrable(handed_in::object(file)?);
+        handed_in::check_members(file, "RegisterTaskDefinition", &given)?;
+        Ok(Value::Object(given))
+    };
+    read().map_err(|failure: Failure| failure.coded(Exit::Failed as u8))
 }
 
 /// Moves in order, what services end with, what would not fit, what stays where it should not.

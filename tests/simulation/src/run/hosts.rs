@@ -234,6 +234,8 @@ impl Host {
             ("ecs.cpu-architecture", "x86_64"),
             ("ecs.capability.container-health-check", ""),
             ("ecs.capability.task-cpu-mem-limit", ""),
+            ("ecs.capability.container-ordering", ""),
+            ("quorate.capability.runtime-health", ""),
             ("quorate.runtime", "simulated"),
         ];
         let attributes = attributes.map(|(name, value)| (name.to_owned(), value.to_owned()));

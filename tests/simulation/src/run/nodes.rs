@@ -146,7 +146,10 @@ impl Node {
             clock,
             network: network.clone(),
             trace: trace.clone(),
-            now: Mutex::default(),
+            now: Mutex::new(Now {
+                program: StateVersion::WORKLOADS,
+                ..Now::default()
+            }),
             recovered: CancellationToken::new(),
             released: Notify::new(),
         };

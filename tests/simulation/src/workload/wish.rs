@@ -206,7 +206,7 @@ impl Wishing<'_> {
 
     fn definition(&mut self) -> Value {
         let count = if self.rng.random_ratio(1, 4) { 2 } else { 1 };
-        let containers: Vec<Value> = (0..count)
+        let mut containers: Vec<Value> = (0..count)
             .map(|number| {
                 let image = pick(self.rng, &self.mix.images);
                 let port = json!([{ "containerPort": 80 + number, "hostPort": 0 }]);
@@ -225,6 +225,11 @@ impl Wishing<'_> {
                 container
             })
             .collect();
+        if let [first, second] = &mut containers[..]
+            && let Some(condition) = condition_on(second)
+        {
+            first["dependsOn"] = json!([{"containerName": second["name"], "condition": condition}]);
+        }
         json!({
             "family": self.family(),
             "networkMode": "bridge",
@@ -360,6 +365,20 @@ fn run(body: Value, is_repeatable: bool) -> Wish {
         operation: "RunTask",
         body,
         is_repeatable,
+    }
+}
+
+/// What the first container of a task waits for in the second. It follows from values that are drawn already, so that the draws of a seed stay
+/// the same.
+fn condition_on(second: &Value) -> Option<&'static str> {
+    let image = second["image"].as_str()?;
+    let may_end = second["essential"] == false && image.starts_with("job");
+    match second["cpu"].as_u64()? {
+        64 => None,
+        _ if image.starts_with("sick") => Some("HEALTHY"),
+        128 if may_end => Some("COMPLETE"),
+        _ if may_end => Some("SUCCESS"),
+        _ => Some("START"),
     }
 }
 

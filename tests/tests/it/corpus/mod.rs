@@ -50,7 +50,7 @@ impl Case {
 
 /// The operations that read their input, by the generated page that says so: those that work, and those that refuse by more than their name.
 fn operations() -> Vec<String> {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/OPERATIONS.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/api-coverage.md");
     let page = fs::read_to_string(page).expect("the page of operations is there");
     let by_name = "| refuses | UnsupportedFeatureException: ";
     let is_read = |line: &&str| {

@@ -150,18 +150,9 @@ mod tests {
 
     #[test]
     fn a_command_says_how_it_is_run() {
-        for without in [
-            r#"[]"#,
-            r#"["curl","-f","http://localhost/"]"#,
-            r#"["NONE"]"#,
-        ] {
-            let text = parse(&format!(r#"{{"command":{without}}}"#)).unwrap_err();
-            assert_eq!(
-                text,
-                "The health check command must start with CMD or CMD-SHELL."
-            );
-        }
-        for nothing in [r#"["CMD"]"#, r#"["CMD-SHELL",""]"#] {
+        let bare = parse(r#"{"command":["curl","-f","http://localhost/"]}"#).unwrap();
+        assert_eq!(bare.command, ["CMD", "curl", "-f", "http://localhost/"]);
+        for nothing in ["[]", r#"["CMD"]"#, r#"["CMD-SHELL",""]"#] {
             let text = parse(&format!(r#"{{"command":{nothing}}}"#)).unwrap_err();
             assert_eq!(text, "The health check command must not be empty.");
         }

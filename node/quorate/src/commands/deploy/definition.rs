@@ -47,7 +47,7 @@ impl FromStr for NewImage {
 }
 
 /// What RegisterTaskDefinition takes of a definition, or of an answer of DescribeTaskDefinition, where tags stand beside it.
-pub(super) fn registrable(mut given: Map<String, Value>) -> Map<String, Value> {
+pub(crate) fn registrable(mut given: Map<String, Value>) -> Map<String, Value> {
     if let Some(Value::Object(mut inside)) = given.remove("taskDefinition") {
         let tags = given.remove("tags").filter(|tags| *tags != json!([]));
         inside.extend(tags.map(|tags| ("tags".to_owned(), tags)));

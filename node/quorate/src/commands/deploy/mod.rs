@@ -2,7 +2,7 @@
 //! `watch`; here it is asked for.
 
 mod cause;
-mod definition;
+pub(super) mod definition;
 mod screen;
 mod watch;
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
+use prost::Message;
 use quorate_core::state::TaskStatus;
 use quorate_core::{Command, State};
 use quorate_proto::agent as wire;
@@ -117,15 +118,32 @@ fn what_the_agent_said_itself_is_no_news_to_it() {
 }
 
 #[test]
-fn many_assignments_go_out_in_several_deltas() {
+fn many_assignments_go_out_in_small_pieces_that_do_not_repeat_the_definition() {
     let mut world = World::new();
-    for number in 1..=33 {
+    for number in 1..=20 {
         world.apply(start(number, instance(1))).unwrap();
     }
-    let all = owed(&world.state, instance(1), &Sent::default());
+    let mut all = owed(&world.state, instance(1), &Sent::default());
+    all.told = all.told.repeat(20);
     let deltas = deltas(&world.state, &realm(), &all, false);
-    let sizes: Vec<_> = deltas.iter().map(|delta| delta.assignments.len()).collect();
-    assert_eq!(sizes, [32, 1]);
+    assert!(deltas.len() > 1 && deltas.iter().all(|delta| delta.encoded_len() < 40 << 10));
+    assert_eq!(
+        deltas
+            .iter()
+            .map(|delta| delta.assignments.len())
+            .sum::<usize>(),
+        400
+    );
+
+    // An agent of the first release gets one message.
+    let whole = full_set(&world.state, &realm(), &all, false);
+    let pieces = full_set(&world.state, &realm(), &all, true);
+    assert_eq!((whole.len(), whole[0].assignments.len()), (1, 400));
+    let (last, others) = pieces.split_last().unwrap();
+    assert!(!last.more && !others.is_empty() && others.iter().all(|piece| piece.more));
+    assert!(pieces.iter().map(Message::encoded_len).sum::<usize>() < whole[0].encoded_len());
+    let assignments = pieces.iter().flat_map(|piece| &piece.assignments);
+    assert_eq!(assignments.filter(|one| !one.repeats_previous).count(), 1);
 }
 
 #[test]

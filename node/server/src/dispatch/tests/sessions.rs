@@ -201,9 +201,11 @@ async fn refusals_say_what_to_do() {
 
     let (mut agent, _) = registered(&node, 2, "").await;
     agent.say(report(1, 1, "DREAMING")).await;
-    let (code, text) = agent.refused().await;
-    assert_eq!(code, Code::Invalid);
-    assert!(text.contains("DREAMING"), "{text}");
+    // A bad report ends no session.
+    assert_eq!(
+        agent.next_but_nodes().await,
+        Some(Hear::Ack(wire::Ack { seq: 1 }))
+    );
     node.end().await;
 }
 

@@ -114,7 +114,7 @@ fn the_endpoint_is_the_node_that_was_called() {
             peer_address: format!("10.0.0.{number}:6571"),
             api_address: format!("10.0.0.{number}:6570"),
             version: "0.1.0".into(),
-            state_version: StateVersion::FIRST,
+            state_version: StateVersion::NEWEST,
         })
         .unwrap();
     };

@@ -413,13 +413,10 @@ fn an_empty_provider_is_waited_for_and_the_default_strategy_counts() {
 fn fargate_runs_on_what_the_cluster_has_for_it() {
     let mut desk = Desk::with_room();
     let fargate = json!({"taskDefinition": "web", "launchType": "FARGATE"});
-    let (kind, text) = desk.refused("RunTask", fargate.clone());
-    assert_eq!(kind, Refused::InvalidParameter);
-    assert!(text.contains("put-cluster-capacity-providers"), "{text}");
-    attach(&mut desk, &json!(["FARGATE", "FARGATE_SPOT"]), &json!([]));
     let ran = desk.ok("RunTask", fargate.clone());
     assert_eq!(ran["tasks"][0]["launchType"], "FARGATE");
     assert_eq!(ran["tasks"][0].get("capacityProviderName"), None);
+    attach(&mut desk, &json!(["FARGATE", "FARGATE_SPOT"]), &json!([]));
     let spot = json!({"taskDefinition": "web", "capacityProviderStrategy": [{"capacityProvider": "FARGATE_SPOT", "weight": 1}]});
     let ran = desk.ok("RunTask", spot);
     let shown = [

@@ -37,7 +37,7 @@ fn the_echo_is_the_document_with_notes_and_the_defaults_of_ecs_and_no_more() {
                 "environment": [], "mountPoints": [], "volumesFrom": [], "systemControls": [],
             }],
             "taskDefinitionArn": "arn:aws:ecs:us-east-1:000000000000:task-definition/web:1", "revision": 1,
-            "status": "ACTIVE", "requiresAttributes": [], "compatibilities": ["EXTERNAL", "EC2", "FARGATE"],
+            "status": "ACTIVE", "requiresAttributes": [], "compatibilities": ["EXTERNAL", "EC2"],
             "registeredAt": null, "registeredBy": "arn:aws:iam::000000000000:user/dev",
         })
     );
@@ -104,7 +104,7 @@ fn sizes_lose_their_units_and_what_the_model_does_not_know_is_dropped() {
     );
     assert_eq!(
         container["portMappings"],
-        json!([{"containerPort": 80, "protocol": "udp", "name": "dns"}])
+        json!([{"containerPort": 80, "hostPort": 80, "protocol": "udp", "name": "dns"}])
     );
 }
 

@@ -223,7 +223,8 @@ fn limits_hold() {
         json!({"overrides": {"containerOverrides": [{"name": "other"}]}}),
         json!({"overrides": {"containerOverrides": [{"name": "app"}, {"name": "app"}]}}),
         json!({"overrides": {"containerOverrides": [{"name": "app", "cpu": -1}]}}),
-        json!({"overrides": {"cpu": "1 vCPU"}}),
+        json!({"overrides": {"cpu": "1 GB"}}),
+        json!({"overrides": {"containerOverrides": [{"name": "app", "environmentFiles": [{"value": "v", "type": "s3"}]}]}}),
     ] {
         assert_eq!(
             desk.refused("RunTask", run(wrong.clone())).0,
@@ -242,7 +243,6 @@ fn what_cannot_work_yet_is_refused_and_empty_lists_ask_for_nothing() {
         json!({"launchType": "MANAGED_INSTANCES"}),
         json!({"platformVersion": "1.3.0"}),
         json!({"enableExecuteCommand": true}),
-        json!({"overrides": {"containerOverrides": [{"name": "app", "environmentFiles": [{"value": "v", "type": "s3"}]}]}}),
     ] {
         assert_eq!(
             desk.refused("RunTask", run(wish.clone())).0,
@@ -272,12 +272,7 @@ fn definitions_that_ask_for_more_than_agents_give_are_not_run() {
     for definition in [
         windows,
         with("resourceRequirements", accelerator),
-        with("secrets", secrets),
-        with("portMappings", json!([{"containerPortRange": "80-90"}])),
-        with(
-            "ulimits",
-            json!([{"name": "core", "softLimit": 1, "hardLimit": 1}]),
-        ),
+        with("credentialSpecs", json!(["credentialspec:a"])),
     ] {
         desk.register(&definition);
         assert_eq!(
@@ -286,9 +281,16 @@ fn definitions_that_ask_for_more_than_agents_give_are_not_run() {
             "{definition}"
         );
     }
+    // The instance's agent is one of the first release.
+    desk.register(&with("secrets", secrets));
+    assert_eq!(
+        desk.ok("RunTask", run(json!({})))["failures"][0]["reason"],
+        "ATTRIBUTE"
+    );
     desk.register(&with("privileged", json!(false)));
     desk.register(&with("links", json!([])));
-    desk.ok("RunTask", run(json!({})));
+    let sizes = json!({"overrides": {"cpu": "0.25 vCPU", "memory": "", "containerOverrides": [{"name": "app", "memory": 0}]}});
+    assert_eq!(desk.ok("RunTask", run(sizes))["tasks"][0]["cpu"], "256");
 }
 
 #[test]

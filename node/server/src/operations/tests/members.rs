@@ -20,7 +20,7 @@ fn desk() -> Desk {
         peer_address: "10.0.0.1:6571".into(),
         api_address: "10.0.0.1:6570".into(),
         version: "0.1.0".into(),
-        state_version: StateVersion::FIRST,
+        state_version: StateVersion::NEWEST,
     })
     .unwrap();
     desk

@@ -84,11 +84,30 @@ fn whole() -> Value {
         container[member] = value;
     }
     container["mountPoints"][0]["sourceVolume"] = "data".into();
+    container["environmentFiles"][0]["value"] = "arn:aws:s3:::bucket/a.env".into();
+    container["secrets"][0]["name"] = "SECRET".into();
+    // A mapping has a port or a range, and a volume has one configuration.
+    container["portMappings"][0]
+        .as_object_mut()
+        .unwrap()
+        .remove("containerPortRange");
+    container["portMappings"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({"containerPortRange": "80-81", "protocol": "tcp"}));
     let second = with_echoes(json!({"name": "b", "image": "i", "memory": 8, "essential": false}));
     whole["containerDefinitions"]
         .as_array_mut()
         .unwrap()
         .push(second);
+    let kinds = whole["volumes"][0]
+        .as_object()
+        .unwrap()
+        .iter()
+        .filter(|(kind, _)| *kind != "name");
+    whole["volumes"] = kinds
+        .map(|(kind, value)| json!({"name": kind, kind: value}))
+        .collect();
     whole["volumes"][0]["name"] = "data".into();
     for (member, value) in [
         ("family", json!("whole")),

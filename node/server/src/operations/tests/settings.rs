@@ -66,7 +66,7 @@ fn all_are_listed_with_the_values_that_hold() {
     let second = json!({"effectiveSettings": true, "nextToken": first["nextToken"]});
     let second = desk.ok("ListAccountSettings", second);
     let both = [&first, &second].map(|page| page["settings"].as_array().unwrap().len());
-    assert_eq!(both, [10, 1]);
+    assert_eq!(both, [10, 2]);
     assert_eq!(second.get("nextToken"), None);
     let arns = json!({"effectiveSettings": true, "name": "taskLongArnFormat", "value": "enabled"});
     let arns = desk.ok("ListAccountSettings", arns);
@@ -82,17 +82,20 @@ fn all_are_listed_with_the_values_that_hold() {
 fn what_cannot_be_is_refused() {
     let mut desk = Desk::new();
     let put = |name: &str, value: &str| json!({"name": name, "value": value});
-    desk.ok("PutAccountSetting", put("serviceLongArnFormat", "enabled"));
+    for (name, value) in [
+        ("serviceLongArnFormat", "enabled"),
+        ("awsvpcTrunking", "enabled"),
+        ("dualStackIPv6", "enabled"),
+        ("tagResourceAuthorization", "disabled"),
+    ] {
+        let stored = desk.ok("PutAccountSettingDefault", put(name, value));
+        assert_eq!(stored["setting"]["value"], value);
+    }
     for (operation, input, kind) in [
         (
             "PutAccountSetting",
             put("serviceLongArnFormat", "disabled"),
             Refused::InvalidParameter,
-        ),
-        (
-            "PutAccountSettingDefault",
-            put("awsvpcTrunking", "enabled"),
-            Refused::UnsupportedFeature,
         ),
         (
             "PutAccountSetting",

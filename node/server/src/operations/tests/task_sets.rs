@@ -160,15 +160,6 @@ fn a_task_set_is_scaled_and_deleted_as_ecs_does() {
     let text = invalid(
         &mut desk,
         "DeleteTaskSet",
-        named(json!({"taskSet": old["id"]})),
-    );
-    assert_eq!(
-        text,
-        "The task set cannot be deleted while it is scaled above 0."
-    );
-    let text = invalid(
-        &mut desk,
-        "DeleteTaskSet",
         named(json!({"taskSet": new["id"]})),
     );
     assert_eq!(text, "Primary TaskSet cannot be deleted");
@@ -176,6 +167,11 @@ fn a_task_set_is_scaled_and_deleted_as_ecs_does() {
     assert_eq!(
         desk.ok("UpdateTaskSet", none)["taskSet"]["scale"]["value"],
         0.0
+    );
+    // Terraform deletes at any scale, without force.
+    desk.ok(
+        "UpdateTaskSet",
+        named(json!({"taskSet": old["id"], "scale": {"value": 34.0}})),
     );
     let gone = desk.ok("DeleteTaskSet", named(json!({"taskSet": old["id"]})));
     assert_eq!(gone["taskSet"]["status"], "DRAINING");

@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_agent::runtime::options::Condition;
 use quorate_agent::runtime::{
     ContainerSpec, HealthStatus, Key, Runtime, RuntimeError, Seen, Sighting, StartError, Started,
     StopSignal,
@@ -68,6 +69,18 @@ impl Machine {
         if let Some(container) = inner.containers.get(&spec.tag.key) {
             return (container.id.clone(), container.state == Seen::Created);
         }
+        for dependency in &spec.options.depends_on {
+            let key = Key {
+                container: dependency.container_name.clone(),
+                ..spec.tag.key.clone()
+            };
+            let state = inner.containers.get(&key).map(|one| &one.state);
+            assert!(
+                is_met(dependency.condition, state),
+                "{} was created before {dependency:?}",
+                spec.tag.key
+            );
+        }
         inner.made += 1;
         let id = format!("h{}-{}", self.number, inner.made);
         let container = Container {
@@ -96,6 +109,17 @@ impl Machine {
             .containers
             .get(key)
             .is_none_or(|container| matches!(container.state, Seen::Exited(_)))
+    }
+}
+
+/// Whether a container in this state meets the condition, or has met it. Simulated containers are healthy when they start.
+fn is_met(condition: Condition, state: Option<&Seen>) -> bool {
+    match (condition, state) {
+        (_, None | Some(Seen::Created)) => false,
+        (Condition::Start | Condition::Healthy, _)
+        | (Condition::Complete, Some(Seen::Exited(_))) => true,
+        (Condition::Success, Some(Seen::Exited(exit))) => exit.code == Some(0),
+        (Condition::Complete | Condition::Success, Some(Seen::Running)) => false,
     }
 }
 

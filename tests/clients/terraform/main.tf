@@ -1,0 +1,131 @@
+# The stack of the Terraform test. The environment points the provider at a node. Stage 2 changes what can be changed.
+terraform {
+  required_providers {
+    aws = { source = "hashicorp/aws" }
+  }
+}
+
+variable "stage" {
+  type = number
+}
+
+resource "aws_ecs_cluster" "other" {
+  name = "other"
+  tags = { stage = var.stage }
+  setting {
+    name  = "containerInsights"
+    value = var.stage == 1 ? "enabled" : "disabled"
+  }
+}
+
+resource "aws_ecs_cluster_capacity_providers" "other" {
+  cluster_name       = aws_ecs_cluster.other.name
+  capacity_providers = ["FARGATE"]
+  default_capacity_provider_strategy {
+    capacity_provider = "FARGATE"
+    weight            = 1
+  }
+}
+
+resource "aws_ecs_account_setting_default" "all" {
+  for_each = { dualStackIPv6 = "enabled", tagResourceAuthorization = "disabled", containerInsights = "enabled" }
+  name     = each.key
+  value    = each.value
+}
+
+resource "aws_ssm_parameter" "token" {
+  name        = "/web/token"
+  type        = "SecureString"
+  value       = "token-${var.stage}"
+  description = "stage ${var.stage}"
+  tags        = { "stage-${var.stage}" = "yes" }
+}
+
+data "aws_secretsmanager_random_password" "unused" {
+  password_length = 20
+}
+
+resource "aws_secretsmanager_secret" "db" {
+  name                    = "web/db"
+  description             = "stage ${var.stage}"
+  recovery_window_in_days = 0
+  tags                    = { "stage-${var.stage}" = "yes" }
+}
+
+resource "aws_secretsmanager_secret_version" "db" {
+  secret_id     = aws_secretsmanager_secret.db.id
+  secret_string = jsonencode({ password = "password-${var.stage}" })
+}
+
+resource "aws_ecs_task_definition" "web" {
+  family                   = "web"
+  requires_compatibilities = ["FARGATE"]
+  network_mode             = "awsvpc"
+  cpu                      = 256
+  memory                   = 512
+  container_definitions = jsonencode([{
+    name            = "web"
+    image           = "busybox"
+    command         = ["sh", "-c", "[ $TOKEN$PASSWORD = token-${var.stage}password-${var.stage} ] && exec sleep 3600"]
+    portMappings    = [{ containerPort = 8080 }]
+    linuxParameters = { initProcessEnabled = false }
+    restartPolicy   = { enabled = true }
+    secrets = [
+      { name = "TOKEN", valueFrom = aws_ssm_parameter.token.arn },
+      { name = "PASSWORD", valueFrom = "${aws_secretsmanager_secret.db.arn}:password::${aws_secretsmanager_secret_version.db.version_id}" },
+    ]
+  }])
+}
+
+resource "aws_ecs_service" "web" {
+  name                  = "web"
+  cluster               = "default"
+  task_definition       = aws_ecs_task_definition.web.arn
+  launch_type           = "FARGATE"
+  desired_count         = 1
+  wait_for_steady_state = true
+  network_configuration {
+    subnets = ["subnet-1"]
+  }
+  dynamic "service_connect_configuration" {
+    for_each = var.stage == 1 ? [1] : []
+    content {
+      enabled = false
+    }
+  }
+}
+
+resource "aws_ecs_task_definition" "job" {
+  family                = "job"
+  container_definitions = jsonencode([{ name = "job", image = "busybox", memory = 16, command = ["sleep", "3600"] }])
+}
+
+data "aws_ecs_task_execution" "once" {
+  cluster         = "default"
+  task_definition = aws_ecs_task_definition.job.arn
+  desired_count   = 1
+  overrides {
+    container_overrides {
+      name    = "job"
+      command = ["true"]
+    }
+  }
+}
+
+resource "aws_ecs_service" "external" {
+  name          = "external"
+  cluster       = "default"
+  desired_count = 1
+  deployment_controller {
+    type = "EXTERNAL"
+  }
+}
+
+resource "aws_ecs_task_set" "blue" {
+  cluster         = "default"
+  service         = aws_ecs_service.external.name
+  task_definition = aws_ecs_task_definition.job.arn
+  scale {
+    value = 50 * var.stage
+  }
+}

@@ -1,0 +1,61 @@
+//! Secrets on their way from `quorate secret` into a container.
+
+use std::fs::{self, File};
+
+use quorate_tests::ecs::TASK_LIMIT;
+use quorate_tests::harness::eventually;
+use quorate_tests::tools::Operator;
+use serde_json::json;
+
+use super::{IDLE, container, docker_cluster, exec, inspect, running, stopped, text};
+
+fn set(operator: &Operator, name: &str, value: &str) -> String {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    fs::write(file.path(), value).expect("a file can be written");
+    let output = operator
+        .command(&["secret", "set", name])
+        .stdin(File::open(file.path()).expect("it is there"))
+        .output();
+    let output = output.expect("quorate runs");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8_lossy(&output.stdout).trim().to_owned()
+}
+
+#[tokio::test]
+async fn secrets_arrive_as_variables_and_files_and_a_missing_one_is_named() {
+    let cluster = docker_cluster(|_| {}).await;
+    let (ecs, operator) = (cluster.any(), Operator::of(&cluster));
+    set(&operator, "db", "{\"password\": \"old\"}\n");
+    let arn = set(&operator, "db", "{\"password\": \"new\"}\n");
+    assert!(operator.ok(&["secret", "ls"]).contains(&arn));
+    let secrets = json!([
+        {"name": "NOW", "valueFrom": format!("{arn}:password::")},
+        {"name": "BEFORE", "valueFrom": format!("{arn}:password:AWSPREVIOUS:")},
+        {"name": "/run/secrets/db", "valueFrom": arn},
+    ]);
+    let definition = json!({"containerDefinitions": [container("app", IDLE, json!({"secrets": secrets, "user": "1000"}))]});
+    let task = running(&ecs, definition.clone()).await;
+    assert_eq!(
+        exec(&task, "app", "echo $NOW $BEFORE; cat /run/secrets/db"),
+        "new old\n{\"password\": \"new\"}"
+    );
+    assert_eq!(exec(&task, "app", "stat -f -c %T /run/secrets/db"), "tmpfs");
+
+    let source = text(&inspect(&task, "app")["Mounts"][0]["Source"]);
+    ecs.stop(&[text(&task["taskArn"])]).await;
+    eventually("the file is removed", TASK_LIMIT, || async {
+        fs::metadata(&source).err()
+    })
+    .await;
+
+    assert_eq!(operator.ok(&["secret", "rm", "db"]), "deleted db\n");
+    assert!(!operator.ok(&["secret", "ls"]).contains(&arn));
+    let task = stopped(&ecs, definition).await;
+    let reason = text(&task["stoppedReason"]);
+    assert!(
+        reason.starts_with("ResourceInitializationError") && reason.contains(&arn),
+        "{reason}"
+    );
+    assert_eq!(task["stopCode"], "TaskFailedToStart");
+    assert_eq!(set(&operator, "db", "again"), arn);
+}

@@ -1,0 +1,162 @@
+//! Each kind of volume, and what a sticky volume does to a service.
+
+use std::fs;
+use std::time::Duration;
+
+use quorate_tests::ecs::TASK_LIMIT;
+use quorate_tests::harness::eventually;
+use quorate_tests::tools::{Operator, run};
+use serde_json::{Value, json};
+
+use super::{
+    IDLE, SharedVolume, container, docker_cluster, exec, inspect, running, settled, stopped, text,
+    words,
+};
+
+fn mount(volume: &str, path: &str) -> Value {
+    json!({"sourceVolume": volume, "containerPath": path})
+}
+
+#[tokio::test]
+async fn every_kind_of_volume_is_mounted_and_task_volumes_go_with_the_task() {
+    let (shared, efs) = (
+        SharedVolume::new(),
+        tempfile::tempdir().expect("a temporary directory"),
+    );
+    fs::create_dir(efs.path().join("team"))
+        .and_then(|()| fs::write(efs.path().join("team/file"), "from efs"))
+        .expect("a file can be written");
+    let setting = format!("fs-1={}", efs.path().display());
+    let cluster = docker_cluster(|options| {
+        options.agent_arguments = words(&["--efs", &setting, "--cleanup-wait", "1s"])
+    })
+    .await;
+    let ecs = cluster.any();
+    let tmpfs = json!({"scope": "task", "driver": "local", "driverOpts": {"type": "tmpfs", "device": "tmpfs"}});
+    let volumes = json!([
+        {"name": "scratch"}, {"name": "memory", "dockerVolumeConfiguration": tmpfs},
+        {"name": "files", "efsVolumeConfiguration": {"fileSystemId": "fs-1", "rootDirectory": "/team"}},
+    ]);
+    let mounts = json!({"mountPoints": [mount("scratch", "/scratch"), mount("memory", "/memory"), mount("files", "/files")]});
+    let reader = json!({"volumesFrom": [{"sourceContainer": "writer", "readOnly": true}]});
+    let containers = [
+        container("reader", IDLE, reader),
+        container("writer", IDLE, mounts),
+    ];
+    let task = running(
+        &ecs,
+        json!({"containerDefinitions": containers, "volumes": volumes}),
+    )
+    .await;
+    assert_eq!(
+        exec(
+            &task,
+            "writer",
+            "echo shared >/scratch/file; stat -f -c %T /memory"
+        ),
+        "tmpfs"
+    );
+    assert_eq!(
+        exec(
+            &task,
+            "reader",
+            "cat /scratch/file /files/file; touch /scratch/no || echo ' read-only'"
+        ),
+        "shared\nfrom efs read-only"
+    );
+
+    let mounted = inspect(&task, "writer")["Mounts"].take();
+    let names: Vec<&str> = mounted
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|one| one["Name"].as_str())
+        .collect();
+    assert_eq!(names.len(), 2);
+    ecs.stop(&[text(&task["taskArn"])]).await;
+    eventually("the task's volumes are removed", TASK_LIMIT, || async {
+        let all = run("docker", &["volume", "ls", "--quiet"]);
+        (!names.iter().any(|name| all.contains(name))).then_some(())
+    })
+    .await;
+
+    let volume = json!({"name": shared.0, "dockerVolumeConfiguration": {"scope": "shared", "autoprovision": false}});
+    let app = container(
+        "app",
+        IDLE,
+        json!({"mountPoints": [mount(&shared.0, "/data")]}),
+    );
+    let task = stopped(
+        &ecs,
+        json!({"containerDefinitions": [app], "volumes": [volume]}),
+    )
+    .await;
+    assert!(
+        text(&task["stoppedReason"]).contains(&shared.0),
+        "it does not exist: {task}"
+    );
+}
+
+#[tokio::test]
+async fn a_service_waits_for_the_instance_of_its_sticky_volume_until_that_is_released() {
+    let volume = SharedVolume::new();
+    let mut cluster = docker_cluster(|options| {
+        (options.agents, options.lost_after) = (2, Duration::from_secs(5))
+    })
+    .await;
+    let (ecs, operator) = (cluster.any(), Operator::of(&cluster));
+    cluster.kill("a2").expect("an agent can be killed");
+    eventually("one agent is left", TASK_LIMIT, || async {
+        ecs.instances()
+            .await
+            .into_iter()
+            .find(|one| one["agentConnected"] == false)
+    })
+    .await;
+    let db = container(
+        "db",
+        IDLE,
+        json!({"mountPoints": [mount(&volume.0, "/data")]}),
+    );
+    ecs.call(
+        "RegisterTaskDefinition",
+        json!({"family": "db", "containerDefinitions": [db], "volumes": [volume.sticky()]}),
+    )
+    .await;
+    ecs.call(
+        "CreateService",
+        json!({"serviceName": "db", "taskDefinition": "db", "desiredCount": 1}),
+    )
+    .await;
+    let first = settled(&ecs, "db").await;
+    let holder = text(&first["containerInstanceArn"]);
+    let listed = operator.ok(&["volume", "ls"]);
+    assert!(
+        listed.contains(&volume.0) && listed.contains(holder.rsplit('/').next().expect("an id")),
+        "{listed}"
+    );
+    assert_eq!(
+        operator.run(&["volume", "release", &volume.0]).0,
+        1,
+        "it is mounted"
+    );
+
+    cluster.start("a2").expect("an agent starts again");
+    cluster.kill("a1").expect("an agent can be killed");
+    eventually("the service says what it waits for", TASK_LIMIT, || async {
+        ecs.service("db").await["events"]
+            .to_string()
+            .contains("which holds the sticky volume")
+            .then_some(())
+    })
+    .await;
+    assert_eq!(ecs.service_tasks("db").await, Vec::<Value>::new());
+    assert!(operator.run(&["why", "db"]).1.contains("VOLUME"));
+
+    assert!(
+        operator
+            .ok(&["volume", "release", &volume.0])
+            .starts_with("released")
+    );
+    assert_ne!(settled(&ecs, "db").await["containerInstanceArn"], holder);
+}
