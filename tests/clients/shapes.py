@@ -21,8 +21,8 @@ FRONT_DOORS = {
     # The model has it for a few operations only; it is what ECS says where a feature is not offered.
     "UnsupportedFeatureException",
 }
-# What no enumeration of AWS has a word for: the type of a machine that is not Amazon's.
-BEYOND = {"InstanceType": {"external"}}
+# What no enumeration of AWS has a word for: the type of a machine that is not Amazon's, and a setting that Terraform sends.
+BEYOND = {"InstanceType": {"external"}, "SettingName": {"dualStackIPv6"}}
 # The types that a value of JSON may have for a shape. A bool is an int in Python, and is sorted out before.
 SCALARS = {
     "string": str,
@@ -90,11 +90,17 @@ def judge_json(operation, status, body, service="ecs"):
     model = model_of(service).operation_model(operation)
     document = json.loads(body)
     if status < 300:
-        yield from walk(document, model.output_shape, operation)
+        if model.output_shape is not None:
+            yield from walk(document, model.output_shape, operation)
+        elif document != {}:
+            yield f"{operation} has no output"
         return
     name = document.pop("__type", "nothing").rsplit("#", 1)[-1]
     shapes = {shape.name: shape for shape in model.error_shapes}
     if name in shapes:
+        # Clients of the JSON protocols take either spelling.
+        if "Message" in shapes[name].members and "message" in document:
+            document["Message"] = document.pop("message")
         yield from walk(document, shapes[name], f"{operation} {name}")
     elif name in FRONT_DOORS:
         unknown = set(document) - {"message", "Message"}

@@ -269,6 +269,7 @@ fn spec(
             .map(|one| one.container_name.clone())
             .collect(),
         restart_policy: options.restart_policy.clone(),
+        is_ordered: setup.is_ordered,
         sticky_volumes: setup
             .options
             .volumes

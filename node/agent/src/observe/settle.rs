@@ -52,8 +52,9 @@ fn draw_conclusions(
     is_given_up: bool,
     wall_ms: i64,
 ) {
-    // Until its assignment arrives, nobody knows whether the task has containers that are yet to start.
-    let is_whole = task.map_or(is_given_up, |task| {
+    // Until its assignment arrives, it is unknown whether an ordered task has containers that are yet to start.
+    let may_have_more = !is_given_up && seen.each().any(|one| one.tag.is_ordered);
+    let is_whole = task.map_or(!may_have_more, |task| {
         task.containers
             .keys()
             .all(|name| seen.containers.contains_key(name))

@@ -149,6 +149,9 @@ pub struct Tag {
     /// The sticky volumes of its task.
     #[serde(default)]
     pub sticky_volumes: Vec<String>,
+    /// Containers of its task wait for each other, so the runtime may list only some of them.
+    #[serde(default)]
+    pub is_ordered: bool,
 }
 
 /// How a container reaches the network.

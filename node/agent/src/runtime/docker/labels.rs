@@ -18,6 +18,7 @@ const GPUS: &str = "org.quorate.gpus";
 const DEPENDS_ON: &str = "org.quorate.depends-on";
 const RESTART_POLICY: &str = "org.quorate.restart-policy";
 const STICKY_VOLUMES: &str = "org.quorate.sticky-volumes";
+const ORDERED: &str = "org.quorate.ordered";
 /// On the holder of a task's namespaces: it stays while no container of the task runs.
 pub(super) const KEPT: &str = "org.quorate.kept";
 const ECS_TASK_ARN: &str = "com.amazonaws.ecs.task-arn";
@@ -48,6 +49,7 @@ pub(super) fn labels(spec: &ContainerSpec) -> HashMap<String, String> {
             serde_json::json!(tag.restart_policy).to_string(),
         ),
         (STICKY_VOLUMES, tag.sticky_volumes.join(",")),
+        (ORDERED, tag.is_ordered.to_string()),
         (ECS_TASK_ARN, tag.task_arn.clone()),
         (ECS_CONTAINER, tag.key.container.clone()),
         (ECS_CLUSTER, tag.cluster_arn.clone()),
@@ -96,6 +98,7 @@ pub(super) fn tag(labels: &HashMap<String, String>) -> Option<Tag> {
         gpus: list(&text(GPUS).unwrap_or_default()),
         depends_on: list(&text(DEPENDS_ON).unwrap_or_default()),
         restart_policy: text(RESTART_POLICY).and_then(|json| serde_json::from_str(&json).ok()),
+        is_ordered: text(ORDERED).is_some_and(|value| value == "true"),
         sticky_volumes: list(&text(STICKY_VOLUMES).unwrap_or_default()),
     })
 }

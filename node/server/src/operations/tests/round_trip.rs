@@ -85,6 +85,8 @@ fn whole() -> Value {
     }
     container["mountPoints"][0]["sourceVolume"] = "data".into();
     container["environmentFiles"][0]["value"] = "arn:aws:s3:::bucket/a.env".into();
+    container["restartPolicy"]["restartAttemptPeriod"] = 60.into();
+    container["disableNetworking"] = false.into();
     container["secrets"][0]["name"] = "SECRET".into();
     // A mapping has a port or a range, and a volume has one configuration.
     container["portMappings"][0]
