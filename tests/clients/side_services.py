@@ -76,7 +76,8 @@ managed = ssm.describe_instance_information(Filters=[{"Key": "InstanceIds", "Val
 assert sorted(one["InstanceId"] for one in managed) == ids, managed
 assert {one["PingStatus"] for one in managed} == {"Online"}, managed
 assert {one["IPAddress"] for one in managed} == {"127.0.0.1"}, managed
-refused("UnknownOperationException", ssm.get_parameter, Name="x")
+refused("ParameterNotFound", ssm.get_parameter, Name="x")
+refused("UnknownOperationException", ssm.get_document, Name="x")
 
 # What is somebody else's says so, in its own protocol.
 assert "GetLogEvents" in refused("UnknownOperationException", client("logs").get_log_events, logGroupName="g", logStreamName="s")

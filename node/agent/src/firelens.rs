@@ -134,6 +134,20 @@ fn inputs(dialect: Dialect, network: &NetworkMode) -> String {
             ])
         ),
     );
+    // The health check that AWS documents for its Fluent Bit image writes to this port.
+    if dialect == Dialect::FluentBit {
+        let tag = "firelens-healthcheck";
+        text += &format!(
+            "[INPUT]\n{}\n[OUTPUT]\n{}\n",
+            lines([
+                ("Name", "tcp"),
+                ("Tag", tag),
+                ("Listen", "127.0.0.1"),
+                ("Port", "8877")
+            ]),
+            lines([("Name", "null"), ("Match", tag)])
+        );
+    }
     text
 }
 

@@ -129,7 +129,11 @@ impl<R: Runtime> Launcher<R> {
     async fn read_environment_files(&self, spec: &mut ContainerSpec) -> Result<(), StartError> {
         for file in &spec.options.environment_files {
             for (name, value) in parse_environment_file(&self.read_object(&file.value).await?) {
-                if !spec.environment.contains_key(&name) {
+                // The node fills these two in with its own region, which is only a default.
+                let is_default = matches!(name.as_str(), "AWS_REGION" | "AWS_DEFAULT_REGION")
+                    && spec.environment.get(&name).map(String::as_str)
+                        == spec.tag.task_arn.split(':').nth(3);
+                if is_default || !spec.environment.contains_key(&name) {
                     spec.resolved.environment.entry(name).or_insert(value);
                 }
             }
@@ -137,19 +141,36 @@ impl<R: Runtime> Launcher<R> {
         Ok(())
     }
 
+    /// Where the application itself can send logs. A Docker link would also give it the router's environment, secrets included.
+    async fn router_address(&self, spec: &ContainerSpec, router: &Firelens) -> Option<String> {
+        match spec.network {
+            NetworkMode::Awsvpc(_) => Some("127.0.0.1".to_owned()),
+            NetworkMode::Bridge => {
+                let key = runtime::Key {
+                    task: spec.tag.key.task,
+                    container: router.router.clone(),
+                };
+                self.runtime
+                    .details(&key)
+                    .await?
+                    .addresses
+                    .into_iter()
+                    .next()
+            }
+            NetworkMode::Host | NetworkMode::None => None,
+        }
+    }
+
     async fn configure_firelens(
         &self,
         spec: &mut ContainerSpec,
         router: &Firelens,
     ) -> Result<(), StartError> {
-        if spec.options.uses_firelens() {
-            let host = match spec.network {
-                NetworkMode::Awsvpc(_) => "127.0.0.1",
-                NetworkMode::Bridge => &router.router,
-                NetworkMode::Host | NetworkMode::None => return Ok(()),
-            };
+        if spec.options.uses_firelens()
+            && let Some(host) = self.router_address(spec, router).await
+        {
             let variables = [
-                ("FLUENT_HOST", host),
+                ("FLUENT_HOST", host.as_str()),
                 ("FLUENT_PORT", firelens::FORWARD_PORT),
             ];
             for (name, value) in variables {

@@ -17,8 +17,12 @@ pub(crate) fn parse(
         .map(|one| json(&one.options_json));
     let mut containers: Vec<ContainerOptions> = containers.collect::<Result<_, _>>()?;
     let firelens = firelens(assignment, &containers);
+    // As with Amazon's agent, nobody waits for a router that has dependencies of its own.
+    let is_free =
+        |one: &ContainerOptions| one.firelens_configuration.is_none() || one.depends_on.is_empty();
+    let awaited_router = firelens.as_ref().filter(|_| containers.iter().all(is_free));
     for options in &mut containers {
-        add_implied_dependencies(options, firelens.as_ref());
+        add_implied_dependencies(options, awaited_router);
     }
     let setup = TaskSetup {
         options: json(&assignment.options_json)?,
@@ -59,7 +63,7 @@ fn add_implied_dependencies(options: &mut ContainerOptions, firelens: Option<&Fi
         .iter()
         .map(|from| from.source_container.as_str());
     let router = firelens
-        .filter(|_| options.uses_firelens())
+        .filter(|_| options.uses_firelens() && options.firelens_configuration.is_none())
         .map(|one| one.router.as_str());
     let implied = links.chain(sources).chain(router).map(|name| Dependency {
         container_name: name.to_owned(),

@@ -11,7 +11,7 @@ use crate::failure::{Exit, Failure};
 /// The flags of every command that calls the API.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Access {
-    /// API address of a node, http://HOST:PORT; several are separated by commas [env: AWS_ENDPOINT_URL_ECS; else `quorate dev`]
+    /// API address of a node, http://HOST:PORT; several are separated by commas [env: QUORATE_ENDPOINTS, AWS_ENDPOINT_URL_ECS; else `quorate dev`]
     #[arg(long, global = true, value_name = "URL", help_heading = "Access")]
     endpoint_url: Option<String>,
     /// Region in the signature [env: AWS_REGION; else us-east-1]
@@ -54,11 +54,11 @@ impl Access {
 
     fn config(&self, variable: impl Fn(&str) -> Option<String>) -> Result<ClientConfig, Failure> {
         let set = |name: &str| variable(name).filter(|value| !value.is_empty());
+        let of_aws = set("AWS_ENDPOINT_URL_ECS").or_else(|| set("AWS_ENDPOINT_URL"));
         let endpoint = self
             .endpoint_url
             .clone()
-            .or_else(|| set("AWS_ENDPOINT_URL_ECS"))
-            .or_else(|| set("AWS_ENDPOINT_URL"));
+            .or_else(|| combined(of_aws, set("QUORATE_ENDPOINTS")));
         // A key pair without an endpoint of ours is most likely meant for AWS: it is not shown to `quorate dev`.
         let key = |name| if endpoint.is_some() { set(name) } else { None };
         let (access_key_id, secret_access_key, session_token) =
@@ -90,6 +90,19 @@ impl Access {
                 .map_or(DEFAULT_TIMEOUT, Duration::from_secs),
         })
     }
+}
+
+/// AWS tools take one endpoint. Ours add the other nodes of `all`, unless it lacks that endpoint and so belongs to another cluster.
+fn combined(one: Option<String>, all: Option<String>) -> Option<String> {
+    let (Some(first), Some(list)) = (&one, &all) else {
+        return one.or(all);
+    };
+    let mut list: Vec<&str> = list.split(',').map(str::trim).collect();
+    let Some(place) = list.iter().position(|other| other == first) else {
+        return one;
+    };
+    list.rotate_left(place);
+    Some(list.join(","))
 }
 
 fn half_a_pair(missing: &str) -> Failure {
@@ -160,6 +173,16 @@ mod tests {
             (config.access_key_id.as_str(), config.region.as_str()),
             ("AKREAL", "eu-west-1")
         );
+    }
+
+    #[test]
+    fn the_list_of_nodes_counts_only_for_its_own_cluster() {
+        let all = ("QUORATE_ENDPOINTS", "http://a:1, http://b:2");
+        let with =
+            |one| config(&Access::default(), &[all, ("AWS_ENDPOINT_URL_ECS", one)]).endpoints;
+        assert_eq!(with(""), ["http://a:1", "http://b:2"]);
+        assert_eq!(with("http://b:2"), ["http://b:2", "http://a:1"]);
+        assert_eq!(with("http://c:3"), ["http://c:3"]);
     }
 
     #[test]

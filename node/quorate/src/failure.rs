@@ -111,7 +111,7 @@ fn judge(error: &ClientError) -> (Exit, Option<&'static str>) {
         ClientError::Exception { status: 403, .. } => (
             Exit::NotAuthorised,
             Some(
-                "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; for `quorate dev`: eval \"$(quorate env)\"",
+                "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to a key of this cluster; for `quorate dev`: eval \"$(quorate env)\"",
             ),
         ),
         ClientError::Exception { code, message, .. } => match code.as_str() {
@@ -151,13 +151,13 @@ fn judge(error: &ClientError) -> (Exit, Option<&'static str>) {
         ClientError::Unreachable { .. } => (
             Exit::Unreachable,
             Some(
-                "start a cluster with `quorate dev`, or set AWS_ENDPOINT_URL_ECS or --endpoint-url",
+                "check that a node runs there and that the port is its API port (6570), not its peer port (6571). --endpoint-url or QUORATE_ENDPOINTS names the nodes; without them, the addresses are those of `quorate dev`",
             ),
         ),
         ClientError::Timeout { .. } | ClientError::Interrupted { .. } => (
             Exit::Unreachable,
             Some(
-                "`quorate node ls` shows which nodes answer; look at the state before repeating the call",
+                "check that the port is an API port (6570), not a peer port (6571). `quorate node ls` shows which nodes answer; look at the state before repeating the call",
             ),
         ),
         ClientError::Malformed { .. } => (

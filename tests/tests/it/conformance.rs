@@ -124,7 +124,7 @@ fn does_the_main_job(output: &Output) {
 #[tokio::test]
 async fn ecs_deploy_deploys_scales_runs_and_rolls_back_on_a_follower() {
     let cluster = TestCluster::start(|options| {
-        options.node_arguments = vec!["--healthy-after=3s".to_owned()]
+        options.node_arguments = vec!["--healthy-after=3s".to_owned()];
     })
     .await;
     let judge = before_a_follower(&cluster).await;

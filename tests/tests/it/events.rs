@@ -169,7 +169,7 @@ async fn a_reader_misses_nothing_when_its_node_is_killed() {
 #[tokio::test]
 async fn a_service_tells_its_deployment_and_its_rest() {
     let cluster = TestCluster::start(|options| {
-        options.node_arguments = vec!["--healthy-after=3s".to_owned()]
+        options.node_arguments = vec!["--healthy-after=3s".to_owned()];
     })
     .await;
     let any = cluster.any();

@@ -16,7 +16,7 @@ const TASKS: usize = 4;
 #[tokio::test]
 async fn why_names_the_winner_and_plan_foretells_the_drain() {
     let cluster = TestCluster::start(|options| {
-        options.node_arguments = vec!["--healthy-after=3s".to_owned()]
+        options.node_arguments = vec!["--healthy-after=3s".to_owned()];
     })
     .await;
     let any = cluster.any();

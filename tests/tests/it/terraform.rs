@@ -42,7 +42,7 @@ fn tofu(judge: &Judge, folder: &Path, stage: u8, arguments: &[&str]) {
 #[tokio::test]
 async fn a_stack_is_applied_updated_imported_and_destroyed() {
     let cluster = TestCluster::start(|options| {
-        options.node_arguments = vec!["--healthy-after=2s".to_owned()]
+        options.node_arguments = vec!["--healthy-after=2s".to_owned()];
     })
     .await;
     let judge = Judge::before(&cluster, &cluster.followers().await[0]);

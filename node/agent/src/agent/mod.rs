@@ -147,6 +147,7 @@ impl<R: Runtime> Agent<R> {
             .observed
             .among(&touched)
             .filter(|(id, task)| task.ended && !self.released.contains(id));
+        let ended = ended.filter(|_| self.runtime_error.borrow().is_none());
         for task in ended.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.released.insert(task);
             self.release(task, Release::Ended);
@@ -336,6 +337,8 @@ impl<R: Runtime> Agent<R> {
             Done::Signalled(_, Ok(())) | Done::Released(_, Ok(())) => {}
             Done::Released(task, Err(error)) => {
                 warn!(%task, error = &error as &dyn std::error::Error, "task resources not removed");
+                // Tried again with the next tick.
+                self.released.remove(&task);
             }
             Done::Removed(key, result) => {
                 self.removed_at = Some(now);
@@ -384,7 +387,17 @@ impl<R: Runtime> Agent<R> {
         for key in self.observed.absorb(listing, began, self.clock.wall_ms()) {
             let container = self.observed.container(&key);
             if let Some(health) = container.and_then(|container| container.health.as_ref()) {
-                info!(container = %key, health = health.status.as_str(), output = %health.output, "checked");
+                // A check may print a secret of its container.
+                let spec = self
+                    .assigned
+                    .task(&key.task)
+                    .and_then(|task| task.containers.get(&key.container));
+                let output = if spec.is_some_and(|spec| !spec.options.has_secrets()) {
+                    &health.output[..]
+                } else {
+                    ""
+                };
+                info!(container = %key, health = health.status.as_str(), %output, "checked");
             }
         }
     }

@@ -9,6 +9,9 @@ use crate::assigned::AssignedTask;
 use crate::runtime::options::{Condition, Dependency};
 use crate::runtime::{ContainerSpec, HealthStatus, TaskId};
 
+/// How long an unhealthy container without a `startTimeout` is waited for.
+const UNHEALTHY_TIMEOUT_S: u64 = 180;
+
 /// Whether the dependencies of a container are met.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Readiness {
@@ -49,7 +52,12 @@ fn of_dependency(
     let Some(other) = seen.containers.get(&dependency.container_name) else {
         return Readiness::Waiting;
     };
-    let timeout_s = spec.options.start_timeout;
+    let is_failing = dependency.condition == Condition::Healthy
+        && other.health_status() == HealthStatus::Unhealthy;
+    let timeout_s = match spec.options.start_timeout {
+        0 if is_failing => UNHEALTHY_TIMEOUT_S,
+        stated => stated,
+    };
     match (dependency.condition, other.exit()) {
         (_, Some(exit)) if exit.never_started => {
             Readiness::Never(format!("did not start: {}", exit.reason))

@@ -121,6 +121,22 @@ fn a_dependency_that_fails_or_times_out_fails_the_task() {
 }
 
 #[test]
+fn an_unhealthy_dependency_is_not_waited_for_forever() {
+    let app = json!({"dependsOn": [{"containerName": "db", "condition": "HEALTHY"}]});
+    let task = assignment("a", &[("app", app), ("db", json!({}))]);
+    let after = |status, seconds| {
+        let mut db = sighting(&task, "db", Seen::Running);
+        db.health = Some(Health::new(status, b""));
+        decide(&task, vec![db], seconds).0
+    };
+    assert!(
+        after(HealthStatus::Unhealthy, 179).is_empty()
+            && after(HealthStatus::Unknown, 600).is_empty()
+    );
+    assert_eq!(after(HealthStatus::Unhealthy, 180), ["stop db"]);
+}
+
+#[test]
 fn containers_stop_in_reverse_order() {
     let task = wire::Assignment {
         stop: true,

@@ -45,7 +45,13 @@ pub(crate) fn run(args: &EnvArgs) -> Result<(), Failure> {
         Shell::Auto => Shell::Sh,
         chosen => chosen,
     };
-    print(&rendered(shell, &variables(&endpoint)))
+    let mut variables = variables(&endpoint).to_vec();
+    if args.endpoint.is_none() {
+        let nodes = (1..=args.node.max(defaults::NODES))
+            .map(|node| defaults::endpoint(args.base_port, node));
+        variables.push(("QUORATE_ENDPOINTS", nodes.collect::<Vec<_>>().join(",")));
+    }
+    print(&rendered(shell, &variables))
 }
 
 /// Only names of services we answer: the bare `AWS_ENDPOINT_URL` would send the user's S3 calls here as well.

@@ -196,6 +196,9 @@ pub(crate) async fn describe_all(client: &Client, cluster: &str) -> Result<Value
 
 fn instances_table(answer: &Value) -> String {
     let row = |instance: &Value| {
+        let address = list(instance, "/attributes")
+            .iter()
+            .find(|one| one["name"] == "quorate.address");
         let connected = if instance["agentConnected"] == json!(true) {
             "yes"
         } else {
@@ -209,6 +212,7 @@ fn instances_table(answer: &Value) -> String {
             free_of(instance, "MEMORY"),
             text(instance, "/runningTasksCount"),
             text(instance, "/pendingTasksCount"),
+            address.map_or_else(String::new, |one| text(one, "/value")),
         ]
     };
     let heads = [
@@ -219,6 +223,7 @@ fn instances_table(answer: &Value) -> String {
         "MEMORY FREE",
         "RUNNING",
         "PENDING",
+        "ADDRESS",
     ];
     table(&heads, list(answer, "/containerInstances").iter().map(row))
 }
@@ -248,12 +253,13 @@ mod tests {
         let answer = json!({"containerInstances": [{
             "containerInstanceArn": "arn:aws:ecs:us-east-1:000000000000:container-instance/default/mi-0123456789abcdef0",
             "status": "ACTIVE", "agentConnected": false, "runningTasksCount": 2, "pendingTasksCount": 0,
+            "attributes": [{"name": "quorate.address", "value": "10.0.0.4"}],
             "remainingResources": [resource("CPU", 1536), resource("MEMORY", 900)],
             "registeredResources": [resource("CPU", 2048), resource("MEMORY", 1000)],
         }], "failures": []});
         let expected = "\
-INSTANCE              STATUS  CONNECTED  CPU FREE   MEMORY FREE  RUNNING  PENDING
-mi-0123456789abcdef0  ACTIVE  no         1536/2048  900/1000     2        0
+INSTANCE              STATUS  CONNECTED  CPU FREE   MEMORY FREE  RUNNING  PENDING  ADDRESS
+mi-0123456789abcdef0  ACTIVE  no         1536/2048  900/1000     2        0        10.0.0.4
 ";
         assert_eq!(instances_table(&answer), expected);
         assert_eq!(tasks_left(&answer), 2);

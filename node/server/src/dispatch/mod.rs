@@ -7,6 +7,7 @@ mod assignment;
 mod conversation;
 mod enrol;
 mod owed;
+mod redaction;
 mod registration;
 mod report;
 mod requests;

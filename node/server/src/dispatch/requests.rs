@@ -94,7 +94,7 @@ fn secrets(
         features.ok_or_else(|| Failure::Permanent("the task has no such container".into()))?;
     let resolve =
         |reference: &String| match resolve_secret(state, &desk.realm, &desk.keychain, reference) {
-            Ok(value) => Ok((reference.clone(), value)),
+            Ok((value, _)) => Ok((reference.clone(), value)),
             Err(error) => Err(Failure::Permanent(format!(
                 "unable to retrieve secret {reference}: {error}"
             ))),
@@ -199,46 +199,3 @@ async fn commit(desk: &Desk, command: Command) -> Result<(), Failure> {
     let applied = super::enrol::catch_up(desk, settled.index, deadline).await;
     applied.map_err(|refused| Failure::Transient(refused.message))
 }
-
-/// Replaces the values of the task's secrets in what its containers printed, before that text enters the log.
-pub(super) fn redact(desk: &Desk, seen: &mut quorate_core::command::TaskObserved) {
-    let texts = seen
-        .containers
-        .iter_mut()
-        .flat_map(|one| [&mut one.last_output, &mut one.reason]);
-    let mut texts: Vec<&mut String> = texts
-        .chain([&mut seen.reason])
-        .filter(|text| !text.is_empty())
-        .collect();
-    if texts.is_empty() {
-        return;
-    }
-    let state = desk.consensus.state();
-    let Some(definition) = state
-        .task(&seen.task)
-        .and_then(|task| state.definition(&task.definition))
-    else {
-        return;
-    };
-    let references = definition
-        .features()
-        .containers
-        .iter()
-        .flat_map(|one| &one.secrets);
-    for value in
-        references.filter_map(|one| resolve_secret(&state, &desk.realm, &desk.keychain, one).ok())
-    {
-        // Output is cut to its last lines, so each line of a value is matched by itself. Very short ones would match ordinary text.
-        for line in value
-            .lines()
-            .map(str::trim)
-            .filter(|line| line.len() >= REDACTED.len())
-        {
-            texts
-                .iter_mut()
-                .for_each(|text| **text = text.replace(line, REDACTED));
-        }
-    }
-}
-
-const REDACTED: &str = "****";

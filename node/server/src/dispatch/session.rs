@@ -412,7 +412,7 @@ impl Reports {
             .into_iter()
             .filter_map(report::parse_or_salvage)
         {
-            requests::redact(desk, &mut observed);
+            super::redaction::redact(desk, &mut observed);
             self.waiting.push(observed);
         }
         self.newest = report.seq;

@@ -10,13 +10,13 @@ use crate::keychain::Keychain;
 const REFERENCE: &str = "/aws/reference/secretsmanager/";
 
 /// The value of a Secrets Manager ARN with an optional `:json-key:version-stage:version-id`, or of a parameter's name or ARN.
-/// A name that no parameter has is looked up in Secrets Manager.
+/// A name that no parameter has is looked up in Secrets Manager. With the value comes the time of its last change.
 pub(crate) fn resolve(
     state: &State,
     realm: &Realm,
     keychain: &Keychain,
     reference: &str,
-) -> Result<String, Exception> {
+) -> Result<(String, quorate_core::Millis), Exception> {
     if reference.split(':').nth(2) == Some("secretsmanager") && reference.starts_with("arn:") {
         return secrets::resolve(state, realm, keychain, reference);
     }

@@ -41,7 +41,7 @@ async fn each_source_of_credentials_opens_a_private_registry() {
     let registry = Registry::start().await;
     registry.publish(1);
     let mut cluster = docker_cluster(|options| {
-        options.agent_arguments = words(&["--image-pull-behavior", "always"])
+        options.agent_arguments = words(&["--image-pull-behavior", "always"]);
     })
     .await;
     let ecs = cluster.any();

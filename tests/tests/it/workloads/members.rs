@@ -211,7 +211,9 @@ async fn environment_files_come_from_the_agents_s3_endpoint() {
             let mut request = [0; 4096];
             let length = stream.read(&mut request).await.expect("a request");
             let answer = match request[..length].starts_with(b"GET /config/app.env") {
-                true => "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n# a comment\nA=file\nB=file\n",
+                true => {
+                    "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n# a comment\nA=file\nB=file\nAWS_REGION=eu-west-1\n"
+                }
                 false => "HTTP/1.1 404 Not Found\r\nConnection: close\r\n\r\n",
             };
             stream
@@ -230,7 +232,10 @@ async fn environment_files_come_from_the_agents_s3_endpoint() {
         json!({"containerDefinitions": [container("app", IDLE, members)]})
     };
     let task = running(&cluster.any(), definition("app.env")).await;
-    assert_eq!(exec(&task, "app", "echo $A $B"), "file own");
+    assert_eq!(
+        exec(&task, "app", "echo $A $B $AWS_REGION"),
+        "file own eu-west-1"
+    );
     let reason = text(&stopped(&cluster.any(), definition("missing.env")).await["stoppedReason"]);
     assert!(
         reason.contains("ResourceInitializationError") && reason.contains("missing.env"),
@@ -244,7 +249,7 @@ async fn firelens_sends_output_to_the_routers_socket() {
     let router = container(
         "router",
         IDLE,
-        json!({"firelensConfiguration": {"type": "fluentbit"}}),
+        json!({"firelensConfiguration": {"type": "fluentbit"}, "logConfiguration": {"logDriver": "awsfirelens"}}),
     );
     let routed =
         json!({"logConfiguration": {"logDriver": "awsfirelens", "options": {"Name": "stdout"}}});
@@ -262,6 +267,12 @@ async fn firelens_sends_output_to_the_routers_socket() {
     assert!(
         configuration.contains("Name stdout") && configuration.contains("Match app-firelens*"),
         "{configuration}"
+    );
+
+    assert!(configuration.contains("Port 8877"), "{configuration}");
+    assert_eq!(
+        exec(&task, "app", "echo $FLUENT_HOST"),
+        exec(&task, "router", "hostname -i")
     );
 
     // The test listens where Fluent Bit would.

@@ -59,3 +59,39 @@ async fn secrets_arrive_as_variables_and_files_and_a_missing_one_is_named() {
     assert_eq!(task["stopCode"], "TaskFailedToStart");
     assert_eq!(set(&operator, "db", "again"), arn);
 }
+
+#[tokio::test]
+async fn a_secret_that_a_container_prints_is_not_kept() {
+    let cluster = docker_cluster(|_| {}).await;
+    let (ecs, operator) = (cluster.any(), Operator::of(&cluster));
+    set(&operator, "db", "first-value");
+    let secrets = json!({"secrets": [{"name": "DB", "valueFrom": "db"}]});
+    let script = "trap 'echo login $DB failed; exit 1' TERM; while :; do sleep 1 & wait $!; done";
+    let definition = json!({"containerDefinitions": [container("app", script, secrets)]});
+    for (is_rotated, expected) in [(false, "login **** failed"), (true, "not kept")] {
+        let task = text(&running(&ecs, definition.clone()).await["taskArn"]);
+        if is_rotated {
+            set(&operator, "db", "second-value");
+        }
+        ecs.stop(std::slice::from_ref(&task)).await;
+        let described = operator.ok(&["task", "describe", &task]);
+        assert!(
+            described.contains(expected) && !described.contains("first-value"),
+            "{described}"
+        );
+    }
+    let mut shared = definition["containerDefinitions"][0].clone();
+    shared["secrets"][0]["name"] = json!("/db");
+    let reader = container(
+        "reader",
+        IDLE,
+        json!({"volumesFrom": [{"sourceContainer": "app"}]}),
+    );
+    let refused = ecs
+        .refused(
+            "RegisterTaskDefinition",
+            json!({"family": "test", "containerDefinitions": [shared, reader]}),
+        )
+        .await;
+    assert!(refused.1.contains("secret files"), "{refused:?}");
+}

@@ -28,7 +28,7 @@ async fn every_kind_of_volume_is_mounted_and_task_volumes_go_with_the_task() {
         .expect("a file can be written");
     let setting = format!("fs-1={}", efs.path().display());
     let cluster = docker_cluster(|options| {
-        options.agent_arguments = words(&["--efs", &setting, "--cleanup-wait", "1s"])
+        options.agent_arguments = words(&["--efs", &setting, "--cleanup-wait", "1s"]);
     })
     .await;
     let ecs = cluster.any();
@@ -101,7 +101,7 @@ async fn every_kind_of_volume_is_mounted_and_task_volumes_go_with_the_task() {
 async fn a_service_waits_for_the_instance_of_its_sticky_volume_until_that_is_released() {
     let volume = SharedVolume::new();
     let mut cluster = docker_cluster(|options| {
-        (options.agents, options.lost_after) = (2, Duration::from_secs(5))
+        (options.agents, options.lost_after) = (2, Duration::from_secs(5));
     })
     .await;
     let (ecs, operator) = (cluster.any(), Operator::of(&cluster));

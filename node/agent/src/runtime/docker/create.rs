@@ -126,19 +126,10 @@ fn host_config(spec: &ContainerSpec, prepared: Prepared) -> HostConfig {
         "task" => Some(format!("container:{}", network::name(&spec.tag.key.task))),
         other => non_blank(other),
     };
-    let router = spec.task.firelens.as_ref().filter(|_| {
-        options.uses_firelens()
-            && spec.network == NetworkMode::Bridge
-            && !options.disable_networking
+    let links = options.links.iter().map(|link| {
+        let (name, alias) = link.split_once(':').unwrap_or((link, link));
+        format!("{}:{alias}", sibling(name))
     });
-    let links = options
-        .links
-        .iter()
-        .chain(router.map(|one| &one.router))
-        .map(|link| {
-            let (name, alias) = link.split_once(':').unwrap_or((link, link));
-            format!("{}:{alias}", sibling(name))
-        });
     let volumes_from = options.volumes_from.iter().map(|from| {
         format!(
             "{}:{}",

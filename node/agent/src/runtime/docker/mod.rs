@@ -55,6 +55,9 @@ const EVENTS: [&str; 3] = ["die", "destroy", "health_status"];
 /// Containers that are made and started at the same time. The engine starts no more of them in a second when it is asked for all at once, but the first
 /// then runs about when the last does.
 const STARTS_AT_ONCE: u32 = 4;
+/// Time for a volume driver or a network file system to provide a container's volumes.
+const PREPARE_WAIT: Duration = Duration::from_secs(180);
+
 /// Pause before events are asked for again after the engine went away.
 const EVENTS_AGAIN: Duration = Duration::from_secs(1);
 /// What every engine applies.
@@ -148,20 +151,31 @@ impl Docker {
                     .push(volumes::bind(&directory, firelens::SOCKET_DIRECTORY, false));
             }
         }
-        if let Some(driver) = self
-            .cgroups
-            .filter(|_| setup.cpu_units > 0 || setup.memory_mib > 0)
-        {
-            self.task_files.create_directory(key.task).map_err(cannot)?;
-            driver.create(key.task, setup).await.map_err(cannot)?;
-            prepared.cgroup_parent = Some(driver.parent(key.task));
-        }
+        prepared.cgroup_parent = self.create_cgroup(spec).await.map_err(cannot)?;
         Ok(prepared)
     }
 
+    /// The task's cgroup, if it needs one and can have one. Idempotent.
+    async fn create_cgroup(&self, spec: &ContainerSpec) -> std::io::Result<Option<String>> {
+        let (task, setup) = (spec.tag.key.task, &spec.task);
+        let Some(driver) = self
+            .cgroups
+            .filter(|_| setup.cpu_units > 0 || setup.memory_mib > 0)
+        else {
+            return Ok(None);
+        };
+        self.task_files.create_directory(task)?;
+        driver.create(task, setup).await?;
+        Ok(Some(driver.parent(task)))
+    }
+
     /// Makes the container, or finds it: true if it has been started before.
-    async fn create(&self, spec: &ContainerSpec) -> Result<(String, bool), StartError> {
-        let body = create::body(spec, self.prepare(spec).await?);
+    async fn create(
+        &self,
+        spec: &ContainerSpec,
+        prepared: Prepared,
+    ) -> Result<(String, bool), StartError> {
+        let body = create::body(spec, prepared);
         let name = container_name(&spec.tag.key);
         let options = CreateContainerOptionsBuilder::default().name(&name).build();
         let made = Box::pin(self.engine.create_container(Some(options), body)).await;
@@ -253,12 +267,21 @@ impl Runtime for Docker {
         spec: &ContainerSpec,
         cancel: &CancellationToken,
     ) -> Result<Started, StartError> {
+        // Before its turn, because a network file system may hang and must not hold up other tasks.
+        let prepared = cancel
+            .run_until_cancelled(Box::pin(timeout(PREPARE_WAIT, self.prepare(spec))))
+            .await;
+        let prepared = prepared.ok_or(StartError::Cancelled)?.map_err(|_| {
+            StartError::CannotInitialize(format!(
+                "its volumes were not ready after {PREPARE_WAIT:?}"
+            ))
+        })??;
         let turn = cancel.run_until_cancelled(self.starts.acquire()).await;
         let _turn = turn
             .ok_or(StartError::Cancelled)?
             .expect("nobody closes the starts");
         self.share(spec).await?;
-        let (runtime_id, has_been_started) = self.create(spec).await?;
+        let (runtime_id, has_been_started) = self.create(spec, prepared).await?;
         if !has_been_started
             && let Err(error) = self.engine.start_container(&runtime_id, None).await
         {
@@ -326,6 +349,9 @@ impl Runtime for Docker {
 
     async fn restart(&self, spec: &ContainerSpec) -> Result<Option<Started>, StartError> {
         let cannot = |error| StartError::CannotStart(text(&error));
+        // After a reboot it is gone, and the engine would create it without limits.
+        let cgroup = self.create_cgroup(spec).await;
+        cgroup.map_err(|error| StartError::CannotStart(error.to_string()))?;
         self.share(spec).await?;
         let found = self
             .engine

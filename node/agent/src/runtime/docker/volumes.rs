@@ -62,8 +62,8 @@ impl Docker {
         }
         if let Some(path) = non_blank(&volume.host.source_path) {
             // As in ECS, a path that does not exist becomes a directory. If that fails, the engine says what is missing.
-            if Path::new(&path).is_absolute() && !Path::new(&path).exists() {
-                let _ = std::fs::create_dir_all(&path);
+            if Path::new(&path).is_absolute() {
+                let _ = tokio::fs::create_dir_all(&path).await;
             }
             return Ok((MountType::BIND, path));
         }

@@ -191,7 +191,10 @@ fn check_order(containers: &[Container]) -> Result<(), DefinitionError> {
                 .filter_map(|from| from.source_container.as_deref());
             let is_routed = container.log_configuration["logDriver"] == "awsfirelens";
             let routers = containers.iter().filter(|one| {
-                is_routed && !one.firelens_configuration.is_null() && one.name != container.name
+                is_routed
+                    && !one.firelens_configuration.is_null()
+                    && one.depends_on.is_empty()
+                    && one.name != container.name
             });
             let others = others
                 .map(|other| other.container_name.as_str())

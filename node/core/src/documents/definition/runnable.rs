@@ -24,6 +24,7 @@ pub(super) fn check(
         .iter()
         .try_for_each(check_volume)
         .and_then(|()| check_firelens(containers))
+        .and_then(|()| check_secret_files(containers))
         .and_then(|()| check_ports(spec, features))
         .map_err(DefinitionError::Task)
 }
@@ -134,6 +135,29 @@ fn check_volume(volume: &Value) -> Result<(), String> {
     Ok(())
 }
 
+/// `volumesFrom` takes every mount of its source, so it would hand secret files to a container that did not ask for them.
+fn check_secret_files(containers: &[Value]) -> Result<(), String> {
+    let is_file = |secret: &Value| {
+        secret["name"]
+            .as_str()
+            .is_some_and(|name| name.starts_with('/'))
+    };
+    let has_files = |name: &&Value| {
+        containers
+            .iter()
+            .any(|one| one["name"] == **name && items(one.get("secrets")).iter().any(is_file))
+    };
+    let sources = containers
+        .iter()
+        .flat_map(|one| items(one.get("volumesFrom")));
+    match sources.map(|from| &from["sourceContainer"]).find(has_files) {
+        Some(name) => Err(format!(
+            "Container {name} has secret files and cannot be a source of 'volumesFrom'. Mount its volumes by name."
+        )),
+        None => Ok(()),
+    }
+}
+
 fn check_firelens(containers: &[Value]) -> Result<(), String> {
     let is_routed = |one: &Value| one["logConfiguration"]["logDriver"] == "awsfirelens";
     let routers: Vec<&Value> = containers
@@ -145,7 +169,6 @@ fn check_firelens(containers: &[Value]) -> Result<(), String> {
             Err("When the awsfirelens log driver is specified, one container must have a firelensConfiguration.".into())
         }
         [_, _, ..] => Err("Only one container can have a firelensConfiguration.".into()),
-        [router] if is_routed(router) => Err("The FireLens container cannot use the awsfirelens log driver.".into()),
         _ => Ok(()),
     }
 }

@@ -55,7 +55,12 @@ pub(super) fn secrets(
     })
 }
 
-/// Values match as prefixes, and `!` negates one. `description` and `all` ignore case.
+fn words(text: &str) -> impl Iterator<Item = String> {
+    let words = text.split(|character: char| !character.is_alphanumeric());
+    words.filter(|word| !word.is_empty()).map(str::to_lowercase)
+}
+
+/// Values match as prefixes, and `!` negates one. `description` and `all` ignore case, and `all` matches word by word.
 fn passes(secret: &Record<Secret>, filter: &Filter) -> bool {
     let key = filter.key.as_deref().unwrap_or("all");
     let tags = secret.tags.iter().flat_map(|tag| {
@@ -78,7 +83,8 @@ fn passes(secret: &Record<Secret>, filter: &Filter) -> bool {
             .iter()
             .filter(|(field, _)| key == "all" || key == *field);
         texts.any(|(_, text)| match key {
-            "all" | "description" => text.to_lowercase().starts_with(&prefix.to_lowercase()),
+            "all" => words(prefix).all(|wanted| words(text).any(|word| word.starts_with(&wanted))),
+            "description" => text.to_lowercase().starts_with(&prefix.to_lowercase()),
             _ => text.starts_with(prefix),
         })
     };

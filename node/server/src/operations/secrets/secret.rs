@@ -169,7 +169,17 @@ pub(super) fn delete(
             "The RecoveryWindowInDays value must be between 7 and 30 days (inclusive).",
         ));
     }
-    let mut secret = Record::find(scene.state, scene.realm, &request.secret_id)?;
+    let mut secret = match Record::find(scene.state, scene.realm, &request.secret_id) {
+        // As at AWS, a forced deletion is idempotent.
+        Err(_) if is_forced => {
+            return Ok(DeleteSecretResponse {
+                arn: None,
+                name: None,
+                deletion_date: Some(scene.now.as_epoch_seconds()),
+            });
+        }
+        found => found?,
+    };
     let at = if is_forced {
         changes.delete(&secret);
         scene.now

@@ -264,7 +264,7 @@ pub(in crate::operations) fn resolve(
     realm: &Realm,
     keychain: &Keychain,
     reference: &str,
-) -> Result<String, Exception> {
+) -> Result<(String, quorate_core::Millis), Exception> {
     let fields: Vec<&str> = reference.split(':').collect();
     let (id, options) =
         fields.split_at(
@@ -291,13 +291,13 @@ pub(in crate::operations) fn resolve(
         ));
     }
     let Some(key) = option(0) else {
-        return Ok(value.text);
+        return Ok((value.text, secret.data.changed_at));
     };
     // The parser's own error could quote the value.
     let object: Value = serde_json::from_str(&value.text).unwrap_or_default();
     match object.get(key) {
-        Some(Value::String(text)) => Ok(text.clone()),
-        Some(other) => Ok(other.to_string()),
+        Some(Value::String(text)) => Ok((text.clone(), secret.data.changed_at)),
+        Some(other) => Ok((other.to_string(), secret.data.changed_at)),
         None => Err(not_found(format!(
             "The secret did not contain json key {key}"
         ))),

@@ -74,6 +74,18 @@ pub(super) fn by_path(
     }
     let filters = &request.parameter_filters;
     check(filters)?;
+    if let Some(other) = filters
+        .iter()
+        .find(|one| !matches!(one.key.as_str(), "Type" | "KeyId" | "Label"))
+    {
+        return Err(error(
+            "InvalidFilterKey",
+            format!(
+                "The key {} is not valid here. Use Type, KeyId or Label.",
+                other.key
+            ),
+        ));
+    }
     let prefix = prefix_of(&request.path);
     let all = Stored::list(scene.state, &prefix)
         .filter(|one| is_below(one, &request.path, request.recursive == Some(true)))
@@ -176,6 +188,7 @@ fn check(filters: &[ParameterStringFilter]) -> Result<(), Exception> {
 /// A filter without values asks only that the key is present.
 fn passes(parameter: &Stored, filter: &ParameterStringFilter) -> bool {
     let (details, option) = (&parameter.data.details, filter.option.as_deref());
+    let path = format!("/{}", parameter.id());
     let texts: Vec<&str> = match filter.key.as_str() {
         "Path" => {
             return filter
@@ -183,7 +196,7 @@ fn passes(parameter: &Stored, filter: &ParameterStringFilter) -> bool {
                 .iter()
                 .any(|path| is_below(parameter, path, option == Some("Recursive")));
         }
-        "Name" => vec![&parameter.data.name, parameter.id()],
+        "Name" => vec![&path, parameter.id()],
         "Type" => vec![&details.kind],
         "Tier" => vec![&details.tier],
         "DataType" => vec![&details.data_type],

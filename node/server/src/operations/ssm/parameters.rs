@@ -20,6 +20,8 @@ const ADVANCED_MAX_BYTES: usize = 8192;
 /// Parameter Store: levels of a name, and labels of one version.
 const LEVELS_MAX: usize = 15;
 const LABELS_MAX: usize = 10;
+/// Parameter Store: characters of a name.
+const NAME_MAX: usize = 1011;
 /// Bounds the memory and time that a caller's `AllowedPattern` can take.
 const PATTERN_MAX_BYTES: usize = 1 << 20;
 
@@ -37,6 +39,15 @@ pub(super) fn put(
     refuse_members(&[("Policies", has_policies)])?;
     let name = request.name.trim();
     check_name(name)?;
+    let data_type = request.data_type.as_deref().unwrap_or_default();
+    if !matches!(
+        data_type,
+        "" | "text" | "aws:ec2:image" | "aws:ssm:integration"
+    ) {
+        return Err(invalid(
+            "DataType must be text, aws:ec2:image or aws:ssm:integration.",
+        ));
+    }
     let overwrites = request.overwrite == Some(true);
     if overwrites && !request.tags.is_empty() {
         return Err(invalid(
@@ -105,6 +116,11 @@ fn check_name(name: &str) -> Result<(), Exception> {
         return Err(invalid(
             "Parameter name: can contain only letters, numbers and the symbols . - _ between slashes.",
         ));
+    }
+    if name.len() > NAME_MAX {
+        return Err(invalid(format!(
+            "A parameter name can have at most {NAME_MAX} characters."
+        )));
     }
     if id == name && name.contains('/') {
         return Err(invalid("Parameter name must be a fully qualified name."));
@@ -249,9 +265,10 @@ pub(in crate::operations) fn resolve(
     realm: &Realm,
     keychain: &Keychain,
     reference: &str,
-) -> Result<String, Exception> {
+) -> Result<(String, quorate_core::Millis), Exception> {
     let (parameter, number, _) = Stored::select(state, realm, reference)?;
-    Ok(parameter.value(state, keychain, number, true)?.1)
+    let (details, value) = parameter.value(state, keychain, number, true)?;
+    Ok((value, details.modified_at))
 }
 
 pub(super) fn delete(

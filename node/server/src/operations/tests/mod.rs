@@ -167,7 +167,7 @@ impl Desk {
 
     /// What a task gets for a `valueFrom`.
     pub(super) fn secret(&self, reference: &str) -> Result<String, Exception> {
-        resolve_secret(&self.state, &self.realm, &self.keychain, reference)
+        resolve_secret(&self.state, &self.realm, &self.keychain, reference).map(|(value, _)| value)
     }
 
     /// The state as a snapshot, which must read back as the same state.

@@ -1,0 +1,84 @@
+//! Keeps the values of a task's secrets out of what its containers printed, before that text enters the log.
+
+use quorate_core::command::TaskObserved;
+
+use super::Desk;
+use crate::operations::resolve_secret;
+
+const REDACTED: &str = "****";
+const WITHHELD: &str = "(not kept: a secret of this task was changed or deleted, so its old value cannot be removed from the output)";
+
+pub(super) fn redact(desk: &Desk, seen: &mut TaskObserved) {
+    let has_text = seen
+        .containers
+        .iter()
+        .any(|one| !one.last_output.is_empty() || !one.reason.is_empty());
+    if !has_text && seen.reason.is_empty() {
+        return;
+    }
+    let state = desk.consensus.state();
+    let task = state.task(&seen.task);
+    let Some((task, definition)) =
+        task.and_then(|task| Some((task, state.definition(&task.definition)?)))
+    else {
+        return;
+    };
+    for reference in definition
+        .features()
+        .containers
+        .iter()
+        .flat_map(|one| &one.secrets)
+    {
+        let resolved = resolve_secret(&state, &desk.realm, &desk.keychain, reference).ok();
+        let is_unchanged = resolved
+            .as_ref()
+            .is_some_and(|(_, changed_at)| *changed_at <= task.created_at);
+        let value = resolved.map(|(value, _)| value).unwrap_or_default();
+        seen.reason = without(&seen.reason, &value);
+        for container in &mut seen.containers {
+            container.reason = without(&container.reason, &value);
+            container.last_output = match is_unchanged || container.last_output.is_empty() {
+                true => without(without_cut_start(&container.last_output, &value), &value),
+                false => WITHHELD.to_owned(),
+            };
+        }
+    }
+}
+
+/// Output is cut to its last lines, so each line of a value is matched by itself. Very short ones would match ordinary text.
+fn lines(value: &str) -> impl Iterator<Item = &str> {
+    value
+        .lines()
+        .map(str::trim)
+        .filter(|line| line.len() >= REDACTED.len())
+}
+
+fn without(text: &str, value: &str) -> String {
+    lines(value).fold(text.to_owned(), |text, line| text.replace(line, REDACTED))
+}
+
+/// Drops the end of a value from the start of output that was cut in the middle of it.
+fn without_cut_start<'a>(output: &'a str, value: &str) -> &'a str {
+    let ends = lines(value).flat_map(|line| line.char_indices().skip(1).map(|(at, _)| &line[at..]));
+    let mut ends = ends.filter(|end| end.len() >= REDACTED.len());
+    ends.find_map(|end| output.strip_prefix(end))
+        .unwrap_or(output)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_is_removed_line_by_line_and_where_it_was_cut() {
+        assert_eq!(
+            without("key: second line, a", "first line\nsecond line\na"),
+            "key: ****, a"
+        );
+        assert_eq!(
+            without_cut_start("ng-token failed", "a-long-token"),
+            " failed"
+        );
+        assert_eq!(without_cut_start("en route", "a-long-token"), "en route");
+    }
+}
