@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::state::KeyStatus;
-use quorate_core::{Policy, Realm};
+use quorate_core::{Policy, Realm, StateVersion, version};
 use quorate_proto::peer::relay_server::RelayServer;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
@@ -31,7 +31,7 @@ use self::relay::RelayService;
 use self::route::{Route, TRY_PAUSE, Tried, other_leader};
 use crate::consensus::{Consensus, Handshake, Leaderless};
 use crate::keychain::Keychain;
-use crate::operations::exception::Exception;
+use crate::operations::exception::{self, Exception};
 use crate::operations::{self, Caller, Kind, Operation, Operations, Request, Session};
 use crate::planner::Planner;
 
@@ -183,9 +183,34 @@ impl Gateway {
             Kind::Write => {
                 let room = self.writes.try_acquire();
                 let _room = room.map_err(|_| Exception::throttled())?;
+                self.check_all_nodes_know(operation, call).await?;
                 self.write(operation, call).await
             }
         }
+    }
+
+    /// Refuses a write that the first release does not know while a node runs it. As the leader it would leave the call unanswered.
+    async fn check_all_nodes_know(
+        &self,
+        operation: &Operation,
+        call: &Call,
+    ) -> Result<(), Exception> {
+        let is_known = [Service::Ecs, Service::Quorate].contains(&call.service)
+            && operation.name != "ReleaseVolume";
+        let refusal = || {
+            let why = version::admit(&self.consensus.state(), StateVersion::WORKLOADS).err();
+            why.filter(|why| !why.held_back_by.is_empty())
+        };
+        if is_known || refusal().is_none() {
+            return Ok(());
+        }
+        self.barrier(call.deadline).await?;
+        refusal().map_or(Ok(()), |why| {
+            Err(Exception::new(
+                exception::Kind::UnsupportedFeature,
+                why.to_string(),
+            ))
+        })
     }
 
     async fn here(&self, operation: &'static Operation, call: &Call) -> Result<Answer, Exception> {
