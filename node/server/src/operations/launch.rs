@@ -19,7 +19,8 @@ use super::render::{self, Failure};
 use super::strategy::{self, Item, LAUNCH_TYPE_DEFAULT, Launch};
 use super::tasks::TasksAnswer;
 use super::{
-    Intent, Outcome, Scene, clusters, definitions, instances, network, refusals, unsupported,
+    Intent, Outcome, Scene, clusters, definitions, instances, launch_volumes, network, refusals,
+    unsupported,
 };
 use crate::planner::{Place, RunAsk};
 
@@ -59,7 +60,7 @@ struct Wanted {
     #[serde(flatten)]
     placement: Wishes,
     network_configuration: Option<Value>,
-    volume_configurations: Vec<Value>,
+    volume_configurations: Option<Value>,
 }
 
 /// RunTask: as many tasks as asked for, wherever there is room.
@@ -209,10 +210,6 @@ impl Wanted {
                 self.launch_type.as_deref() == Some("MANAGED_INSTANCES"),
             ),
             (
-                "volumeConfigurations",
-                !self.volume_configurations.is_empty(),
-            ),
-            (
                 strategy::OTHER_PLATFORM,
                 !strategy::is_known_platform(&self.platform_version),
             ),
@@ -291,6 +288,7 @@ impl Wanted {
     ) -> Result<RunAsk, Exception> {
         unsupported::check_runnable(scene, definition)?;
         network::check(definition, self.network_configuration.as_ref())?;
+        launch_volumes::check(definition, self.volume_configurations.as_ref())?;
         let overrides = TaskOverrides::parse(&self.overrides, &definition.spec)?;
         if overrides.parsed.changes_meaning_between_releases() {
             unsupported::check_nodes(scene)?;

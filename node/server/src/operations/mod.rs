@@ -19,6 +19,7 @@ mod forecast;
 mod input;
 mod instances;
 mod launch;
+mod launch_volumes;
 mod members;
 pub mod model;
 mod network;

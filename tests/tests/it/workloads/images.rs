@@ -134,10 +134,20 @@ async fn failed_pulls_trip_the_circuit_breaker() {
 
 #[tokio::test]
 async fn a_pulled_image_is_removed_when_it_has_been_unused_for_long_enough() {
+    expect_image_removal("--image-cleanup-age", "1s").await;
+}
+
+/// Under disk pressure an image is kept for two minutes.
+#[tokio::test]
+async fn slow_a_pulled_image_is_removed_early_when_the_disk_is_too_full() {
+    expect_image_removal("--image-cleanup-disk-percent", "0").await;
+}
+
+async fn expect_image_removal(flag: &str, value: &str) {
     let registry = Registry::start().await;
     registry.publish(1);
     let mut cluster = docker_cluster(|options| {
-        options.agent_arguments = words(&["--image-cleanup-age", "1s", "--cleanup-wait", "1s"]);
+        options.agent_arguments = words(&[flag, value, "--cleanup-wait", "1s"]);
     })
     .await;
     restart_agent_with(
@@ -150,7 +160,7 @@ async fn a_pulled_image_is_removed_when_it_has_been_unused_for_long_enough() {
     let is_there = |image: &str| !run("docker", &["images", "--quiet", image]).is_empty();
     assert!(is_there(&registry.image()));
     ecs.stop(&[text(&task["taskArn"])]).await;
-    eventually("the image is removed", TASK_LIMIT, || async {
+    eventually("the image is removed", TASK_LIMIT * 5, || async {
         (!is_there(&registry.image())).then_some(())
     })
     .await;

@@ -349,3 +349,42 @@ async fn a_task_with_many_ports_is_run_and_reported() {
         Some(150)
     );
 }
+
+/// ECS's shortest `restartAttemptPeriod` is a minute.
+#[tokio::test]
+async fn slow_a_restart_policy_restarts_a_container_in_place() {
+    let cluster = docker_cluster(|_| {}).await;
+    let ecs = cluster.any();
+    let policy = json!({"restartPolicy": {"enabled": true, "restartAttemptPeriod": 60, "ignoredExitCodes": [3]}});
+    let script = |code| {
+        format!(
+            "if [ -e /tmp/ran ]; then touch /tmp/restarted; {IDLE}; fi; touch /tmp/ran; sleep 61; exit {code}"
+        )
+    };
+    let definition =
+        |code| json!({"containerDefinitions": [container("app", &script(code), policy.clone())]});
+    let (restarted, ignored) = (
+        running(&ecs, definition(1)).await,
+        running(&ecs, definition(3)).await,
+    );
+    let arns = [&restarted, &ignored].map(|task| text(&task["taskArn"]));
+    let tasks = eventually(
+        "the ignored code stops its task",
+        TASK_LIMIT * 3,
+        || async {
+            Some(ecs.describe_tasks(&arns).await)
+                .filter(|tasks| tasks[1]["lastStatus"] == "STOPPED")
+        },
+    )
+    .await;
+    assert_eq!(tasks[1]["containers"][0]["exitCode"], 3);
+    eventually("the other container runs again", TASK_LIMIT, || async {
+        (inspect(&restarted, "app")["State"]["Running"] == true).then_some(())
+    })
+    .await;
+    assert_eq!(
+        exec(&restarted, "app", "sleep 1; ls /tmp"),
+        "ran\nrestarted"
+    );
+    assert_eq!(ecs.describe_tasks(&arns).await[0]["lastStatus"], "RUNNING");
+}

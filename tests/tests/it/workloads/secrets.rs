@@ -2,9 +2,10 @@
 
 use std::fs::{self, File};
 
+use quorate_chaos::cluster::Runtime;
 use quorate_tests::ecs::TASK_LIMIT;
 use quorate_tests::harness::eventually;
-use quorate_tests::tools::Operator;
+use quorate_tests::tools::{Operator, run};
 use serde_json::json;
 
 use super::{IDLE, container, docker_cluster, exec, inspect, running, stopped, text};
@@ -94,4 +95,29 @@ async fn a_secret_that_a_container_prints_is_not_kept() {
         )
         .await;
     assert!(refused.1.contains("secret files"), "{refused:?}");
+}
+
+#[tokio::test]
+async fn only_the_logs_of_a_process_hold_a_secret_that_it_printed() {
+    let cluster = docker_cluster(|options| options.runtime = Runtime::Process).await;
+    let operator = Operator::of(&cluster);
+    set(&operator, "db", "the-value");
+    let check = json!({"command": ["CMD-SHELL", "echo $DB; touch checked"], "interval": 5});
+    let members = json!({"secrets": [{"name": "DB", "valueFrom": "db"}], "healthCheck": check});
+    let script = "until [ -e checked ]; do sleep 1; done; sleep 1; echo login $DB failed; exit 1";
+    let task = stopped(
+        &cluster.any(),
+        json!({"containerDefinitions": [container("app", script, members)]}),
+    )
+    .await;
+    let described = operator.ok(&["task", "describe", &text(&task["taskArn"])]);
+    assert!(described.contains("login **** failed"), "{described}");
+    let holders = run(
+        "grep",
+        &["-rl", "the-value", &cluster.directory().to_string_lossy()],
+    );
+    assert!(
+        holders.lines().all(|path| path.ends_with("/stdout")),
+        "{holders}"
+    );
 }

@@ -34,10 +34,12 @@ async fn every_kind_of_volume_is_mounted_and_task_volumes_go_with_the_task() {
     let ecs = cluster.any();
     let tmpfs = json!({"scope": "task", "driver": "local", "driverOpts": {"type": "tmpfs", "device": "tmpfs"}});
     let volumes = json!([
-        {"name": "scratch"}, {"name": "memory", "dockerVolumeConfiguration": tmpfs},
+        {"name": "scratch"}, {"name": "ebs", "configuredAtLaunch": true}, {"name": "memory", "dockerVolumeConfiguration": tmpfs},
         {"name": "files", "efsVolumeConfiguration": {"fileSystemId": "fs-1", "rootDirectory": "/team"}},
+        {"name": "s3", "s3filesVolumeConfiguration": {"fileSystemArn": "arn:aws:s3files:us-east-1:000000000000:file-system/fs-1"}},
     ]);
-    let mounts = json!({"mountPoints": [mount("scratch", "/scratch"), mount("memory", "/memory"), mount("files", "/files")]});
+    let mounts = json!({"mountPoints": [mount("scratch", "/scratch"), mount("memory", "/memory"), mount("files", "/files"),
+        mount("ebs", "/ebs"), mount("s3", "/s3")]});
     let reader = json!({"volumesFrom": [{"sourceContainer": "writer", "readOnly": true}]});
     let containers = [
         container("reader", IDLE, reader),
@@ -60,9 +62,9 @@ async fn every_kind_of_volume_is_mounted_and_task_volumes_go_with_the_task() {
         exec(
             &task,
             "reader",
-            "cat /scratch/file /files/file; touch /scratch/no || echo ' read-only'"
+            "cat /scratch/file /files/file /s3/team/file; touch /scratch/no || echo ' read-only'"
         ),
-        "shared\nfrom efs read-only"
+        "shared\nfrom efsfrom efs read-only"
     );
 
     let mounted = inspect(&task, "writer")["Mounts"].take();
@@ -72,7 +74,7 @@ async fn every_kind_of_volume_is_mounted_and_task_volumes_go_with_the_task() {
         .flatten()
         .filter_map(|one| one["Name"].as_str())
         .collect();
-    assert_eq!(names.len(), 2);
+    assert_eq!(names.len(), 3);
     ecs.stop(&[text(&task["taskArn"])]).await;
     eventually("the task's volumes are removed", TASK_LIMIT, || async {
         let all = run("docker", &["volume", "ls", "--quiet"]);

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::cgroup::Group;
 use super::record::Files;
 use super::shim::{CHECK, PROCESS_SHIM, pid, signal_all};
-use crate::runtime::{Health, HealthCheck, HealthStatus, OUTPUT_MOST};
+use crate::runtime::{ContainerSpec, Health, HealthCheck, HealthStatus, OUTPUT_MOST};
 
 /// What a check printed may still be on its way when it has ended.
 const LAST_WORDS: Duration = Duration::from_millis(100);
@@ -49,13 +49,13 @@ impl Streak {
 }
 
 /// Runs the check again and again, and writes down what it says whenever that changes. `running` is the process of the run under way.
-pub(super) async fn carry_out(
-    check: Option<&HealthCheck>,
+pub(super) async fn run_health_checks(
+    spec: &ContainerSpec,
     files: &Files,
     group: &Group,
     running: &Cell<Option<Pid>>,
 ) -> Infallible {
-    let Some(check) = check else {
+    let Some(check) = &spec.health_check else {
         return std::future::pending().await;
     };
     let began = Instant::now();
@@ -71,6 +71,12 @@ pub(super) async fn carry_out(
             (false, text.into_bytes())
         });
         let status = streak.take(check, since_start, passed);
+        // A check may print a secret, which no record may hold.
+        let output = if spec.options.has_secrets() {
+            Vec::new()
+        } else {
+            output
+        };
         // What could not be written is written after the next run.
         if status != written && files.write_health(&Health::new(status, &output)).is_ok() {
             written = status;

@@ -33,7 +33,7 @@ pub use shim::{PROCESS_SHIM, shim_main};
 
 use super::{
     ContainerSpec, Exit, MetadataRoute, Runtime, RuntimeError, Seen, Sighting, StartError, Started,
-    StopSignal,
+    StopSignal, output,
 };
 use crate::clock;
 use record::{Files, ShimRecord};
@@ -94,7 +94,7 @@ impl Process {
 
     fn state(&self, files: &Files) -> std::io::Result<Seen> {
         if let Some(exit) = files.exit()? {
-            return Ok(Seen::Exited(exit));
+            return Ok(exited(files, exit));
         }
         let Some(shim) = files.shim()? else {
             return Ok(Seen::Created);
@@ -104,14 +104,11 @@ impl Process {
         }
         // It may have written its last word between the two looks.
         if let Some(exit) = files.exit()? {
-            return Ok(Seen::Exited(exit));
+            return Ok(exited(files, exit));
         }
-        let exit = Exit {
-            last_output: shim::last_output(files),
-            ..end_without_shim(&shim)
-        };
+        let exit = end_without_shim(&shim);
         files.write_exit(&exit)?;
-        Ok(Seen::Exited(exit))
+        Ok(exited(files, exit))
     }
 
     async fn launch(&self, files: &Files, spec: &ContainerSpec) -> Result<(), StartError> {
@@ -274,6 +271,15 @@ impl Runtime for Process {
             }
         }
     }
+}
+
+/// Adds the end of a failed process's output. It may hold a secret, so it is read from the logs each time and is not in the record.
+fn exited(files: &Files, mut exit: Exit) -> Seen {
+    if output::is_wanted(&exit) {
+        exit.last_output =
+            output::tail_of_files(&files.path("stdout"), &files.path("stderr")).unwrap_or_default();
+    }
+    Seen::Exited(exit)
 }
 
 /// The shim was killed, or the machine was restarted: end what may be left, and say that the code is not known.

@@ -25,12 +25,12 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::cgroup::Group;
-use super::check::carry_out;
+use super::check::run_health_checks;
 use super::launch;
 use super::logs::RotatingFile;
 use super::record::{self, Files, ProcessMark, ShimRecord, Stat};
 use crate::clock;
-use crate::runtime::{ContainerSpec, Exit, OUT_OF_MEMORY, StartError, output};
+use crate::runtime::{ContainerSpec, Exit, OUT_OF_MEMORY, StartError};
 
 /// The word that makes this executable a shim: what follows it is for [`shim_main`].
 pub const PROCESS_SHIM: &str = "process-shim";
@@ -118,7 +118,7 @@ async fn supervise(files: &Files) -> io::Result<()> {
     let status = match start(files, &group, &mut copying) {
         Ok(child) => {
             let running = Cell::new(None);
-            let checking = carry_out(spec.health_check.as_ref(), files, &group, &running);
+            let checking = run_health_checks(&spec, files, &group, &running);
             guard(child, signals, &group, checking, &running).await
         }
         Err(error) => Err(error),
@@ -292,23 +292,14 @@ fn exit(files: &Files, status: ExitStatus, group: &Group) -> Exit {
     } else {
         String::new()
     };
-    let mut exit = Exit {
+    Exit {
         code,
         reason,
         never_started: false,
         started_ms: None,
         at_ms,
         last_output: String::new(),
-    };
-    if output::is_wanted(&exit) {
-        exit.last_output = last_output(files);
     }
-    exit
-}
-
-/// What cannot be read says nothing: how a process ended is worth more.
-pub(super) fn last_output(files: &Files) -> String {
-    output::tail_of_files(&files.path("stdout"), &files.path("stderr")).unwrap_or_default()
 }
 
 fn become_process(files: &Files, cgroups: &[OsString]) -> ExitCode {

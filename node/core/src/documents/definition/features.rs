@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
-use super::{PortSpec, Protocol};
+use super::{PORTS_MAX, PortSpec, Protocol};
 
 /// The label that makes a shared Docker volume sticky.
 pub const STICKY_LABEL: &str = "quorate.sticky";
@@ -64,11 +64,7 @@ pub const UNSUPPORTED_TASK_MEMBERS: &[&str] = &[
 /// Members of a container that have no meaning on these machines.
 pub const UNSUPPORTED_CONTAINER_MEMBERS: &[&str] = &["credentialSpecs"];
 /// Members of a mounted volume that have no meaning on these machines.
-pub const UNSUPPORTED_VOLUME_MEMBERS: &[&str] = &[
-    "configuredAtLaunch",
-    "fsxWindowsFileServerVolumeConfiguration",
-    "s3filesVolumeConfiguration",
-];
+pub const UNSUPPORTED_VOLUME_MEMBERS: &[&str] = &["fsxWindowsFileServerVolumeConfiguration"];
 /// Members of a task that are accepted and that no agent applies.
 const UNAPPLIED_TASK_MEMBERS: &[&str] = &[
     "enableFaultInjection",
@@ -99,7 +95,7 @@ pub struct Features {
 pub struct ContainerFeatures {
     /// The members that the agent applies, as a JSON object with ECS's names; empty if none is set.
     pub json: String,
-    /// The ports of every `containerPortRange`, one by one.
+    /// The ports of every `containerPortRange`, one by one, up to the first that exceeds [`PORTS_MAX`].
     pub range_ports: Vec<PortSpec>,
     /// Every `valueFrom` and `credentialsParameter`.
     pub secrets: BTreeSet<String>,
@@ -127,12 +123,11 @@ impl Features {
                 .insert("ipcMode none".into(), Some(NAMESPACES));
             passed.insert("ipcMode".into(), "none".into());
         }
-        let mounted = mounted_volumes(document);
-        mounted
-            .iter()
-            .for_each(|volume| features.read_volume(volume));
+        features.drop_large_ranges(document);
+        let mounted = mounted_volumes(document).into_iter();
+        let mounted: Vec<Value> = mounted.map(|volume| features.read_volume(volume)).collect();
         if !mounted.is_empty() {
-            passed.insert("volumes".into(), mounted.into_iter().cloned().collect());
+            passed.insert("volumes".into(), mounted.into());
         }
         features.task_json = json_text(passed);
         for member in set_members(document, UNAPPLIED_TASK_MEMBERS) {
@@ -209,6 +204,7 @@ impl Features {
             range_ports: items(container.get("portMappings"))
                 .iter()
                 .flat_map(range_ports)
+                .take(PORTS_MAX + 1)
                 .collect(),
             pins_image: container
                 .get("versionConsistency")
@@ -234,9 +230,53 @@ impl Features {
         attribute.is_some()
     }
 
-    fn read_volume(&mut self, volume: &Value) {
+    /// With `host` and `awsvpc` a container can listen on a port that is not mapped, so it runs without ranges that are too large to record.
+    fn drop_large_ranges(&mut self, document: &Map<String, Value>) {
+        let mappings = items(document.get("containerDefinitions"))
+            .iter()
+            .flat_map(|one| items(one.get("portMappings")));
+        let single = mappings.filter(|one| is_set(&one["containerPort"])).count();
+        let of_ranges: usize = self
+            .containers
+            .iter()
+            .map(|one| one.range_ports.len())
+            .sum();
+        let needs_no_mapping = document
+            .get("networkMode")
+            .is_some_and(|mode| mode == "host" || mode == "awsvpc");
+        if needs_no_mapping && of_ranges > 0 && single + of_ranges > PORTS_MAX {
+            self.containers
+                .iter_mut()
+                .for_each(|one| one.range_ports.clear());
+            self.best_effort.insert(
+                format!("host ports for a containerPortRange beyond {PORTS_MAX} ports"),
+                None,
+            );
+        }
+    }
+
+    /// Returns the volume as agents get it.
+    fn read_volume(&mut self, volume: &Value) -> Value {
         if let Some(members) = volume.as_object() {
             self.refuse_first(members, UNSUPPORTED_VOLUME_MEMBERS);
+        }
+        if volume["configuredAtLaunch"] == true {
+            self.best_effort.insert(
+                "managedEBSVolume settings (the volume is on the instance's disk)".into(),
+                None,
+            );
+        }
+        let mut volume = volume.clone();
+        if let Some(s3) = volume
+            .get("s3filesVolumeConfiguration")
+            .filter(|s3| is_set(s3))
+            .cloned()
+        {
+            if is_set(&s3["transitEncryptionPort"]) {
+                self.best_effort
+                    .insert("S3 Files transitEncryptionPort".into(), None);
+            }
+            volume["efsVolumeConfiguration"] = s3_files_as_efs(&s3);
         }
         let docker = &volume["dockerVolumeConfiguration"];
         if docker["scope"] == "shared" && docker["labels"][STICKY_LABEL] == "true" {
@@ -254,6 +294,7 @@ impl Features {
             self.best_effort
                 .insert("EFS transitEncryption and iam".into(), None);
         }
+        volume
     }
 
     /// Copies the `members` that are set, and requires their attributes.
@@ -335,6 +376,17 @@ fn mounted_volumes(document: &Map<String, Value>) -> Vec<&Value> {
         .collect()
 }
 
+/// The operator mounts an S3 file system like one of EFS, and names it in the same setting by the id at the end of its ARN.
+fn s3_files_as_efs(s3: &Value) -> Value {
+    let text = |member: &str| s3[member].as_str().unwrap_or_default();
+    let id = |member: &str| text(member).rsplit('/').next();
+    json!({
+        "fileSystemId": id("fileSystemArn"),
+        "rootDirectory": text("rootDirectory"),
+        "authorizationConfig": {"accessPointId": id("accessPointArn")},
+    })
+}
+
 /// Parses `FIRST-LAST`.
 pub(super) fn parse_port_range(text: &str) -> Option<std::ops::RangeInclusive<u16>> {
     let (first, last) = text.split_once('-')?;
@@ -400,8 +452,6 @@ impl Eq for FeatureCache {}
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     fn features(document: &Value) -> Features {
@@ -451,6 +501,25 @@ mod tests {
         assert_eq!(found.sticky_volumes, ["db"]);
         assert!(found.containers[0].secrets.iter().eq(["a", "b"]));
         assert_eq!(found.containers[0].range_ports.len(), 3);
+    }
+
+    #[test]
+    fn ranges_too_large_to_record_are_dropped_where_no_mapping_is_needed() {
+        let with = |mode: &str, range: &str| {
+            let found = features(
+                &json!({"networkMode": mode, "containerDefinitions": [{"portMappings": [{"containerPortRange": range}]}]}),
+            );
+            (
+                found.containers[0].range_ports.len(),
+                found.not_applied(|_| true).len(),
+            )
+        };
+        assert_eq!(with("host", "1-512"), (512, 0));
+        assert_eq!(
+            [with("host", "1-513"), with("awsvpc", "10000-20000")],
+            [(0, 1); 2]
+        );
+        assert_eq!(with("bridge", "1-65535"), (513, 0));
     }
 
     #[test]

@@ -113,6 +113,8 @@ fn check_volume(volume: &Value) -> Result<(), String> {
         "host",
         "dockerVolumeConfiguration",
         "efsVolumeConfiguration",
+        "s3filesVolumeConfiguration",
+        "configuredAtLaunch",
     ];
     if kinds.iter().filter(|kind| is_set(&volume[**kind])).count() > 1 {
         return Err(format!(
@@ -126,8 +128,10 @@ fn check_volume(volume: &Value) -> Result<(), String> {
             "Volume '{name}' has the label {STICKY_LABEL}, which needs the scope 'shared'."
         ));
     }
-    let root = volume["efsVolumeConfiguration"]["rootDirectory"].as_str();
-    if root.is_some_and(|root| root.split('/').any(|part| part == "..")) {
+    let mut roots = kinds
+        .iter()
+        .filter_map(|kind| volume[*kind]["rootDirectory"].as_str());
+    if roots.any(|root| root.split('/').any(|part| part == "..")) {
         return Err(format!(
             "The rootDirectory of volume '{name}' must not contain '..'."
         ));
@@ -179,7 +183,7 @@ fn check_ports(spec: &DefinitionSpec, features: &Features) -> Result<(), String>
     let count = single.clone().count() + ranges.clone().count();
     if count > PORTS_MAX {
         return Err(format!(
-            "A task can map at most {PORTS_MAX} ports, ranges included; this one maps {count}."
+            "A task can map at most {PORTS_MAX} ports, ranges included. Use networkMode host for a larger range."
         ));
     }
     let shares_network = matches!(spec.network_mode, NetworkMode::Host | NetworkMode::Awsvpc);

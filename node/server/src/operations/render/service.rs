@@ -244,10 +244,11 @@ pub(in super::super) fn configuration<'a>(document: &Echo<'a>, spec: &ServiceSpe
 }
 
 /// What each deployment shows as its author gave it.
-const OF_DEPLOYMENT: [&str; 3] = [
+const OF_DEPLOYMENT: [&str; 4] = [
     "networkConfiguration",
     "platformVersion",
     "serviceConnectConfiguration",
+    "volumeConfigurations",
 ];
 
 fn deployment<'a>(

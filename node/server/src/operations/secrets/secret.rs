@@ -9,7 +9,7 @@ use crate::operations::Scene;
 use crate::operations::exception::Exception;
 use crate::operations::records::{Changes, Record, refuse_members};
 
-const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+const DAY_MS: u64 = 86_400_000;
 /// Secrets Manager: days for which a deleted secret can be restored.
 const RECOVERY_DAYS: std::ops::RangeInclusive<i64> = 7..=30;
 

@@ -16,6 +16,7 @@ use super::super::strategy::{self, Launch};
 use super::super::{Intent, Outcome, Scene, clusters, definitions, network, refusals, unsupported};
 use super::spec::{OF_REVISION, Wanted, refuse_unsupported_revision};
 use super::{asks, external, is_empty};
+use crate::operations::launch_volumes;
 
 /// ECS: characters of a client token.
 pub(super) const TOKEN_MAX: usize = 36;
@@ -191,6 +192,7 @@ pub(super) fn deployment(
     of_revision: &Map<String, Value>,
 ) -> Result<NewDeployment, Exception> {
     network::check(definition, of_revision.get(network::MEMBER))?;
+    launch_volumes::check(definition, of_revision.get(launch_volumes::MEMBER))?;
     Ok(NewDeployment {
         id: DeploymentId::of(scene.request),
         document: document(of_revision)?,

@@ -310,7 +310,6 @@ pub(super) fn refuse_unsupported_revision(revision: &Map<String, Value>) -> Resu
         ("loadBalancers", says("loadBalancers")),
         ("serviceRegistries", says("serviceRegistries")),
         ("serviceConnectConfiguration", connects),
-        ("volumeConfigurations", says("volumeConfigurations")),
         ("vpcLatticeConfigurations", says("vpcLatticeConfigurations")),
         ("gatewayConnectors", says("gatewayConnectors")),
         ("monitoring", says("monitoring")),

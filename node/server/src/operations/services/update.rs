@@ -17,6 +17,7 @@ use super::super::{
 use super::create::{deployment, document, runnable};
 use super::spec::{OF_REVISION, Wanted, refuse_unsupported_revision};
 use super::{external, is_empty, named};
+use crate::operations::launch_volumes;
 
 const SERVICE_CONNECT: &str = "serviceConnectConfiguration";
 
@@ -135,6 +136,9 @@ fn deploys(
     if definition.spec.network_mode != NetworkMode::Awsvpc {
         // What was said of a network goes with the definition that had one.
         all.remove(network::MEMBER);
+    }
+    if let Some(Value::Array(volumes)) = all.get_mut(launch_volumes::MEMBER) {
+        volumes.retain(|one| launch_volumes::names_volume(definition, one));
     }
     given.remove("taskDefinition");
     // Terraform removes Service Connect by sending it disabled, and expects it to be gone.

@@ -239,7 +239,6 @@ fn limits_hold() {
 fn what_cannot_work_yet_is_refused_and_empty_lists_ask_for_nothing() {
     let mut desk = Desk::with_room();
     for wish in [
-        json!({"volumeConfigurations": [{"name": "v"}]}),
         json!({"launchType": "MANAGED_INSTANCES"}),
         json!({"platformVersion": "1.3.0"}),
         json!({"enableExecuteCommand": true}),
@@ -381,4 +380,43 @@ fn start_task_goes_where_it_is_told() {
     assert_eq!(desk.refused("StartTask", long).0, Refused::InvalidParameter);
     let none = json!({"taskDefinition": "web", "containerInstances": []});
     assert_eq!(desk.refused("StartTask", none).0, Refused::InvalidParameter);
+}
+
+#[test]
+fn a_volume_is_configured_at_launch_unless_its_data_should_outlive_the_task() {
+    let mut desk = Desk::with_room();
+    let container = json!({"name": "app", "image": "i", "memory": 8});
+    desk.register(&json!({"family": "ebs", "containerDefinitions": [container], "volumes": [{"name": "data", "configuredAtLaunch": true}]}));
+    let with = |name: &str, mut ebs: Value| {
+        ebs["roleArn"] = json!("arn:aws:iam::000000000000:role/ebs");
+        json!({"taskDefinition": "ebs", "volumeConfigurations": [{"name": name, "managedEBSVolume": ebs}]})
+    };
+    desk.ok("RunTask", with("data", json!({"sizeInGiB": 10})));
+    for (request, expected) in [
+        (with("other", json!({})), Refused::InvalidParameter),
+        (
+            with("data", json!({"snapshotId": "snap-1"})),
+            Refused::UnsupportedFeature,
+        ),
+        (
+            with(
+                "data",
+                json!({"terminationPolicy": {"deleteOnTermination": false}}),
+            ),
+            Refused::UnsupportedFeature,
+        ),
+    ] {
+        assert_eq!(desk.refused("RunTask", request).0, expected);
+    }
+
+    let mut service = with("data", json!({"sizeInGiB": 10}));
+    service["serviceName"] = json!("db");
+    service["desiredCount"] = json!(0);
+    let shown = |answer: Value| answer["service"]["deployments"][0]["volumeConfigurations"].clone();
+    assert_eq!(
+        shown(desk.ok("CreateService", service.clone())),
+        service["volumeConfigurations"]
+    );
+    let update = json!({"service": "db", "taskDefinition": "web"});
+    assert_eq!(shown(desk.ok("UpdateService", update)), json!([]));
 }
