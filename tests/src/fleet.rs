@@ -13,7 +13,7 @@ use quorate_agent::runtime::{
     ContainerSpec, Runtime, RuntimeError, Seen, Sighting, StartError, Started, StopSignal, Tag,
 };
 use quorate_agent::{
-    Addresses, AgentError, Clock, Connect, Host, Identity, IdentityStore, Surroundings, run_in,
+    Addresses, AgentError, Clock, Connect, Environment, Host, Identity, IdentityStore, run_in,
 };
 use quorate_chaos::cluster::Cluster;
 use quorate_client::Client;
@@ -48,7 +48,7 @@ impl Fleet {
         let agents = (0..instances).map(|number| {
             let mut nodes = peers.clone();
             nodes.rotate_left(number % peers.len());
-            let surroundings = Surroundings {
+            let environment = Environment {
                 nodes: Addresses::new(nodes)?,
                 identity: Identity::load(Memory::default())?,
                 host: host(number),
@@ -58,7 +58,7 @@ impl Fleet {
                 cleanup_wait: Duration::ZERO,
             };
             Ok(tokio::spawn(run_in(
-                surroundings,
+                environment,
                 CancellationToken::new(),
                 || {},
             )))

@@ -23,6 +23,8 @@ pub struct Request {
     pub keys: (String, String),
     /// The region it is signed for.
     pub region: String,
+    /// The service it is signed for.
+    pub service: &'static str,
     /// When it says it was signed.
     pub time: SystemTime,
     /// Headers that are signed, besides `host` and `x-amz-date`.
@@ -60,6 +62,7 @@ impl Request {
                 .clone(),
             keys: (keys.id.clone(), keys.secret.clone()),
             region: REGION.to_owned(),
+            service: "ecs",
             time: SystemTime::now(),
             headers: vec![
                 (
@@ -112,7 +115,7 @@ impl Request {
         let parameters = v4::SigningParams::builder()
             .identity(&identity)
             .region(&self.region)
-            .name("ecs")
+            .name(self.service)
             .time(self.time)
             .settings(SigningSettings::default())
             .build()

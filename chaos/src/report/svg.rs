@@ -95,19 +95,11 @@ impl Svg {
 
 /// A text between tags, or in an attribute.
 pub(super) fn escape(text: &str) -> String {
-    let mut safe = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter {
-            '&' => safe.push_str("&amp;"),
-            '<' => safe.push_str("&lt;"),
-            '>' => safe.push_str("&gt;"),
-            '"' => safe.push_str("&quot;"),
-            // Neither XML nor HTML has room for these, however they are written.
-            letter if letter.is_control() && letter != '\n' => safe.push(' '),
-            letter => safe.push(letter),
-        }
-    }
-    safe
+    // Neither XML nor HTML can hold control characters, even escaped.
+    quick_xml::escape::escape(
+        text.replace(|letter: char| letter.is_control() && letter != '\n', " "),
+    )
+    .into_owned()
 }
 
 #[cfg(test)]

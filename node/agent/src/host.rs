@@ -55,14 +55,16 @@ impl Host {
         let memory_mib = config.memory.map_or_else(memory_mib, i64::from);
         let mut attributes = found_attributes(runtime.0);
         attributes.extend(address(&config.nodes).map(|address| (ADDRESS.to_owned(), address)));
+        let hostname = rustix::system::uname()
+            .nodename()
+            .to_string_lossy()
+            .into_owned();
+        attributes.insert("quorate.hostname".to_owned(), hostname.clone());
         attributes.extend(config.attributes.clone());
         Self {
             dynamic_ports: config.dynamic_ports,
             cluster: config.cluster.clone(),
-            hostname: rustix::system::uname()
-                .nodename()
-                .to_string_lossy()
-                .into_owned(),
+            hostname,
             cpu_units,
             memory_mib,
             gpus: config.gpus.clone().unwrap_or_else(gpus::found),

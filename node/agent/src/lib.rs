@@ -30,7 +30,7 @@ mod setup;
 mod start;
 
 pub use addresses::Addresses;
-pub use agent::{Surroundings, run_in};
+pub use agent::{Environment, run_in};
 pub use clock::Clock;
 pub use config::{AgentError, Config, PortRange, PullBehavior, RuntimeChoice, Span};
 pub use connect::{Connect, Wire};
@@ -39,3 +39,7 @@ pub use identity::{Identity, IdentityStore};
 pub use runtime::choice::{Detected, detect, import_image, remove_image};
 pub use runtime::process::{PROCESS_SHIM, shim_main};
 pub use start::{clean, run};
+
+// Names of the first release.
+#[doc(hidden)]
+pub use self::Environment as Surroundings;

@@ -247,12 +247,19 @@ impl Session {
         let (first, inbound) = match timeout(WELCOME_WAIT, opened).await {
             Ok(Ok(opened)) => opened,
             Ok(Err(status)) => return Err(failed("register", &status.message())),
-            Err(late) => return Err(failed("register", &late)),
+            Err(_) => {
+                let why = format!(
+                    "no answer from {address} within {WELCOME_WAIT:?}; check that this is the peer port of a node (6571 by default), not its API port"
+                );
+                return Err(failed("register", &why));
+            }
         };
         match first.and_then(|message| message.body) {
             Some(Hear::Welcome(welcome)) => Ok((welcome, inbound)),
             Some(Hear::Refused(refused)) => Err(refusal(refused)),
-            _ => Err(End::Failed("the first word was no welcome".to_owned())),
+            _ => Err(End::Failed(
+                "the node did not answer the registration".to_owned(),
+            )),
         }
     }
 

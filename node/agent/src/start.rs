@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::addresses::Addresses;
-use crate::agent::{Services, Surroundings, run_with};
+use crate::agent::{Environment, Services, run_with};
 use crate::clock::Clock;
 use crate::config::{AgentError, Config, RuntimeChoice};
 use crate::connect::Connect;
@@ -177,7 +177,7 @@ fn here<R: Runtime>(
     config: &Config,
     nodes: Addresses,
     identity: Identity,
-) -> Surroundings<R> {
+) -> Environment<R> {
     let mut host = Host::measure(config, runtime.version());
     let of_agent = [
         "ecs.capability.container-ordering",
@@ -197,7 +197,7 @@ fn here<R: Runtime>(
     {
         host.attributes.entry(name).or_default();
     }
-    Surroundings {
+    Environment {
         nodes,
         identity,
         host,

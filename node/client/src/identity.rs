@@ -48,17 +48,7 @@ pub(crate) fn parse(answer: Answer) -> Result<Identity, ClientError> {
 fn text_of(xml: &str, name: &str) -> Option<String> {
     let (_, rest) = xml.split_once(&format!("<{name}>"))?;
     let (text, _) = rest.split_once(&format!("</{name}>"))?;
-    let plain = [
-        ("&lt;", "<"),
-        ("&gt;", ">"),
-        ("&quot;", "\""),
-        ("&apos;", "'"),
-        ("&#39;", "'"),
-        ("&amp;", "&"),
-    ];
-    Some(plain.iter().fold(text.to_owned(), |text, (entity, char)| {
-        text.replace(entity, char)
-    }))
+    quick_xml::escape::unescape(text).ok().map(Into::into)
 }
 
 #[cfg(test)]

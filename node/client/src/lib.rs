@@ -26,6 +26,7 @@ pub use config::{ClientConfig, ConfigError, DEFAULT_TIMEOUT};
 pub use error::ClientError;
 pub use events::{EventQuery, Events, ToldEvent};
 pub use identity::Identity;
+pub use pages::DESCRIBED_AT_ONCE;
 pub use wait::{TaskStatus, WaitError};
 
 /// A fresh `clientToken`: 128 random bits, so that a call that carries it can be repeated without running twice.

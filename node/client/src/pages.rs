@@ -6,7 +6,7 @@ use crate::client::Client;
 use crate::error::ClientError;
 
 /// The most ids that the describing calls take at once.
-const DESCRIBED_AT_ONCE: usize = 100;
+pub const DESCRIBED_AT_ONCE: usize = 100;
 
 /// The same for DescribeServices.
 const SERVICES_AT_ONCE: usize = 10;

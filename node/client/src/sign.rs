@@ -73,7 +73,7 @@ impl Signer {
             "{ALGORITHM}\n{amz_date}\n{scope}\n{}",
             sha256_hex(canonical.as_bytes())
         );
-        let signature = hex(&mac(&self.key(date, service), to_sign.as_bytes()));
+        let signature = hex::encode(mac(&self.key(date, service), to_sign.as_bytes()));
         format!(
             "{ALGORITHM} Credential={}/{scope}, SignedHeaders={signed}, Signature={signature}",
             self.access_key_id
@@ -116,7 +116,7 @@ pub(crate) fn amz_date(at: Timestamp) -> String {
 
 /// The digest of a body, as it enters the signature.
 pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
-    hex(&Sha256::digest(bytes))
+    hex::encode(Sha256::digest(bytes))
 }
 
 /// The canonical request and the list of signed headers in it.
@@ -148,14 +148,6 @@ fn mac(key: &[u8], message: &[u8]) -> [u8; 32] {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
     mac.update(message);
     mac.finalize().into_bytes().into()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits
-        .map(|nibble| char::from(DIGITS[usize::from(nibble)]))
-        .collect()
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::ids::{
 
 /// Where ARNs say that things are. Configuration, the same on every node; never part of the state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Realm {
+pub struct ArnScope {
     /// A region that looks real (`us-east-1`): clients check its pattern.
     pub region: String,
     /// Twelve digits.
@@ -47,7 +47,7 @@ pub enum DefinitionReference {
     Exact(DefinitionId),
 }
 
-impl Realm {
+impl ArnScope {
     fn arn(&self, resource: fmt::Arguments<'_>) -> String {
         format!("arn:aws:ecs:{}:{}:{resource}", self.region, self.account)
     }
@@ -259,13 +259,17 @@ impl Realm {
     }
 }
 
+// Names of the first release.
+#[doc(hidden)]
+pub use self::ArnScope as Realm;
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn realm() -> Realm {
-        Realm {
+    fn arn_scope() -> ArnScope {
+        ArnScope {
             region: "us-east-1".into(),
             account: "000000000000".into(),
         }
@@ -273,9 +277,11 @@ mod tests {
 
     #[test]
     fn every_arn_parses_back() {
-        let (realm, cluster) = (realm(), "prod".parse::<ClusterName>().unwrap());
+        let (arn_scope, cluster) = (arn_scope(), "prod".parse::<ClusterName>().unwrap());
         let task = TaskId::from_u128(7);
-        let scoped = realm.parse_task(&realm.task(&cluster, task)).unwrap();
+        let scoped = arn_scope
+            .parse_task(&arn_scope.task(&cluster, task))
+            .unwrap();
         assert_eq!(
             scoped,
             Scoped {
@@ -284,7 +290,7 @@ mod tests {
             }
         );
         assert_eq!(
-            realm.parse_task(&task.to_string()).unwrap(),
+            arn_scope.parse_task(&task.to_string()).unwrap(),
             Scoped {
                 id: task,
                 cluster: None
@@ -292,51 +298,60 @@ mod tests {
         );
         let instance = InstanceId::from_u128(9);
         assert_eq!(
-            realm
-                .parse_instance(&realm.instance(&cluster, instance))
+            arn_scope
+                .parse_instance(&arn_scope.instance(&cluster, instance))
                 .unwrap()
                 .id,
             instance
         );
         assert_eq!(
-            realm.parse_cluster(&realm.cluster(&cluster)).unwrap(),
+            arn_scope
+                .parse_cluster(&arn_scope.cluster(&cluster))
+                .unwrap(),
             cluster
         );
-        assert_eq!(realm.parse_cluster("").unwrap().as_str(), "default");
+        assert_eq!(arn_scope.parse_cluster("").unwrap().as_str(), "default");
         let service = ServiceKey {
             cluster: cluster.clone(),
             name: "web".parse().unwrap(),
         };
-        let named = realm.parse_service(&realm.service(&service)).unwrap();
+        let named = arn_scope
+            .parse_service(&arn_scope.service(&service))
+            .unwrap();
         assert_eq!(
             (named.id, named.cluster),
             (service.name.clone(), Some(cluster))
         );
         let provider = ProviderName::fargate();
-        let named = realm.parse_provider(&realm.provider(&provider));
+        let named = arn_scope.parse_provider(&arn_scope.provider(&provider));
         assert_eq!(named, Ok(provider));
         let id = DeploymentId(7);
-        let arn = realm.service_deployment(&service, id);
-        assert_eq!(realm.parse_service_deployment(&arn), Ok(id));
-        let arn = realm.service_revision(&service, id);
-        assert_eq!(realm.parse_service_revision(&arn), Ok(id));
+        let arn = arn_scope.service_deployment(&service, id);
+        assert_eq!(arn_scope.parse_service_deployment(&arn), Ok(id));
+        let arn = arn_scope.service_revision(&service, id);
+        assert_eq!(arn_scope.parse_service_revision(&arn), Ok(id));
         let set = TaskSetKey { service, id };
         assert_eq!(
-            realm.task_set(&set),
+            arn_scope.task_set(&set),
             "arn:aws:ecs:us-east-1:000000000000:task-set/prod/web/ecs-svc/7"
         );
-        for text in [realm.task_set(&set), "ecs-svc/7".into()] {
-            assert_eq!(realm.parse_task_set(&text, &set.service), Ok(set.clone()));
+        for text in [arn_scope.task_set(&set), "ecs-svc/7".into()] {
+            assert_eq!(
+                arn_scope.parse_task_set(&text, &set.service),
+                Ok(set.clone())
+            );
         }
-        assert!(realm.parse_task_set("7", &set.service).is_err());
+        assert!(arn_scope.parse_task_set("7", &set.service).is_err());
         let web: DefinitionId = "web:3".parse().unwrap();
         assert_eq!(
-            realm.parse_definition(&realm.definition(&web)).unwrap(),
+            arn_scope
+                .parse_definition(&arn_scope.definition(&web))
+                .unwrap(),
             DefinitionReference::Exact(web)
         );
         let family = "arn:aws:ecs:us-east-1:000000000000:task-definition/web";
         assert_eq!(
-            realm.parse_definition(family).unwrap(),
+            arn_scope.parse_definition(family).unwrap(),
             DefinitionReference::Newest("web".parse().unwrap())
         );
     }
@@ -345,14 +360,14 @@ mod tests {
     fn arns_of_others_are_refused() {
         let other = "arn:aws:ecs:eu-west-1:000000000000:cluster/prod";
         assert_eq!(
-            realm().parse_cluster(other),
+            arn_scope().parse_cluster(other),
             Err(ReferenceError::Elsewhere(other.into()))
         );
         assert!(
-            realm()
+            arn_scope()
                 .parse_cluster("arn:aws:ecs:us-east-1:000000000000:service/x")
                 .is_err()
         );
-        assert!(realm().parse_task("not-hex").is_err());
+        assert!(arn_scope().parse_task("not-hex").is_err());
     }
 }

@@ -8,11 +8,11 @@ use crate::command::{
     Asked, Command, Entry, Item, NewTask, QueueStep, Reservation, ServiceStep, TaskObserved, Wish,
 };
 use crate::documents::Overrides;
-use crate::duties::services::explain::{Earlier, why_next};
 use crate::ids::{
     ClusterName, DefinitionId, InstanceId, ProviderName, RequestId, ServiceKey, TaskId,
 };
 use crate::placement::{Need, Pool, Problem, Rules, Why, why_after};
+use crate::reconcile::services::explain::{Earlier, why_next};
 use crate::state::{Membership, State, Task, TaskStatus, WaitingTask};
 
 /// What speaks for and against each instance, and by which rules.

@@ -1,6 +1,6 @@
 //! The decisions of Quorate, as plain functions over values: no clock, no entropy, no I/O, no await, no hash order.
 //!
-//! [`apply`] is the replicated state machine, [`place`] the placement engine, [`duties`] what a leader owes the state.
+//! [`apply`] is the replicated state machine, [`place`] the placement engine, [`reconcile`] what a leader owes the state.
 //! The shell (`quorate-server`) brings time, ids and events in, and carries decisions out.
 
 pub mod agreement;
@@ -8,32 +8,40 @@ pub mod arn;
 pub mod codec;
 pub mod command;
 pub mod documents;
-pub mod duties;
 pub mod events;
 pub mod explain;
 pub mod forecast;
+pub mod history;
 pub mod ids;
 pub mod members;
 pub mod mint;
+pub mod node_health;
 pub mod placement;
+pub mod reconcile;
+pub mod run_request;
+#[doc(hidden)]
+pub mod samples;
 pub mod snapshot;
 pub mod state;
 pub mod table;
 pub mod time;
 pub mod upgrade;
 pub mod version;
-pub mod vitals;
 
 mod apply;
 
 pub use apply::{apply, apply_each};
-pub use arn::Realm;
+pub use arn::ArnScope;
 pub use command::{Applied, Change, Command, Entry, Item, Outcome, Rejection, Reply};
-pub use duties::{Heard, Policy, duties};
 pub use explain::Explained;
 pub use forecast::{Forecast, forecast};
 pub use mint::Mint;
 pub use placement::{Plan, Problem, place};
+pub use reconcile::{Liveness, Policy, reconcile};
 pub use state::State;
 pub use time::Millis;
 pub use version::StateVersion;
+
+// Names of the first release.
+#[doc(hidden)]
+pub use self::{ArnScope as Realm, Liveness as Heard, node_health as vitals, reconcile as duties};

@@ -19,7 +19,7 @@ use proptest::sample::Index;
 use quorate_core::codec::{decode_outcome, encode_outcome};
 use quorate_core::state::{ContainerStatus, DesiredStatus, Task, TaskStatus};
 use quorate_core::{
-    Change, Command, Entry, Heard, Item, Millis, Mint, Policy, State, duties, snapshot,
+    Change, Command, Entry, Item, Liveness, Millis, Mint, Policy, State, reconcile, snapshot,
 };
 
 use world::{after, after_nothing, entry, next};
@@ -129,12 +129,12 @@ proptest! {
         wait_ms in prop_oneof![Just(0_u64), Just(300_000), Just(4_000_000)],
     ) {
         let mut state = after(&log);
-        let (heard, policy) = (Heard { office_ms, silent_ms }, Policy::default());
+        let (heard, policy) = (Liveness { office_ms, silent_ms }, Policy::default());
         let now = state.now().plus_ms(wait_ms);
         let mut mint = Mint::new([7; 32]);
         let mut rounds = 0;
         loop {
-            let owed = duties(&state, &heard, &policy, now, &mut mint);
+            let owed = reconcile(&state, &heard, &policy, now, &mut mint);
             if owed.is_empty() {
                 break;
             }

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use quorate_server::operations::model;
+use quorate_api::ecs::model;
 use serde_json::{Map, Value};
 
 use crate::failure::{Exit, Failure};

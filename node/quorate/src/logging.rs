@@ -51,7 +51,7 @@ impl LogSettings {
     /// Starts the log of this process.
     pub(crate) fn start(&self) -> Result<(), Failure> {
         let text = self.log.as_deref().unwrap_or(FILTER_DEFAULT);
-        let filter = EnvFilter::try_new(text).map_err(|error| {
+        let filter = EnvFilter::try_new(with_moved_targets(text)).map_err(|error| {
             let what = format!("log filter {text:?}");
             Failure::new(Exit::Config, what)
                 .because(error)
@@ -72,4 +72,38 @@ impl LogSettings {
 fn colour_is_wanted() -> bool {
     std::io::stderr().is_terminal()
         && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+}
+
+/// Raft logged under `quorate_server` in the first release. Directives for it go on covering Raft, unless the filter names that crate itself.
+fn with_moved_targets(filter: &str) -> String {
+    let moved = filter
+        .split(',')
+        .filter(|_| !filter.contains("quorate_raft"))
+        .filter_map(|directive| {
+            let (target, level) = directive.split_once('=').unwrap_or((directive, "trace"));
+            ["quorate_server", "quorate_server::consensus"]
+                .contains(&target)
+                .then(|| format!(",quorate_raft={level}"))
+        });
+    moved.fold(filter.to_owned(), |all, directive| all + &directive)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_filter_for_the_server_still_covers_raft() {
+        assert_eq!(
+            with_moved_targets("warn,quorate_server=debug"),
+            "warn,quorate_server=debug,quorate_raft=debug"
+        );
+        for filter in [
+            "info",
+            "quorate_server::http=debug",
+            "quorate_server=debug,quorate_raft=warn",
+        ] {
+            assert_eq!(with_moved_targets(filter), filter);
+        }
+    }
 }

@@ -7,6 +7,7 @@ mod dev;
 mod escape;
 mod failure;
 mod handed_in;
+mod id_prefix;
 mod logging;
 mod outline;
 mod render;
@@ -19,7 +20,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use quorate_server::consensus::Threads;
+use quorate_raft::Threads;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::commands::{

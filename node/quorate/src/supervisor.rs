@@ -22,7 +22,7 @@ pub(crate) async fn supervised<T>(
             () = told.cancelled() => None,
             ended = &mut working => Some(ended),
         };
-        tell(NotifyState::Stopping);
+        notify(NotifyState::Stopping);
         match ended {
             Some(ended) => ended,
             None => working.await,
@@ -55,12 +55,12 @@ impl Turns {
             (Some(_), _) => return,
         };
         self.told = Some(now);
-        tell(news);
+        notify(news);
     }
 }
 
 /// A supervisor that cannot be told draws its own conclusions; the process goes on.
-fn tell(news: NotifyState) {
+fn notify(news: NotifyState) {
     if let Err(error) = sd_notify::notify(&[news]) {
         tracing::warn!(%error, "the supervisor at NOTIFY_SOCKET was not told");
     }

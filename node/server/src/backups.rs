@@ -12,10 +12,10 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use quorate_core::snapshot::Digest;
+use quorate_raft::{Backup, Consensus};
 use tokio::time::sleep;
 
 use crate::clock;
-use crate::consensus::{Backup, Consensus};
 use crate::files::{Files, Fs};
 
 /// A backup that failed is tried again after this long, or sooner where they are made more often.
@@ -58,7 +58,7 @@ pub(crate) async fn keep(consensus: Consensus, schedule: Schedule) {
     loop {
         let (backup, round) = (consensus.backup(), schedule.clone());
         let done = consensus
-            .aside(move || round.save(&Fs, &backup, now()))
+            .spawn_blocking(move || round.save(&Fs, &backup, now()))
             .await;
         let is_done = done.flatten().map(told).map_err(|error| {
             metrics::counter!("quorate_backups_total", "result" => "failed").increment(1);

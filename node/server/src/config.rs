@@ -7,11 +7,11 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use quorate_core::{Policy, Realm};
+use quorate_api::keychain::TokenSecret;
+pub use quorate_aws::sigv4::AccessKey;
+use quorate_core::{ArnScope, Policy};
+use quorate_raft::EngineKind;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-
-use crate::consensus::EngineKind;
-use crate::keychain::TokenSecret;
 
 /// Settings of `quorate server`. Keys are kebab-case in files; every key is also a flag and an environment variable.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -174,8 +174,8 @@ impl Config {
 
     /// Where ARNs say that things are.
     #[must_use]
-    pub fn realm(&self) -> Realm {
-        Realm {
+    pub fn realm(&self) -> ArnScope {
+        ArnScope {
             region: self.region.clone(),
             account: self.account.clone(),
         }
@@ -318,43 +318,6 @@ impl fmt::Display for Token {
     }
 }
 
-/// A key pair that may call. Its secret is never printed.
-#[derive(Clone, PartialEq, Eq)]
-pub struct AccessKey {
-    /// The public half.
-    pub id: String,
-    /// The secret half.
-    pub secret: String,
-}
-
-impl fmt::Debug for AccessKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "AccessKey({}:...)", self.id)
-    }
-}
-
-impl fmt::Display for AccessKey {
-    /// With the secret: for handing the configuration on to a child process, never for a log.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.id, self.secret)
-    }
-}
-
-impl FromStr for AccessKey {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let pair = text
-            .split_once(':')
-            .filter(|(id, secret)| !id.is_empty() && !secret.is_empty());
-        let (id, secret) = pair.ok_or("an access key is ID:SECRET")?;
-        Ok(Self {
-            id: id.into(),
-            secret: secret.into(),
-        })
-    }
-}
-
 /// A span of time: `250ms`, `60s`, `5m`, `2h`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Span(u64);
@@ -383,20 +346,14 @@ impl FromStr for Span {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let text = text.trim();
-        let unit_at = text
-            .find(|c: char| !c.is_ascii_digit())
-            .unwrap_or(text.len());
-        let wrong = || format!("{text:?} is not a span like 250ms, 60s, 5m or 2h");
-        let number: u64 = text[..unit_at].parse().map_err(|_| wrong())?;
-        let factor = match &text[unit_at..] {
-            "ms" => 1,
-            "s" => 1000,
-            "m" => 60_000,
-            "h" => 3_600_000,
-            _ => return Err(wrong()),
-        };
-        number.checked_mul(factor).map(Self).ok_or_else(wrong)
+        let span = text
+            .trim()
+            .parse::<jiff::SignedDuration>()
+            .ok()
+            .filter(|span| span.subsec_nanos() % 1_000_000 == 0);
+        let ms = span.and_then(|span| u64::try_from(span.as_millis()).ok());
+        ms.map(Self)
+            .ok_or_else(|| format!("{text:?} is not a span like 250ms, 60s, 5m or 2h"))
     }
 }
 
@@ -456,13 +413,7 @@ macro_rules! as_text {
     )*};
 }
 
-as_text!(Nodes, Token, AccessKey, Span, SpanRange, EngineKind);
-
-impl fmt::Display for EngineKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
+as_text!(Nodes, Token, Span, SpanRange);
 
 #[cfg(test)]
 mod tests {
@@ -482,7 +433,7 @@ mod tests {
         for wrong in [&token[..70], &token.replace('@', ""), "4.c.d@a:1", ""] {
             assert!(wrong.parse::<Token>().is_err(), "{wrong}");
         }
-        for wrong in ["", "5", "5 s", "5d", "-1s", "99999999999999999999h"] {
+        for wrong in ["", "5", "5us", "5d", "-1s", "99999999999999999999h"] {
             assert!(wrong.parse::<Span>().is_err(), "{wrong}");
         }
         assert!("1=a:1/a:2,1=b:1/b:2".parse::<Nodes>().is_err());

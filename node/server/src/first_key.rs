@@ -5,15 +5,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_api::admin::fresh_access_key;
+use quorate_api::keychain::{Keychain, write_secret};
 use quorate_core::command::{AccessKeyRejection, NewAccessKey};
 use quorate_core::state::State;
 use quorate_core::{Command, Item, Rejection};
+use quorate_raft::Consensus;
 use tokio::time::{Instant, sleep};
 
-use crate::consensus::Consensus;
 use crate::entropy;
-use crate::keychain::{Keychain, write_secret};
-use crate::operations::fresh_access_key;
 
 /// Its name in the data directory.
 pub(crate) const FILE: &str = "first-access-key";
@@ -105,7 +105,7 @@ fn write(path: &Path, id: &str, secret: &str) -> io::Result<()> {
 
 /// Another node's key came first.
 fn give_up(path: &Path, id: &str) {
-    if let Err(error) = crate::keychain::remove_secret(path) {
+    if let Err(error) = quorate_api::keychain::remove_secret(path) {
         tracing::warn!(key = %id, path = %path.display(), %error, "this key does not exist, and its file is left");
     }
 }

@@ -5,15 +5,15 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_core::Realm;
+use quorate_api::keychain::{self, KeyFileError, Keychain};
+use quorate_core::ArnScope;
 use quorate_core::ids::NodeId;
 use quorate_proto::peer::relay_client::RelayClient;
 use quorate_proto::peer::{JoinReply, JoinRequest};
+use quorate_raft::{Arrival, Connect, ConsensusConfig, Member, StoreError, say_realm};
 use tokio::time::{sleep, timeout};
 
 use crate::config::{Config, NodeAddress, Token};
-use crate::consensus::{self, Arrival, Connect, ConsensusConfig, Member, StoreError, say_realm};
-use crate::keychain::{self, KeyFileError, Keychain};
 
 /// A member passes the question on to the leader, which may have to be elected first.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(10);
@@ -87,7 +87,7 @@ pub async fn arrive(
     token: &Token,
     keep_key: impl FnOnce(&str) -> Result<(), JoinError>,
 ) -> Result<(), JoinError> {
-    if consensus::identity(&*config.files, &config.directory)?.is_some() {
+    if quorate_raft::identity(&*config.files, &config.directory)?.is_some() {
         return Ok(());
     }
     let me = config.me().expect("its members have this node").clone();
@@ -114,7 +114,7 @@ async fn ask(
     connect: &Connect,
     hosts: &[String],
     request: &JoinRequest,
-    realm: &Realm,
+    realm: &ArnScope,
 ) -> Result<JoinReply, JoinError> {
     loop {
         for host in hosts {

@@ -1,22 +1,17 @@
-//! A node of the control plane: the imperative shell round `quorate-core`.
+//! A node of the control plane: the listeners and loops around `quorate-api`, `quorate-raft` and `quorate-core`.
 //!
-//! Imports go one way: `http -> gateway -> operations -> planner -> consensus -> core`, `steward -> planner`,
-//! `dispatch -> consensus`. The tests crate enforces it. [`run`] is all that a program needs;
-//! [`Rooms`] is the same node without sockets.
+//! Imports go one way: `http -> gateway -> executor -> planner`, with `reconciler` and `dispatch` beside them. The tests crate enforces it.
+//! [`run`] is all that a program needs; [`NodeServices`] is the same node without sockets.
 
 pub mod clock;
 pub mod config;
-pub mod consensus;
 pub mod disaster;
 pub mod dispatch;
-pub mod entropy;
-pub mod files;
+pub mod executor;
 pub mod gateway;
 pub mod http;
-pub mod keychain;
-pub mod operations;
 pub mod planner;
-pub mod steward;
+pub mod reconciler;
 pub mod telemetry;
 
 mod backups;
@@ -24,13 +19,15 @@ mod first_key;
 mod joining;
 mod listeners;
 mod node;
-mod rooms;
-#[cfg(test)]
-mod samples;
+mod released;
+mod services;
 
 pub use config::{Config, ConfigError};
 pub use joining::{JoinError, arrive};
-pub use keychain::{KeyFileError, Keychain};
 pub use listeners::BeginError;
 pub use node::{ServerError, run};
-pub use rooms::Rooms;
+pub use quorate_api::keychain::{self, KeyFileError, Keychain};
+pub use quorate_raft::{entropy, files};
+#[doc(hidden)]
+pub use released::*;
+pub use services::NodeServices;

@@ -8,7 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use quorate_api::keychain::{KeyFileError, Keychain};
+use quorate_core::history::HistoryLimits;
 use quorate_core::ids::NodeId;
+use quorate_raft::{
+    Consensus, ConsensusConfig, Member, StartError, StopReason, StoreError, StoreIdentity,
+};
 use tokio::net::TcpListener;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
@@ -18,22 +23,16 @@ use tonic::transport::server::TcpIncoming;
 
 use crate::backups::{self, Schedule};
 use crate::config::{Config, ConfigError, Token};
-use crate::consensus::{
-    self, Consensus, ConsensusConfig, HistoryLimits, Member, StartError, StopReason, StoreError,
-    StoreIdentity,
-};
 use crate::disaster::alarm;
-use crate::entropy;
 use crate::files::Fs;
-use crate::first_key;
 use crate::gateway::Gateway;
 use crate::http::health::{self, Check, Checks};
-use crate::http::{self, Doors, HttpConfig};
+use crate::http::{self, Handlers, HttpConfig};
 use crate::joining::{self, JoinError};
-use crate::keychain::{KeyFileError, Keychain};
 use crate::listeners::{self, BeginError, Listeners};
-use crate::rooms::Rooms;
+use crate::services::NodeServices;
 use crate::telemetry::{Metrics, TelemetryError};
+use crate::{entropy, first_key};
 
 /// A node that applies slower than it commits serves old reads late; beyond this many entries it says that it is not ready.
 const LAG_READY_MAX: u64 = 5_000;
@@ -157,19 +156,19 @@ pub async fn run(
     let is_first = is_founder && !has_begun && first.min() == Some(node_id);
     let keychain = Arc::new(keychain(&config, is_first)?);
     let metrics = Metrics::start()?;
-    let consensus = consensus::start(consensus_config).await?;
+    let consensus = quorate_raft::start(consensus_config).await?;
     tracing::info!(node = node_id.0, api = %config.api, peer = %config.peer, health = %config.health, "node started");
-    let rooms = Rooms::open(
+    let services = NodeServices::open(
         consensus,
         config.realm(),
         config.policy(),
         Arc::clone(&keychain),
     );
-    let node = Node::open(&config, rooms, listeners, metrics, &keychain);
+    let node = Node::open(&config, services, listeners, metrics, &keychain);
     let ended = tokio::select! {
         () = stop.cancelled() => None,
-        reason = node.rooms.consensus().stopped() => Some(reason),
-        never = tell_turns(node.rooms.consensus(), turn) => match never {},
+        reason = node.services.consensus().stopped() => Some(reason),
+        never = tell_turns(node.services.consensus(), turn) => match never {},
     };
     node.close().await;
     tracing::info!(node = node_id.0, "node stopped");
@@ -179,7 +178,7 @@ pub async fn run(
 /// Finds out who this node is: what its data directory says, or who the token makes it. `None`: one that founds a cluster.
 async fn identify(mut config: Config) -> Result<(Config, Option<StoreIdentity>), ServerError> {
     let directory = config.data_dir.join(CONSENSUS);
-    let identity = || consensus::identity(&Fs, &directory).map_err(StartError::from);
+    let identity = || quorate_raft::identity(&Fs, &directory).map_err(StartError::from);
     let mut begun = identity()?;
     if let Some(known) = begun.as_ref().filter(|known| is_other(&config, known)) {
         return Err(ServerError::Begun {
@@ -239,7 +238,7 @@ struct Node {
     /// Ends the API listener; calls under way are finished.
     api_stop: CancellationToken,
     api: TaskTracker,
-    rooms: Rooms,
+    services: NodeServices,
     /// Ends the listener for nodes and agents, and that for health.
     last_stop: CancellationToken,
     last: TaskTracker,
@@ -248,7 +247,7 @@ struct Node {
 impl Node {
     fn open(
         config: &Config,
-        rooms: Rooms,
+        services: NodeServices,
         listeners: Listeners,
         metrics: Metrics,
         keychain: &Arc<Keychain>,
@@ -256,7 +255,7 @@ impl Node {
         let node = Self {
             api_stop: CancellationToken::new(),
             api: TaskTracker::new(),
-            rooms,
+            services,
             last_stop: CancellationToken::new(),
             last: TaskTracker::new(),
         };
@@ -264,12 +263,16 @@ impl Node {
         node.api.spawn(http::serve(
             listeners.api,
             http_config(config),
-            doors(node.rooms.gateway()),
+            handlers(node.services.gateway()),
             node.api_stop.clone(),
         ));
         if !keychain.has_keys_in_settings() {
             let file = config.data_dir.join(first_key::FILE);
-            let made = first_key::make(node.rooms.consensus().clone(), Arc::clone(keychain), file);
+            let made = first_key::make(
+                node.services.consensus().clone(),
+                Arc::clone(keychain),
+                file,
+            );
             let stop = node.api_stop.clone();
             node.api.spawn(async move {
                 stop.run_until_cancelled(made).await;
@@ -277,7 +280,7 @@ impl Node {
         }
         node.watch_over(config);
         let checks = checks(
-            node.rooms.consensus().clone(),
+            node.services.consensus().clone(),
             config.data_dir.clone(),
             Arc::clone(keychain),
         );
@@ -292,7 +295,7 @@ impl Node {
 
     /// What looks after the cluster's state as long as the node takes calls: backups, and the alarm when nobody leads.
     fn watch_over(&self, config: &Config) {
-        let (consensus, data_dir) = (self.rooms.consensus().clone(), config.data_dir.clone());
+        let (consensus, data_dir) = (self.services.consensus().clone(), config.data_dir.clone());
         let stop = self.api_stop.clone();
         self.api.spawn(async move {
             stop.run_until_cancelled(alarm(consensus, &data_dir)).await;
@@ -303,7 +306,7 @@ impl Node {
                 every: config.backup_every.duration(),
                 keep: usize::try_from(config.backup_keep).unwrap_or(usize::MAX),
             };
-            let (consensus, stop) = (self.rooms.consensus().clone(), self.api_stop.clone());
+            let (consensus, stop) = (self.services.consensus().clone(), self.api_stop.clone());
             self.api.spawn(async move {
                 stop.run_until_cancelled(backups::keep(consensus, schedule))
                     .await;
@@ -313,7 +316,7 @@ impl Node {
 
     /// Nodes and agents share one listener. It is served where Raft runs, so that API load cannot hold up a heartbeat.
     fn serve_peers(&self, listener: TcpListener) {
-        let router = Server::builder().add_routes(self.rooms.routes());
+        let router = Server::builder().add_routes(self.services.routes());
         // The builder's own setting does not reach connections that come from a listener of ours. Without it every answer in a
         // conversation of small messages waits some 40 ms for the other side's delayed acknowledgement.
         let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
@@ -324,12 +327,12 @@ impl Node {
             }
         };
         self.last
-            .spawn_on(serving, &self.rooms.consensus().runtime());
+            .spawn_on(serving, &self.services.consensus().runtime());
     }
 
     async fn close(self) {
         close(&self.api_stop, &self.api).await;
-        self.rooms.close().await;
+        self.services.close().await;
         // Other nodes keep their streams to this one open until it is gone, so waiting for them would be waiting for ever.
         let _ = timeout(LAST_PATIENCE, close(&self.last_stop, &self.last)).await;
     }
@@ -341,9 +344,9 @@ async fn close(stop: &CancellationToken, tasks: &TaskTracker) {
     tasks.wait().await;
 }
 
-fn doors(gateway: Gateway) -> Doors {
+fn handlers(gateway: Gateway) -> Handlers {
     let (teller, keeper, saver) = (gateway.clone(), gateway.clone(), gateway.clone());
-    Doors {
+    Handlers {
         key: Arc::new(move |id, token| keeper.access_key(id, token)),
         call: Arc::new(move |call| {
             let gateway = gateway.clone();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_core::State;
 use quorate_core::ids::NodeId;
-use quorate_server::consensus::Status;
+use quorate_raft::Status;
 
 /// The part of the run that is under way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

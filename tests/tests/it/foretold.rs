@@ -37,7 +37,8 @@ async fn why_names_the_winner_and_plan_foretells_the_drain() {
 
     for task in any.describe_tasks(&tasks).await {
         let arn = task["taskArn"].as_str().expect("an ARN");
-        let (code, told) = shell.quorate(&["why", arn]);
+        let id = arn.rsplit('/').next().expect("an id");
+        let (code, told) = shell.quorate(&["why", &id[..24]]);
         assert_eq!(code, 0);
         assert_eq!(told["decisionKept"], true, "{told}");
         let instance = &task["containerInstanceArn"];

@@ -1,4 +1,4 @@
-//! The law that the compiler does not know: who may import whom, who may name which library, how long a file may be.
+//! Rules that the compiler does not enforce: which modules import which, where a library is used, and how long a file is.
 //! It reads the sources as text; it builds and starts nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A file is one room; a longer one is two ideas.
+/// A longer file usually has two jobs.
 const LINES_MAX: usize = 600;
 
 /// Which crates of ours each crate may depend on.
@@ -16,13 +16,32 @@ const CRATES: &[(&str, &[&str])] = &[
     ("quorate-core", &["quorate-bugs"]),
     ("quorate-client", &[]),
     ("quorate-agent", &["quorate-bugs", "quorate-proto"]),
+    ("quorate-aws", &["quorate-core"]),
+    ("quorate-api", &["quorate-aws", "quorate-core"]),
     (
-        "quorate-server",
+        "quorate-raft",
         &["quorate-bugs", "quorate-core", "quorate-proto"],
     ),
     (
+        "quorate-server",
+        &[
+            "quorate-api",
+            "quorate-aws",
+            "quorate-bugs",
+            "quorate-core",
+            "quorate-proto",
+            "quorate-raft",
+        ],
+    ),
+    (
         "quorate",
-        &["quorate-server", "quorate-agent", "quorate-client"],
+        &[
+            "quorate-api",
+            "quorate-raft",
+            "quorate-server",
+            "quorate-agent",
+            "quorate-client",
+        ],
     ),
     ("quorate-judge", &["quorate-core"]),
     (
@@ -33,6 +52,8 @@ const CRATES: &[(&str, &[&str])] = &[
         "quorate-tests",
         &[
             "quorate-proto",
+            "quorate-api",
+            "quorate-aws",
             "quorate-core",
             "quorate-server",
             "quorate-agent",
@@ -49,23 +70,21 @@ const CRATES: &[(&str, &[&str])] = &[
             "quorate-proto",
             "quorate-core",
             "quorate-judge",
+            "quorate-raft",
             "quorate-server",
             "quorate-agent",
         ],
     ),
 ];
 
-/// Which rooms of the server each room may name. `lib`, `node` and `rooms` compose them; what is not listed is named by any and
-/// names none of these.
-const ROOMS: &[(&str, &[&str])] = &[
+/// Which modules of the server each module may import. Any module may import one that is not listed, and that one imports none of these.
+const MODULES: &[(&str, &[&str])] = &[
     (
         "node",
         &[
             "http",
             "gateway",
-            "operations",
-            "rooms",
-            "consensus",
+            "services",
             "config",
             "listeners",
             "first_key",
@@ -74,36 +93,29 @@ const ROOMS: &[(&str, &[&str])] = &[
             "joining",
         ],
     ),
-    ("backups", &["consensus"]),
-    ("disaster", &["consensus"]),
+    ("released", &["services", "executor", "reconciler"]),
+    ("backups", &[]),
+    ("disaster", &[]),
     (
-        "rooms",
-        &["gateway", "steward", "planner", "dispatch", "consensus"],
+        "services",
+        &["gateway", "reconciler", "planner", "dispatch"],
     ),
     ("listeners", &["config"]),
-    ("first_key", &["operations", "consensus"]),
-    ("joining", &["config", "consensus"]),
-    ("config", &["consensus"]),
-    ("http", &["gateway", "operations", "config"]),
-    ("gateway", &["operations", "planner", "consensus"]),
-    ("operations", &["planner", "consensus"]),
-    ("steward", &["planner", "consensus"]),
-    ("planner", &["consensus"]),
-    ("dispatch", &["operations", "consensus"]),
-    ("consensus", &[]),
+    ("first_key", &[]),
+    ("joining", &["config"]),
+    ("config", &[]),
+    ("http", &["gateway", "config"]),
+    ("gateway", &["executor", "planner"]),
+    ("executor", &["planner"]),
+    ("reconciler", &["planner"]),
+    ("planner", &[]),
+    ("dispatch", &[]),
 ];
 
-/// Libraries that only some places may name, so that changing one of them stays a change in one room.
+/// Libraries that only some places may use, so that replacing one is a local change.
 const LIBRARIES: &[(&str, &[&str])] = &[
-    (
-        "openraft",
-        &["node/server/src/consensus/", "node/server/tests/"],
-    ),
-    ("sled", &["node/server/src/consensus/"]),
-    (
-        "axum",
-        &["node/server/src/http/", "node/quorate/src/sample_app"],
-    ),
+    ("openraft", &["node/raft/"]),
+    ("sled", &["node/raft/src/storage/"]),
     (
         "hyper",
         &[
@@ -126,30 +138,30 @@ const LIBRARIES: &[(&str, &[&str])] = &[
 /// The workspace denies unsafe code; this file lifts it for itself and says why.
 const UNSAFE_FILE: &str = "tests/simulation/src/entropy.rs";
 
-/// What a simulation stands in for, and the only places of the server that reach past it (tests may, wherever they are).
-const SEAMS: &[(&str, &[&str])] = &[
+/// What the simulation replaces, and the only files of a node that use the real thing. Tests may, wherever they are.
+const SIMULATED: &[(&str, &[&str])] = &[
     (
         "std::fs",
         &[
-            "files.rs",
+            "raft/src/files.rs",
             // sled keeps files of its own, and is not simulated.
-            "consensus/engine/sled_log.rs",
+            "raft/src/storage/engine/sled_log.rs",
             // The process, not the node: its data directory before anything starts, and what the system says of it.
-            "listeners.rs",
-            "disaster/directory.rs",
-            "keychain/file.rs",
-            "telemetry.rs",
+            "server/src/listeners.rs",
+            "server/src/disaster/directory.rs",
+            "api/src/keychain/file.rs",
+            "server/src/telemetry.rs",
         ],
     ),
     ("tokio::fs", &[]),
-    ("SystemTime", &["clock.rs"]),
-    ("spawn_blocking", &["consensus/threads.rs"]),
+    ("SystemTime", &["raft/src/clock.rs"]),
+    ("task::spawn_blocking", &["raft/src/threads.rs"]),
     (
         "std::thread",
         &[
-            "consensus/threads.rs",
-            "consensus/log_store/open.rs",
-            "consensus/engine/sled_log.rs",
+            "raft/src/threads.rs",
+            "raft/src/storage/log_store/open.rs",
+            "raft/src/storage/engine/sled_log.rs",
         ],
     ),
 ];
@@ -184,54 +196,55 @@ fn crates_depend_only_downwards() {
             }
         }
     }
-    assert_lawful(&broken);
+    assert_none_broken(&broken);
 }
 
 #[test]
-fn rooms_of_the_server_import_only_downwards() {
-    let names: Vec<&str> = ROOMS.iter().map(|(room, _)| *room).collect();
+fn modules_of_the_server_import_only_downwards() {
+    let names: Vec<&str> = MODULES.iter().map(|(module, _)| *module).collect();
     let broken = each_line("node/server/src/", |path, line| {
-        let room = path
+        let module = path
             .trim_start_matches("node/server/src/")
             .split(['/', '.'])
             .next()
             .unwrap_or_default();
-        let may: &[&str] = match ROOMS.iter().find(|(name, _)| *name == room) {
+        let may: &[&str] = match MODULES.iter().find(|(name, _)| *name == module) {
             Some((_, may)) => may,
-            None if room == "lib" => return None,
+            None if module == "lib" => return None,
             None => &[],
         };
         let named = names.iter().find(|name| {
-            **name != room && !may.contains(name) && line.contains(&format!("crate::{name}"))
+            **name != module && !may.contains(name) && line.contains(&format!("crate::{name}"))
         })?;
-        Some(format!("{room} names {named}"))
+        Some(format!("{module} names {named}"))
     });
-    assert_lawful(&broken);
+    assert_none_broken(&broken);
 }
 
 #[test]
-fn libraries_are_named_only_in_their_rooms() {
+fn libraries_are_used_only_where_allowed() {
     let broken = each_line("", |path, line| {
         let (library, _) = LIBRARIES.iter().find(|(library, places)| {
             names_crate(line, library) && !places.iter().any(|place| path.starts_with(place))
         })?;
         Some(format!("names {library}"))
     });
-    assert_lawful(&broken);
+    assert_none_broken(&broken);
 }
 
 #[test]
-fn only_the_seams_of_the_server_reach_the_machine() {
-    const SERVER: &str = "node/server/src/";
-    let broken = each_line(SERVER, |path, line| {
-        let room = path.trim_start_matches(SERVER);
-        let (seam, _) = SEAMS
-            .iter()
-            .find(|(seam, places)| line.contains(seam) && !places.contains(&room))?;
-        let is_test = room.contains("tests/") || room.ends_with("tests.rs");
-        (!is_test).then(|| format!("names {seam}"))
+fn a_node_reaches_the_machine_only_where_the_simulation_replaces_it() {
+    let broken = ["node/aws/", "node/api/", "node/raft/", "node/server/"].map(|folder| {
+        each_line(folder, |path, line| {
+            let file = path.trim_start_matches("node/");
+            let (name, _) = SIMULATED
+                .iter()
+                .find(|(name, places)| line.contains(name) && !places.contains(&file))?;
+            let is_test = file.contains("tests/") || file.ends_with("tests.rs");
+            (!is_test).then(|| format!("names {name}"))
+        })
     });
-    assert_lawful(&broken);
+    assert_none_broken(&broken.concat());
 }
 
 #[test]
@@ -253,11 +266,11 @@ fn one_file_may_be_unsafe() {
     let broken = each_line("", |path, line| {
         (line.contains(&lint) && path != UNSAFE_FILE).then(|| format!("names {lint}"))
     });
-    assert_lawful(&broken);
+    assert_none_broken(&broken);
 }
 
 #[test]
-fn every_source_file_is_one_documented_room() {
+fn every_source_file_is_short_and_documented() {
     let mut broken = Vec::new();
     for path in sources() {
         let text = read(&path);
@@ -271,7 +284,7 @@ fn every_source_file_is_one_documented_room() {
             ));
         }
     }
-    assert_lawful(&broken);
+    assert_none_broken(&broken);
 }
 
 #[test]
@@ -292,7 +305,7 @@ fn nothing_names_the_machine_it_was_written_on() {
             }
         }
     }
-    assert_lawful(&broken);
+    assert_none_broken(&broken);
 }
 
 /// Whether a line of code uses the crate by its path (`name::...`, `use name;`, `extern crate name`).
@@ -327,7 +340,7 @@ fn each_line(folder: &str, mut judge: impl FnMut(&str, &str) -> Option<String>) 
     found
 }
 
-fn assert_lawful(broken: &[String]) {
+fn assert_none_broken(broken: &[String]) {
     assert!(
         broken.is_empty(),
         "the rules in docs/contributing.md are broken:\n  {}",

@@ -14,8 +14,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
+pub use wiring::{Environment, run_in};
 pub(crate) use wiring::{Services, run_with};
-pub use wiring::{Surroundings, run_in};
 
 use crate::assigned::{self, Assigned};
 use crate::clock::Clock;

@@ -41,7 +41,7 @@ pub(crate) struct Services {
 
 /// All that an agent meets beside itself. A real machine's is made of [`Config`](crate::Config) by [`run`](crate::run).
 #[derive(Debug)]
-pub struct Surroundings<R> {
+pub struct Environment<R> {
     /// The nodes to begin with.
     pub nodes: Addresses,
     /// Who the agent is.
@@ -67,21 +67,21 @@ pub struct Surroundings<R> {
 /// # Errors
 /// If the runtime does not answer at the start, the identity cannot be kept, or the control plane refuses this agent for good.
 pub async fn run_in<R: Runtime>(
-    surroundings: Surroundings<R>,
+    environment: Environment<R>,
     shutdown: CancellationToken,
     turn: impl FnMut(),
 ) -> Result<(), AgentError> {
-    run_with(surroundings, Services::default(), shutdown, turn).await
+    run_with(environment, Services::default(), shutdown, turn).await
 }
 
 #[expect(clippy::too_many_lines, reason = "it only connects the parts")]
 pub(crate) async fn run_with<R: Runtime>(
-    surroundings: Surroundings<R>,
+    environment: Environment<R>,
     services: Services,
     shutdown: CancellationToken,
     turn: impl FnMut(),
 ) -> Result<(), AgentError> {
-    let Surroundings {
+    let Environment {
         nodes,
         identity,
         host,
@@ -89,7 +89,7 @@ pub(crate) async fn run_with<R: Runtime>(
         connect,
         clock,
         cleanup_wait,
-    } = surroundings;
+    } = environment;
     let version = runtime.version();
     info!(runtime = version.0, version = %version.1, "agent starts");
     let instances = identity.all();

@@ -3,7 +3,7 @@
 
 mod agent;
 mod docker;
+mod environment;
 mod gateway;
 mod process;
 mod session;
-mod surroundings;

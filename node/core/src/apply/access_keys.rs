@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::Desk;
+use super::Applier;
 use crate::command::{
     AccessKeyDeletion, AccessKeyRejection, AccessKeyUpdate, NewAccessKey, Rejection, Reply,
 };
@@ -11,7 +11,7 @@ use crate::state::{AccessKey, KeyStatus};
 /// IAM's limit for a user.
 const KEYS_OF_A_USER: usize = 2;
 
-impl Desk<'_> {
+impl Applier<'_> {
     pub(super) fn create_access_key(&mut self, new: &NewAccessKey) -> Result<Reply, Rejection> {
         self.check_new(new)?;
         Ok(self.put_access_key(AccessKey {

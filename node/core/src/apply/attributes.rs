@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::Desk;
+use super::Applier;
 use crate::command::{Change, InstanceAttribute, Rejection, Reply};
 use crate::ids::InstanceId;
 use crate::state::{Instance, InstanceStatus};
@@ -11,7 +11,7 @@ use crate::state::{Instance, InstanceStatus};
 /// ECS: custom attributes of one instance.
 const CUSTOM_ATTRIBUTES_MAX: usize = 10;
 
-impl Desk<'_> {
+impl Applier<'_> {
     /// All or none. Of one name given twice, the last counts.
     pub(super) fn put_attributes(
         &mut self,

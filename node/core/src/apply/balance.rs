@@ -1,6 +1,6 @@
 //! Moves of a service's tasks that begin and end; and who looks when an instance comes.
 
-use super::Desk;
+use super::Applier;
 use crate::command::Change;
 use crate::ids::{InstanceId, ServiceKey};
 use crate::state::{Instance, MOVES_WINDOW_MS, Moving, Service, Task};
@@ -9,7 +9,7 @@ use crate::time::Millis;
 /// How long after an instance came the services that it could help look at it: instances that come together are seen together.
 const COMPANY_MS: u64 = 5_000;
 
-impl Desk<'_> {
+impl Applier<'_> {
     /// Whether a move of the service's may begin with this task.
     pub(super) fn may_leave(&self, service: &Service, moving: &Moving) -> bool {
         let of_service = |task: &Task| task.service_key().as_ref() == Some(&service.key);
@@ -40,8 +40,9 @@ impl Desk<'_> {
             return;
         }
         let cluster = now.cluster.clone();
-        let ground = self.state.ground(&cluster);
-        let zone = ground.and_then(|ground| ground.zones.get(now.zone()));
+        let placement_index = self.state.placement_index(&cluster);
+        let zone =
+            placement_index.and_then(|placement_index| placement_index.zones.get(now.zone()));
         let is_new_zone = zone.is_none_or(|zone| zone.len() == 1);
         let movers = self.state.movers_in(&cluster, is_new_zone);
         let movers: Vec<ServiceKey> = movers.map(|service| service.key.clone()).collect();

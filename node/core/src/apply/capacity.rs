@@ -1,12 +1,12 @@
 //! Capacity providers: made, updated, deleted, attached to clusters.
 
-use super::Desk;
+use super::Applier;
 use crate::command::{Change, NewProvider, Rejection, Reply};
 use crate::documents::{Capacity, Document};
 use crate::ids::{ClusterName, ProviderName};
 use crate::state::{CapacityProvider, Cluster, ProviderStatus, TaskStatus};
 
-impl Desk<'_> {
+impl Applier<'_> {
     pub(super) fn create_provider(&mut self, new: &NewProvider) -> Result<Reply, Rejection> {
         if self.state.has_provider(&new.name) {
             return Err(Rejection::ProviderExists(new.name.clone()));

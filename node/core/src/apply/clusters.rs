@@ -1,12 +1,12 @@
 //! Clusters: made, revived, deleted.
 
-use super::Desk;
+use super::Applier;
 use crate::command::{Change, Rejection, Reply};
 use crate::documents::{Capacity, Document, Tag};
 use crate::ids::ClusterName;
 use crate::state::{Cluster, ClusterStatus, InstanceStatus, ServiceStatus, TaskStatus};
 
-impl Desk<'_> {
+impl Applier<'_> {
     pub(super) fn create_cluster(
         &mut self,
         name: &ClusterName,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::Desk;
+use super::Applier;
 use crate::command::{Change, Rejection, Reply};
 use crate::documents::{DefinitionSpec, Document, Tag};
 use crate::ids::{DefinitionId, Family};
@@ -12,7 +12,7 @@ use crate::state::{DefinitionStatus, Service, ServiceStatus, TaskDefinition};
 /// A definition to be deleted that was still used is looked at again after this long.
 const PURGE_AGAIN_MS: u64 = 60_000;
 
-impl Desk<'_> {
+impl Applier<'_> {
     pub(super) fn register_definition(
         &mut self,
         family: &Family,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_bugs::{Bug, is_seeded};
 
-use super::Desk;
+use super::Applier;
 use crate::command::{Change, NewInstance, Rejection, Reply};
 use crate::ids::{InstanceId, SessionId};
 use crate::state::{Instance, InstanceStatus, Resources, RuntimeOutage, StopCode};
@@ -20,7 +20,7 @@ const EVICTED_REASON: &str =
 /// stoppedReason of tasks whose instance was deregistered by force.
 pub(super) const DEREGISTERED_REASON: &str = "Container instance deregistered.";
 
-impl Desk<'_> {
+impl Applier<'_> {
     /// A first registration makes an instance; a repeated one (same token) and a returning one find theirs.
     pub(super) fn register_instance(&mut self, new: &NewInstance) -> Result<Reply, Rejection> {
         self.active_cluster(&new.cluster)?;

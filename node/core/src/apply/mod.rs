@@ -44,9 +44,9 @@ const FORGET_PER_ENTRY: usize = 1024;
 /// Applies the entry at `index`: what each command came to, and what was touched.
 pub fn apply(state: &mut State, index: u64, entry: &Entry) -> Applied {
     begin(state, index, entry.at);
-    let mut desk = Desk::of(state);
-    let outcomes = entry.items.iter().map(|item| desk.take(item)).collect();
-    let applied = desk.tell(outcomes);
+    let mut applier = Applier::of(state);
+    let outcomes = entry.items.iter().map(|item| applier.take(item)).collect();
+    let applied = applier.finish(outcomes);
     forget(state);
     applied
 }
@@ -56,9 +56,9 @@ pub fn apply_each(state: &mut State, index: u64, entry: &Entry) -> Vec<Applied> 
     begin(state, index, entry.at);
     let mut each = Vec::with_capacity(entry.items.len());
     for item in &entry.items {
-        let mut desk = Desk::of(state);
-        let outcome = desk.take(item);
-        each.push(desk.tell(vec![outcome]));
+        let mut applier = Applier::of(state);
+        let outcome = applier.take(item);
+        each.push(applier.finish(vec![outcome]));
     }
     forget(state);
     each
@@ -88,15 +88,15 @@ fn forget(state: &mut State) {
 
 /// Starts tasks in a view for whoever plans on from there: they were placed on it, and fit.
 pub(crate) fn foresee(view: &mut State, tasks: &[NewTask]) {
-    let mut desk = Desk::of(view);
+    let mut applier = Applier::of(view);
     for new in tasks {
-        desk.reserve_one(new);
-        desk.start(new, None, None);
+        applier.reserve_one(new);
+        applier.start(new, None, None);
     }
 }
 
 /// Where one entry is worked on.
-struct Desk<'a> {
+struct Applier<'a> {
     state: &'a mut State,
     now: Millis,
     index: u64,
@@ -104,7 +104,7 @@ struct Desk<'a> {
     events: Vec<Event>,
 }
 
-impl<'a> Desk<'a> {
+impl<'a> Applier<'a> {
     fn of(state: &'a mut State) -> Self {
         Self {
             now: state.now,
@@ -115,7 +115,7 @@ impl<'a> Desk<'a> {
         }
     }
 
-    fn tell(self, outcomes: Vec<Outcome>) -> Applied {
+    fn finish(self, outcomes: Vec<Outcome>) -> Applied {
         Applied {
             outcomes,
             changes: self.changes.into_iter().collect(),
@@ -124,7 +124,7 @@ impl<'a> Desk<'a> {
     }
 }
 
-impl Desk<'_> {
+impl Applier<'_> {
     fn take(&mut self, item: &Item) -> Outcome {
         let is_remembered = is_worth_remembering(&item.command);
         if is_remembered
@@ -133,7 +133,7 @@ impl Desk<'_> {
         {
             return Ok(reply.clone());
         }
-        let reply = self.carry_out(&item.command)?;
+        let reply = self.execute(&item.command)?;
         if is_remembered {
             let at = self.state.lived;
             self.state.requests.put(item.request, at, reply.clone());
@@ -142,7 +142,7 @@ impl Desk<'_> {
     }
 
     #[expect(clippy::too_many_lines, reason = "one arm for each command")]
-    fn carry_out(&mut self, command: &Command) -> Result<Reply, Rejection> {
+    fn execute(&mut self, command: &Command) -> Result<Reply, Rejection> {
         match command {
             Command::CreateCluster {
                 name,

@@ -2,13 +2,13 @@
 
 use quorate_bugs::{Bug, is_seeded};
 
-use super::Desk;
+use super::Applier;
 use crate::command::{Change, Joining, NodeChange, NodeRejection, Rejection, Reply};
 use crate::ids::NodeId;
 use crate::state::{Invitation, NodeRecord};
 use crate::version::{Outdated, Raise, StateVersion};
 
-impl Desk<'_> {
+impl Applier<'_> {
     pub(super) fn record_node(&mut self, new: NodeRecord) -> Result<Reply, Rejection> {
         let (node, needs) = (new.node, self.state.version);
         let known = self.node_or_new(node);

@@ -1,13 +1,13 @@
 //! How tasks, instances, waiting tasks and services are written: each write notes what of it is an event. Nothing else in `apply` puts
 //! them, so that no change goes untold.
 
-use super::Desk;
+use super::Applier;
 use crate::command::NewEvent;
 use crate::events::{Action, Event, ServiceAction, What};
 use crate::ids::ServiceKey;
 use crate::state::{Instance, Rollout, Service, Task, Topic, WaitingTask};
 
-impl Desk<'_> {
+impl Applier<'_> {
     fn note(&mut self, what: What) {
         self.events.push(Event { at: self.now, what });
     }

@@ -3,13 +3,13 @@
 
 use quorate_bugs::{Bug, is_seeded};
 
-use super::Desk;
+use super::Applier;
 use crate::command::{Change, ContainerObserved, Rejection, Reply, TaskObserved};
 use crate::ids::{DeploymentId, InstanceId, SessionId};
 use crate::state::health::is_healthy;
 use crate::state::{Container, ContainerStatus, DesiredStatus, Health, StopCode, Task, TaskStatus};
 
-impl Desk<'_> {
+impl Applier<'_> {
     pub(super) fn observe(
         &mut self,
         instance: InstanceId,

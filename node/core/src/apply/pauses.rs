@@ -1,12 +1,12 @@
 //! Deployments that wait: pauses begin at the stage of their hook, and end by what somebody says, or by time.
 
-use super::Desk;
+use super::Applier;
 use crate::command::{Rejection, Reply};
 use crate::documents::Stage;
 use crate::ids::DeploymentId;
 use crate::state::{Pause, PauseStatus, RolloutStatus, Service};
 
-impl Desk<'_> {
+impl Applier<'_> {
     /// The deployment waits at each of the service's hooks for this stage.
     pub(super) fn pause(&mut self, service: &Service, id: DeploymentId, stage: Stage) {
         let Some(mut record) = self.state.service_deployment(id).cloned() else {

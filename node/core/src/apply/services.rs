@@ -1,6 +1,6 @@
 //! Services as their authors want them: made, updated, deleted; their deployments stopped, their tasks protected.
 
-use super::{Desk, task_sets};
+use super::{Applier, task_sets};
 use crate::command::{
     Change, NewDeployment, NewService, Rejection, Reply, ServiceUpdate, TaskSetRejection,
 };
@@ -17,7 +17,7 @@ const REPLACED_REASON: &str = "A newer deployment replaced this one.";
 /// statusReason of a service deployment whose service was deleted.
 const DELETED_REASON: &str = "The service was deleted.";
 
-impl Desk<'_> {
+impl Applier<'_> {
     pub(super) fn create_service(&mut self, new: &NewService) -> Result<Reply, Rejection> {
         let key = || new.key.clone();
         if let Some(known) = self.made_before(new) {

@@ -1,9 +1,9 @@
 //! Account settings, put and deleted.
 
-use super::Desk;
+use super::Applier;
 use crate::command::Reply;
 
-impl Desk<'_> {
+impl Applier<'_> {
     /// Without a value: back to the account's default, or ECS's.
     pub(super) fn put_setting(
         &mut self,

@@ -4,7 +4,7 @@ use quorate_bugs::{Bug, is_seeded};
 
 use super::services::deployment;
 use super::tasks::Origin;
-use super::{Desk, task_sets};
+use super::{Applier, task_sets};
 use crate::command::{
     Change, NewEvent, NewTask, NewWaiting, Rejection, Reply, ServiceStart, ServiceStep,
     ServiceStop, Turn,
@@ -20,7 +20,7 @@ use crate::state::{
 /// Which instance came closest to taking a task goes back and forth with whatever else is placed: so many words about it are not repeated.
 const PLACEMENTS_REMEMBERED: usize = 8;
 
-impl Desk<'_> {
+impl Applier<'_> {
     pub(super) fn step_service(&mut self, step: &ServiceStep) -> Result<Reply, Rejection> {
         let is_news = self.check_step(step)?;
         let tasks: Vec<&NewTask> = step.start.iter().map(|start| &start.task).collect();

@@ -1,11 +1,11 @@
 //! Tags, put and taken away. They decide nothing: what is touched is so for whoever watches.
 
-use super::Desk;
+use super::Applier;
 use crate::command::{Change, Rejection, Reply, Tagged};
 use crate::documents::tags::{TAGS_MAX, is_reserved};
 use crate::documents::{Tag, Tags};
 
-impl Desk<'_> {
+impl Applier<'_> {
     /// A key that is there gets the new value.
     pub(super) fn tag(&mut self, resource: &Tagged, new: &[Tag]) -> Result<Reply, Rejection> {
         self.change_tags(resource, |tags| {

@@ -1,6 +1,6 @@
 //! Task sets as their authors want them: made, scaled, PRIMARY, deleted. Their tasks are the scheduler's business.
 
-use super::Desk;
+use super::Applier;
 use super::services::deployment;
 use crate::command::{
     NewTaskSet, Rejection, Reply, TaskSetDeletion, TaskSetRejection, TaskSetUpdate,
@@ -12,7 +12,7 @@ use crate::state::{
 };
 use crate::time::Millis;
 
-impl Desk<'_> {
+impl Applier<'_> {
     pub(super) fn create_task_set(&mut self, new: &NewTaskSet) -> Result<Reply, Rejection> {
         let mut service = self.external_service(&new.service)?;
         let key = |id| TaskSetKey {

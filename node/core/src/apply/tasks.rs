@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, btree_map};
 
 use quorate_bugs::{Bug, is_seeded};
 
-use super::Desk;
+use super::Applier;
 use crate::command::{Change, ClientToken, NewContainer, NewTask, NewWaiting, Rejection, Reply};
 use crate::ids::{InstanceId, TaskId};
 use crate::state::{
@@ -33,7 +33,7 @@ pub(super) enum Origin {
 /// stoppedReason of tasks whose agent never confirmed that they ended.
 pub(super) const UNCONFIRMED_REASON: &str = "Task told to stop; its agent did not confirm in time.";
 
-impl Desk<'_> {
+impl Applier<'_> {
     pub(super) fn start_tasks(
         &mut self,
         token: Option<&ClientToken>,
@@ -157,7 +157,7 @@ impl Desk<'_> {
         }
     }
 
-    /// Puts the instances that [`Desk::check_all`] gave: each once, however many tasks it takes.
+    /// Puts the instances that [`Applier::check_all`] gave: each once, however many tasks it takes.
     pub(super) fn reserve_all(&mut self, instances: BTreeMap<InstanceId, Instance>) {
         if is_seeded(Bug::NoReservation) {
             return;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::Desk;
+use super::Applier;
 use crate::command::{Change, NewTask, Rejection, Reply};
 use crate::ids::{ClusterName, DefinitionId, InstanceId};
 use crate::state::{Instance, StickyVolume, Task};
 
-impl Desk<'_> {
+impl Applier<'_> {
     fn sticky_volumes(&self, definition: &DefinitionId) -> &[String] {
         let definition = self.state.definition(definition);
         definition.map_or(&[], |one| &one.spec.sticky_volumes)

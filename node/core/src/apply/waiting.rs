@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Desk;
+use super::Applier;
 use super::tasks::Origin;
 use crate::command::{Change, NewTask, NewWaiting, QueueStep, Rejection, Reply};
 use crate::ids::{ClusterName, ServiceKey, TaskId};
 use crate::state::{DefinitionStatus, Queue, StopCode, WAITING_MAX, WaitingStop, WaitingTask};
 
-impl Desk<'_> {
+impl Applier<'_> {
     /// Whether all of `waiting` may wait, of `service` or in queues, beside `started` tasks.
     pub(super) fn check_waiting(
         &self,

@@ -11,13 +11,13 @@ use std::collections::BTreeSet;
 
 use crate::apply;
 use crate::command::{Change, Command, Entry, Item, Rejection};
-use crate::duties::{Heard, Policy, duties};
 use crate::ids::{ClusterName, InstanceId, ServiceKey, TaskId};
 use crate::mint::Mint;
+use crate::reconcile::{Liveness, Policy, reconcile};
 use crate::state::{Instance, InstanceStatus, State};
 use crate::time::Millis;
 
-pub use crate::duties::services::explain::missing;
+pub use crate::reconcile::services::explain::missing;
 pub use outcome::{Count, Short};
 
 /// How long an agent takes to do what it is told.
@@ -180,12 +180,12 @@ impl Run<'_> {
     fn lead(&mut self) -> bool {
         for _ in 0..ROUNDS_MAX {
             let heard = self.heard();
-            let owed = duties(&self.state, &heard, self.policy, self.now, self.mint);
+            let owed = reconcile(&self.state, &heard, self.policy, self.now, self.mint);
             if owed.is_empty() {
                 return true;
             }
             for command in owed {
-                self.tell(&command);
+                self.record(&command);
                 // A step that others outran is refused, and found again in the next round.
                 let _ = self.work_in(&command);
             }
@@ -194,13 +194,13 @@ impl Run<'_> {
     }
 
     /// Whoever is connected is heard; the others have been silent since their streams broke.
-    fn heard(&self) -> Heard {
+    fn heard(&self) -> Liveness {
         let live = || {
             let all = self.state.instances();
             all.filter(|one| one.status != InstanceStatus::Inactive)
         };
         if live().all(|one| one.connected) {
-            return Heard::default();
+            return Liveness::default();
         }
         let silence = |one: &Instance| {
             if one.connected {
@@ -209,7 +209,7 @@ impl Run<'_> {
                 self.now.since_ms(one.connection_changed_at)
             }
         };
-        Heard {
+        Liveness {
             office_ms: u64::MAX,
             silent_ms: live().map(|one| (one.id, silence(one))).collect(),
         }
@@ -259,7 +259,7 @@ impl Run<'_> {
     }
 
     /// Notes what a duty moves, from the state that it finds.
-    fn tell(&mut self, command: &Command) {
+    fn record(&mut self, command: &Command) {
         let mut moved = Vec::new();
         if let Command::StepService(step) = command
             && step.key.cluster == *self.cluster

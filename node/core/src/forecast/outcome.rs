@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::Move;
-use crate::duties::services::explain::missing;
 use crate::explain::{self, Explained};
 use crate::ids::{ClusterName, ServiceKey};
+use crate::reconcile::services::explain::missing;
 use crate::state::{
     DesiredStatus, Rollout, Service, ServiceStatus, State, Task, TaskStatus, Topic,
 };

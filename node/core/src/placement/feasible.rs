@@ -32,7 +32,9 @@ pub enum Refusal {
     Cpu,
     /// Too little memory.
     Memory,
-    /// A host port is taken, or no dynamic one is left.
+    /// This host port is in use.
+    PortTaken(HostPort),
+    /// No dynamic host port is left.
     Ports(Protocol),
     /// Too few GPUs.
     Gpu,
@@ -54,8 +56,13 @@ impl Refusal {
             }
             Self::Ports(protocol) => {
                 let protocol = protocol.as_str();
-                format!("A {protocol} port is taken, or none is left.")
+                format!("No dynamic {protocol} host port is left.")
             }
+            Self::PortTaken(host) => format!(
+                "Host port {}/{} is in use.",
+                host.port,
+                host.protocol.as_str()
+            ),
             Self::Overcommitted => {
                 "Its tasks hold more than it has since it was registered again.".to_owned()
             }
@@ -88,7 +95,7 @@ impl fmt::Display for Refusal {
             Self::Volume(..) => "VOLUME",
             Self::Overcommitted | Self::Memory => "RESOURCE:MEMORY",
             Self::Cpu => "RESOURCE:CPU",
-            Self::Ports(_) => "RESOURCE:PORTS",
+            Self::Ports(_) | Self::PortTaken(_) => "RESOURCE:PORTS",
             Self::Gpu => "RESOURCE:GPU",
             Self::Attribute(_) => "ATTRIBUTE",
             Self::MemberOf(_) => "MemberOf placement constraint unsatisfied.",
@@ -200,7 +207,7 @@ fn host_ports(candidate: &Candidate<'_>, wanted: &[PortSpec]) -> Result<Vec<Host
             port: spec.host_port,
         };
         if is_taken(candidate, port) || !mine.insert(port) {
-            return Err(Refusal::Ports(spec.protocol));
+            return Err(Refusal::PortTaken(port));
         }
     }
     let mut cursor = candidate.cursor;

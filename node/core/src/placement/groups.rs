@@ -10,8 +10,8 @@ pub(super) struct Mates<'a>(Option<&'a Group>);
 
 impl<'a> Mates<'a> {
     pub(super) fn of(problem: &Problem<'a>) -> Self {
-        let ground = problem.state.ground(problem.cluster);
-        Self(ground.and_then(|ground| ground.groups.get(problem.group)))
+        let placement_index = problem.state.placement_index(problem.cluster);
+        Self(placement_index.and_then(|placement_index| placement_index.groups.get(problem.group)))
     }
 
     /// How many are on an instance.

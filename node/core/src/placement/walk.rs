@@ -72,8 +72,10 @@ struct Zone<'a> {
 impl<'a> Zone<'a> {
     fn all(problem: &Problem<'a>, by_zone: bool) -> Vec<Self> {
         let mates = Mates::of(problem);
-        let ground = problem.state.ground(problem.cluster);
-        let zones = ground.into_iter().flat_map(|ground| ground.zones.iter());
+        let placement_index = problem.state.placement_index(problem.cluster);
+        let zones = placement_index
+            .into_iter()
+            .flat_map(|placement_index| placement_index.zones.iter());
         let zones = zones.map(|(zone, free)| {
             let group = mates.in_zone(zone);
             Zone {

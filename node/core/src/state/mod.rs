@@ -10,11 +10,11 @@ mod check;
 mod cluster;
 mod dated;
 mod definition;
-mod ground;
 pub mod health;
 mod health_status;
 mod instance;
 mod node;
+mod placement_index;
 mod provider;
 mod resources;
 mod rollout;
@@ -39,10 +39,10 @@ pub use check::{Invariant, Violation};
 pub use cluster::{Cluster, ClusterStatus};
 use dated::Dated;
 pub use definition::{DefinitionStatus, FamilyRecord, TaskDefinition};
-pub(crate) use ground::{Free, Ground, Group, GroupZone, ZoneMap};
 pub use health_status::Health;
 pub use instance::{Instance, InstanceStatus, InstanceVersion, RuntimeOutage, StickyVolume};
 pub use node::{Invitation, NodeRecord};
+pub(crate) use placement_index::{Free, Group, GroupZone, PlacementIndex, ZoneMap};
 pub use provider::{CapacityProvider, ProviderStatus};
 pub use resources::{HostPort, PortBinding, PortRange, Resources};
 pub use rollout::{Pause, PauseStatus, Revision, Rollback, RolloutStatus, ServiceDeployment};
@@ -113,7 +113,7 @@ pub(crate) struct Indexes {
     /// Revisions that are being deleted, by the time at which they are to be looked at.
     pub(crate) deletions: Set<(Millis, DefinitionId)>,
     /// What placement looks at.
-    pub(crate) ground: Map<ClusterName, Ground>,
+    pub(crate) placement_index: Map<ClusterName, PlacementIndex>,
     /// Tasks told to stop and not STOPPED, by the time they were told plus their stop timeout.
     pub(crate) stopping: Set<(Millis, TaskId)>,
     /// STOPPED tasks, also those that never were placed, by the time they became so.
@@ -267,8 +267,8 @@ impl State {
     }
 
     /// What placement looks at in a cluster; none where there never was an instance.
-    pub(crate) fn ground(&self, cluster: &ClusterName) -> Option<&Ground> {
-        self.index.ground.get(cluster)
+    pub(crate) fn placement_index(&self, cluster: &ClusterName) -> Option<&PlacementIndex> {
+        self.index.placement_index.get(cluster)
     }
 
     /// A task.

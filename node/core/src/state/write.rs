@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Cluster, Ground, Instance, NodeRecord, Set, State, Task, TaskDefinition};
+use super::{Cluster, Instance, NodeRecord, PlacementIndex, Set, State, Task, TaskDefinition};
 use crate::ids::{DefinitionId, Family, TaskId};
 use crate::state::{DesiredStatus, FamilyRecord};
 use crate::time::Millis;
@@ -70,14 +70,15 @@ impl State {
                 .insert(Arc::clone(&instance.token), instance.id);
         }
         let instance = Arc::new(instance);
-        self.put_on_ground(before.as_deref(), &instance);
+        self.put_in_placement_index(before.as_deref(), &instance);
         self.instances.insert(instance.id, instance);
     }
 
     /// Instances of one kind have equal attributes: one copy for many is less memory, and near at hand when placement compares them.
     fn share_attributes(&self, before: Option<&Instance>, instance: &mut Instance) {
-        let ground = self.index.ground.get(&instance.cluster);
-        let zone = ground.and_then(|ground| ground.zones.get(instance.zone()));
+        let placement_index = self.index.placement_index.get(&instance.cluster);
+        let zone =
+            placement_index.and_then(|placement_index| placement_index.zones.get(instance.zone()));
         let some = zone.into_iter().flat_map(|zone| zone.values());
         let some = some.take(ASKED_FOR_ATTRIBUTES).map(Arc::as_ref);
         let equal = before
@@ -89,18 +90,28 @@ impl State {
         }
     }
 
-    fn put_on_ground(&mut self, before: Option<&Instance>, instance: &Arc<Instance>) {
+    fn put_in_placement_index(&mut self, before: Option<&Instance>, instance: &Arc<Instance>) {
         let cluster = &instance.cluster;
-        if self.index.ground.get(cluster).is_none() {
-            let ground = Ground::default();
-            self.index.ground.insert(cluster.clone(), ground);
+        if self.index.placement_index.get(cluster).is_none() {
+            let placement_index = PlacementIndex::default();
+            self.index
+                .placement_index
+                .insert(cluster.clone(), placement_index);
         }
-        let ground = self.index.ground.get_mut(cluster).expect("inserted above");
-        if ground.put_instance(before, instance) {
+        let placement_index = self
+            .index
+            .placement_index
+            .get_mut(cluster)
+            .expect("inserted above");
+        if placement_index.put_instance(before, instance) {
             let tasks = self.live_tasks_on(&instance.id);
             let groups: BTreeSet<String> = tasks.map(|task| task.group.clone()).collect();
-            let ground = self.index.ground.get_mut(cluster).expect("as before");
-            ground.move_groups(before, instance, &groups);
+            let placement_index = self
+                .index
+                .placement_index
+                .get_mut(cluster)
+                .expect("as before");
+            placement_index.move_groups(before, instance, &groups);
         }
     }
 
@@ -110,8 +121,8 @@ impl State {
             return;
         };
         let at = (instance.zone(), instance.takes_tasks());
-        if let Some(ground) = self.index.ground.get_mut(&task.cluster) {
-            ground.count(&task.group, task.instance, at, is_more);
+        if let Some(placement_index) = self.index.placement_index.get_mut(&task.cluster) {
+            placement_index.count(&task.group, task.instance, at, is_more);
         }
     }
 

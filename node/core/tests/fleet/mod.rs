@@ -20,7 +20,7 @@ use quorate_core::ids::{
 use quorate_core::state::{
     DesiredStatus, InstanceVersion, PortRange, Resources, ServiceStatus, StopCode, Task, TaskStatus,
 };
-use quorate_core::{Command, Entry, Item, Millis, Mint, Outcome, Policy, State, apply, duties};
+use quorate_core::{Command, Entry, Item, Millis, Mint, Outcome, Policy, State, apply, reconcile};
 
 use crate::reader::Reader;
 use sets::{Move, any_move};
@@ -275,7 +275,7 @@ impl Fleet {
     fn owed(&mut self) -> Vec<Command> {
         let heard = self.heard();
         let policy = Policy::default();
-        duties(&self.state, &heard, &policy, self.now, &mut self.mint)
+        reconcile(&self.state, &heard, &policy, self.now, &mut self.mint)
     }
 
     /// What is proposed too late must be refused, or do no harm.

@@ -8,7 +8,7 @@ use proptest::test_runner::TestCaseError;
 use quorate_core::documents::Scheduling;
 use quorate_core::ids::{ClusterName, InstanceId, TaskId};
 use quorate_core::state::{DesiredStatus, StopCode, Task};
-use quorate_core::{Command, Entry, Forecast, Heard, Item, Policy, State, explain, forecast};
+use quorate_core::{Command, Entry, Forecast, Item, Liveness, Policy, State, explain, forecast};
 
 use super::{Fleet, Happening, key};
 
@@ -32,13 +32,13 @@ pub(crate) enum Thought {
 type Moves = BTreeMap<(String, InstanceId, &'static str), u64>;
 
 impl Fleet {
-    pub(super) fn heard(&self) -> Heard {
+    pub(super) fn heard(&self) -> Liveness {
         let silence = |instance| {
             let since = self.silent.get(instance);
             since.map_or(0, |at| self.now.since_ms(*at))
         };
         let all = self.state.instances();
-        Heard {
+        Liveness {
             office_ms: u64::MAX,
             silent_ms: all.map(|one| (one.id, silence(&one.id))).collect(),
         }

@@ -7,7 +7,7 @@ use quorate_core::documents::{
 };
 use quorate_core::ids::{ClusterName, ProviderName, TaskId};
 use quorate_core::placement::{Order, Rules, Tender, share};
-use quorate_core::{Command, Heard, Mint, Policy, Problem, State, duties};
+use quorate_core::{Command, Liveness, Mint, Policy, Problem, State, reconcile};
 
 use super::placement::need;
 use super::world::capacity::waits;
@@ -131,9 +131,9 @@ fn a_long_queue_is_placed_step_by_step() {
     assert!(next(&mut state, &entry(now, 0, queue)).outcomes[0].is_ok());
     let (mut mint, mut placed) = (Mint::new([7; 32]), Vec::new());
     for number in 1..10 {
-        let owed = duties(
+        let owed = reconcile(
             &state,
-            &Heard::default(),
+            &Liveness::default(),
             &Policy::default(),
             now,
             &mut mint,

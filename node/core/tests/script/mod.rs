@@ -39,8 +39,8 @@ use quorate_core::placement::{
 };
 use quorate_core::state::{DesiredStatus, StopCode, Task, TaskStatus};
 use quorate_core::{
-    Change, Command, Entry, Heard, Item, Millis, Mint, Outcome, Policy, Problem, State, apply,
-    duties, forecast, place, snapshot,
+    Change, Command, Entry, Item, Liveness, Millis, Mint, Outcome, Policy, Problem, State, apply,
+    forecast, place, reconcile, snapshot,
 };
 use serde_json::Value;
 
@@ -100,7 +100,7 @@ impl Stage {
                 );
                 match rest.split_once(' ').unwrap_or((rest, "")) {
                     ("apply", what) => self.apply(at, what, seen, place),
-                    ("duties", what) => self.duties(at, what),
+                    ("duties", what) => self.reconcile(at, what),
                     ("lead", what) => self.lead(at, what, seen),
                     ("report", what) => self.report(at, what),
                     ("plan", what) => self.plan(at, what, place),
@@ -159,7 +159,7 @@ impl Stage {
         }
     }
 
-    fn duties(&mut self, now: Millis, what: &str) {
+    fn reconcile(&mut self, now: Millis, what: &str) {
         let owed = self.owed(now, what);
         if owed.is_empty() {
             self.say("nothing");
@@ -178,11 +178,11 @@ impl Stage {
             ))
         };
         let silent_ms: BTreeMap<_, _> = words.pairs().filter_map(instance).collect();
-        let heard = Heard {
+        let heard = Liveness {
             office_ms: words.number("office", 0),
             silent_ms,
         };
-        duties(&self.state, &heard, &Policy::default(), now, &mut self.mint)
+        reconcile(&self.state, &heard, &Policy::default(), now, &mut self.mint)
     }
 
     /// Does what is owed until nothing is.

@@ -22,7 +22,7 @@ use quorate_core::ids::{
 use quorate_core::state::{
     Crowd, DesiredStatus, InstanceVersion, PortRange, Resources, Task, TaskStatus,
 };
-use quorate_core::{Command, Entry, Heard, Item, Millis, Mint, Policy, State, apply, duties};
+use quorate_core::{Command, Entry, Item, Liveness, Millis, Mint, Policy, State, apply, reconcile};
 
 /// More machines than zones and racks, so that all are shared.
 pub(crate) const MACHINES_MAX: usize = 8;
@@ -321,8 +321,8 @@ impl Town {
     fn lead(&mut self, moves: &mut Vec<Moved>) -> Result<(), TestCaseError> {
         for round in 0.. {
             prop_assert!(round < 20, "duties come to no end");
-            let heard = Heard::default();
-            let owed = duties(&self.state, &heard, &self.policy, self.now, &mut self.mint);
+            let heard = Liveness::default();
+            let owed = reconcile(&self.state, &heard, &self.policy, self.now, &mut self.mint);
             if owed.is_empty() {
                 break;
             }

@@ -5,7 +5,7 @@ use std::io::{BufReader, Write as _};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use quorate_server::consensus::{About, EngineKind, check_backup, read_backup};
+use quorate_raft::{About, EngineKind, check_backup, read_backup};
 use quorate_server::disaster::{KeyFile, RestoreError, Restored, Target, restore};
 use serde_json::{Value, json};
 

@@ -45,6 +45,9 @@ pub(crate) struct DevArgs {
     /// Directory of data and logs, kept at the end [default: a temporary one, removed]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
+    /// A service's task without a health check counts as healthy after running this long [default: 40s]
+    #[arg(long, value_name = "SPAN")]
+    healthy_after: Option<quorate_server::config::Span>,
     /// Do not run the sample
     #[arg(long)]
     empty: bool,
@@ -58,13 +61,20 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
     let program = std::env::current_exe()
         .map_err(|error| Failure::new(Exit::Failed, "find this executable").because(error))?;
     let chosen = runtime::choose(args.runtime, &program, !args.empty).await?;
-    let layout = Layout::new(
+    let mut layout = Layout::new(
         &home.path,
         args.base_port,
         args.nodes,
         args.agents,
         chosen.name(),
     )?;
+    if let Some(span) = args.healthy_after {
+        for node in &mut layout.nodes {
+            node.member
+                .arguments
+                .push(format!("--healthy-after={span}"));
+        }
+    }
     layout.check_ports()?;
     Keychain::load_or_make(&home.path.join(KEY_FILE))
         .map_err(|error| Failure::new(Exit::DataDir, "make the nodes' key file").because(error))?;

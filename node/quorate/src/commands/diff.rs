@@ -35,25 +35,36 @@ pub(crate) async fn run(args: &DiffArgs, asking: &Asking) -> Result<(), Failure>
     show(asking.output, &answer, differences)
 }
 
-/// A row for each object; of its causes the newest that somebody asked for, else the newest. What was created has its first for a cause.
+/// One row for each object. It shows the first cause of a created object; of any other, the newest API call, or else the newest cause.
 fn differences(answer: &Value) -> String {
     let row = |one: &Value| {
-        let mut causes: Vec<&Value> = list(one, "/causes").iter().collect();
-        if one["change"] == "CREATED" {
-            causes.reverse();
-        }
-        let called = causes.iter().find(|cause| cause["principal"].is_string());
-        let cause = called.or(causes.first()).copied().unwrap_or(&Value::Null);
+        let causes = list(one, "/causes");
+        let cause = match one["change"] == "CREATED" {
+            true => causes.last(),
+            false => causes
+                .iter()
+                .find(|cause| cause["principal"].is_string())
+                .or(causes.first()),
+        };
+        let cause = cause.unwrap_or(&Value::Null);
         vec![
             resource(&text(one, "/resourceArn")).to_owned(),
             text(one, "/change"),
             members(list(one, "/members")),
             short(&text(cause, "/principal")).to_owned(),
-            text(cause, "/command"),
+            // A node of the first release sends only the command.
+            text(
+                cause,
+                if cause["name"].is_string() {
+                    "/name"
+                } else {
+                    "/command"
+                },
+            ),
             text(cause, "/requestId"),
         ]
     };
-    let heads = ["RESOURCE", "CHANGE", "WHAT", "BY", "COMMAND", "REQUEST"];
+    let heads = ["RESOURCE", "CHANGE", "WHAT", "BY", "CAUSE", "REQUEST"];
     let mut shown = table(&heads, list(answer, "/changes").iter().map(row));
     match answer["leftOutCount"].as_u64() {
         Some(count) if count > 0 => {
@@ -109,11 +120,14 @@ mod tests {
                         {"command": "UpdateService", "principal": "arn:aws:iam::000000000000:user/ann", "requestId": "r-1"}]},
             {"resourceArn": "arn:aws:ecs:us-east-1:000000000000:task/default/0f", "change": "CREATED", "members": [],
              "causes": [{"command": "StopTask", "principal": "user/ann", "requestId": "r-3"}, {"command": "RunTask", "principal": "user/bob", "requestId": "r-2"}]},
+            {"resourceArn": "arn:aws:ecs:us-east-1:000000000000:task/default/1f", "change": "CREATED", "members": [],
+             "causes": [{"command": "StopTask", "principal": "user/ann", "requestId": "r-4"}, {"command": "StepService", "name": "scheduler"}]},
         ], "leftOutCount": 2});
         let expected = "\
-RESOURCE             CHANGE   WHAT                              BY   COMMAND        REQUEST
+RESOURCE             CHANGE   WHAT                              BY   CAUSE          REQUEST
 service/default/web  UPDATED  desiredCount 2 -> 5, deployments  ann  UpdateService  r-1
 task/default/0f      CREATED  -                                 bob  RunTask        r-2
+task/default/1f      CREATED  -                                 -    scheduler      -
 2 more are left out: look at a shorter time.
 ";
         assert_eq!(differences(&answer), expected);

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Asking;
 use crate::failure::{Exit, Failure};
+use crate::id_prefix::Kind;
 use crate::outline::outline;
 use crate::render::{Format, list, print, short, show, table, text};
 
@@ -36,7 +37,7 @@ pub(crate) enum InstanceCommand {
 
 #[derive(Args, Debug)]
 pub(crate) struct InstancesArgs {
-    /// Ids or ARNs
+    /// Ids, unique id prefixes or ARNs
     #[arg(required = true, value_name = "INSTANCE")]
     instances: Vec<String>,
     /// Name or ARN of the cluster
@@ -56,8 +57,16 @@ pub(crate) struct DrainArgs {
     timeout: u64,
 }
 
-pub(crate) async fn run(command: InstanceCommand, asking: &Asking) -> Result<(), Failure> {
+pub(crate) async fn run(mut command: InstanceCommand, asking: &Asking) -> Result<(), Failure> {
     let client = asking.access.client()?;
+    if let InstanceCommand::Describe(which)
+    | InstanceCommand::Activate(which)
+    | InstanceCommand::Drain(DrainArgs { which, .. }) = &mut command
+    {
+        which.instances = Kind::Instance
+            .complete(&client, &which.cluster, &which.instances)
+            .await?;
+    }
     match command {
         InstanceCommand::Ls { cluster } => {
             let instances = describe_all(&client, &cluster).await?;
@@ -196,9 +205,12 @@ pub(crate) async fn describe_all(client: &Client, cluster: &str) -> Result<Value
 
 fn instances_table(answer: &Value) -> String {
     let row = |instance: &Value| {
-        let address = list(instance, "/attributes")
-            .iter()
-            .find(|one| one["name"] == "quorate.address");
+        let attribute = |name: &str| {
+            let found = list(instance, "/attributes")
+                .iter()
+                .find(|one| one["name"] == name);
+            found.map_or_else(String::new, |one| text(one, "/value"))
+        };
         let connected = if instance["agentConnected"] == json!(true) {
             "yes"
         } else {
@@ -212,7 +224,8 @@ fn instances_table(answer: &Value) -> String {
             free_of(instance, "MEMORY"),
             text(instance, "/runningTasksCount"),
             text(instance, "/pendingTasksCount"),
-            address.map_or_else(String::new, |one| text(one, "/value")),
+            attribute("quorate.address"),
+            attribute("quorate.hostname"),
         ]
     };
     let heads = [
@@ -224,6 +237,7 @@ fn instances_table(answer: &Value) -> String {
         "RUNNING",
         "PENDING",
         "ADDRESS",
+        "HOST",
     ];
     table(&heads, list(answer, "/containerInstances").iter().map(row))
 }
@@ -253,13 +267,13 @@ mod tests {
         let answer = json!({"containerInstances": [{
             "containerInstanceArn": "arn:aws:ecs:us-east-1:000000000000:container-instance/default/mi-0123456789abcdef0",
             "status": "ACTIVE", "agentConnected": false, "runningTasksCount": 2, "pendingTasksCount": 0,
-            "attributes": [{"name": "quorate.address", "value": "10.0.0.4"}],
+            "attributes": [{"name": "quorate.address", "value": "10.0.0.4"}, {"name": "quorate.hostname", "value": "web-1"}],
             "remainingResources": [resource("CPU", 1536), resource("MEMORY", 900)],
             "registeredResources": [resource("CPU", 2048), resource("MEMORY", 1000)],
         }], "failures": []});
         let expected = "\
-INSTANCE              STATUS  CONNECTED  CPU FREE   MEMORY FREE  RUNNING  PENDING  ADDRESS
-mi-0123456789abcdef0  ACTIVE  no         1536/2048  900/1000     2        0        10.0.0.4
+INSTANCE              STATUS  CONNECTED  CPU FREE   MEMORY FREE  RUNNING  PENDING  ADDRESS   HOST
+mi-0123456789abcdef0  ACTIVE  no         1536/2048  900/1000     2        0        10.0.0.4  web-1
 ";
         assert_eq!(instances_table(&answer), expected);
         assert_eq!(tasks_left(&answer), 2);

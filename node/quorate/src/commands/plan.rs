@@ -96,8 +96,13 @@ fn pair(text: &str) -> Result<(String, String), String> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-pub(crate) async fn run(command: PlanCommand, asking: &Asking) -> Result<(), Failure> {
+pub(crate) async fn run(mut command: PlanCommand, asking: &Asking) -> Result<(), Failure> {
     let client = asking.access.client()?;
+    if let PlanCommand::Drain(args) = &mut command {
+        args.instances = crate::id_prefix::Kind::Instance
+            .complete(&client, &args.within.cluster, &args.instances)
+            .await?;
+    }
     let body = thought(&command)?;
     let answer = client.call_quorate("DescribePlan", body).await?;
     show(asking.output, &answer, plan)?;

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorate_server::consensus::{Member, Survivor};
+use quorate_raft::{Member, OfflineStore};
 use quorate_server::disaster::{Outlook, RecoverError, Recovered, look, recover};
 
 use crate::failure::{Exit, Failure};
@@ -90,7 +90,7 @@ fn standing(outlook: &Outlook, member: &Member) -> String {
     format!("{answers}{learns}")
 }
 
-fn done(data_dir: &Path, survivor: &Survivor, recovered: &Recovered) -> String {
+fn done(data_dir: &Path, survivor: &OfflineStore, recovered: &Recovered) -> String {
     let kept = recovered.kept.display();
     format!(
         "Node {} IS ALONE NOW, in the new cluster {}.\nThe other nodes are strangers to it: never start them on their old disks. The old files of this one are in {kept}; \

@@ -1,15 +1,17 @@
 //! `quorate why`: why a task is where it is, or where the next task of a service goes; a row for each instance.
 
 use clap::Args;
+use quorate_client::Client;
 use serde_json::{Value, json};
 
 use super::Asking;
 use crate::failure::{Exit, Failure};
+use crate::id_prefix::Kind;
 use crate::render::{list, short, show, table, text};
 
 #[derive(Args, Debug)]
 pub(crate) struct WhyArgs {
-    /// Id or ARN of a task, or name or ARN of a service
+    /// Id, unique id prefix or ARN of a task, or name or ARN of a service
     #[arg(value_name = "TASK|SERVICE")]
     what: String,
     /// Name or ARN of the cluster
@@ -18,7 +20,9 @@ pub(crate) struct WhyArgs {
 }
 
 pub(crate) async fn run(args: &WhyArgs, asking: &Asking) -> Result<(), Failure> {
-    let (member, next) = if is_task(&args.what) {
+    let client = asking.access.client()?;
+    let what = subject(&client, args).await?;
+    let (member, next) = if is_task(&what) {
         (
             "task",
             "`quorate task ls --status all` shows the tasks there are",
@@ -29,9 +33,8 @@ pub(crate) async fn run(args: &WhyArgs, asking: &Asking) -> Result<(), Failure> 
             "`quorate service ls` shows the services there are",
         )
     };
-    let client = asking.access.client()?;
     let mut body = json!({"cluster": args.cluster});
-    body[member] = json!(args.what);
+    body[member] = json!(what);
     let answer = client.call_quorate("DescribePlacement", body).await;
     let answer = answer.map_err(|error| {
         let is_missing_cluster = error.code() == Some("ClusterNotFoundException");
@@ -43,6 +46,25 @@ pub(crate) async fn run(args: &WhyArgs, asking: &Asking) -> Result<(), Failure> 
         }
     })?;
     show(asking.output, &answer, explanation)
+}
+
+/// The argument, with the prefix of a task's id completed. A service of that name wins.
+async fn subject(client: &Client, args: &WhyArgs) -> Result<String, Failure> {
+    if !Kind::Task.is_prefix(&args.what) {
+        return Ok(args.what.clone());
+    }
+    let found = client
+        .call(
+            "DescribeServices",
+            json!({"cluster": args.cluster, "services": [args.what]}),
+        )
+        .await?;
+    if list(&found, "/services").is_empty() {
+        return Kind::Task
+            .complete_one(client, &args.cluster, &args.what)
+            .await;
+    }
+    Ok(args.what.clone())
 }
 
 /// Ids of tasks are 32 hexadecimal digits; whoever calls a service so has to give its ARN.
@@ -129,11 +151,11 @@ fn instances_table(answer: &Value) -> String {
             _ => text(instance, "/reason"),
         };
         let strategies = list(instance, "/score/strategies").iter();
-        let strategies = strategies.map(|one| text(one, "/value"));
+        let strategies = strategies.map(strategy_score);
         vec![
             short(&arn).to_owned(),
             result,
-            strategies.collect::<Vec<_>>().join(","),
+            strategies.collect::<Vec<_>>().join(", "),
             text(instance, "/score/groupTasks"),
             text(instance, "/score/memoryLeft"),
             text(instance, "/score/cpuLeft"),
@@ -150,6 +172,24 @@ fn instances_table(answer: &Value) -> String {
         "DETAIL",
     ];
     table(&heads, list(answer, "/containerInstances").iter().map(row))
+}
+
+/// What one strategy counts on an instance. The lowest value wins.
+fn strategy_score(score: &Value) -> String {
+    let (strategy, value) = (text(score, "/strategy"), text(score, "/value"));
+    match strategy.trim_end_matches(')').split_once('(') {
+        Some(("spread", field)) => format!(
+            "{value} in its {}",
+            field
+                .rsplit([':', '.'])
+                .next()
+                .unwrap_or(field)
+                .replace("instanceId", "instance")
+        ),
+        Some(("binpack", "memory")) => format!("{value} MiB left"),
+        Some(("binpack", _)) => format!("{value} CPU left"),
+        _ => format!("drew {value}"),
+    }
 }
 
 #[cfg(test)]
@@ -190,10 +230,10 @@ mod tests {
         let expected = "\
 task 0123 (web:3) is on mi-1
 strategies: spread(attribute:zone)
-INSTANCE  RESULT     STRATEGIES  GROUP TASKS  MEMORY LEFT  CPU LEFT  DETAIL
-mi-1      best       0           0            900          924       -
-mi-2      fits       1           1            800          924       -
-mi-3      ATTRIBUTE  -           -            -            -         The container instance lacks the attribute gpu.
+INSTANCE  RESULT     STRATEGIES     GROUP TASKS  MEMORY LEFT  CPU LEFT  DETAIL
+mi-1      best       0 in its zone  0            900          924       -
+mi-2      fits       1 in its zone  1            800          924       -
+mi-3      ATTRIBUTE  -              -            -            -         The container instance lacks the attribute gpu.
 best: mi-1, better by spread(attribute:zone) than mi-2
 ";
         assert_eq!(explanation(&answer), expected);

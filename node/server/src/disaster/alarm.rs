@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::consensus::Consensus;
+use quorate_raft::Consensus;
 
 /// Puts it into the log whenever it changes, and when it is over. Goes on until dropped.
 pub(crate) async fn alarm(consensus: Consensus, data_dir: &Path) {

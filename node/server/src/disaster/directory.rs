@@ -1,8 +1,7 @@
 //! The data directory of a node from outside: where consensus has its files, and how others are put in their place.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_core::ids::NodeId;
+use quorate_raft::{
+    ConsensusConfig, InspectError, Member, NewClusterError, OfflineStore, inspect, is_quorum,
+};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
 use super::directory;
-use crate::consensus::{
-    AnewError, ConsensusConfig, Member, SurveyError, Survivor, is_quorum, survey,
-};
 
 /// A node that is there takes a connection at once; a machine that is not may never say so.
 const KNOCK_PATIENCE: Duration = Duration::from_secs(2);
@@ -23,7 +23,7 @@ const KNOCK_PATIENCE: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub struct Outlook {
     /// What this disk holds.
-    pub survivor: Survivor,
+    pub survivor: OfflineStore,
     /// Other members at whose address something answers.
     pub answering: Vec<Member>,
 }
@@ -42,7 +42,7 @@ pub struct Recovered {
 pub enum RecoverError {
     /// The disk cannot be read.
     #[error("read the disk of this node")]
-    Survey(#[from] SurveyError),
+    Survey(#[from] InspectError),
     /// A majority may well be there.
     #[error(
         "a majority is there: this node, and {answering} more of the {voters} that vote. Nothing is lost: start this node again. Where what answers \
@@ -59,7 +59,7 @@ pub enum RecoverError {
     Alone,
     /// The new files cannot be written.
     #[error("write the new cluster")]
-    Write(#[from] AnewError),
+    Write(#[from] NewClusterError),
     /// They cannot be put in place.
     #[error("exchange the files in {}", path.display())]
     Exchange {
@@ -76,7 +76,7 @@ pub enum RecoverError {
 /// [`RecoverError::Survey`].
 pub async fn look(data_dir: &Path) -> Result<Outlook, RecoverError> {
     let directory = directory::consensus(data_dir);
-    let survivor = survey(ConsensusConfig::new(NodeId(0), Vec::new(), directory)).await?;
+    let survivor = inspect(ConsensusConfig::new(NodeId(0), Vec::new(), directory)).await?;
     let others = survivor.holds.members.iter();
     let others = others.filter(|member| member.node != survivor.node.node);
     let knocked = others.map(async |member| is_there(&member.peer_address).await.then_some(member));
@@ -113,7 +113,7 @@ pub fn recover(data_dir: &Path, outlook: &Outlook) -> Result<Recovered, RecoverE
         source,
     };
     let made = directory::unfinished(data_dir).map_err(failed)?;
-    let cluster_id = outlook.survivor.begin_anew(&made)?;
+    let cluster_id = outlook.survivor.force_new_cluster(&made)?;
     let kept = directory::exchange(data_dir, &outlook.survivor.cluster_id).map_err(failed)?;
     tracing::warn!(cluster_id, kept = %kept.display(), "this node goes on alone in a new cluster");
     Ok(Recovered { cluster_id, kept })

@@ -4,17 +4,18 @@ use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use quorate_api::keychain::Keychain;
 use quorate_core::State;
 use quorate_core::ids::{NodeId, StoreId};
 use quorate_core::snapshot::Digest;
 use quorate_proto::peer;
+use quorate_raft::{
+    About, BackupError, Beginning, EngineKind, Member, NewClusterError, force_new_cluster,
+    read_backup,
+};
 
 use super::directory;
-use crate::consensus::{
-    About, AnewError, BackupError, Beginning, EngineKind, Member, begin_anew, read_backup,
-};
 use crate::files::{Files, Fs, Open, Sequential};
-use crate::keychain::Keychain;
 use crate::{clock, entropy};
 
 /// A read from the disk; large, because all is read in order.
@@ -110,7 +111,7 @@ pub enum RestoreError {
     },
     /// The new node cannot be written.
     #[error("write the new node")]
-    Write(#[from] AnewError),
+    Write(#[from] NewClusterError),
 }
 
 /// Restores the backup in the file. Takes as long as reading it and writing it twice.
@@ -146,7 +147,7 @@ pub fn restore(backup: &Path, target: &Target) -> Result<Restored, RestoreError>
         files: Arc::new(Fs),
         at: clock::wall(),
     };
-    let cluster_id = begin_anew(&made, &beginning)?;
+    let cluster_id = force_new_cluster(&made, &beginning)?;
     directory::put_in_place(data_dir).map_err(unusable)?;
     Ok(Restored {
         key_file: key_file(&about, &target.key_file),

@@ -7,24 +7,24 @@ use quorate_core::documents::definition::features::ContainerFeatures;
 use quorate_core::documents::{ContainerSpec, HealthCheck, Overrides};
 use quorate_core::ids::TaskId;
 use quorate_core::state::{Container, DesiredStatus, PortBinding, Task};
-use quorate_core::{Realm, State, StateVersion};
+use quorate_core::{ArnScope, State, StateVersion};
 use quorate_proto::agent as wire;
 use serde_json::{Map, Value};
 
-use super::owed::Owed;
+use super::delta::AssignmentDelta;
 
 /// Encoded size at which a message is cut. On a slow link each message must arrive well within the time after which a node counts as silent.
 const PIECE_BYTES: usize = 32 << 10;
 
-/// Everything the agent must run or stop. `owed` is everything, as of a stream that has carried nothing.
+/// Everything the agent must run or stop. `delta` is everything, as of a stream that has carried nothing.
 /// An agent that accepts pieces gets several messages, others get one.
 pub(super) fn full_set(
     state: &State,
-    realm: &Realm,
-    owed: &Owed,
+    arn_scope: &ArnScope,
+    delta: &AssignmentDelta,
     accepts_pieces: bool,
 ) -> Vec<wire::FullSet> {
-    let mut pieces = pieces(state, realm, &owed.told, accepts_pieces);
+    let mut pieces = pieces(state, arn_scope, &delta.told, accepts_pieces);
     if !accepts_pieces || pieces.is_empty() {
         pieces = vec![pieces.concat()];
     }
@@ -43,12 +43,12 @@ pub(super) fn full_set(
 /// What changed, in messages of bounded size.
 pub(super) fn deltas(
     state: &State,
-    realm: &Realm,
-    owed: &Owed,
+    arn_scope: &ArnScope,
+    delta: &AssignmentDelta,
     accepts_pieces: bool,
 ) -> Vec<wire::Delta> {
     let applied_index = state.applied_index();
-    let told = pieces(state, realm, &owed.told, accepts_pieces)
+    let told = pieces(state, arn_scope, &delta.told, accepts_pieces)
         .into_iter()
         .map(|assignments| wire::Delta {
             applied_index,
@@ -56,11 +56,11 @@ pub(super) fn deltas(
             forgotten_task_ids: Vec::new(),
         });
     let mut deltas: Vec<_> = told.collect();
-    if !owed.forgotten.is_empty() {
+    if !delta.forgotten.is_empty() {
         deltas.push(wire::Delta {
             applied_index,
             assignments: Vec::new(),
-            forgotten_task_ids: owed.forgotten.iter().map(TaskId::to_string).collect(),
+            forgotten_task_ids: delta.forgotten.iter().map(TaskId::to_string).collect(),
         });
     }
     deltas
@@ -69,7 +69,7 @@ pub(super) fn deltas(
 /// The assignments in groups of about [`PIECE_BYTES`]. With `deduplicates`, tasks of one definition follow each other and only the first carries it.
 fn pieces(
     state: &State,
-    realm: &Realm,
+    arn_scope: &ArnScope,
     told: &[(TaskId, bool)],
     deduplicates: bool,
 ) -> Vec<Vec<wire::Assignment>> {
@@ -86,7 +86,7 @@ fn pieces(
     let (mut pieces, mut bytes) = (Vec::new(), PIECE_BYTES);
     let mut previous: Option<wire::Assignment> = None;
     for task in tasks {
-        let mut next = assignment(state, realm, task);
+        let mut next = assignment(state, arn_scope, task);
         if deduplicates
             && !previous
                 .as_ref()
@@ -106,7 +106,7 @@ fn pieces(
     pieces
 }
 
-fn assignment(state: &State, realm: &Realm, task: &Task) -> wire::Assignment {
+fn assignment(state: &State, arn_scope: &ArnScope, task: &Task) -> wire::Assignment {
     let definition = state
         .definition(&task.definition)
         .expect("revisions are never removed: Invariant::TaskRefersToWhatExists");
@@ -120,7 +120,7 @@ fn assignment(state: &State, realm: &Realm, task: &Task) -> wire::Assignment {
     let revision = revision.filter(|_| state.version() >= StateVersion::WORKLOADS);
     let containers = launch.containers.iter().zip(&task.containers).enumerate();
     let containers = containers.map(|(place, (spec, placed))| {
-        let mut container = container(realm, task, spec, placed);
+        let mut container = container(arn_scope, task, spec, placed);
         if let Some(features) = features.containers.get(place) {
             container.options_json = options_json(features, &overrides, &spec.name);
             container.pins_digest = features.pins_image && revision.is_some();
@@ -137,8 +137,8 @@ fn assignment(state: &State, realm: &Realm, task: &Task) -> wire::Assignment {
         .filter(|(name, volume)| volume.has_data && definition.spec.sticky_volumes.contains(name));
     wire::Assignment {
         task_id: task.id.to_string(),
-        task_arn: realm.task(&task.cluster, task.id),
-        cluster_arn: realm.cluster(&task.cluster),
+        task_arn: arn_scope.task(&task.cluster, task.id),
+        cluster_arn: arn_scope.cluster(&task.cluster),
         family: task.definition.family.to_string(),
         revision: task.definition.revision.to_string(),
         fencing_index: task.assigned_index,
@@ -179,7 +179,7 @@ fn options_json(features: &ContainerFeatures, overrides: &Overrides, name: &str)
 }
 
 fn container(
-    realm: &Realm,
+    arn_scope: &ArnScope,
     task: &Task,
     spec: &ContainerSpec,
     placed: &Container,
@@ -193,7 +193,7 @@ fn container(
         image: spec.image.clone(),
         entry_point: spec.entry_point.clone(),
         command: spec.command.clone(),
-        environment: environment(realm, task, &spec.environment),
+        environment: environment(arn_scope, task, &spec.environment),
         ports: placed.bindings.iter().map(port).collect(),
         cpu_units: signed(spec.cpu_units),
         memory_mib: signed(spec.memory_mib),
@@ -205,7 +205,7 @@ fn container(
         docker_labels: spec.docker_labels.clone(),
         privileged: spec.privileged,
         readonly_root: spec.readonly_root,
-        container_arn: realm.container(&task.cluster, task.id, placed.id),
+        container_arn: arn_scope.container(&task.cluster, task.id, placed.id),
         hostname: spec.hostname.clone(),
         health_check: spec.health_check.as_ref().map(health_check),
         gpus: signed(spec.gpus),
@@ -225,15 +225,15 @@ fn health_check(check: &HealthCheck) -> wire::HealthCheck {
 
 /// What ECS tells containers of where they run, and over that what the definition says. The agent adds what it knows better.
 fn environment(
-    realm: &Realm,
+    arn_scope: &ArnScope,
     task: &Task,
     stated: &BTreeMap<String, String>,
 ) -> BTreeMap<String, String> {
     let execution = format!("AWS_ECS_{}", task.launch_type);
     let ours = [
         ("AWS_EXECUTION_ENV", execution.as_str()),
-        ("AWS_REGION", &realm.region),
-        ("AWS_DEFAULT_REGION", &realm.region),
+        ("AWS_REGION", &arn_scope.region),
+        ("AWS_DEFAULT_REGION", &arn_scope.region),
     ];
     let ours = ours.map(|(name, value)| (name.to_owned(), value.to_owned()));
     ours.into_iter().chain(stated.clone()).collect()

@@ -10,7 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, timeout};
 use tonic::{Status, Streaming};
 
-use super::Desk;
+use super::Dispatcher;
 use super::enrol::{Enrolled, enrol};
 use super::session::{Ending, Session};
 use super::submit::{item, submit};
@@ -26,7 +26,7 @@ pub(super) type Say = mpsc::Sender<Result<ToAgent, Status>>;
 
 /// A stream that was opened.
 pub(super) struct Conversation {
-    desk: Arc<Desk>,
+    dispatcher: Arc<Dispatcher>,
     hear: Streaming<FromAgent>,
     say: Say,
     seat: OwnedSemaphorePermit,
@@ -34,13 +34,13 @@ pub(super) struct Conversation {
 
 impl Conversation {
     pub(super) fn new(
-        desk: Arc<Desk>,
+        dispatcher: Arc<Dispatcher>,
         hear: Streaming<FromAgent>,
         say: Say,
         seat: OwnedSemaphorePermit,
     ) -> Self {
         Self {
-            desk,
+            dispatcher,
             hear,
             say,
             seat,
@@ -50,9 +50,9 @@ impl Conversation {
     /// Runs until either side ends it.
     pub(super) async fn run(mut self) {
         let begun = tokio::select! {
-            () = self.desk.stop.cancelled() => return,
+            () = self.dispatcher.stop.cancelled() => return,
             () = self.say.closed() => return,
-            begun = begin(&self.desk, &mut self.hear) => begun,
+            begun = begin(&self.dispatcher, &mut self.hear) => begun,
         };
         let enrolled = match begun {
             Ok(enrolled) => enrolled,
@@ -67,7 +67,7 @@ impl Conversation {
     }
 
     async fn converse(mut self, me: Enrolled) {
-        let ending = Session::new(Arc::clone(&self.desk), me.clone(), self.say.clone())
+        let ending = Session::new(Arc::clone(&self.dispatcher), me.clone(), self.say.clone())
             .run(&mut self.hear)
             .await;
         tracing::info!(instance = %me.instance, why = %ending, "agent left");
@@ -75,19 +75,22 @@ impl Conversation {
             part(&self.say, refusal).await;
         }
         let Self {
-            desk,
+            dispatcher,
             hear,
             say,
             seat,
         } = self;
         drop((hear, say, seat));
         if is_gone(&ending) {
-            bid_farewell(&desk, &me).await;
+            bid_farewell(&dispatcher, &me).await;
         }
     }
 }
 
-async fn begin(desk: &Desk, hear: &mut Streaming<FromAgent>) -> Result<Enrolled, Refused> {
+async fn begin(
+    dispatcher: &Dispatcher,
+    hear: &mut Streaming<FromAgent>,
+) -> Result<Enrolled, Refused> {
     let first = timeout(FIRST_WORD_PATIENCE, hear.message()).await;
     let register: Register = match first {
         Ok(Ok(Some(FromAgent {
@@ -98,7 +101,7 @@ async fn begin(desk: &Desk, hear: &mut Streaming<FromAgent>) -> Result<Enrolled,
             return Err(refused(Code::Retry, "the stream did not begin in time"));
         }
     };
-    enrol(desk, register).await
+    enrol(dispatcher, register).await
 }
 
 /// What is said before the stream is closed, if anything.
@@ -133,15 +136,15 @@ async fn part(say: &Say, refusal: Refused) {
     let _ = timeout(SILENCE, say.send(Ok(word))).await;
 }
 
-async fn bid_farewell(desk: &Desk, me: &Enrolled) {
+async fn bid_farewell(dispatcher: &Dispatcher, me: &Enrolled) {
     let command = Command::Disconnect {
         instance: me.instance,
         session: me.session,
     };
     let deadline = Instant::now() + FAREWELL_PATIENCE;
     let settled = tokio::select! {
-        () = desk.stop.cancelled() => return,
-        settled = submit(&desk.consensus, item(command), deadline) => settled,
+        () = dispatcher.stop.cancelled() => return,
+        settled = submit(&dispatcher.consensus, item(command), deadline) => settled,
     };
     if let Err(error) = settled {
         tracing::warn!(instance = %me.instance, %error, "could not record that the agent left; the leader will notice");

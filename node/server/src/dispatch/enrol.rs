@@ -8,13 +8,12 @@ use quorate_core::ids::{ClusterName, InstanceId, SessionId};
 use quorate_core::{Command, Rejection, Reply};
 use quorate_proto::agent::refused::Code;
 use quorate_proto::agent::{Refused, Register};
+use quorate_raft::ProposeError;
 use tokio::time::{Instant, timeout_at};
 
-use super::Desk;
-use super::registration;
 use super::submit::{Settled, item, submit};
 use super::words::refused;
-use crate::consensus::ProposeError;
+use super::{Dispatcher, registration};
 use crate::entropy;
 
 /// How long a registration may take. Agents wait five seconds for a welcome; an election fits in, and the answer has to come before they leave.
@@ -31,23 +30,26 @@ pub(super) struct Enrolled {
 }
 
 /// Registers an agent. On return this node's state has the registration.
-pub(super) async fn enrol(desk: &Desk, register: Register) -> Result<Enrolled, Refused> {
+pub(super) async fn enrol(
+    dispatcher: &Dispatcher,
+    register: Register,
+) -> Result<Enrolled, Refused> {
     let accepts_pieces = register.accepts_pieces;
     let fresh = entropy::mint().instance();
-    let new = registration::parse(register, fresh, desk.node, &desk.realm)
+    let new = registration::parse(register, fresh, dispatcher.node, &dispatcher.arn_scope)
         .map_err(|invalid| refused(Code::Invalid, invalid.to_string()))?;
     let deadline = Instant::now() + ENROL_PATIENCE;
-    let mut settled = register_once(desk, &new, deadline).await?;
+    let mut settled = register_once(dispatcher, &new, deadline).await?;
     if is_missing_default(&settled) {
-        create_default(desk, deadline).await?;
-        settled = register_once(desk, &new, deadline).await?;
+        create_default(dispatcher, deadline).await?;
+        settled = register_once(dispatcher, &new, deadline).await?;
     }
     let (id, incarnation) = match settled.outcome {
         Ok(Reply::Instance { id, incarnation }) => (id, incarnation),
         Ok(other) => unreachable!("RegisterInstance replies with an instance, not {other:?}"),
         Err(rejection) => return Err(refusal(&rejection)),
     };
-    catch_up(desk, settled.index, deadline).await?;
+    catch_up(dispatcher, settled.index, deadline).await?;
     Ok(Enrolled {
         instance: id,
         session: new.session,
@@ -58,12 +60,12 @@ pub(super) async fn enrol(desk: &Desk, register: Register) -> Result<Enrolled, R
 }
 
 async fn register_once(
-    desk: &Desk,
+    dispatcher: &Dispatcher,
     new: &NewInstance,
     deadline: Instant,
 ) -> Result<Settled, Refused> {
     let command = Command::RegisterInstance(Box::new(new.clone()));
-    submit(&desk.consensus, item(command), deadline)
+    submit(&dispatcher.consensus, item(command), deadline)
         .await
         .map_err(|error| unsettled(&error))
 }
@@ -78,14 +80,14 @@ fn is_missing_default(settled: &Settled) -> bool {
     }
 }
 
-async fn create_default(desk: &Desk, deadline: Instant) -> Result<(), Refused> {
+async fn create_default(dispatcher: &Dispatcher, deadline: Instant) -> Result<(), Refused> {
     let command = Command::CreateCluster {
         name: ClusterName::default_cluster(),
         tags: Vec::new(),
         document: Document::default(),
         capacity: Capacity::default(),
     };
-    let settled = submit(&desk.consensus, item(command), deadline)
+    let settled = submit(&dispatcher.consensus, item(command), deadline)
         .await
         .map_err(|error| unsettled(&error))?;
     settled
@@ -95,8 +97,12 @@ async fn create_default(desk: &Desk, deadline: Instant) -> Result<(), Refused> {
 }
 
 /// Waits until this node's own state has come as far as `index`.
-pub(super) async fn catch_up(desk: &Desk, index: u64, deadline: Instant) -> Result<(), Refused> {
-    let mut applied = desk.consensus.applied();
+pub(super) async fn catch_up(
+    dispatcher: &Dispatcher,
+    index: u64,
+    deadline: Instant,
+) -> Result<(), Refused> {
+    let mut applied = dispatcher.consensus.applied();
     let reached = timeout_at(deadline, applied.wait_for(|applied| *applied >= index)).await;
     match reached {
         Ok(Ok(_)) => Ok(()),

@@ -1,12 +1,12 @@
 //! One conversation per connected agent, on whichever node the agent came to.
 //!
-//! What an agent is told follows from this node's own state ([`owed`]); what it says becomes commands, submitted through whoever leads.
+//! What an agent is told follows from this node's own state ([`delta`]); what it says becomes commands, submitted through whoever leads.
 //! Nothing here is kept: when a node dies its agents go to another and hear and say everything again.
 
 mod assignment;
 mod conversation;
+mod delta;
 mod enrol;
-mod owed;
 mod redaction;
 mod registration;
 mod report;
@@ -20,10 +20,14 @@ mod words;
 
 use std::sync::Arc;
 
-use quorate_core::Realm;
+use conversation::Conversation;
+use quorate_api::keychain::Keychain;
+use quorate_core::ArnScope;
 use quorate_core::ids::{NodeId, TaskId};
 use quorate_proto::agent::agent_gateway_server::{AgentGateway, AgentGatewayServer};
 use quorate_proto::agent::{FromAgent, ToAgent};
+use quorate_raft::Consensus;
+use roster::Roster;
 use tokio::runtime::Handle;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Semaphore, mpsc};
@@ -31,11 +35,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::{Request, Response, Status, Streaming};
-
-use crate::consensus::Consensus;
-use crate::keychain::Keychain;
-use conversation::Conversation;
-use roster::Roster;
 
 /// Streams open at once: as many instances as a node is made for, in case it is the last one standing.
 const STREAMS_MAX: usize = 20_000;
@@ -47,13 +46,13 @@ const WORD_BYTES: usize = 16 << 20;
 /// A node's side of all conversations with agents. Clones are the same side.
 #[derive(Clone)]
 pub struct Dispatch {
-    desk: Arc<Desk>,
+    dispatcher: Arc<Dispatcher>,
 }
 
 /// What all conversations share.
-struct Desk {
+struct Dispatcher {
     consensus: Consensus,
-    realm: Realm,
+    arn_scope: ArnScope,
     keychain: Arc<Keychain>,
     node: NodeId,
     roster: Roster,
@@ -68,10 +67,15 @@ impl Dispatch {
     /// Begins to follow the state, and serves agents once [`Dispatch::service`] is mounted; all of it runs on the caller's runtime,
     /// wherever the service is mounted.
     #[must_use]
-    pub fn new(consensus: Consensus, realm: Realm, keychain: Arc<Keychain>, node: NodeId) -> Self {
-        let desk = Arc::new(Desk {
+    pub fn new(
+        consensus: Consensus,
+        arn_scope: ArnScope,
+        keychain: Arc<Keychain>,
+        node: NodeId,
+    ) -> Self {
+        let dispatcher = Arc::new(Dispatcher {
             consensus,
-            realm,
+            arn_scope,
             keychain,
             node,
             roster: Roster::default(),
@@ -80,8 +84,8 @@ impl Dispatch {
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
         });
-        desk.tasks.spawn(follow(Arc::clone(&desk)));
-        Self { desk }
+        dispatcher.tasks.spawn(follow(Arc::clone(&dispatcher)));
+        Self { dispatcher }
     }
 
     /// The service agents speak to; mount it on the peer listener.
@@ -92,9 +96,9 @@ impl Dispatch {
 
     /// Closes all streams in order, so that agents move on at once, and waits until that is done. Consensus has to outlive it.
     pub async fn shutdown(&self) {
-        self.desk.stop.cancel();
-        self.desk.tasks.close();
-        self.desk.tasks.wait().await;
+        self.dispatcher.stop.cancel();
+        self.dispatcher.tasks.close();
+        self.dispatcher.tasks.wait().await;
     }
 }
 
@@ -106,44 +110,50 @@ impl AgentGateway for Dispatch {
         &self,
         request: Request<Streaming<FromAgent>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        if self.desk.stop.is_cancelled() {
+        if self.dispatcher.stop.is_cancelled() {
             return Err(Status::unavailable("this node is shutting down"));
         }
-        let Ok(seat) = Arc::clone(&self.desk.streams).try_acquire_owned() else {
+        let Ok(seat) = Arc::clone(&self.dispatcher.streams).try_acquire_owned() else {
             return Err(Status::resource_exhausted(
                 "this node has as many agents as it takes",
             ));
         };
         let (say, outbox) = mpsc::channel(OUTBOX_WORDS);
-        let conversation =
-            Conversation::new(Arc::clone(&self.desk), request.into_inner(), say, seat);
-        let desk = &self.desk;
-        desk.tasks.spawn_on(conversation.run(), &desk.runtime);
+        let conversation = Conversation::new(
+            Arc::clone(&self.dispatcher),
+            request.into_inner(),
+            say,
+            seat,
+        );
+        let dispatcher = &self.dispatcher;
+        dispatcher
+            .tasks
+            .spawn_on(conversation.run(), &dispatcher.runtime);
         Ok(Response::new(ReceiverStream::new(outbox)))
     }
 }
 
 /// Tells conversations what changed for them. One task reads for all, so that an entry wakes only those it concerns.
-async fn follow(desk: Arc<Desk>) {
-    let mut changes = desk.consensus.changes();
+async fn follow(dispatcher: Arc<Dispatcher>) {
+    let mut changes = dispatcher.consensus.changes();
     loop {
         let read = tokio::select! {
-            () = desk.stop.cancelled() => return,
+            () = dispatcher.stop.cancelled() => return,
             read = changes.recv() => read,
         };
         match read {
-            Ok(set) if set.replaced => desk.roster.tell_all(),
+            Ok(set) if set.replaced => dispatcher.roster.tell_all(),
             Ok(set) => {
-                let state = desk.consensus.state();
-                let is_news = |task: &TaskId| owed::is_news(&state, task, set.index);
-                desk.roster.tell(&set.changes, is_news);
+                let state = dispatcher.consensus.state();
+                let is_news = |task: &TaskId| delta::is_news(&state, task, set.index);
+                dispatcher.roster.notify(&set.changes, is_news);
             }
             Err(RecvError::Lagged(missed)) => {
                 tracing::info!(
                     missed,
                     "fell behind the state's changes; all conversations start over"
                 );
-                desk.roster.tell_all();
+                dispatcher.roster.tell_all();
             }
             Err(RecvError::Closed) => return,
         }

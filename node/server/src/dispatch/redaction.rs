@@ -1,14 +1,14 @@
 //! Keeps the values of a task's secrets out of what its containers printed, before that text enters the log.
 
+use quorate_api::resolve_secret;
 use quorate_core::command::TaskObserved;
 
-use super::Desk;
-use crate::operations::resolve_secret;
+use super::Dispatcher;
 
 const REDACTED: &str = "****";
 const WITHHELD: &str = "(not kept: a secret of this task was changed or deleted, so its old value cannot be removed from the output)";
 
-pub(super) fn redact(desk: &Desk, seen: &mut TaskObserved) {
+pub(super) fn redact(dispatcher: &Dispatcher, seen: &mut TaskObserved) {
     let has_text = seen
         .containers
         .iter()
@@ -16,7 +16,7 @@ pub(super) fn redact(desk: &Desk, seen: &mut TaskObserved) {
     if !has_text && seen.reason.is_empty() {
         return;
     }
-    let state = desk.consensus.state();
+    let state = dispatcher.consensus.state();
     let task = state.task(&seen.task);
     let Some((task, definition)) =
         task.and_then(|task| Some((task, state.definition(&task.definition)?)))
@@ -29,7 +29,13 @@ pub(super) fn redact(desk: &Desk, seen: &mut TaskObserved) {
         .iter()
         .flat_map(|one| &one.secrets)
     {
-        let resolved = resolve_secret(&state, &desk.realm, &desk.keychain, reference).ok();
+        let resolved = resolve_secret(
+            &state,
+            &dispatcher.arn_scope,
+            &dispatcher.keychain,
+            reference,
+        )
+        .ok();
         let is_unchanged = resolved
             .as_ref()
             .is_some_and(|(_, changed_at)| *changed_at <= task.created_at);

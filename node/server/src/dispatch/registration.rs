@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::Realm;
+use quorate_core::ArnScope;
 use quorate_core::command::NewInstance;
 use quorate_core::documents::{Protocol, Tag, tags};
 use quorate_core::ids::{InstanceId, NodeId, SessionId};
@@ -24,7 +24,7 @@ pub(super) fn parse(
     register: wire::Register,
     fresh: InstanceId,
     node: NodeId,
-    realm: &Realm,
+    arn_scope: &ArnScope,
 ) -> Result<NewInstance, Invalid> {
     let returning = !register.instance_id.is_empty();
     let version = register.version.unwrap_or_default();
@@ -36,7 +36,7 @@ pub(super) fn parse(
             fresh
         },
         returning,
-        cluster: realm
+        cluster: arn_scope
             .parse_cluster(&register.cluster)
             .map_err(|error| Invalid(format!("cluster: {error}")))?,
         token: token(register.registration_token)?,
@@ -194,11 +194,11 @@ mod tests {
     }
 
     fn parse(register: wire::Register) -> Result<NewInstance, Invalid> {
-        let realm = Realm {
+        let arn_scope = ArnScope {
             region: "us-east-1".into(),
             account: "000000000000".into(),
         };
-        super::parse(register, InstanceId::from_u128(9), NodeId(3), &realm)
+        super::parse(register, InstanceId::from_u128(9), NodeId(3), &arn_scope)
     }
 
     #[test]

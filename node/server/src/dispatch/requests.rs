@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_api::ecs::protect_task;
+use quorate_api::resolve_secret;
 use quorate_core::documents::Tags;
 use quorate_core::ids::InstanceId;
 use quorate_core::state::Task;
@@ -13,10 +15,9 @@ use quorate_proto::agent::{PinImage, Protection, Request, Response};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::Desk;
+use super::Dispatcher;
 use super::submit::{item, submit};
 use crate::clock;
-use crate::operations::{protect_task, resolve_secret};
 
 /// Agents repeat a request after five seconds.
 const PATIENCE: Duration = Duration::from_secs(4);
@@ -31,9 +32,13 @@ enum Failure {
 }
 
 /// Answers one request of the agent of `instance`. An agent can ask only about the live tasks of its own instance.
-pub(super) async fn respond(desk: Arc<Desk>, instance: InstanceId, request: Request) -> Response {
+pub(super) async fn respond(
+    dispatcher: Arc<Dispatcher>,
+    instance: InstanceId,
+    request: Request,
+) -> Response {
     let id = request.id;
-    let (values, error, retry) = match values(&desk, instance, request).await {
+    let (values, error, retry) = match values(&dispatcher, instance, request).await {
         Ok(values) => (values, String::new(), false),
         Err(Failure::Transient(error)) => (BTreeMap::new(), error, true),
         Err(Failure::Permanent(error)) => (BTreeMap::new(), error, false),
@@ -47,11 +52,11 @@ pub(super) async fn respond(desk: Arc<Desk>, instance: InstanceId, request: Requ
 }
 
 async fn values(
-    desk: &Desk,
+    dispatcher: &Dispatcher,
     instance: InstanceId,
     request: Request,
 ) -> Result<BTreeMap<String, String>, Failure> {
-    let state = desk.consensus.state();
+    let state = dispatcher.consensus.state();
     let task = request.task_id.parse().ok().and_then(|id| state.task(&id));
     let task = task.filter(|task| task.instance == instance && task.holds_resources());
     // This node may not have applied the task's assignment yet.
@@ -59,12 +64,14 @@ async fn values(
         Failure::Transient("the task does not run on this container instance".into())
     })?;
     let (name, value) = match request.kind {
-        Some(Kind::Secrets(container)) => return secrets(desk, &state, task, &container),
-        Some(Kind::PinImage(pin)) => ("digest", pin_image(desk, task, pin).await?),
+        Some(Kind::Secrets(container)) => return secrets(dispatcher, &state, task, &container),
+        Some(Kind::PinImage(pin)) => ("digest", pin_image(dispatcher, task, pin).await?),
         Some(Kind::Tags(_)) => ("json", tags(&state, task).to_string()),
         Some(Kind::Protection(wanted)) => (
             "json",
-            protection(desk, &state, task, wanted).await?.to_string(),
+            protection(dispatcher, &state, task, wanted)
+                .await?
+                .to_string(),
         ),
         None => {
             return Err(Failure::Permanent(
@@ -77,7 +84,7 @@ async fn values(
 
 /// The values of the secrets that the container's definition names, by reference.
 fn secrets(
-    desk: &Desk,
+    dispatcher: &Dispatcher,
     state: &State,
     task: &Task,
     container: &str,
@@ -92,18 +99,22 @@ fn secrets(
     });
     let features =
         features.ok_or_else(|| Failure::Permanent("the task has no such container".into()))?;
-    let resolve =
-        |reference: &String| match resolve_secret(state, &desk.realm, &desk.keychain, reference) {
-            Ok((value, _)) => Ok((reference.clone(), value)),
-            Err(error) => Err(Failure::Permanent(format!(
-                "unable to retrieve secret {reference}: {error}"
-            ))),
-        };
+    let resolve = |reference: &String| match resolve_secret(
+        state,
+        &dispatcher.arn_scope,
+        &dispatcher.keychain,
+        reference,
+    ) {
+        Ok((value, _)) => Ok((reference.clone(), value)),
+        Err(error) => Err(Failure::Permanent(format!(
+            "unable to retrieve secret {reference}: {error}"
+        ))),
+    };
     features.secrets.iter().map(resolve).collect()
 }
 
 /// Proposes the digest that the agent resolved, and returns the one that the deployment runs.
-async fn pin_image(desk: &Desk, task: &Task, pin: PinImage) -> Result<String, Failure> {
+async fn pin_image(dispatcher: &Dispatcher, task: &Task, pin: PinImage) -> Result<String, Failure> {
     let is_digest = pin.digest.len() <= DIGEST_MAX_BYTES
         && pin
             .digest
@@ -121,7 +132,8 @@ async fn pin_image(desk: &Desk, task: &Task, pin: PinImage) -> Result<String, Fa
         ));
     };
     let pinned = || {
-        desk.consensus
+        dispatcher
+            .consensus
             .state()
             .revision(deployment)?
             .image_digests
@@ -131,7 +143,7 @@ async fn pin_image(desk: &Desk, task: &Task, pin: PinImage) -> Result<String, Fa
     if pinned().is_none() {
         let (container, digest) = (pin.container.clone(), pin.digest.clone());
         commit(
-            desk,
+            dispatcher,
             Command::PinImage {
                 deployment,
                 container,
@@ -157,15 +169,15 @@ fn tags(state: &State, task: &Task) -> Value {
 
 /// Reads or sets the task's protection, and returns the body that Amazon's agent would answer with.
 async fn protection(
-    desk: &Desk,
+    dispatcher: &Dispatcher,
     state: &State,
     task: &Task,
     wanted: Protection,
 ) -> Result<Value, Failure> {
-    let arn = desk.realm.task(&task.cluster, task.id);
+    let arn = dispatcher.arn_scope.task(&task.cluster, task.id);
     let enabled = wanted.enabled.unwrap_or(false);
     match protect_task(state, task, enabled, wanted.minutes) {
-        Ok(Ok(command)) if wanted.enabled.is_some() => commit(desk, command).await?,
+        Ok(Ok(command)) if wanted.enabled.is_some() => commit(dispatcher, command).await?,
         Ok(Ok(_)) => {}
         Ok(Err((reason, detail))) => {
             return Ok(json!({"failure": {"Arn": arn, "Reason": reason, "Detail": detail}}));
@@ -176,8 +188,8 @@ async fn protection(
             );
         }
     }
-    let state = desk.consensus.state();
-    let now = desk.consensus.clock().wall().max(state.now());
+    let state = dispatcher.consensus.state();
+    let now = dispatcher.consensus.clock().wall().max(state.now());
     let until = state
         .task(&task.id)
         .and_then(|task| task.protected_until)
@@ -189,13 +201,13 @@ async fn protection(
 }
 
 /// Returns when this node has applied the command.
-async fn commit(desk: &Desk, command: Command) -> Result<(), Failure> {
+async fn commit(dispatcher: &Dispatcher, command: Command) -> Result<(), Failure> {
     let deadline = Instant::now() + PATIENCE;
-    let settled = submit(&desk.consensus, item(command), deadline).await;
+    let settled = submit(&dispatcher.consensus, item(command), deadline).await;
     let settled = settled.map_err(|error| Failure::Transient(error.to_string()))?;
     settled
         .outcome
         .map_err(|rejection| Failure::Permanent(rejection.to_string()))?;
-    let applied = super::enrol::catch_up(desk, settled.index, deadline).await;
+    let applied = super::enrol::catch_up(dispatcher, settled.index, deadline).await;
     applied.map_err(|refused| Failure::Transient(refused.message))
 }

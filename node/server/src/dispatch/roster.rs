@@ -69,7 +69,7 @@ impl Roster {
 
     /// Tells each conversation which of `changes` are its own, and of tasks those that are news to its agent. What the agent reported itself would
     /// wake it for nothing.
-    pub(super) fn tell(&self, changes: &[Change], is_news: impl Fn(&TaskId) -> bool) {
+    pub(super) fn notify(&self, changes: &[Change], is_news: impl Fn(&TaskId) -> bool) {
         let list = self.0.lock();
         let at = |instance: &InstanceId| list.get(instance).into_iter().flatten();
         for change in changes {
@@ -152,10 +152,10 @@ mod tests {
         let roster = Roster::default();
         let mine = roster.enter(InstanceId::from_u128(1));
         let other = roster.enter(InstanceId::from_u128(2));
-        roster.tell(&[task(7, 1), task(8, 2)], |_| true);
+        roster.notify(&[task(7, 1), task(8, 2)], |_| true);
         let instance = Change::Instance(InstanceId::from_u128(1));
         let is_news = |task: &TaskId| task.as_u128() != 10;
-        roster.tell(&[task(9, 1), task(10, 1), instance], is_news);
+        roster.notify(&[task(9, 1), task(10, 1), instance], is_news);
         let news = mine.news().await;
         let tasks: Vec<_> = news.tasks.iter().map(|id| id.as_u128()).collect();
         assert_eq!(
@@ -170,7 +170,7 @@ mod tests {
         let roster = Roster::default();
         let mine = roster.enter(InstanceId::from_u128(1));
         let changes: Vec<_> = (0..=TASKS_NOTED as u128).map(|n| task(n, 1)).collect();
-        roster.tell(&changes, |_| true);
+        roster.notify(&changes, |_| true);
         assert!(mine.news().await.everything);
         roster.tell_all();
         assert!(mine.news().await.everything);

@@ -9,18 +9,17 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use quorate_core::command::TaskObserved;
 use quorate_core::{Command, Item, Mint, Rejection, Reply, StateVersion};
 use quorate_proto::agent::{Ack, FromAgent, Nodes, Report, Request, Response, Welcome, from_agent};
+use quorate_raft::ProposeError;
 use tokio::time::{Duration, Instant, sleep_until, timeout};
 use tonic::{Status, Streaming};
 
-use super::Desk;
 use super::conversation::Say;
+use super::delta::{Sent, Standing, delta, owed_of, standing};
 use super::enrol::Enrolled;
-use super::owed::{Sent, Standing, owed, owed_of, standing};
 use super::roster::{Entered, News};
 use super::submit::{item, submit};
 use super::words::{HEARTBEAT, SILENCE, Word, as_ms, nodes};
-use super::{assignment, report, requests};
-use crate::consensus::ProposeError;
+use super::{Dispatcher, assignment, report, requests};
 use crate::entropy;
 
 /// How long a report may take to be committed. Agents take a node that needs longer than five seconds for one that is cut off.
@@ -61,7 +60,7 @@ pub(super) enum Ending {
 
 /// One registered agent's stream.
 pub(super) struct Session {
-    desk: Arc<Desk>,
+    dispatcher: Arc<Dispatcher>,
     me: Enrolled,
     say: Say,
     entered: Entered,
@@ -78,10 +77,10 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn new(desk: Arc<Desk>, me: Enrolled, say: Say) -> Self {
-        let entered = desk.roster.enter(me.instance);
+    pub(super) fn new(dispatcher: Arc<Dispatcher>, me: Enrolled, say: Say) -> Self {
+        let entered = dispatcher.roster.enter(me.instance);
         Self {
-            desk,
+            dispatcher,
             me,
             say,
             entered,
@@ -97,7 +96,7 @@ impl Session {
 
     /// Talks and listens until there is a reason to end.
     pub(super) async fn run(mut self, hear: &mut Streaming<FromAgent>) -> Ending {
-        self.desk.consensus.hear(&self.me.instance);
+        self.dispatcher.consensus.hear(&self.me.instance);
         match self.talk(hear).await {
             Err(ending) => ending,
             Ok(never) => match never {},
@@ -111,8 +110,8 @@ impl Session {
         self.welcome().await?;
         self.start_over().await?;
         // What ends a session is waited for once, and not anew with every word.
-        let (desk, say) = (Arc::clone(&self.desk), self.say.clone());
-        let mut leaving = pin!(desk.stop.cancelled());
+        let (dispatcher, say) = (Arc::clone(&self.dispatcher), self.say.clone());
+        let mut leaving = pin!(dispatcher.stop.cancelled());
         let mut parting = pin!(say.closed());
         let mut silence = pin!(sleep_until(self.heard_at + SILENCE));
         loop {
@@ -129,7 +128,7 @@ impl Session {
                 word = hear.message() => {
                     self.take(word).await?;
                 }
-                news = self.entered.news() => self.tell(news).await?,
+                news = self.entered.news() => self.send_changes(news).await?,
                 committed = &mut self.reports.committing => self.committed(committed).await?,
                 Some(response) = self.responses.next() => self.say(response).await?,
                 () = &mut self.health_update => {}
@@ -138,12 +137,12 @@ impl Session {
     }
 
     async fn welcome(&mut self) -> Result<(), Ending> {
-        self.nodes = nodes(&self.desk.consensus.state());
-        let (realm, me) = (&self.desk.realm, &self.me);
+        self.nodes = nodes(&self.dispatcher.consensus.state());
+        let (arn_scope, me) = (&self.dispatcher.arn_scope, &self.me);
         let welcome = Welcome {
             instance_id: me.instance.to_string(),
-            instance_arn: realm.instance(&me.cluster, me.instance),
-            cluster_arn: realm.cluster(&me.cluster),
+            instance_arn: arn_scope.instance(&me.cluster, me.instance),
+            cluster_arn: arn_scope.cluster(&me.cluster),
             incarnation: me.incarnation,
             heartbeat_ms: as_ms(HEARTBEAT),
             silence_ms: as_ms(SILENCE),
@@ -155,23 +154,28 @@ impl Session {
 
     /// The full set, as if nothing had been said before.
     async fn start_over(&mut self) -> Result<(), Ending> {
-        let state = self.desk.consensus.state();
+        let state = self.dispatcher.consensus.state();
         stands(standing(&state, self.me.instance, self.me.session))?;
         let mut sent = Sent::default();
-        let all = owed(&state, self.me.instance, &sent);
+        let all = delta(&state, self.me.instance, &sent);
         sent.note(&all);
         self.sent = sent;
-        for piece in assignment::full_set(&state, &self.desk.realm, &all, self.me.accepts_pieces) {
+        for piece in assignment::full_set(
+            &state,
+            &self.dispatcher.arn_scope,
+            &all,
+            self.me.accepts_pieces,
+        ) {
             self.say(piece).await?;
         }
         Ok(())
     }
 
-    async fn tell(&mut self, news: News) -> Result<(), Ending> {
+    async fn send_changes(&mut self, news: News) -> Result<(), Ending> {
         if news.everything {
             self.start_over().await?;
         }
-        let state = self.desk.consensus.state();
+        let state = self.dispatcher.consensus.state();
         if news.instance {
             stands(standing(&state, self.me.instance, self.me.session))?;
         }
@@ -181,8 +185,12 @@ impl Session {
         }
         let changed = owed_of(&state, self.me.instance, &self.sent, &news.tasks);
         self.sent.note(&changed);
-        for delta in assignment::deltas(&state, &self.desk.realm, &changed, self.me.accepts_pieces)
-        {
+        for delta in assignment::deltas(
+            &state,
+            &self.dispatcher.arn_scope,
+            &changed,
+            self.me.accepts_pieces,
+        ) {
             self.say(delta).await?;
         }
         Ok(())
@@ -217,12 +225,12 @@ impl Session {
 
     fn note_sign_of_life(&mut self) {
         self.heard_at = Instant::now();
-        self.desk.consensus.hear(&self.me.instance);
+        self.dispatcher.consensus.hear(&self.me.instance);
     }
 
     /// Proposes the runtime's health if the state has another. Every heartbeat repeats it, so a failed proposal needs no retry.
     fn update_health(&mut self, error: &str) {
-        let state = self.desk.consensus.state();
+        let state = self.dispatcher.consensus.state();
         let is_recorded = state
             .instance(&self.me.instance)
             .is_none_or(|one| one.runtime_outage.is_none() == error.is_empty());
@@ -238,7 +246,7 @@ impl Session {
             error: (!error.is_empty())
                 .then(|| error.chars().take(RUNTIME_ERROR_MAX_CHARS).collect()),
         });
-        self.health_update = commit(Arc::clone(&self.desk), vec![item])
+        self.health_update = commit(Arc::clone(&self.dispatcher), vec![item])
             .map(drop)
             .boxed()
             .fuse();
@@ -254,7 +262,7 @@ impl Session {
             };
             return self.say(busy).await;
         }
-        let response = requests::respond(Arc::clone(&self.desk), self.me.instance, request);
+        let response = requests::respond(Arc::clone(&self.dispatcher), self.me.instance, request);
         self.responses.push(response.boxed());
         Ok(())
     }
@@ -263,7 +271,7 @@ impl Session {
         if report.seq <= self.reports.committed {
             return self.acknowledge().await;
         }
-        self.reports.add(report, &self.desk)?;
+        self.reports.add(report, &self.dispatcher)?;
         self.commit_next().await
     }
 
@@ -287,7 +295,7 @@ impl Session {
                 by: None,
             });
             let items: Vec<Item> = observed.collect();
-            let commit = commit(Arc::clone(&self.desk), items);
+            let commit = commit(Arc::clone(&self.dispatcher), items);
             self.reports.committing = commit.boxed().fuse();
         }
         Ok(())
@@ -357,10 +365,10 @@ enum Setback {
 }
 
 /// Commits one after the other. However many they are, each has its time: a large report that is getting on is not given up.
-async fn commit(desk: Arc<Desk>, items: Vec<Item>) -> Result<(), Setback> {
+async fn commit(dispatcher: Arc<Dispatcher>, items: Vec<Item>) -> Result<(), Setback> {
     for item in items {
         let deadline = Instant::now() + REPORT_PATIENCE;
-        let settled = submit(&desk.consensus, item, deadline)
+        let settled = submit(&dispatcher.consensus, item, deadline)
             .await
             .map_err(Setback::Unsettled)?;
         let _: Reply = settled.outcome.map_err(Setback::Rejected)?;
@@ -400,7 +408,7 @@ impl Default for Reports {
 
 impl Reports {
     /// Adds a report; one that is here already was only sent again.
-    fn add(&mut self, report: Report, desk: &Desk) -> Result<(), Ending> {
+    fn add(&mut self, report: Report, dispatcher: &Dispatcher) -> Result<(), Ending> {
         if report.seq <= self.newest {
             return Ok(());
         }
@@ -412,7 +420,7 @@ impl Reports {
             .into_iter()
             .filter_map(report::parse_or_salvage)
         {
-            super::redaction::redact(desk, &mut observed);
+            super::redaction::redact(dispatcher, &mut observed);
             self.waiting.push(observed);
         }
         self.newest = report.seq;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use quorate_core::{Command, Item, Outcome};
+use quorate_raft::{Consensus, ProposeError, Proposed};
 use tokio::time::{Instant, sleep};
 
-use crate::consensus::{Consensus, ProposeError, Proposed};
 use crate::entropy;
 
 /// Pause where the leader has as much to write as it takes: agents are many, and in no hurry.

@@ -6,12 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use quorate_aws::exception::Exception;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
 use super::Gateway;
-use crate::operations::exception::Exception;
 
 /// Pieces between the writer and the connection; one is a block of up to 1 MiB.
 const PIECES: usize = 4;
@@ -41,7 +41,9 @@ impl Gateway {
                 runtime: Handle::current(),
             };
             let index = backup.about().index;
-            let written = consensus.aside(move || backup.write(&mut pipe)).await;
+            let written = consensus
+                .spawn_blocking(move || backup.write(&mut pipe))
+                .await;
             match written.flatten() {
                 Ok(digest) => tracing::info!(index, %digest, "backup sent"),
                 Err(error) => tracing::warn!(index, %error, "a backup was not sent to its end"),

@@ -1,15 +1,15 @@
 //! What crosses the boundary between a listener and the control plane: a [`Call`] goes in, an [`Answer`] comes out.
 //! Nothing here knows HTTP, signatures or Raft.
 
-use std::fmt;
-
 use bytes::Bytes;
-use quorate_core::Millis;
+
+pub use quorate_aws::sigv4::{KnownKey, Principal};
 use tokio::time::Instant;
 
-pub use crate::operations::Service;
-use crate::operations::exception::Exception;
-use crate::operations::{At, Shown};
+use crate::executor::Response;
+pub use quorate_api::Service;
+use quorate_aws::exception::Exception;
+use quorate_core::history::At;
 
 /// One authenticated call of one operation, as the listener understood it.
 #[derive(Debug, Clone)]
@@ -29,40 +29,6 @@ pub struct Call {
     pub at: Option<At>,
     /// When the caller is told that time ran out; whatever is awaited for this call ends by then.
     pub deadline: Instant,
-}
-
-/// The verified identity behind a call. Only a listener that checked a signature makes one from outside data.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Principal {
-    /// Who it is, as IAM would name it: `arn:aws:iam::ACCOUNT:user/NAME`.
-    pub arn: String,
-    /// The twelve digits of the account.
-    pub account: String,
-    /// The access key that signed, or by which the session was begun that did; not a secret.
-    pub access_key_id: String,
-    /// The unique id that `GetCallerIdentity` returns beside the ARN.
-    pub user_id: String,
-}
-
-/// An access key that may sign, and whose it is.
-#[derive(Clone, PartialEq, Eq)]
-pub struct KnownKey {
-    /// Its secret half.
-    pub secret: String,
-    /// Itself, or the key by which the session was begun whose key it is.
-    pub begun_by: String,
-    /// Who signs with it, as IAM or STS would name it.
-    pub arn: String,
-    /// The unique id that `GetCallerIdentity` returns beside the ARN.
-    pub user_id: String,
-    /// Temporary credentials are good before this.
-    pub expires_at: Option<Millis>,
-}
-
-impl fmt::Debug for KnownKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "KnownKey of {}", self.arn)
-    }
 }
 
 /// The reply to a [`Call`], already rendered as JSON in the service's own shape. A listener whose caller speaks another
@@ -88,8 +54,8 @@ impl Answer {
     }
 }
 
-impl From<Shown> for Answer {
-    fn from(shown: Shown) -> Self {
+impl From<Response> for Answer {
+    fn from(shown: Response) -> Self {
         Self {
             index: shown.index,
             ..Self::ok(shown.body)

@@ -8,16 +8,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::{BoxStream, unfold};
-use quorate_core::Realm;
+use quorate_api::ecs::event_line;
+use quorate_aws::exception::{self, Exception};
+use quorate_core::ArnScope;
 use quorate_core::events::{Kind, Point};
 use quorate_core::ids::ClusterName;
+use quorate_raft::{Events, Gap, SequencedEvent};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::Gateway;
-use crate::consensus::{Events, Gap, Told};
-use crate::operations::event_shown;
-use crate::operations::exception::{self, Exception};
 
 /// So often a reader who is told nothing hears where it is: one who wants few events would fall behind what is kept.
 const HEARTBEAT: Duration = Duration::from_secs(15);
@@ -52,7 +52,7 @@ pub enum From {
 struct Watch {
     events: Events,
     end: watch::Receiver<Point>,
-    realm: Arc<Realm>,
+    arn_scope: Arc<ArnScope>,
     cluster: Option<ClusterName>,
     kind: Option<Kind>,
     /// Behind what it was given.
@@ -60,7 +60,7 @@ struct Watch {
     /// Where it ends; `None`: never.
     until: Option<Point>,
     /// What it is given next, and where it is then.
-    ahead: (VecDeque<Arc<Told>>, Point),
+    ahead: (VecDeque<Arc<SequencedEvent>>, Point),
     is_over: bool,
 }
 
@@ -90,8 +90,8 @@ impl Gateway {
     /// # Errors
     /// If what lies behind the point is not kept here, or the point is none of this cluster's.
     pub async fn watch(&self, ask: WatchAsk) -> Result<BoxStream<'static, Seen>, Exception> {
-        let realm = self.operations.realm();
-        let cluster = ask.cluster.map(|text| realm.parse_cluster(&text));
+        let arn_scope = self.executor.arn_scope();
+        let cluster = ask.cluster.map(|text| arn_scope.parse_cluster(&text));
         let cluster = cluster.transpose();
         let cluster = cluster.map_err(|error| Exception::invalid_parameter(error.to_string()))?;
         let events = self.consensus.events().clone();
@@ -106,7 +106,7 @@ impl Gateway {
             From::Kept => events.kept(),
             From::Point(point) if point > now => {
                 return Err(Exception::invalid_parameter(format!(
-                    "The log of this cluster ends before the point {point}: it is at {now}."
+                    "Cursor {point} is ahead of the log of this cluster, which ends at {now}."
                 )));
             }
             From::Point(point) => point,
@@ -115,7 +115,7 @@ impl Gateway {
         let watch = Watch {
             events,
             end,
-            realm: Arc::clone(realm),
+            arn_scope: Arc::clone(arn_scope),
             cluster,
             kind: ask.kind,
             at,
@@ -170,24 +170,24 @@ impl Watch {
         }
     }
 
-    fn is_wanted(&self, told: &Told) -> bool {
+    fn is_wanted(&self, told: &SequencedEvent) -> bool {
         let is_kind = self.kind.is_none_or(|kind| kind == told.event.kind());
         let is_there = |cluster: &ClusterName| cluster == told.event.cluster();
         is_kind && self.cluster.as_ref().is_none_or(is_there)
     }
 
-    fn shown(&self, told: &Told) -> Seen {
+    fn shown(&self, told: &SequencedEvent) -> Seen {
         Seen::Event {
             point: told.point,
             kind: told.event.kind(),
-            body: event_shown(&self.realm, told.point, &told.event),
+            body: event_line(&self.arn_scope, told.point, &told.event),
         }
     }
 }
 
 fn gone(point: Point, gap: Gap) -> Exception {
     let message = format!(
-        "Events behind the point {point} are no longer kept here; all behind {} are. Look at the state, and go on from there.",
+        "Cursor {point} has expired; this node has events after {}. List the resources again, then resume.",
         gap.kept
     );
     Exception::new(exception::Kind::EventsGone, message)

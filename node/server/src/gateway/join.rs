@@ -2,22 +2,22 @@
 
 use std::time::Duration;
 
+use quorate_api::admin::Welcome;
 use quorate_proto::peer::{JoinReply, JoinRequest, Member};
+use quorate_raft::other_realm;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tonic::Request;
 
 use super::{Call, Gateway, Principal, Service};
-use crate::consensus::other_realm;
 use crate::entropy;
-use crate::operations::Welcome;
 
 /// An election fits in.
 const PATIENCE: Duration = Duration::from_secs(8);
 
 /// Has the leader decide whether the node is let in.
 pub(super) async fn pass_on(gateway: &Gateway, message: Request<JoinRequest>) -> JoinReply {
-    let elsewhere = other_realm(&message, gateway.operations.realm());
+    let elsewhere = other_realm(&message, gateway.executor.arn_scope());
     let come = message.into_inner();
     let cluster = gateway.consensus.cluster_id();
     if come.cluster_id != cluster {
@@ -69,7 +69,7 @@ fn member((node, peer_address, api_address): (u64, String, String)) -> Member {
 }
 
 fn call(gateway: &Gateway, come: &JoinRequest) -> Call {
-    let account = &gateway.operations.realm().account;
+    let account = &gateway.executor.arn_scope().account;
     let body = json!({
         "nodeId": come.node,
         "proof": come.proof.to_vec(),

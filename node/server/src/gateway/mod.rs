@@ -1,15 +1,14 @@
-//! The room between the wire and the meaning: every call that a listener has understood passes here and finds the
-//! node that may answer it. Called by `http`; calls `operations`.
+//! Routes each authenticated call to the node that may answer it.
 //!
-//! Reads are answered here, behind a barrier that makes them linearizable. Writes are carried out by the leader: here, or one hop on,
-//! tried again under the same request id for as long as the caller waits, whoever leads meanwhile.
+//! Reads are answered here, after a barrier that makes them linearizable. Writes are executed by the leader: here, or one hop away, and retried
+//! under the same request id until the caller's deadline, whoever leads by then.
 
-mod allowance;
+mod admission;
 mod backup;
 mod call;
 mod events;
+mod forward;
 mod join;
-mod line;
 mod relay;
 mod route;
 #[cfg(test)]
@@ -18,21 +17,23 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_api::keychain::Keychain;
+use quorate_api::sts::Session;
+use quorate_api::{Caller, Kind, Operation};
+use quorate_aws::exception::{self, Exception};
 use quorate_core::state::KeyStatus;
-use quorate_core::{Policy, Realm, StateVersion, version};
+use quorate_core::{ArnScope, Policy, StateVersion, version};
 use quorate_proto::peer::relay_server::RelayServer;
+use quorate_raft::{Consensus, Handshake, Leaderless};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::service::interceptor::InterceptedService;
 
-use self::allowance::Allowance;
+use self::admission::AdmissionLimit;
 use self::relay::RelayService;
 use self::route::{Route, TRY_PAUSE, Tried, other_leader};
-use crate::consensus::{Consensus, Handshake, Leaderless};
-use crate::keychain::Keychain;
-use crate::operations::exception::{self, Exception};
-use crate::operations::{self, Caller, Kind, Operation, Operations, Request, Session};
+use crate::executor::{Executor, Request};
 use crate::planner::Planner;
 
 pub use self::backup::Saving;
@@ -52,11 +53,11 @@ const LAST_ANSWERS: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct Gateway {
     consensus: Consensus,
-    operations: Operations,
+    executor: Executor,
     route: Route,
     writes: Arc<Semaphore>,
     /// The same for calls of other nodes.
-    allowance: Allowance,
+    admission: AdmissionLimit,
     /// Where calls are carried out, also those that come from other nodes: not where Raft runs, which serves these.
     runtime: Handle,
 }
@@ -67,18 +68,18 @@ impl Gateway {
     pub fn new(
         consensus: Consensus,
         planner: Planner,
-        realm: Realm,
+        arn_scope: ArnScope,
         policy: Policy,
         keychain: Arc<Keychain>,
     ) -> Self {
-        let operations = Operations::new(consensus.clone(), planner, realm, policy, keychain);
-        let route = Route::new(consensus.clone(), operations.clone());
+        let executor = Executor::new(consensus.clone(), planner, arn_scope, policy, keychain);
+        let route = Route::new(consensus.clone(), executor.clone());
         Self {
             consensus,
-            operations,
+            executor,
             route,
             writes: Arc::new(Semaphore::new(WRITES)),
-            allowance: Allowance::default(),
+            admission: AdmissionLimit::default(),
             runtime: Handle::current(),
         }
     }
@@ -100,10 +101,10 @@ impl Gateway {
     }
 
     fn session(&self, id: &str, token: &str) -> Option<KnownKey> {
-        let keychain = self.operations.keychain();
+        let keychain = self.executor.keychain();
         let session = Session::open(keychain, token)?;
         (session.access_key_id == id).then(|| KnownKey {
-            secret: operations::session_secret(keychain, token),
+            secret: quorate_api::sts::session_secret(keychain, token),
             begun_by: session.begun_by,
             arn: session.arn,
             user_id: session.user_id,
@@ -117,9 +118,9 @@ impl Gateway {
         if key.status != KeyStatus::Active {
             return None;
         }
-        let secret = self.operations.keychain().open(&key.id, &key.secret);
+        let secret = self.executor.keychain().open(&key.id, &key.secret);
         let secret = secret.inspect_err(|error| {
-            tracing::warn!(key = %key.id, ours = self.operations.keychain().fingerprint(), wanted = %key.secret.with, %error,
+            tracing::warn!(key = %key.id, ours = self.executor.keychain().fingerprint(), wanted = %key.secret.with, %error,
                 "an access key can not be used here: copy the key file of another node");
         });
         Some(KnownKey {
@@ -127,17 +128,17 @@ impl Gateway {
             begun_by: id.to_owned(),
             arn: format!(
                 "arn:aws:iam::{}:user/{}",
-                self.operations.realm().account,
+                self.executor.arn_scope().account,
                 key.user
             ),
-            user_id: operations::user_id(&key.user),
+            user_id: quorate_api::admin::user_id(&key.user),
             expires_at: None,
         })
     }
 
     /// Answers a call, by its deadline at the latest.
     pub async fn call(&self, call: Call) -> Answer {
-        let answer = match operations::find(call.service.name(), &call.operation) {
+        let answer = match quorate_api::find(call.service.name(), &call.operation) {
             Ok(operation) => tokio::select! {
                 biased;
                 answer = self.answer(operation, &call) => answer,
@@ -158,7 +159,9 @@ impl Gateway {
             }
             Kind::Here | Kind::Read => "; try another one",
         };
-        Exception::server(format!("This node stops{outcome}. Why it stops: {reason}"))
+        Exception::server(format!(
+            "This node is shutting down{outcome}. Reason: {reason}"
+        ))
     }
 
     async fn answer(
@@ -170,7 +173,7 @@ impl Gateway {
         if call.at.is_some() && !(kind == Kind::Read && call.service.supports_point_in_time_reads())
         {
             return Err(Exception::invalid_parameter(format!(
-                "{} does not look at the past: call it without X-Quorate-At.",
+                "{} does not support point-in-time reads. Remove the X-Quorate-At header.",
                 operation.name
             )));
         }
@@ -189,19 +192,17 @@ impl Gateway {
         }
     }
 
-    /// Refuses a write that the first release does not know while a node runs it. As the leader it would leave the call unanswered.
+    /// Refuses a write that some node is too old to know. As the leader, that node would leave the call unanswered.
     async fn check_all_nodes_know(
         &self,
         operation: &Operation,
         call: &Call,
     ) -> Result<(), Exception> {
-        let is_known = [Service::Ecs, Service::Quorate].contains(&call.service)
-            && operation.name != "ReleaseVolume";
         let refusal = || {
-            let why = version::admit(&self.consensus.state(), StateVersion::WORKLOADS).err();
+            let why = version::admit(&self.consensus.state(), operation.since).err();
             why.filter(|why| !why.held_back_by.is_empty())
         };
-        if is_known || refusal().is_none() {
+        if operation.since == StateVersion::FIRST || refusal().is_none() {
             return Ok(());
         }
         self.barrier(call.deadline).await?;
@@ -214,7 +215,7 @@ impl Gateway {
     }
 
     async fn here(&self, operation: &'static Operation, call: &Call) -> Result<Answer, Exception> {
-        self.operations
+        self.executor
             .answer(operation, &request(call))
             .await
             .map(Answer::from)
@@ -281,9 +282,9 @@ impl Gateway {
                 Tried::Answered(answer) => return Ok(answer),
                 Tried::Unknown if now.leader.is_some() => unknown_in = Some(now.term),
                 Tried::Unknown | Tried::NotThere => {}
-                Tried::NoRoom if unknown_in.is_none() => return Err(Exception::throttled()),
+                Tried::Overloaded if unknown_in.is_none() => return Err(Exception::throttled()),
                 // Whoever is sent away comes again with another id. What may have been done would be done twice: so the call itself waits for room.
-                Tried::NoRoom => moment = (moment * 2).min(ROOM_PAUSE_MAX),
+                Tried::Overloaded => moment = (moment * 2).min(ROOM_PAUSE_MAX),
             }
             let is_time_left = tokio::select! {
                 is_left = route::pause(&mut leadership, &now, moment, call.deadline) => is_left,

@@ -4,18 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::BoxStream;
+use quorate_api::{Caller, Kind};
+use quorate_aws::exception::Exception;
 use quorate_proto::peer::relay_server::Relay;
 use quorate_proto::peer::{
     Answers, Calls, JoinReply, JoinRequest, StatusReply, StatusRequest, SubmitReply, SubmitRequest,
 };
+use quorate_raft::Member;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request as Message, Response, Status, Streaming};
 
-use super::{Answer, Gateway, join, line, route};
-use crate::consensus::Member;
-use crate::operations::exception::Exception;
-use crate::operations::{self, Caller, Kind, Request, Unsettled};
+use super::{Answer, Gateway, forward, join, route};
+use crate::executor::{Request, Unsettled};
 
 /// Nobody waits longer for a call; a longer wish is a mistake, and this keeps it within what a clock can add.
 const PATIENCE_MAX: Duration = Duration::from_secs(300);
@@ -41,7 +42,7 @@ impl Relay for RelayService {
         &self,
         message: Message<SubmitRequest>,
     ) -> Result<Response<SubmitReply>, Status> {
-        let carrying = carry_out(Arc::clone(&self.gateway), message.into_inner());
+        let carrying = execute(Arc::clone(&self.gateway), message.into_inner());
         let carrying = AbortOnDropHandle::new(self.gateway.runtime.spawn(carrying));
         match carrying.await {
             Ok(reply) if reply.outcome_unknown => {
@@ -57,13 +58,13 @@ impl Relay for RelayService {
         message: Message<Streaming<Calls>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
         let gateway = Arc::clone(&self.gateway);
-        let carry_out = move |call| carry_out(gateway, call);
-        let answers = line::take(&self.gateway.runtime, message.into_inner(), carry_out);
+        let execute = move |call| execute(gateway, call);
+        let answers = forward::take(&self.gateway.runtime, message.into_inner(), execute);
         Ok(Response::new(answers))
     }
 
     async fn status(&self, _: Message<StatusRequest>) -> Result<Response<StatusReply>, Status> {
-        let here = operations::node_here(&self.gateway.consensus).await;
+        let here = crate::executor::nodes::here(&self.gateway.consensus).await;
         Ok(Response::new(here))
     }
 
@@ -75,13 +76,13 @@ impl Relay for RelayService {
 
 /// Carries out a call of another node, if this one leads and has room for it. That is found out at once and not when the work begins: a call takes memory
 /// while it waits for its turn, too.
-fn carry_out(
+fn execute(
     gateway: Arc<Gateway>,
     submitted: SubmitRequest,
 ) -> impl Future<Output = SubmitReply> + Send {
     let let_in = match elsewhere(&gateway, submitted.leader_term) {
         Some(hint) => Err(not_leader(hint)),
-        None => gateway.allowance.admit(submitted).ok_or_else(no_room),
+        None => gateway.admission.admit(submitted).ok_or_else(no_room),
     };
     async move {
         match let_in {
@@ -92,18 +93,18 @@ fn carry_out(
 }
 
 async fn lead(gateway: &Gateway, submitted: SubmitRequest) -> SubmitReply {
-    let operation = operations::find(&submitted.service, &submitted.operation)
+    let operation = quorate_api::find(&submitted.service, &submitted.operation)
         .ok()
         .filter(|operation| operation.kind() == Kind::Write);
     let Some(operation) = operation else {
         tracing::debug!(
             operation = submitted.operation,
-            "another node passed on what is no write here"
+            "another node forwarded an operation that is not a write"
         );
         return not_leader(String::new());
     };
     let request = request(submitted);
-    match gateway.operations.change(operation, &request).await {
+    match gateway.executor.change(operation, &request).await {
         Ok(answer) => {
             let answer = answer.map_or_else(Answer::from, Answer::from);
             SubmitReply {

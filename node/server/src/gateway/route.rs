@@ -3,21 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_api::Operation;
 use quorate_bugs::{Bug, is_seeded};
 use quorate_core::ids::RequestId;
 use quorate_proto::peer::relay_client::RelayClient;
 use quorate_proto::peer::{SubmitReply, SubmitRequest};
+use quorate_raft::{Consensus, Leadership, Member};
 use sha2::{Digest as _, Sha256};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Code;
 
-use super::line::{Lines, Passed};
+use super::forward::{Lines, Passed};
 use super::{Answer, Call, request};
-use crate::consensus::{Consensus, Leadership, Member};
 use crate::entropy;
-use crate::operations::{Operation, Operations, Unsettled};
+use crate::executor::{Executor, Unsettled};
 
 /// Pause before a new try where no change of leader is seen: about a commit, so as neither to be late nor to hammer.
 pub(super) const TRY_PAUSE: Duration = Duration::from_millis(50);
@@ -32,7 +33,7 @@ pub(super) enum Tried {
     /// Nobody was there who could decide, and nothing was changed.
     NotThere,
     /// The leader has no room for the call, and has not looked at it.
-    NoRoom,
+    Overloaded,
     /// It may have been carried out. The same request id finds that out.
     Unknown,
 }
@@ -41,16 +42,16 @@ pub(super) enum Tried {
 #[derive(Clone)]
 pub(super) struct Route {
     consensus: Consensus,
-    operations: Operations,
+    executor: Executor,
     lines: Arc<Lines>,
 }
 
 impl Route {
     /// Lines to leaders run on the caller's runtime.
-    pub(super) fn new(consensus: Consensus, operations: Operations) -> Self {
+    pub(super) fn new(consensus: Consensus, executor: Executor) -> Self {
         Self {
             consensus,
-            operations,
+            executor,
             lines: Arc::new(Lines::new(Handle::current())),
         }
     }
@@ -63,13 +64,13 @@ impl Route {
         call: &Call,
     ) -> Tried {
         match &leadership.leader {
-            _ if leadership.is_me => here(&self.operations, operation, call).await,
+            _ if leadership.is_me => here(&self.executor, operation, call).await,
             Some(leader) => {
                 let tried = self.forward(leader, leadership.term, call).await;
                 let result = match tried {
                     Tried::Answered(_) => "answered",
                     Tried::NotThere => "not_leader",
-                    Tried::NoRoom => "no_room",
+                    Tried::Overloaded => "no_room",
                     Tried::Unknown => "unknown",
                 };
                 metrics::counter!("quorate_gateway_forwarded_total", "result" => result)
@@ -126,8 +127,8 @@ impl Route {
 }
 
 /// Tries here.
-async fn here(operations: &Operations, operation: &'static Operation, call: &Call) -> Tried {
-    match operations.change(operation, &request(call)).await {
+async fn here(executor: &Executor, operation: &'static Operation, call: &Call) -> Tried {
+    match executor.change(operation, &request(call)).await {
         Ok(answer) => Tried::Answered(answer.map_or_else(Answer::from, Answer::from)),
         Err(Unsettled::NotLeader) => Tried::NotThere,
         Err(Unsettled::Unknown) => Tried::Unknown,
@@ -138,7 +139,7 @@ fn settled(reply: SubmitReply) -> Tried {
     match u16::try_from(reply.status) {
         _ if reply.not_leader => Tried::NotThere,
         _ if reply.outcome_unknown => Tried::Unknown,
-        _ if reply.no_room => Tried::NoRoom,
+        _ if reply.no_room => Tried::Overloaded,
         Ok(status) => Tried::Answered(Answer {
             status,
             body: reply.body,

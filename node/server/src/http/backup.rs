@@ -7,16 +7,16 @@ use futures::future::BoxFuture;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
 use http::{Method, Response};
+use quorate_aws::exception::Exception;
+use quorate_aws::sigv4::canonical_path;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::front::busy;
+use super::api_service::busy;
 use super::outgoing::{Outgoing, Telling};
-use super::sigv4::canonical_path;
 use crate::gateway::Saving;
-use crate::operations::exception::Exception;
 
 /// Who makes the backup; in a node that is the gateway.
 pub type Saver =
@@ -52,14 +52,14 @@ impl Backups {
     pub(super) async fn send(&self, deadline: Instant) -> Result<Response<Outgoing>, Exception> {
         let room = Arc::clone(&self.room).try_acquire_owned().map_err(busy)?;
         let saving = (self.saver)(deadline).await?;
-        let (tell, frames) = mpsc::channel(1);
+        let (stream, frames) = mpsc::channel(1);
         let ((keep, kept), stop) = (oneshot::channel(), self.stop.clone());
         let sending = async move {
             // What keeps the connection busy is dropped with the rest.
             let _held: (OwnedSemaphorePermit, oneshot::Receiver<_>) = (room, kept);
             tokio::select! {
                 () = stop.cancelled() => {}
-                () = pass_on(saving, tell) => {}
+                () = pass_on(saving, stream) => {}
             }
         };
         let task = AbortOnDropHandle::new(tokio::spawn(sending));
@@ -77,14 +77,14 @@ impl Backups {
 }
 
 /// Passes on what is written; whoever writes ends when this does.
-async fn pass_on(saving: Saving, tell: mpsc::Sender<Bytes>) {
+async fn pass_on(saving: Saving, stream: mpsc::Sender<Bytes>) {
     let Saving {
         mut pieces,
         writing,
     } = saving;
     let passing = async move {
         while let Some(piece) = pieces.recv().await {
-            if tell.send(piece).await.is_err() {
+            if stream.send(piece).await.is_err() {
                 return;
             }
         }

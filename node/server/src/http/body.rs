@@ -7,11 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::Body;
+use quorate_aws::exception::{Exception, Kind};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
-use super::front::busy;
-use crate::operations::exception::{Exception, Kind};
+use super::api_service::busy;
 
 /// A body at most; the largest legal input, a task definition, has 64 KiB.
 pub(super) const BODY: usize = 1024 * 1024;

@@ -333,7 +333,7 @@ impl Drop for Busy {
     }
 }
 
-/// A stream that tells the pulse when bytes arrive.
+/// A stream that tells the periodic tick when bytes arrive.
 struct Felt {
     stream: TcpStream,
     pulse: Arc<Pulse>,

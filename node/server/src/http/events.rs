@@ -12,17 +12,17 @@ use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{Method, Response};
 use percent_encoding::percent_decode_str;
+use quorate_aws::exception::Exception;
+use quorate_aws::sigv4::{canonical_path, single};
 use quorate_core::events::{Kind, Point};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::front::busy;
+use super::api_service::busy;
 use super::outgoing::{Outgoing, Telling};
-use super::sigv4::{canonical_path, single};
 use crate::gateway::{From, Seen, WatchAsk};
-use crate::operations::exception::Exception;
 
 /// Who begins to tell; in a node that is the gateway.
 pub type Watcher = Arc<
@@ -63,7 +63,7 @@ impl Events {
     }
 
     /// The stream that a request, whose signature was checked, asks for.
-    pub(super) async fn tell(
+    pub(super) async fn stream(
         &self,
         parts: &Parts,
         deadline: Instant,
@@ -73,16 +73,16 @@ impl Events {
             .try_acquire_owned()
             .map_err(busy)?;
         let seen = (self.watcher)(ask).await?;
-        let (tell, frames) = mpsc::channel(FRAMES);
+        let (stream, frames) = mpsc::channel(FRAMES);
         let (keep, kept) = oneshot::channel();
-        let (stop, left) = (self.stop.clone(), tell.clone());
+        let (stop, left) = (self.stop.clone(), stream.clone());
         let telling = async move {
             // What keeps the connection busy is dropped with the rest.
             let _held: (OwnedSemaphorePermit, oneshot::Receiver<_>) = (room, kept);
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = left.closed() => {}
-                () = tell_all(seen, tell) => {}
+                () = tell_all(seen, stream) => {}
             }
         };
         let task = AbortOnDropHandle::new(tokio::spawn(telling));
@@ -99,7 +99,7 @@ impl Events {
 }
 
 /// Tells until there is no more, or nobody takes it.
-pub(super) async fn tell_all(mut seen: BoxStream<'static, Seen>, tell: mpsc::Sender<Bytes>) {
+pub(super) async fn tell_all(mut seen: BoxStream<'static, Seen>, stream: mpsc::Sender<Bytes>) {
     while let Some(seen) = seen.next().await {
         let frame = match seen {
             Seen::At(point) => quiet(point),
@@ -107,7 +107,10 @@ pub(super) async fn tell_all(mut seen: BoxStream<'static, Seen>, tell: mpsc::Sen
             Seen::Gap(gap) => gap_told(&gap),
             Seen::End(point) => end(point),
         };
-        if !matches!(timeout(READER_PATIENCE, tell.send(frame)).await, Ok(Ok(()))) {
+        if !matches!(
+            timeout(READER_PATIENCE, stream.send(frame)).await,
+            Ok(Ok(()))
+        ) {
             return;
         }
     }
@@ -162,7 +165,7 @@ fn read(parts: &Parts, deadline: Instant) -> Result<WatchAsk, Exception> {
             ("follow", "false") => ask.follows = false,
             (name, _) => {
                 return Err(Exception::invalid_parameter(format!(
-                    "{name}={value} is none of after=INDEX.PLACE, after=kept, cluster=, type=, follow=true, follow=false."
+                    "Invalid parameter {name}={value}. Use after=INDEX.PLACE, after=kept, cluster=, type=, follow=true, follow=false."
                 )));
             }
         }
@@ -178,7 +181,7 @@ fn point(text: &str) -> Result<Point, Exception> {
 fn kind(text: &str) -> Result<Kind, Exception> {
     Kind::parse(text).ok_or_else(|| {
         Exception::invalid_parameter(format!(
-            "{text} is none of the types task, instance, service and deployment."
+            "Invalid type {text}. Use task, instance, service or deployment."
         ))
     })
 }

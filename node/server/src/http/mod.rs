@@ -1,18 +1,16 @@
-//! The edge of the API: bytes in, a checked [`Call`] out, and whatever comes back as the caller's protocol wants it.
+//! The API listener: bytes in, a validated [`Call`] out, and the response in the caller's protocol.
 //!
-//! `connection` owns sockets and their limits, `front` one request's way, `body` its bytes, `sigv4` who it is from, `protocol` the
-//! formats, `tally` what is counted, `events` the stream of what happens, `backup` that of the whole state, and `health` the listener
-//! that people and machines look at. The only module that names axum and hyper.
+//! `connection` owns sockets and their limits, `api_service` one request, `body` its bytes, `protocol` the wire formats, `tally` the metrics,
+//! `events` and `backup` the two streams, and `health` the health listener. This is the only module of the server that uses hyper.
 
+mod api_service;
 mod backup;
 mod body;
 mod connection;
 mod events;
-mod front;
 pub mod health;
 mod outgoing;
 mod protocol;
-mod sigv4;
 mod tally;
 #[cfg(test)]
 mod tests;
@@ -21,23 +19,23 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+
+pub use quorate_aws::sigv4::KeyFinder;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use self::backup::Backups;
+
+use self::api_service::{ApiService, CALL_TIME};
 pub use self::backup::Saver;
 use self::connection::{Patience, Service};
 use self::events::Events;
 pub use self::events::Watcher;
-use self::front::{CALL_TIME, Front};
 use crate::config::AccessKey;
-use crate::gateway::{Answer, Call, KnownKey};
+use crate::gateway::{Answer, Call};
 
 /// Who answers calls; in a node that is the gateway.
 pub type Handler = Arc<dyn Fn(Call) -> BoxFuture<'static, Answer> + Send + Sync>;
-
-/// Finds an access key that may sign and does not stand in the settings, by its id and by the session token that came with it.
-pub type KeyFinder = Arc<dyn Fn(&str, Option<&str>) -> Option<KnownKey> + Send + Sync>;
 
 /// What the API listener is told at its start.
 #[derive(Debug, Clone)]
@@ -51,7 +49,7 @@ pub struct HttpConfig {
 }
 
 /// Who stands behind the API listener.
-pub struct Doors {
+pub struct Handlers {
     /// Answers calls.
     pub call: Handler,
     /// Tells what happens.
@@ -67,20 +65,26 @@ pub struct Doors {
 pub async fn serve(
     listener: TcpListener,
     config: HttpConfig,
-    doors: Doors,
+    handlers: Handlers,
     stop: CancellationToken,
 ) {
-    let events = Events::new(doors.watch, stop.clone());
-    let backups = Backups::new(doors.save, stop.clone());
-    let front = Front::new(config, doors.key, doors.call, (events, backups), CALL_TIME);
-    connection::accept(listener, service(front, Patience::default()), stop).await;
+    let events = Events::new(handlers.watch, stop.clone());
+    let backups = Backups::new(handlers.save, stop.clone());
+    let api_service = ApiService::new(
+        config,
+        handlers.key,
+        handlers.call,
+        (events, backups),
+        CALL_TIME,
+    );
+    connection::accept(listener, service(api_service, Patience::default()), stop).await;
 }
 
-fn service(front: Front, patience: Patience) -> Service {
-    let front = Arc::new(front);
+fn service(api_service: ApiService, patience: Patience) -> Service {
+    let api_service = Arc::new(api_service);
     let responder = Arc::new(move |request| {
-        let front = Arc::clone(&front);
-        async move { front.answer(request).await }.boxed()
+        let api_service = Arc::clone(&api_service);
+        async move { api_service.answer(request).await }.boxed()
     });
     Service {
         name: "api",
@@ -88,3 +92,7 @@ fn service(front: Front, patience: Patience) -> Service {
         patience,
     }
 }
+
+// Names of the first release.
+#[doc(hidden)]
+pub use self::Handlers as Doors;

@@ -1,29 +1,28 @@
-//! Look, place, propose; again if the state moved. Runs on the leader only; `operations` and `steward` ask.
+//! Look, place, propose; again if the state moved. Runs on the leader only; `operations` and `reconciler` ask.
 //!
 //! Asks that wait together are planned together, each seeing what those before it took, also while earlier plans are still on
-//! their way through Raft: the desk plans on the newest state with the plans in flight applied to a copy of it.
+//! their way through Raft: the queue plans on the newest state with the plans in flight applied to a copy of it.
 
-mod ask;
-mod desk;
+mod queue;
 
 use std::sync::Arc;
 
 use quorate_core::command::Missed;
 use quorate_core::ids::{RequestId, TaskId};
 use quorate_core::{Item, Outcome, Rejection, Reply, State};
+use quorate_raft::{Consensus, Member, ProposeError};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::consensus::{Consensus, Member, ProposeError};
-use desk::{Desk, Wish};
+use self::queue::{PlanQueue, Wish};
 
-#[cfg(test)]
-pub(crate) use ask::decide;
-pub use ask::{Place, RunAsk};
+#[doc(hidden)]
+pub use quorate_core::run_request::RunTaskRequest as RunAsk;
+pub use quorate_core::run_request::{Place, RunTaskRequest};
 
-/// Asks that may wait for the desk. More are told so at once: the desk plans thousands a second, so this is seconds of work.
+/// Asks that may wait for the queue. More are told so at once: the queue plans thousands a second, so this is seconds of work.
 const WAITING_MAX: usize = 4096;
 /// A burst of reports can outdate a plan once or twice.
 const PLAN_TRIES: usize = 3;
@@ -91,12 +90,12 @@ pub struct Planner {
 }
 
 impl Planner {
-    /// Starts the desk; it ends with `stop`.
+    /// Starts the queue; it ends with `stop`.
     #[must_use]
     pub fn start(consensus: Consensus, stop: CancellationToken, tasks: &TaskTracker) -> Self {
         let (wishes, waiting) = mpsc::channel(WAITING_MAX);
-        let desk = Desk::new(consensus.clone(), waiting);
-        tasks.spawn(async move { stop.run_until_cancelled(desk.run()).await });
+        let plan_queue = PlanQueue::new(consensus.clone(), waiting);
+        tasks.spawn(async move { stop.run_until_cancelled(plan_queue.run()).await });
         Self { consensus, wishes }
     }
 
@@ -121,7 +120,7 @@ impl Planner {
         &self,
         request: RequestId,
         by: Arc<str>,
-        ask: RunAsk,
+        ask: RunTaskRequest,
         deadline: Instant,
     ) -> Result<Ran, PlanError> {
         let ask = Arc::new(ask);
@@ -140,7 +139,7 @@ impl Planner {
 
     async fn run_once(
         &self,
-        (request, by, ask): (RequestId, Arc<str>, Arc<RunAsk>),
+        (request, by, ask): (RequestId, Arc<str>, Arc<RunTaskRequest>),
         deadline: Instant,
     ) -> Result<Ran, PlanError> {
         let (answer, answered) = oneshot::channel();

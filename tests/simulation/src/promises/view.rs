@@ -1,7 +1,7 @@
 //! What a node says of itself, as promises look at it.
 
 use quorate_judge::promises::NodeView;
-use quorate_server::consensus::Status;
+use quorate_raft::Status;
 
 /// The view that a status of the how manieth life of a node gives.
 pub(super) fn view(life: u32, status: &Status) -> NodeView {

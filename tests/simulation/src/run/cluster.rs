@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use quorate_core::StateVersion;
 use quorate_core::ids::NodeId;
 use quorate_judge::history::History;
+use quorate_raft::Member;
 use quorate_server::config::Token;
-use quorate_server::consensus::Member;
 use tokio_util::sync::CancellationToken;
 
 use super::hosts::Host;

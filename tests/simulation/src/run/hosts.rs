@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_agent::{
-    Addresses, AgentError, Clock, Connect, Identity, IdentityStore, Surroundings, run_in,
+    Addresses, AgentError, Clock, Connect, Environment, Identity, IdentityStore, run_in,
 };
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -214,7 +214,7 @@ impl Host {
             async move { network.connect(&from, &address).await }
         });
         let clock = shared.machine.clock().clone();
-        let surroundings = Surroundings {
+        let environment = Environment {
             nodes: Addresses::new(shared.nodes.clone())?,
             identity: Identity::load(shared.store.clone())?,
             host: self.measured(),
@@ -223,7 +223,7 @@ impl Host {
             clock: Clock::new(move || i64::try_from(clock.wall_ms()).unwrap_or(i64::MAX)),
             cleanup_wait: shared.cleanup_wait,
         };
-        run_in(surroundings, CancellationToken::new(), || {}).await
+        run_in(environment, CancellationToken::new(), || {}).await
     }
 
     /// What the agent would measure on a real machine.

@@ -6,14 +6,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_core::ids::NodeId;
-use quorate_core::{Millis, Policy, Realm, StateVersion};
+use quorate_core::{ArnScope, Millis, Policy, StateVersion};
+use quorate_raft::{Connect, Consensus, ConsensusConfig, EngineKind, Member, StopReason, Threads};
 use quorate_server::clock::Clock;
 use quorate_server::config::Token;
-use quorate_server::consensus::{
-    self, Connect, Consensus, ConsensusConfig, EngineKind, Member, StopReason, Threads,
-};
 use quorate_server::gateway::Gateway;
-use quorate_server::{JoinError, Keychain, Rooms};
+use quorate_server::{JoinError, Keychain, NodeServices};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -431,7 +429,7 @@ impl Node {
                 why: causes(&error),
             })?;
         }
-        let started = consensus::start(config).await;
+        let started = quorate_raft::start(config).await;
         started.map_err(|error| {
             let why = causes(&error);
             let is_final = why.contains(SPOILT);
@@ -453,13 +451,13 @@ impl Node {
         config
     }
 
-    fn open(&self, life: &Life, consensus: Consensus) -> Rooms {
+    fn open(&self, life: &Life, consensus: Consensus) -> NodeServices {
         let shared = &self.shared;
-        let realm = Realm {
+        let realm = ArnScope {
             region: "us-east-1".into(),
             account: "000000000000".into(),
         };
-        let rooms = Rooms::open(
+        let rooms = NodeServices::open(
             consensus.clone(),
             realm,
             shared.policy,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::ids::NodeId;
+use quorate_raft::{InspectError, OfflineStore, inspect};
 use quorate_server::config::Token;
-use quorate_server::consensus::{SurveyError, Survivor, survey};
 use quorate_server::files::Files;
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -63,7 +63,7 @@ pub(super) async fn rehearse(cluster: &Cluster) {
 struct Find {
     node: Node,
     files: Arc<dyn Files>,
-    survivor: Survivor,
+    survivor: OfflineStore,
 }
 
 impl Find {
@@ -73,10 +73,10 @@ impl Find {
     }
 
     /// Makes a cluster of its own of it, in a directory beside the old one, and gives that.
-    fn begin_anew(&self) -> anyhow::Result<PathBuf> {
+    fn force_new_cluster(&self) -> anyhow::Result<PathBuf> {
         let parent = Path::new("/quorate");
         let directory = parent.join(format!("anew-{}", self.survivor.holds.last));
-        self.survivor.begin_anew(&directory)?;
+        self.survivor.force_new_cluster(&directory)?;
         self.files.sync_dir(parent)?;
         Ok(directory)
     }
@@ -92,7 +92,7 @@ pub(super) async fn recover(cluster: &Cluster) {
         node.disk().repair();
         let config = node.look_into();
         let files = Arc::clone(&config.files);
-        match survey(config).await {
+        match inspect(config).await {
             Ok(survivor) => {
                 let find = Find {
                     node: node.clone(),
@@ -104,7 +104,7 @@ pub(super) async fn recover(cluster: &Cluster) {
                     _ => Some(find),
                 };
             }
-            Err(SurveyError::Nobody { .. }) => {}
+            Err(InspectError::Nobody { .. }) => {}
             Err(error) => {
                 cluster.trace().note(format_args!("no recovery: {error}"));
                 best = None;
@@ -114,7 +114,7 @@ pub(super) async fn recover(cluster: &Cluster) {
     }
     // Nothing is waited for from here on: all of it happens, or nothing.
     if let Some(find) = best {
-        match find.begin_anew() {
+        match find.force_new_cluster() {
             Ok(directory) => {
                 cluster.count_lost(find.survivor.holds.last);
                 let others = nodes.values().filter(|node| !node.is(&find.node));

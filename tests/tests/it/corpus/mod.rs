@@ -4,15 +4,15 @@
 mod bodies;
 mod definitions;
 mod meaning;
+mod registry;
 mod senseless;
 mod shapes;
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::path::Path;
 use std::sync::Mutex;
 use std::thread;
 
+use quorate_api::Service;
 use quorate_tests::harness::TestCluster;
 use quorate_tests::raw::Request;
 use serde_json::{Value, json};
@@ -48,17 +48,11 @@ impl Case {
     }
 }
 
-/// The operations that read their input, by the generated page that says so: those that work, and those that refuse by more than their name.
-fn operations() -> Vec<String> {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/api-coverage.md");
-    let page = fs::read_to_string(page).expect("the page of operations is there");
-    let by_name = "| refuses | UnsupportedFeatureException: ";
-    let is_read = |line: &&str| {
-        line.contains("| works |") || (line.contains("| refuses |") && !line.contains(by_name))
-    };
-    let rows = page.lines().filter(is_read);
-    rows.filter_map(|row| row.split('|').nth(1))
-        .map(|name| name.trim().to_owned())
+fn operations(service: Service) -> Vec<String> {
+    service
+        .operations()
+        .iter()
+        .map(|row| row.name.to_owned())
         .collect()
 }
 
@@ -67,8 +61,11 @@ async fn every_case_has_its_error_and_changes_nothing() {
     let cluster = TestCluster::start(|options| options.agents = 1).await;
     let world = meaning::World::made(&cluster).await;
     let follower = cluster.followers().await.remove(0);
-    let operations = operations();
-    let mut cases = shapes::cases(&operations);
+    let operations = operations(Service::Ecs);
+    let mut cases = shapes::cases(
+        Service::Ecs.model_source().expect("ECS has a model"),
+        &operations,
+    );
     cases.extend(bodies::cases(&operations));
     // What breaks a rule of the model comes no further than the node that was asked: not one entry is added.
     let before = cluster.settled(&follower).await;

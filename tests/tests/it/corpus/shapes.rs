@@ -3,8 +3,6 @@
 //! An input holds nothing but the way to the place, so that the fault at its end is the first there is.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::path::Path;
 
 use serde_json::{Value, json};
 
@@ -23,8 +21,8 @@ struct Walk<'a> {
     cases: Vec<Case>,
 }
 
-pub(super) fn cases(operations: &[String]) -> Vec<Case> {
-    let model = Model::read();
+pub(super) fn cases(model: &str, operations: &[String]) -> Vec<Case> {
+    let model = Model(serde_json::from_str(model).expect("the model is JSON"));
     let of = |operation: &String| {
         let mut walk = Walk {
             model: &model,
@@ -39,12 +37,6 @@ pub(super) fn cases(operations: &[String]) -> Vec<Case> {
 }
 
 impl Model {
-    fn read() -> Self {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/server/model/ecs.json");
-        let text = fs::read(path).expect("the model is there");
-        Self(serde_json::from_slice(&text).expect("the model is JSON"))
-    }
-
     fn shape(&self, name: &str) -> &Value {
         &self.0["shapes"][name]
     }

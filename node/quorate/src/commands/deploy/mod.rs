@@ -159,6 +159,7 @@ async fn begin(args: &DeployArgs, asking: &Asking, screen: &Screen) -> Result<Ta
         deployment,
         definition: short(&arn).to_owned(),
         has_health_check,
+        healthy_after: healthy_after(&client).await,
     };
     let before = text(service, "/taskDefinition");
     let said = format!(
@@ -391,6 +392,17 @@ fn interrupted_early(service: &str) -> Failure {
     ))
 }
 
+/// Only the progress display depends on it, so a failed call gives the default.
+async fn healthy_after(client: &Client) -> Duration {
+    let settings = client
+        .call_quorate("DescribeSettings", json!({}))
+        .await
+        .unwrap_or_default();
+    settings["healthyAfterMs"]
+        .as_u64()
+        .map_or(watch::HEALTHY_AFTER_DEFAULT, Duration::from_millis)
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
@@ -420,6 +432,7 @@ mod tests {
             arn: "arn:x:service-deployment/default/web/2".to_owned(),
             definition: "web:2".to_owned(),
             has_health_check: false,
+            healthy_after: Duration::ZERO,
         };
         let cause = Cause {
             what: "task 01 on mi-1: it broke (app: exit code 3)".to_owned(),

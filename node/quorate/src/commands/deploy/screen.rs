@@ -338,6 +338,7 @@ mod tests {
             arn: "arn:x/7".to_owned(),
             definition: "web:4".to_owned(),
             has_health_check: false,
+            healthy_after: Duration::ZERO,
         }
     }
 

@@ -9,8 +9,8 @@ use serde_json::Value;
 use super::cause::Cause;
 use crate::render::{list, text};
 
-/// ECS: without a health check, a task is healthy once it has been RUNNING for so long.
-const STEADY: Duration = Duration::from_secs(40);
+/// The `healthy-after` of nodes that do not report theirs.
+pub(super) const HEALTHY_AFTER_DEFAULT: Duration = Duration::from_secs(40);
 
 /// Tasks of a larger service are not looked at one by one: that would cost the cluster more than it tells.
 const TASKS_MAX: u64 = 500;
@@ -28,6 +28,8 @@ pub(super) struct Target {
     pub(super) definition: String,
     /// Whether its tasks are healthy when checks say so.
     pub(super) has_health_check: bool,
+    /// Without a health check, a task is healthy once it has run this long.
+    pub(super) healthy_after: Duration,
 }
 
 /// What the cluster answered at one look.
@@ -210,7 +212,7 @@ impl Watch {
             let is_healthy = if self.target.has_health_check {
                 task["healthStatus"] == "HEALTHY"
             } else {
-                at.saturating_sub(since) >= STEADY
+                at.saturating_sub(since) >= self.target.healthy_after
             };
             healthy += u64::from(is_healthy);
         }

@@ -5,18 +5,16 @@ mod view;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use quorate_client::{Client, TaskStatus, client_token};
+use quorate_client::{Client, DESCRIBED_AT_ONCE, TaskStatus, client_token};
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
 use self::view::{refused, tasks_table};
 use super::Asking;
 use crate::failure::{Exit, Failure};
+use crate::id_prefix::Kind;
 use crate::outline::outline;
 use crate::render::{Format, list, print, show, text};
-
-/// The most tasks that one call describes.
-const DESCRIBED_AT_ONCE: usize = 100;
 
 /// What can be done with tasks.
 #[derive(Debug, Subcommand)]
@@ -99,7 +97,7 @@ enum Which {
 
 #[derive(Args, Debug)]
 pub(crate) struct TasksArgs {
-    /// Ids or ARNs
+    /// Ids, unique id prefixes or ARNs
     #[arg(required = true, value_name = "TASK")]
     tasks: Vec<String>,
     /// Name or ARN of the cluster
@@ -118,8 +116,25 @@ pub(crate) struct StopArgs {
     wait: WaitArgs,
 }
 
-pub(crate) async fn run(command: TaskCommand, asking: &Asking) -> Result<(), Failure> {
+pub(crate) async fn run(mut command: TaskCommand, asking: &Asking) -> Result<(), Failure> {
     let client = asking.access.client()?;
+    match &mut command {
+        TaskCommand::Describe(which) | TaskCommand::Stop(StopArgs { which, .. }) => {
+            which.tasks = Kind::Task
+                .complete(&client, &which.cluster, &which.tasks)
+                .await?;
+        }
+        TaskCommand::Ls(LsArgs {
+            instance: Some(instance),
+            cluster,
+            ..
+        }) => {
+            *instance = Kind::Instance
+                .complete_one(&client, cluster, instance)
+                .await?;
+        }
+        TaskCommand::Ls(_) | TaskCommand::Run(_) => {}
+    }
     match command {
         TaskCommand::Run(args) => start(&args, &client, asking.output).await,
         TaskCommand::Ls(args) => show(asking.output, &found(&args, &client).await?, tasks_table),

@@ -1,8 +1,8 @@
 //! Dispatch, from the pure difference to real streams against a real node. Here: values that the stories share.
 #![allow(clippy::unwrap_used)]
 
+mod delta;
 mod node;
-mod owed;
 mod sessions;
 
 use std::collections::BTreeSet;
@@ -14,13 +14,14 @@ use quorate_core::command::{
 use quorate_core::documents::{Capacity, DefinitionSpec, Document, Protocol};
 use quorate_core::ids::{ClusterName, ContainerId, InstanceId, RequestId, SessionId, TaskId};
 use quorate_core::state::{ContainerStatus, HostPort, PortBinding, StopCode, TaskStatus};
-use quorate_core::{Change, Command, Entry, Item, Millis, Outcome, Realm, State, apply};
+use quorate_core::{
+    ArnScope, Change, Command, Entry, Item, Millis, Outcome, State, apply, samples,
+};
 
-use super::owed::is_news;
-use crate::samples;
+use super::delta::is_news;
 
-fn realm() -> Realm {
-    Realm {
+fn arn_scope() -> ArnScope {
+    ArnScope {
         region: "us-east-1".into(),
         account: "000000000000".into(),
     }

@@ -6,6 +6,7 @@ use quorate_core::ids::{NodeId, RequestId};
 use quorate_core::{Command, Outcome, State};
 use quorate_proto::agent::agent_gateway_client::AgentGatewayClient;
 use quorate_proto::agent::{self as wire, from_agent, to_agent};
+use quorate_raft::{Consensus, ConsensusConfig, Member};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -16,9 +17,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
 use tonic::transport::Server;
 
-use super::super::Dispatch;
-use super::realm;
-use crate::consensus::{self, Consensus, ConsensusConfig, Member};
+use super::arn_scope;
+use crate::dispatch::Dispatch;
 
 /// How long anything here may take: the machines that run it are busy.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -53,10 +53,10 @@ impl Node {
         };
         let directory = tempfile::tempdir().unwrap();
         let config = ConsensusConfig::new(NodeId(1), vec![me], directory.path().join("node"));
-        let consensus = consensus::start(config).await.unwrap();
+        let consensus = quorate_raft::start(config).await.unwrap();
         let dispatch = Dispatch::new(
             consensus.clone(),
-            realm(),
+            arn_scope(),
             std::sync::Arc::new(crate::Keychain::new([7; 32])),
             NodeId(1),
         );

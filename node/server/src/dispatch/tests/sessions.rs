@@ -2,8 +2,10 @@
 
 use quorate_core::Command;
 use quorate_core::state::{InstanceStatus, TaskStatus};
+use quorate_proto::agent as wire;
+use quorate_proto::agent::from_agent::Body as Say;
 use quorate_proto::agent::refused::Code;
-use quorate_proto::agent::{self as wire, from_agent::Body as Say, to_agent::Body as Hear};
+use quorate_proto::agent::to_agent::Body as Hear;
 
 use super::node::{Agent, Node, eventually};
 use super::{define_web, start, stop, task};

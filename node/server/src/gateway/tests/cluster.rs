@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_api::keychain::Keychain;
 use quorate_core::ids::NodeId;
-use quorate_core::{Policy, Realm, State};
+use quorate_core::{ArnScope, Policy, State};
+use quorate_raft::{Connect, Consensus, ConsensusConfig, EngineKind, Member, start};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -17,10 +19,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::transport::Server;
 
-use super::super::{Answer, Call, Gateway, Principal, Service};
-use crate::consensus::{Connect, Consensus, ConsensusConfig, EngineKind, Member, start};
 use crate::entropy;
-use crate::keychain::Keychain;
+use crate::gateway::{Answer, Call, Gateway, Principal, Service};
 use crate::planner::Planner;
 
 /// How long a call or a change of leader may take: the machines that run tests are busy.
@@ -130,14 +130,14 @@ impl Node {
         let consensus = start(config).await.unwrap();
         let stop = CancellationToken::new();
         let planner = Planner::start(consensus.clone(), stop.clone(), &TaskTracker::new());
-        let realm = Realm {
+        let arn_scope = ArnScope {
             region: "us-east-1".into(),
             account: "000000000000".into(),
         };
         let gateway = Gateway::new(
             consensus.clone(),
             planner,
-            realm,
+            arn_scope,
             Policy::default(),
             Arc::new(Keychain::new([7; 32])),
         );

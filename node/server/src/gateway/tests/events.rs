@@ -1,17 +1,17 @@
 //! Watching, on three real nodes: all tell the same, from any point.
 
 use futures::StreamExt as _;
+use quorate_aws::exception::Kind as Refused;
 use quorate_core::command::NewInstance;
 use quorate_core::events::{Kind, Point};
 use quorate_core::ids::{RequestId, SessionId};
-use quorate_core::{Command, Item};
+use quorate_core::{Command, Item, samples};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::super::{From, Seen, WatchAsk};
 use super::cluster::{Cluster, PATIENCE};
-use crate::operations::exception::Kind as Refused;
-use crate::{entropy, samples};
+use crate::entropy;
+use crate::gateway::{From, Seen, WatchAsk};
 
 fn ask(from: From) -> WatchAsk {
     WatchAsk {

@@ -2,27 +2,26 @@
 //! leader costs time and no call, and without a majority there is an answer too.
 #![allow(clippy::unwrap_used)]
 
-mod allowance;
+mod admission;
 mod cluster;
 mod events;
-mod line;
+mod forward;
 mod nodes;
 mod past;
 
 use std::time::Duration;
 
 use quorate_core::ids::RequestId;
-use quorate_core::{Command, Item};
+use quorate_core::{Command, Item, samples};
 use quorate_proto::peer::SubmitRequest;
 use quorate_proto::peer::relay_client::RelayClient;
+use quorate_raft::Connect;
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::cluster::{Cluster, body, call};
 use super::route::request_id;
-use crate::consensus::Connect;
-use crate::samples;
 
 fn definition() -> serde_json::Value {
     json!({"family": "web", "containerDefinitions": [{"name": "app", "image": "x", "memory": 8}]})

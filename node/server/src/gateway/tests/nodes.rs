@@ -28,6 +28,6 @@ async fn who_waits_at_a_node_that_stops_is_told_so() {
     let (answer, ()) = tokio::join!(write, cluster.end(leader));
     let told = body(&answer).to_string();
     assert_eq!(answer.status, 500, "{told}");
-    let is_told = told.contains("This node stops") && told.contains("shut down");
+    let is_told = told.contains("This node is shutting down") && told.contains("shut down");
     assert!(is_told, "{told}");
 }

@@ -1,10 +1,10 @@
 //! Calls that look at the past, at any node.
 
 use quorate_core::Millis;
+use quorate_core::history::At;
 use serde_json::{Value, json};
 
 use super::cluster::{Cluster, body, call};
-use crate::operations::At;
 
 async fn names(cluster: &Cluster, node: u64, at: Option<At>) -> Value {
     let mut list = call("ListClusters", &json!({}));
@@ -79,9 +79,12 @@ async fn the_past_is_not_changed_and_the_future_not_known() {
         answer["message"].as_str().unwrap().to_owned()
     };
     let text = refused("CreateCluster", At::Index(1)).await;
-    assert!(text.contains("does not look at the past"), "{text}");
+    assert!(
+        text.contains("does not support point-in-time reads"),
+        "{text}"
+    );
     let text = refused("ListClusters", At::Index(1_000_000)).await;
-    assert!(text.contains("still to come"), "{text}");
+    assert!(text.contains("does not exist yet"), "{text}");
     // These nodes have seen everything from the beginning.
     assert_eq!(
         names(&cluster, node, Some(At::Time(Millis(1)))).await,

@@ -1,20 +1,18 @@
-//! Services that are none of ours, and ours in a protocol that they do not speak: whoever asks one is told so, in the protocol it speaks, with the name of
-//! what it asked for.
+//! Refuses requests for a service that Quorate lacks, or in a protocol that the service does not speak, by name and in that protocol.
 
-use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
-use serde_json::Value;
+use quorate_aws::codec::query::Form;
+use quorate_aws::exception::{Exception, Kind};
 
-use super::{Dialect, FORM, PROTOCOL, TARGET, claimed_service, form};
-use crate::gateway::{Answer, Service};
-use crate::operations::exception::{Exception, Kind};
+use super::{FORM, PROTOCOL, TARGET, WireFormat, claimed_service};
+use crate::gateway::Service;
 
 /// Services whose bodies are XML though no form asks for it.
 const OF_XML: [&str; 4] = ["s3", "s3express", "cloudfront", "route53"];
 
 /// The protocol of a request that no service of ours is asked by.
-pub(super) fn dialect(parts: &Parts, service: Option<&str>) -> Dialect {
+pub(super) fn wire_format(parts: &Parts, service: Option<&str>) -> WireFormat {
     let header = |name| {
         parts
             .headers
@@ -23,15 +21,15 @@ pub(super) fn dialect(parts: &Parts, service: Option<&str>) -> Dialect {
     };
     let is_form = header(CONTENT_TYPE).is_some_and(|kind| kind.starts_with(FORM));
     if is_cbor(parts) {
-        Dialect::Cbor
+        WireFormat::Cbor
     } else if is_form {
-        Dialect::Query
+        WireFormat::Query
     } else if header(TARGET).is_some() || service.is_none() {
-        Dialect::Json
+        WireFormat::Json
     } else if service.is_some_and(|service| OF_XML.contains(&service)) {
-        Dialect::RestXml
+        WireFormat::RestXml
     } else {
-        Dialect::RestJson
+        WireFormat::RestJson
     }
 }
 
@@ -76,29 +74,11 @@ fn operation(parts: &Parts, body: &[u8]) -> String {
         .headers
         .get(TARGET)
         .and_then(|value| value.to_str().ok());
-    let named = target.map(str::to_owned).or_else(|| form::action(body));
+    let named = target
+        .map(str::to_owned)
+        .or_else(|| Some(Form::parse(body).ok()?.action()?.to_owned()));
     let of_cbor = || Some(path.rsplit_once("/operation/")?.1.to_owned());
     named
         .or_else(of_cbor)
         .unwrap_or_else(|| format!("{} {path}", parts.method))
-}
-
-/// A refusal in CBOR (RFC 8949): a map of its name and its message.
-pub(super) fn cbor(answer: &Answer) -> Bytes {
-    let value: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-    // A map of two pairs.
-    let mut bytes = vec![0xa2];
-    for member in ["__type", "message"] {
-        put_text(member, &mut bytes);
-        put_text(value[member].as_str().unwrap_or_default(), &mut bytes);
-    }
-    bytes.into()
-}
-
-fn put_text(text: &str, bytes: &mut Vec<u8>) {
-    // Major type 3 with a length of 32 bits: not the shortest form, and well-formed.
-    bytes.push(0x7a);
-    let length = u32::try_from(text.len()).expect("a message is short");
-    bytes.extend(length.to_be_bytes());
-    bytes.extend(text.as_bytes());
 }

@@ -1,10 +1,8 @@
-//! The formats that callers speak: AWS JSON 1.1 for ECS and SSM, AWS Query (a form in, XML out) for STS, EC2's own kind of it. Which of them
-//! it is follows from the service in the signature's scope. Who asks a service that is none of ours is refused in the format of that.
+//! Chooses the wire format of a request and encodes its response. The format follows from the service in the signature's scope.
+//! A request for a service that Quorate lacks is refused in that service's format.
 
+mod decode;
 pub(super) mod foreign;
-mod form;
-mod json;
-mod xml;
 
 use bytes::Bytes;
 use http::header::{ALLOW, AUTHORIZATION, CONTENT_TYPE, DATE, HeaderName, HeaderValue};
@@ -13,13 +11,17 @@ use http::{HeaderMap, Response, StatusCode};
 use http_body_util::Full;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimePrinter;
+use quorate_aws::codec::error::ErrorResponse;
+use quorate_aws::codec::{Protocol, rest_json, xml};
+use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::model::Model;
 
-use super::front::HEADERS;
+pub(super) use self::decode::decode;
 use super::outgoing::Outgoing;
-use super::sigv4::single;
 use crate::gateway::{Answer, Service};
-use crate::operations::Protocol;
-use crate::operations::exception::{Exception, Kind};
+
+/// Bytes of all header names and values. A signed call has about 1 KiB.
+pub(super) const HEADERS: usize = 16 * 1024;
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 const TARGET: HeaderName = HeaderName::from_static("x-amz-target");
@@ -31,29 +33,21 @@ const INDEX: HeaderName = HeaderName::from_static("x-quorate-index");
 
 const FORM: &str = "application/x-www-form-urlencoded";
 
-/// How a caller speaks and wants to be spoken to.
+/// The wire format of a request and its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Dialect {
+pub(super) enum WireFormat {
     /// `X-Amz-Target` names the operation, bodies are JSON.
     Json,
     /// `Action=` in a form names the operation, answers are XML.
     Query,
     /// The same with EC2's names for what is around an answer.
     Ec2,
-    /// Method and path name the operation, bodies are JSON. Only refusals are spoken in it.
+    /// Method and path name the operation, bodies are JSON.
     RestJson,
-    /// Method and path name the operation, bodies are XML. Only refusals are spoken in it.
+    /// Method and path name the operation, bodies are XML. Used for errors only.
     RestXml,
-    /// The path names the operation, bodies are CBOR (Smithy's rpcv2Cbor). Only refusals are spoken in it.
+    /// The path names the operation, bodies are CBOR (Smithy's rpcv2Cbor). Used for errors only.
     Cbor,
-}
-
-/// The operation that a request names, and its input as checked JSON.
-#[derive(Debug)]
-pub(super) struct Ask {
-    pub(super) service: Service,
-    pub(super) operation: &'static str,
-    pub(super) input: Bytes,
 }
 
 /// An exception, with an HTTP status of its own where HTTP has a word for it.
@@ -111,12 +105,13 @@ impl From<Refusal> for Answer {
     }
 }
 
-impl Dialect {
+impl WireFormat {
     pub(super) fn of(service: Service) -> Self {
         match service.protocol() {
             Protocol::Json { .. } => Self::Json,
             Protocol::Query => Self::Query,
             Protocol::Ec2Query => Self::Ec2,
+            Protocol::RestJson => Self::RestJson,
         }
     }
 
@@ -125,52 +120,27 @@ impl Dialect {
         let service = claimed_service(&parts.headers);
         match service.and_then(Service::named) {
             Some(service) if !foreign::is_cbor(parts) => Self::of(service),
-            _ => foreign::dialect(parts, service),
-        }
-    }
-
-    /// What a verified request asks for.
-    pub(super) fn read(
-        self,
-        service: Service,
-        headers: &HeaderMap,
-        body: Bytes,
-    ) -> Result<Ask, Exception> {
-        match self {
-            Self::Json => json::read(service, headers, body),
-            Self::Query | Self::Ec2 => form::read(service, headers, &body),
-            Self::RestJson | Self::RestXml | Self::Cbor => {
-                unreachable!("no service of ours speaks it")
-            }
+            _ => foreign::wire_format(parts, service),
         }
     }
 
     /// The answer in this format, with the headers that every answer has.
     pub(super) fn render(
         self,
+        model: Option<&Model>,
         operation: Option<&str>,
         answer: Answer,
         request_id: &str,
         now: Timestamp,
     ) -> Response<Outgoing> {
         let index = answer.index;
-        let (status, body, content_type) = match self {
-            Self::Json => (answer.status, answer.body, "application/x-amz-json-1.1"),
-            Self::RestJson => (answer.status, answer.body, "application/json"),
-            Self::Query => {
-                let (status, body) = xml::query(operation, &answer, request_id);
-                (status, body, "text/xml")
-            }
-            Self::Ec2 => {
-                let (status, body) = xml::ec2(operation, &answer, request_id);
-                (status, body, "text/xml")
-            }
-            Self::RestXml => (
-                answer.status,
-                xml::rest(&answer, request_id),
-                "application/xml",
-            ),
-            Self::Cbor => (answer.status, foreign::cbor(&answer), "application/cbor"),
+        let (status, body) = self.encode(model, operation, answer, request_id);
+        let content_type = match self {
+            Self::Json => "application/x-amz-json-1.1",
+            Self::RestJson => "application/json",
+            Self::Query | Self::Ec2 => "text/xml",
+            Self::RestXml => "application/xml",
+            Self::Cbor => "application/cbor",
         };
         let date = DateTimePrinter::new()
             .timestamp_to_rfc9110_string(&now)
@@ -198,6 +168,55 @@ impl Dialect {
         }
         response
     }
+
+    fn encode(
+        self,
+        model: Option<&Model>,
+        operation: Option<&str>,
+        answer: Answer,
+        request_id: &str,
+    ) -> (u16, Bytes) {
+        if self == Self::Json {
+            return (answer.status, answer.body);
+        }
+        if let (200, Some(model), Some(operation)) = (answer.status, model, operation) {
+            let output = serde_json::from_slice(&answer.body).unwrap_or_default();
+            let as_xml = |protocol| {
+                xml::encode(model, protocol, operation, &output, request_id).map(|body| (200, body))
+            };
+            let encoded = match self {
+                Self::Query => as_xml(Protocol::Query),
+                Self::Ec2 => as_xml(Protocol::Ec2Query),
+                _ => rest_json::encode(model, operation, output)
+                    .map(|(status, body)| (status, body.to_string().into())),
+            };
+            return encoded
+                .unwrap_or_else(|error| self.encode(None, None, error.into(), request_id));
+        }
+        let error = ErrorResponse::new(model, answer.status, &answer.body);
+        match self {
+            Self::Json | Self::RestJson => (error.status(), answer.body),
+            Self::Query => error.query(request_id),
+            Self::Ec2 => error.ec2(request_id),
+            Self::RestXml => error.rest_xml(request_id),
+            Self::Cbor => (answer.status, error.cbor()),
+        }
+    }
+}
+
+/// Tells an agent or a node that it has connected to the API port. `None` for a request that is not gRPC.
+pub(super) fn wrong_port(head: &Parts) -> Option<Response<Outgoing>> {
+    let is_grpc = head
+        .headers
+        .get(CONTENT_TYPE)?
+        .as_bytes()
+        .starts_with(b"application/grpc");
+    let message = "this is the API port of a node; agents and nodes connect to its peer port (6571 by default)";
+    is_grpc.then(|| {
+        tonic::Status::unavailable(message)
+            .into_http::<()>()
+            .map(|()| Outgoing::Whole(Full::default()))
+    })
 }
 
 /// The header by which an answer is found again in the log.
@@ -213,10 +232,4 @@ fn claimed_service(headers: &HeaderMap) -> Option<&str> {
     let scope = authorization.strip_prefix("AWS4-HMAC-SHA256 Credential=");
     let scope = scope.or_else(|| Some(authorization.split_once("Credential=")?.1))?;
     scope.split(',').next()?.split('/').nth(3)
-}
-
-/// The content type without its parameters.
-fn media_type(headers: &HeaderMap) -> Result<&str, Exception> {
-    let value = single(headers, &CONTENT_TYPE)?.unwrap_or_default();
-    Ok(value.split(';').next().unwrap_or_default().trim())
 }

@@ -209,7 +209,7 @@ async fn ec2_speaks_its_own_xml_and_ssm_json() {
         reply.body,
         format!(
             "<DescribeInstancesResponse xmlns=\"http://ec2.amazonaws.com/doc/2016-11-15/\"><requestId>{request_id}</requestId>\
-             <clusterArns></clusterArns></DescribeInstancesResponse>"
+             </DescribeInstancesResponse>"
         )
     );
     let unknown = server
@@ -229,7 +229,7 @@ async fn ec2_speaks_its_own_xml_and_ssm_json() {
     assert_eq!(reply.status, 200);
     reply.assert_well_formed("application/x-amz-json-1.1");
     let calls = server.calls.lock();
-    assert_eq!(&calls[0].body[..], br#"{"Filter.1.Name":"tag:team"}"#);
+    assert_eq!(&calls[0].body[..], br#"{"Filters":[{"Name":"tag:team"}]}"#);
     assert_eq!(calls[1].operation, "DescribeInstanceInformation");
 }
 
@@ -315,4 +315,21 @@ async fn other_services_refuse_in_their_own_protocol_by_name() {
         );
     }
     assert!(server.calls.lock().is_empty());
+}
+
+#[tokio::test]
+async fn a_grpc_client_is_told_that_this_is_the_api_port() {
+    let request = Request::post("/quorate.agent.AgentGateway/Session")
+        .header("host", "127.0.0.1")
+        .header("content-type", "application/grpc");
+    let reply = Server::start()
+        .await
+        .send(&request.body(Vec::new()).unwrap())
+        .await;
+    assert!(
+        reply.headers["grpc-message"]
+            .replace("%20", " ")
+            .contains("peer port"),
+        "{reply:?}"
+    );
 }

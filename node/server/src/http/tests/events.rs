@@ -12,7 +12,7 @@ use crate::gateway::{From, Seen, WatchAsk};
 pub(super) async fn watch(ask: WatchAsk) -> Result<BoxStream<'static, Seen>, Exception> {
     let point = Point { index: 5, place: 1 };
     if ask.from != From::Now && ask.from != From::Point(point) {
-        let gone = crate::operations::exception::Kind::EventsGone;
+        let gone = quorate_aws::exception::Kind::EventsGone;
         return Err(Exception::new(gone, "no longer kept"));
     }
     let (kind, text) = (ask.kind.unwrap_or(Kind::Task), ask.cluster);
@@ -115,8 +115,8 @@ async fn a_stream_outlives_idle_connections_and_ends_with_the_listener() {
 async fn a_reader_who_takes_nothing_is_dropped() {
     let point = Point { index: 5, place: 1 };
     let endless = stream::repeat_with(move || Seen::At(point)).boxed();
-    let (tell, mut frames) = tokio::sync::mpsc::channel(2);
-    super::super::events::tell_all(endless, tell).await;
+    let (stream, mut frames) = tokio::sync::mpsc::channel(2);
+    crate::http::events::tell_all(endless, stream).await;
     // What waits for it is all that there ever was.
     let mut waiting = 0;
     while frames.recv().await.is_some() {

@@ -2,9 +2,9 @@
 
 use tokio::time::Instant;
 
-use super::super::body::BODY;
-use super::super::front::HEADERS;
 use super::*;
+use crate::http::body::BODY;
+use crate::http::protocol::HEADERS;
 
 #[tokio::test]
 async fn a_body_at_the_limit_passes_and_one_over_it_is_refused() {

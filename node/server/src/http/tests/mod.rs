@@ -7,6 +7,8 @@ mod calls;
 mod events;
 mod limits;
 mod refusals;
+#[path = "../../../../aws/src/sigv4/tests/signer.rs"]
+mod signer;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,15 +18,15 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use http::Request;
 use parking_lot::Mutex;
+use quorate_aws::exception::Exception;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
-use super::sigv4::tests::{ACCOUNT, KEY, NOW, REGION, SECRET, Signer, call};
+use self::signer::{ACCOUNT, KEY, NOW, REGION, SECRET, Signer, call};
 use super::*;
 use crate::clock;
-use crate::operations::exception::Exception;
 
 /// A listener with a handler that remembers its calls.
 struct Server {
@@ -62,7 +64,7 @@ impl Server {
         let saver: Saver = Arc::new(|_| backup::save().boxed());
         let streams = (events, Backups::new(saver, stop.clone()));
         let service = service(
-            Front::new(config, Arc::new(|_, _| None), handler, streams, call_time),
+            ApiService::new(config, Arc::new(|_, _| None), handler, streams, call_time),
             patience,
         );
         let task = tokio::spawn(connection::accept(listener, service, stop.clone()));

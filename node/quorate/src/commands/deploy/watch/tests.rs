@@ -12,6 +12,7 @@ fn watch(has_health_check: bool) -> Watch {
         arn: "arn:aws:ecs:us-east-1:000000000000:service-deployment/default/web/2".to_owned(),
         definition: "web:2".to_owned(),
         has_health_check,
+        healthy_after: HEALTHY_AFTER_DEFAULT,
     })
 }
 

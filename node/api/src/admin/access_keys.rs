@@ -1,0 +1,229 @@
+//! Access keys, Quorate's own calls in IAM's words: CreateAccessKey, ListAccessKeys, UpdateAccessKey, DeleteAccessKey.
+//!
+//! Whoever may call may do everything, this too. The secret is told once, to whoever made the key.
+
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::input::Input;
+use quorate_core::command::{AccessKeyDeletion, AccessKeyRejection, AccessKeyUpdate, NewAccessKey};
+use quorate_core::state::{AccessKey, KeyStatus};
+use quorate_core::{Command, Millis, Reply};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use crate::context::{Context, Intent, Outcome};
+use crate::ecs::render;
+use crate::entropy;
+
+/// IAM: 1 to 64 characters.
+const USER_MAX: usize = 64;
+const ID_PREFIX: &str = "AKIA";
+const ID_LETTERS: usize = 16;
+/// As long as IAM's.
+const SECRET_LETTERS: usize = 40;
+
+/// Base32 (RFC 4648), in which IAM's ids are written.
+const OF_IDS: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
+/// Base64 (RFC 4648), in which IAM's secrets are written.
+const OF_SECRETS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct AccessKeyRequest {
+    access_key_id: String,
+    user_name: Option<String>,
+    status: String,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct One<'a> {
+    access_key: AccessKeyJson<'a>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct All<'a> {
+    access_keys: Vec<AccessKeyJson<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct AccessKeyJson<'a> {
+    access_key_id: &'a str,
+    user_name: &'a str,
+    status: &'static str,
+    create_date: f64,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    created_by: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    changed_date: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    changed_by: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    secret_access_key: Option<String>,
+}
+
+/// An id and a secret that nobody can guess.
+pub fn fresh() -> (String, String) {
+    let id = letters::<32, ID_LETTERS>(OF_IDS);
+    let secret = letters::<64, SECRET_LETTERS>(OF_SECRETS);
+    (format!("{ID_PREFIX}{id}"), secret)
+}
+
+/// Letters of an alphabet whose length divides 256.
+fn letters<const KINDS: usize, const COUNT: usize>(alphabet: &[u8; KINDS]) -> String {
+    let drawn = entropy::bytes::<COUNT>().into_iter();
+    drawn
+        .map(|byte| char::from(alphabet[usize::from(byte) % KINDS]))
+        .collect()
+}
+
+/// What IAM would call the user: `AIDA` and sixteen letters and digits, always the same for a name.
+pub fn user_id(user: &str) -> String {
+    let digest = Sha256::digest(user);
+    let letters = digest.iter().take(16);
+    let letters = letters.map(|byte| char::from(OF_IDS[usize::from(*byte) % OF_IDS.len()]));
+    format!("AIDA{}", letters.collect::<String>())
+}
+
+/// CreateAccessKey `{"userName": ...}`: a key for a user, whom it makes. Two for each user.
+pub(crate) fn create(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
+    let asked: AccessKeyRequest = input.read()?;
+    let user = asked.user_name.unwrap_or_default();
+    check_user(&user)?;
+    let (id, secret) = fresh();
+    let secret = cx.keychain.seal(&id, &secret, entropy::bytes());
+    Ok(Intent::Change(Command::CreateAccessKey(NewAccessKey {
+        id,
+        user,
+        secret,
+        by: cx.caller.arn.clone(),
+        is_first: false,
+    })))
+}
+
+/// The key with its secret. Who tries again under the same request id hears the same.
+pub(crate) fn created(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
+    let key = of(outcome)?;
+    let secret = cx.keychain.open(&key.id, &key.secret);
+    let secret = secret.map_err(|error| {
+        Exception::server(format!(
+            "The secret of {} is {error}: this node's key file is not the deployment's. The key exists; delete it and try at another node.",
+            key.id
+        ))
+    })?;
+    Ok(render::body(&One {
+        access_key: AccessKeyJson {
+            secret_access_key: Some(secret),
+            ..shown(key)
+        },
+    }))
+}
+
+/// ListAccessKeys, of one user with `{"userName": ...}`. Keys in the settings of nodes are not among them.
+pub(crate) fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
+    let asked: AccessKeyRequest = input.read()?;
+    let wanted = |key: &&AccessKey| {
+        asked
+            .user_name
+            .as_ref()
+            .is_none_or(|user| *user == key.user)
+    };
+    let keys = cx.state.access_keys().filter(wanted);
+    Ok(render::body(&All {
+        access_keys: keys.map(shown).collect(),
+    }))
+}
+
+/// UpdateAccessKey `{"accessKeyId": ..., "status": "Active" | "Inactive"}`.
+pub(crate) fn update(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
+    let asked: AccessKeyRequest = input.read()?;
+    let status = [KeyStatus::Active, KeyStatus::Inactive]
+        .into_iter()
+        .find(|status| status.as_str() == asked.status)
+        .ok_or_else(|| Exception::invalid_parameter("status must be Active or Inactive."))?;
+    Ok(Intent::Change(Command::UpdateAccessKey(AccessKeyUpdate {
+        id: asked.access_key_id,
+        status,
+        by: cx.caller.arn.clone(),
+        keeps_one: !cx.keychain.has_keys_in_settings(),
+    })))
+}
+
+/// DeleteAccessKey `{"accessKeyId": ...}`.
+pub(crate) fn delete(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
+    let asked: AccessKeyRequest = input.read()?;
+    Ok(Intent::Change(Command::DeleteAccessKey(
+        AccessKeyDeletion {
+            id: asked.access_key_id,
+            keeps_one: !cx.keychain.has_keys_in_settings(),
+        },
+    )))
+}
+
+/// The key as it is, or was.
+pub(crate) fn changed(_: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
+    let access_key = shown(of(outcome)?);
+    Ok(render::body(&One { access_key }))
+}
+
+fn of(outcome: &Outcome) -> Result<&AccessKey, Exception> {
+    match &outcome.reply {
+        Reply::AccessKey(key) => Ok(key),
+        _ => Err(outcome.unexpected_reply()),
+    }
+}
+
+fn shown(key: &AccessKey) -> AccessKeyJson<'_> {
+    let seconds = |at: Millis| at.0 as f64 / 1000.0;
+    let changed = key.changed.as_ref();
+    AccessKeyJson {
+        access_key_id: &key.id,
+        user_name: &key.user,
+        status: key.status.as_str(),
+        create_date: seconds(key.created_at),
+        created_by: &key.created_by,
+        changed_date: changed.map(|(at, _)| seconds(*at)),
+        changed_by: changed.map(|(_, by)| by.as_str()),
+        secret_access_key: None,
+    }
+}
+
+/// Whether a name of IAM or STS has so many characters, of letters, digits and `+=,.@_-`.
+pub(crate) fn is_iam_name(name: &str, length: RangeInclusive<usize>) -> bool {
+    let is_fit = |c: char| c.is_ascii_alphanumeric() || "+=,.@_-".contains(c);
+    length.contains(&name.len()) && name.chars().all(is_fit)
+}
+
+fn check_user(user: &str) -> Result<(), Exception> {
+    if !is_iam_name(user, 1..=USER_MAX) {
+        return Err(Exception::invalid_parameter(format!(
+            "userName must have 1 to {USER_MAX} letters, digits and characters of +=,.@_-"
+        )));
+    }
+    Ok(())
+}
+
+/// What the state refused.
+pub(crate) fn refused(rejection: &AccessKeyRejection) -> Exception {
+    let kind = match rejection {
+        AccessKeyRejection::NotFound(_) => Kind::ResourceNotFound,
+        AccessKeyRejection::TooMany(_) => Kind::LimitExceeded,
+        AccessKeyRejection::Last(_) => Kind::ResourceInUse,
+        AccessKeyRejection::Exists(_)
+        | AccessKeyRejection::NotFirst
+        | AccessKeyRejection::OtherKeyFile { .. } => Kind::Server,
+    };
+    let advice = match rejection {
+        AccessKeyRejection::TooMany(_) => "; delete one first",
+        AccessKeyRejection::Last(_) => "; make another one first",
+        AccessKeyRejection::OtherKeyFile { .. } => {
+            ": the leader's key file is not the deployment's; copy that of another node"
+        }
+        _ => "",
+    };
+    Exception::new(kind, format!("{rejection}{advice}"))
+}

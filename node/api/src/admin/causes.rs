@@ -1,0 +1,34 @@
+//! Names the commands of the log as users know them: by the API operation, or by the component that proposed them.
+
+/// `command` is the name of a variant of `Command`.
+pub(super) fn cause_name(command: &str) -> &str {
+    match command {
+        "RegisterDefinition" => "RegisterTaskDefinition",
+        "DeregisterDefinition" => "DeregisterTaskDefinition",
+        "DeleteDefinitions" => "DeleteTaskDefinitions",
+        "Tag" => "TagResource",
+        "Untag" => "UntagResource",
+        "StartTasks" | "QueueTasks" => "RunTask",
+        "RegisterInstance" => "RegisterContainerInstance",
+        "DeregisterInstance" => "DeregisterContainerInstance",
+        "SetDraining" => "UpdateContainerInstancesState",
+        "MakePrimary" => "UpdateServicePrimaryTaskSet",
+        "StopDeployment" => "StopServiceDeployment",
+        "ContinueDeployment" => "ContinueServiceDeployment",
+        "ProtectTasks" => "UpdateTaskProtection",
+        "CreateProvider" => "CreateCapacityProvider",
+        "UpdateProvider" => "UpdateCapacityProvider",
+        "DeleteProvider" => "DeleteCapacityProvider",
+        "PutClusterCapacity" => "PutClusterCapacityProviders",
+        "StepService" | "PlaceTasks" => "scheduler",
+        "Observe" | "SetRuntimeHealth" | "PinImage" => "agent report",
+        "Disconnect" => "agent disconnected",
+        "LoseInstance" => "instance lost",
+        "EvictTasks" => "runtime down",
+        "ExpireStops" => "stop timed out",
+        "Forget" | "PurgeDefinitions" => "retention",
+        "RecordNode" => "node started",
+        "ChangeNode" => "membership change",
+        operation => operation,
+    }
+}

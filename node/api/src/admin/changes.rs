@@ -1,0 +1,298 @@
+//! DescribeChanges, Quorate's own: what is different between two moments, and whose calls made it so.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Write as _};
+
+use bytes::Bytes;
+use quorate_aws::exception::Exception;
+use quorate_aws::input::Input;
+use quorate_core::history::{At, Passage};
+use quorate_core::ids::{ClusterName, TaskId};
+use quorate_core::{Change, Command, Item, Millis, State, apply_each};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::causes::cause_name;
+use super::past;
+use crate::context::Context;
+use crate::ecs::render::capacity::ProviderJson;
+use crate::ecs::render::cluster::ClusterJson;
+use crate::ecs::render::definition::definition;
+use crate::ecs::render::instance::{Include, InstanceJson};
+use crate::ecs::render::service::service;
+use crate::ecs::render::task::TaskJson;
+use crate::ecs::{clusters, render};
+
+/// Objects in one answer; what is left out is counted.
+const SHOWN_MAX: usize = 500;
+/// Causes of one of them: the newest, and the first.
+const CAUSES_MAX: usize = 10;
+/// Members that change with everything else.
+const NOISE: [&str; 2] = ["version", "events"];
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct DescribeChangesRequest {
+    cluster: Option<String>,
+    from: String,
+    to: Option<String>,
+}
+
+/// DescribeChanges: `from` a moment `to` another, or now.
+pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
+    let asked: DescribeChangesRequest = input.read()?;
+    let cluster = asked
+        .cluster
+        .map(|text| clusters::existing(cx, Some(&text)));
+    let cluster = cluster.transpose()?.map(|cluster| &cluster.name);
+    let from = past::moment(&asked.from, cx.now)?;
+    let to = match &asked.to {
+        Some(text) => past::moment(text, cx.now)?,
+        None => At::Index(cx.state.applied_index()),
+    };
+    let is_reversed = match (from, to) {
+        (At::Index(from), At::Index(to)) => from > to,
+        (At::Time(from), At::Time(to)) => from > to,
+        _ => false,
+    };
+    if is_reversed {
+        return Err(Exception::invalid_parameter(
+            "from is later than to: exchange them.",
+        ));
+    }
+    let passage = cx.history.between(from, to).map_err(past::gone)?;
+    let mut differences = differences(cx, passage);
+    differences.retain(|one| cluster.is_none_or(|name| one.cluster.as_ref() == Some(name)));
+    let left_out = differences.len().saturating_sub(SHOWN_MAX);
+    differences.truncate(SHOWN_MAX);
+    let shown = json!({ "changes": differences, "leftOutCount": left_out });
+    Ok(render::body(&shown))
+}
+
+/// What became of one object.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Difference {
+    resource_arn: String,
+    change: &'static str,
+    /// What of it, where it was there before and still is.
+    members: Vec<Value>,
+    /// The newest first.
+    causes: Vec<Value>,
+    #[serde(skip)]
+    cluster: Option<ClusterName>,
+}
+
+/// Carries out again what passed, and compares the objects that it touched.
+fn differences(cx: &Context<'_>, passage: Passage) -> Vec<Difference> {
+    let Passage { before, entries } = passage;
+    let mut after = before.clone();
+    let mut touched: BTreeMap<Change, Vec<Value>> = BTreeMap::new();
+    for (index, entry) in &entries {
+        let applied = apply_each(&mut after, *index, entry);
+        for (item, applied) in entry.items.iter().zip(applied) {
+            for change in applied.changes {
+                let cause = cause(item, *index, entry.at);
+                touched.entry(change).or_default().push(cause);
+            }
+        }
+    }
+    let compared = touched.into_iter().filter_map(|(change, causes)| {
+        let (was, is) = (
+            Object::find(cx, &before, &change),
+            Object::find(cx, &after, &change),
+        );
+        difference(was, is, causes)
+    });
+    compared.collect()
+}
+
+fn difference(was: Option<Object>, is: Option<Object>, causes: Vec<Value>) -> Option<Difference> {
+    let mut members = Vec::new();
+    let (change, object) = match (was, is) {
+        (None, None) => return None,
+        (None, Some(is)) => ("CREATED", is),
+        (Some(was), None) => ("DELETED", was),
+        (Some(was), Some(is)) => {
+            compare(String::new(), &was.shown, &is.shown, &mut members);
+            if members.is_empty() {
+                return None;
+            }
+            ("UPDATED", is)
+        }
+    };
+    Some(Difference {
+        resource_arn: object.arn,
+        change,
+        members,
+        causes: newest_first(causes),
+        cluster: object.cluster,
+    })
+}
+
+/// Of many causes the newest, and the first of all: what was created has that for its own.
+fn newest_first(mut causes: Vec<Value>) -> Vec<Value> {
+    if causes.len() > CAUSES_MAX {
+        causes.drain(1..=causes.len() - CAUSES_MAX);
+    }
+    causes.reverse();
+    causes
+}
+
+/// Notes where two values differ, by the way there.
+fn compare(path: String, was: &Value, is: &Value, found: &mut Vec<Value>) {
+    match (was, is) {
+        _ if was == is => {}
+        (Value::Object(old), Value::Object(new)) => {
+            let added = new.keys().filter(|name| !old.contains_key(*name));
+            for name in old.keys().chain(added) {
+                if !NOISE.contains(&name.as_str()) {
+                    let dot = if path.is_empty() { "" } else { "." };
+                    let member = |of: &serde_json::Map<_, _>| of.get(name).cloned();
+                    let (old, new) = (
+                        member(old).unwrap_or_default(),
+                        member(new).unwrap_or_default(),
+                    );
+                    compare(format!("{path}{dot}{name}"), &old, &new, found);
+                }
+            }
+        }
+        (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
+            for (place, (old, new)) in old.iter().zip(new).enumerate() {
+                compare(format!("{path}[{place}]"), old, new, found);
+            }
+        }
+        _ => found.push(json!({ "member": path, "from": was, "to": is })),
+    }
+}
+
+/// The command that touched an object, and whose call it was.
+fn cause(item: &Item, index: u64, at: Millis) -> Value {
+    let request = item.by.as_ref().map(|_| {
+        let id = uuid::Uuid::from_u128(item.request.as_u128());
+        id.to_string()
+    });
+    let command = name(&item.command);
+    let is_named =
+        matches!(&item.command, Command::StartTasks { asked: Some(asked), .. } if asked.is_named);
+    json!({
+        "name": if is_named { "StartTask" } else { cause_name(&command) },
+        "command": command,
+        "principal": item.by,
+        "requestId": request,
+        "index": index,
+        "at": at.as_epoch_seconds(),
+    })
+}
+
+/// The command's name in the code, most of which are operations of ECS.
+fn name(command: &Command) -> String {
+    /// Takes letters, and ends the writing at anything else.
+    struct Word(String);
+    impl fmt::Write for Word {
+        fn write_str(&mut self, text: &str) -> fmt::Result {
+            let letters = text.chars().take_while(char::is_ascii_alphabetic);
+            self.0.extend(letters);
+            match text.chars().all(|one| one.is_ascii_alphabetic()) {
+                true => Ok(()),
+                false => Err(fmt::Error),
+            }
+        }
+    }
+    let mut word = Word(String::new());
+    // An error is how it ends.
+    let _ = write!(word, "{command:?}");
+    word.0
+}
+
+/// Something that changes, as its Describe call shows it.
+struct Object {
+    arn: String,
+    cluster: Option<ClusterName>,
+    shown: Value,
+}
+
+impl Object {
+    fn find(cx: &Context<'_>, state: &State, change: &Change) -> Option<Self> {
+        let arn_scope = cx.arn_scope;
+        let (arn, cluster, shown) = match change {
+            Change::Cluster(name) => {
+                let shown = ClusterJson::of(state, arn_scope, state.cluster(name)?, clusters::ALL);
+                (arn_scope.cluster(name), Some(name.clone()), value(&shown))
+            }
+            Change::Definition(id) => {
+                let shown = definition(arn_scope, state.definition(id)?);
+                (arn_scope.definition(id), None, value(&shown))
+            }
+            Change::Task { task, .. } | Change::Waiting(task) => {
+                return Self::task(cx, state, *task);
+            }
+            Change::Instance(id) => {
+                let instance = state.instance(id)?;
+                let include = Include {
+                    health: false,
+                    tags: true,
+                };
+                let shown = value(&InstanceJson::of(state, arn_scope, instance, include));
+                let cluster = &instance.cluster;
+                (
+                    arn_scope.instance(cluster, *id),
+                    Some(cluster.clone()),
+                    shown,
+                )
+            }
+            Change::Node(id) => {
+                let node = state.node(*id)?;
+                let shown = json!({
+                    "peerAddress": node.peer_address, "apiAddress": node.api_address, "version": node.version,
+                });
+                (format!("node/{id}"), None, shown)
+            }
+            Change::Service(key) => {
+                let shown = service(state, arn_scope, state.service(key)?, true);
+                (
+                    arn_scope.service(key),
+                    Some(key.cluster.clone()),
+                    value(&shown),
+                )
+            }
+            Change::Provider(name) => {
+                let shown = ProviderJson::of(arn_scope, state.provider(name)?, true);
+                (arn_scope.provider(name), None, value(&shown))
+            }
+        };
+        Some(Self {
+            arn,
+            cluster,
+            shown,
+        })
+    }
+
+    fn task(cx: &Context<'_>, state: &State, id: TaskId) -> Option<Self> {
+        let placed = state.task(&id).map(|task| &task.cluster);
+        let cluster = placed.or_else(|| Some(&state.waiting_task(&id)?.new.cluster))?;
+        let shown = TaskJson::find(state, cx.arn_scope, id, true)?;
+        Some(Self {
+            arn: cx.arn_scope.task(cluster, id),
+            cluster: Some(cluster.clone()),
+            shown: value(&shown),
+        })
+    }
+}
+
+fn value(shown: &impl Serialize) -> Value {
+    serde_json::to_value(shown).expect("text keys and finite numbers")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_many_causes_the_first_is_told_too() {
+        let causes = |count: u64| newest_first((1..=count).map(Value::from).collect());
+        assert_eq!(causes(3), [3, 2, 1]);
+        assert_eq!(causes(10).len(), 10);
+        assert_eq!(causes(30), [30, 29, 28, 27, 26, 25, 24, 23, 22, 1]);
+    }
+}

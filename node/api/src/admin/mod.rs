@@ -1,0 +1,68 @@
+//! Quorate's own operations: nodes, access keys, sticky volumes, and explanations of the past and of plans.
+
+pub(crate) mod access_keys;
+mod causes;
+mod changes;
+mod explain;
+mod forecast;
+mod members;
+mod output;
+mod past;
+#[cfg(feature = "next-version")]
+mod rehearsal;
+mod settings;
+mod volumes;
+
+use quorate_aws::codec::Protocol;
+use quorate_core::StateVersion;
+
+pub use self::access_keys::{fresh as fresh_access_key, user_id};
+pub use self::members::Welcome;
+pub use self::past::{gone, moment};
+use crate::ecs::unsupported;
+use crate::operation::Handler::{
+    self, ExpensiveRead, Local, Membership, Nodes, Read, Upgrade, Write,
+};
+use crate::operation::{Operation, ServiceDefinition};
+
+const NAME: &str = "quorate";
+pub(crate) const TARGET_PREFIX: &str = "Quorate_20261122";
+
+pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
+    name: NAME,
+    signing_name: "ecs",
+    protocol: Protocol::Json {
+        target_prefix: TARGET_PREFIX,
+    },
+    model: None,
+    operations: OPERATIONS,
+};
+
+#[rustfmt::skip]
+const OPERATIONS: &[Operation] = &[
+    row("ListNodes", "*", Nodes),
+    row("DescribeUpgrade", "*", Upgrade),
+    #[cfg(feature = "next-version")]
+    row("RehearseUpgrade", "*", Write(rehearsal::ask, rehearsal::answer)),
+    row("InviteNode", "*", Membership(members::invite, members::invited)),
+    row("JoinNode", "*", Write(members::join, members::joined)),
+    row("PromoteNode", "*", Membership(members::promote, members::changed)),
+    row("RemoveNode", "*", Membership(members::remove, members::changed)),
+    row("TransferLeader", "*", Membership(members::transfer, members::changed)),
+    row("CreateAccessKey", "*", Write(access_keys::create, access_keys::created)),
+    row("ListAccessKeys", "*", Read(access_keys::list)),
+    row("UpdateAccessKey", "*", Write(access_keys::update, access_keys::changed)),
+    row("DeleteAccessKey", "*", Write(access_keys::delete, access_keys::changed)),
+    row("DescribeTaskOutput", "task/{cluster}/{tasks}", Read(output::describe)),
+    row("ListVolumes", "cluster/{cluster}", Read(volumes::list)),
+    row("ReleaseVolume", "cluster/{cluster}", Write(volumes::release, volumes::released)).since(StateVersion::WORKLOADS),
+    row("ValidateTaskDefinition", "*", Read(unsupported::validate)),
+    row("DescribeSettings", "*", Local(settings::describe)),
+    row("DescribeChanges", "cluster/{cluster}", ExpensiveRead(changes::describe)),
+    row("DescribePlacement", "cluster/{cluster}", ExpensiveRead(explain::describe)),
+    row("DescribePlan", "cluster/{cluster}", ExpensiveRead(forecast::describe)),
+];
+
+const fn row(name: &'static str, resource: &'static str, handler: Handler) -> Operation {
+    Operation::new(NAME, name, resource, handler)
+}

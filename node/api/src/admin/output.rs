@@ -1,0 +1,89 @@
+//! DescribeTaskOutput, Quorate's own: what containers that failed printed last. ECS has no such call; there one looks into the logs, if the
+//! definition sends them anywhere.
+
+use bytes::Bytes;
+use quorate_aws::exception::Exception;
+use quorate_aws::input::{Input, check_list};
+use quorate_core::state::{Container, Task};
+use serde::{Deserialize, Serialize};
+
+use crate::context::Context;
+use crate::ecs::clusters;
+use crate::ecs::render::{self, Failure};
+use crate::ecs::tasks::{DESCRIBED_MAX, find};
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct DescribeTaskOutputRequest {
+    cluster: Option<String>,
+    tasks: Vec<String>,
+}
+
+#[derive(Default, Serialize)]
+struct Answer<'a> {
+    tasks: Vec<TaskOutputJson<'a>>,
+    failures: Vec<Failure>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct TaskOutputJson<'a> {
+    task_arn: String,
+    containers: Vec<Printed<'a>>,
+    /// Members of the task's definition that it runs without.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    not_applied: Vec<&'a str>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Printed<'a> {
+    name: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    exit_code: Option<i32>,
+    last_output: &'a str,
+}
+
+/// DescribeTaskOutput: at most 20 lines and 1 KiB of each container that ended with another code than 0, as long as the stopped task is kept.
+pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
+    let asked: DescribeTaskOutputRequest = input.read()?;
+    check_list("Tasks", &asked.tasks, DESCRIBED_MAX)?;
+    let cluster = clusters::existing(cx, asked.cluster.as_deref())?;
+    let mut answer = Answer::default();
+    for text in &asked.tasks {
+        let id = find(cx, cluster, text)?;
+        match id {
+            // One that waits for room has printed nothing.
+            Some(id) => answer
+                .tasks
+                .extend(cx.state.task(&id).map(|task| told(cx, task))),
+            None => {
+                let (arn_scope, name) = (cx.arn_scope, &cluster.name);
+                let missing = Failure::missing_in(arn_scope, name, "task", text);
+                answer.failures.push(missing);
+            }
+        }
+    }
+    Ok(render::body(&answer))
+}
+
+fn told<'a>(cx: &Context<'a>, task: &'a Task) -> TaskOutputJson<'a> {
+    let instance = cx.state.instance(&task.instance);
+    let has_attribute = |name: &str| instance.is_some_and(|one| one.attribute(name).is_some());
+    let definition = cx.state.definition(&task.definition);
+    TaskOutputJson {
+        not_applied: definition
+            .map(|one| one.features().not_applied(has_attribute))
+            .unwrap_or_default(),
+        task_arn: cx.arn_scope.task(&task.cluster, task.id),
+        containers: task.containers.iter().map(printed).collect(),
+    }
+}
+
+fn printed(container: &Container) -> Printed<'_> {
+    Printed {
+        name: &container.name,
+        exit_code: container.exit_code,
+        last_output: &container.last_output,
+    }
+}

@@ -1,0 +1,14 @@
+//! DescribeSettings: the called node's settings that clients need to interpret the state.
+
+use bytes::Bytes;
+use quorate_aws::exception::Exception;
+use quorate_aws::input::Input;
+use serde_json::json;
+
+use crate::context::{Context, json_body};
+
+pub(super) fn describe(cx: &Context<'_>, _: Input) -> Result<Bytes, Exception> {
+    Ok(json_body(
+        &json!({"healthyAfterMs": cx.policy.healthy_after_ms}),
+    ))
+}

@@ -1,0 +1,47 @@
+//! `volumeConfigurations` of RunTask, StartTask and services. A volume with `configuredAtLaunch` is a Docker volume that lives as long as
+//! its task, so the settings that promise data before or after the task are refused.
+
+use quorate_aws::exception::Exception;
+use quorate_core::documents::definition::features::is_set;
+use quorate_core::state::TaskDefinition;
+use serde_json::Value;
+
+use super::refusals;
+
+/// The member of a request, and of a revision's document.
+pub(crate) const MEMBER: &str = "volumeConfigurations";
+
+/// Refuses a configuration that names no volume of `definition`, or asks for what such a volume cannot do.
+pub(crate) fn check(definition: &TaskDefinition, given: Option<&Value>) -> Result<(), Exception> {
+    for configuration in given.and_then(Value::as_array).into_iter().flatten() {
+        if !names_volume(definition, configuration) {
+            return Err(Exception::invalid_parameter(format!(
+                "The task definition has no volume {} with configuredAtLaunch.",
+                configuration["name"]
+            )));
+        }
+        let ebs = &configuration["managedEBSVolume"];
+        if is_set(&ebs["snapshotId"]) {
+            return Err(refusals::unsupported("snapshotId of a managedEBSVolume"));
+        }
+        if ebs["terminationPolicy"]["deleteOnTermination"] == false {
+            return Err(refusals::unsupported(
+                "A managedEBSVolume without deleteOnTermination",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Whether `configuration` is for a volume that `definition` leaves to be configured at launch.
+pub(crate) fn names_volume(definition: &TaskDefinition, configuration: &Value) -> bool {
+    let document = definition.document.object();
+    let mut volumes = document
+        .get("volumes")
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten();
+    volumes.any(|volume| {
+        volume["name"] == configuration["name"] && volume["configuredAtLaunch"] == true
+    })
+}

@@ -1,0 +1,129 @@
+//! Amazon ECS. Its handlers parse their own input types and render straight from the state, which is faster than generated types.
+
+mod agent_calls;
+mod attributes;
+mod capacity;
+mod cluster_update;
+pub(crate) mod clusters;
+pub(crate) mod definitions;
+mod deletion;
+mod execute;
+pub(crate) mod instances;
+pub(crate) mod launch;
+mod launch_volumes;
+pub mod model;
+mod network;
+mod overrides;
+mod placement;
+mod protection;
+pub(crate) mod refusals;
+pub(crate) mod render;
+mod rollouts;
+pub(crate) mod services;
+mod settings;
+mod strategy;
+mod tags;
+pub(crate) mod tasks;
+pub(crate) mod unsupported;
+
+use quorate_aws::codec::Protocol;
+
+pub use self::launch::failures_again;
+pub use self::protection::protect_task;
+pub use self::refusals::{missed, rejection};
+pub use self::render::event_line;
+use self::services::task_sets;
+use crate::operation::Handler::{self, Read, Write};
+use crate::operation::{EmbeddedModel, Operation, ServiceDefinition};
+
+const NAME: &str = "ecs";
+
+pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
+    name: NAME,
+    signing_name: NAME,
+    protocol: Protocol::Json {
+        target_prefix: "AmazonEC2ContainerServiceV20141113",
+    },
+    model: Some(EmbeddedModel {
+        source: model::SOURCE,
+        get: model::ecs,
+    }),
+    operations: OPERATIONS,
+};
+
+#[rustfmt::skip]
+const OPERATIONS: &[Operation] = &[
+    // Clusters.
+    row("CreateCluster", "cluster/{clusterName}", Write(clusters::create, clusters::created)),
+    row("DeleteCluster", "cluster/{cluster}", Write(clusters::delete, clusters::deleted)),
+    row("UpdateCluster", "cluster/{cluster}", Write(cluster_update::update, clusters::created)),
+    row("UpdateClusterSettings", "cluster/{cluster}", Write(cluster_update::update_settings, clusters::created)),
+    row("DescribeClusters", "cluster/{clusters}", Read(clusters::describe)),
+    row("ListClusters", "*", Read(clusters::list)),
+    row("PutClusterCapacityProviders", "cluster/{cluster}", Write(capacity::put, clusters::created)),
+    // Capacity providers.
+    row("CreateCapacityProvider", "capacity-provider/{name}", Write(capacity::create, capacity::changed)),
+    row("DescribeCapacityProviders", "capacity-provider/{capacityProviders}", Read(capacity::describe)),
+    row("UpdateCapacityProvider", "capacity-provider/{name}", Write(capacity::update, capacity::changed)),
+    row("DeleteCapacityProvider", "capacity-provider/{capacityProvider}", Write(capacity::delete, capacity::changed)),
+    // Task definitions.
+    row("RegisterTaskDefinition", "task-definition/{family}:*", Write(definitions::register, definitions::registered)),
+    row("DeregisterTaskDefinition", "*", Write(definitions::deregister, definitions::deregistered)),
+    row("DeleteTaskDefinitions", "task-definition/{taskDefinitions}", Write(deletion::delete, deletion::deleted)),
+    row("DescribeTaskDefinition", "*", Read(definitions::describe)),
+    row("ListTaskDefinitions", "*", Read(definitions::list)),
+    row("ListTaskDefinitionFamilies", "*", Read(definitions::families)),
+    // Tasks.
+    row("RunTask", "task-definition/{taskDefinition}", Write(launch::run, launch::launched)),
+    row("StartTask", "task-definition/{taskDefinition}", Write(launch::start, launch::launched)),
+    row("StopTask", "task/{cluster}/{task}", Write(tasks::stop, tasks::stopped)),
+    row("DescribeTasks", "task/{cluster}/{tasks}", Read(tasks::describe)),
+    row("ListTasks", "container-instance/{cluster}/{containerInstance}", Read(tasks::list)),
+    row("UpdateTaskProtection", "task/{cluster}/{tasks}", Write(protection::update, protection::updated)),
+    row("GetTaskProtection", "task/{cluster}/{tasks}", Read(protection::describe)),
+    row("ExecuteCommand", "task/{cluster}/{task}", Read(execute::refuse)),
+    // Services.
+    row("CreateService", "service/{cluster}/{serviceName}", Write(services::create, services::changed)),
+    row("UpdateService", "service/{cluster}/{service}", Write(services::update, services::changed)),
+    row("DeleteService", "service/{cluster}/{service}", Write(services::delete, services::changed)),
+    row("DescribeServices", "service/{cluster}/{services}", Read(services::describe)),
+    row("ListServices", "*", Read(services::list)),
+    row("ListServicesByNamespace", "*", Read(services::list_by_namespace)),
+    row("ListServiceDeployments", "service/{cluster}/{service}", Read(rollouts::list)),
+    row("DescribeServiceDeployments", "{serviceDeploymentArns}", Read(rollouts::describe)),
+    row("DescribeServiceRevisions", "{serviceRevisionArns}", Read(rollouts::revisions)),
+    row("StopServiceDeployment", "{serviceDeploymentArn}", Write(rollouts::stop, rollouts::stopped)),
+    row("ContinueServiceDeployment", "{serviceDeploymentArn}", Write(rollouts::go_on, rollouts::stopped)),
+    row("CreateTaskSet", "task-set/{cluster}/{service}/*", Write(task_sets::create, task_sets::changed)),
+    row("UpdateTaskSet", "task-set/{cluster}/{service}/{taskSet}", Write(task_sets::update, task_sets::changed)),
+    row("DeleteTaskSet", "task-set/{cluster}/{service}/{taskSet}", Write(task_sets::delete, task_sets::changed)),
+    row("DescribeTaskSets", "task-set/{cluster}/{service}/{taskSets}", Read(task_sets::describe)),
+    row("UpdateServicePrimaryTaskSet", "service/{cluster}/{service}", Write(task_sets::make_primary, task_sets::changed)),
+    // Container instances.
+    row("DeregisterContainerInstance", "cluster/{cluster}", Write(instances::deregister, instances::deregistered)),
+    row("DescribeContainerInstances", "container-instance/{cluster}/{containerInstances}", Read(instances::describe)),
+    row("ListContainerInstances", "cluster/{cluster}", Read(instances::list)),
+    row("UpdateContainerInstancesState", "container-instance/{cluster}/{containerInstances}", Write(instances::update_state, instances::state_updated)),
+    row("PutAttributes", "container-instance/{cluster}/*", Write(attributes::put, attributes::changed)),
+    row("DeleteAttributes", "container-instance/{cluster}/*", Write(attributes::delete, attributes::changed)),
+    row("ListAttributes", "cluster/{cluster}", Read(attributes::list)),
+    // What agents call.
+    row("RegisterContainerInstance", "cluster/{cluster}", Write(agent_calls::register, agent_calls::registered)),
+    row("DiscoverPollEndpoint", "*", Read(agent_calls::discover)),
+    row("SubmitTaskStateChange", "cluster/{cluster}", Write(agent_calls::submit_task, agent_calls::submitted)),
+    row("SubmitContainerStateChange", "cluster/{cluster}", Write(agent_calls::submit_container, agent_calls::submitted)),
+    row("SubmitAttachmentStateChanges", "cluster/{cluster}", Read(agent_calls::submit_attachments)),
+    // Tags.
+    row("TagResource", "{resourceArn}", Write(tags::tag, tags::changed)),
+    row("UntagResource", "{resourceArn}", Write(tags::untag, tags::changed)),
+    row("ListTagsForResource", "{resourceArn}", Read(tags::list)),
+    // Account settings.
+    row("PutAccountSetting", "*", Write(settings::put, settings::changed)),
+    row("PutAccountSettingDefault", "*", Write(settings::put_default, settings::changed)),
+    row("DeleteAccountSetting", "*", Write(settings::delete, settings::changed)),
+    row("ListAccountSettings", "*", Read(settings::list)),
+];
+
+const fn row(name: &'static str, resource: &'static str, handler: Handler) -> Operation {
+    Operation::new(NAME, name, resource, handler)
+}

@@ -1,0 +1,94 @@
+//! How the deployment's secret comes to an invited node: sealed with a secret of its own, which only its token has. What the node shows of that
+//! secret lets it in, and opens nothing: who listens between nodes learns neither.
+
+use quorate_core::state::Sealed;
+use sha2::{Digest as _, Sha256};
+
+use super::{KEY_BYTES, Keychain, NONCE_BYTES, NotOpened, derived};
+
+/// What the key file is sealed as.
+const NAME: &str = "key file";
+
+/// The secret in one node's token.
+#[derive(Clone, PartialEq, Eq)]
+pub struct TokenSecret([u8; KEY_BYTES]);
+
+impl Keychain {
+    /// The secret of the token of `node`. Every node of the deployment comes to the same; a node id is given once.
+    #[must_use]
+    pub fn token_secret(&self, node: u64) -> TokenSecret {
+        TokenSecret(self.derive(&format!("join as node {node}")))
+    }
+
+    /// What the key file holds, for the node with this token only.
+    #[must_use]
+    pub fn sealed_for(&self, token: &TokenSecret, nonce: [u8; NONCE_BYTES]) -> Vec<u8> {
+        let text = hex::encode(self.root);
+        Self::new(token.0).seal(NAME, &text, nonce).bytes
+    }
+}
+
+impl TokenSecret {
+    /// Reads what [`TokenSecret::text`] wrote.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        super::file::parse(text).map(Self)
+    }
+
+    /// 64 hexadecimal digits.
+    #[must_use]
+    pub fn text(&self) -> String {
+        hex::encode(self.0)
+    }
+
+    /// What the node shows.
+    #[must_use]
+    pub fn proof(&self) -> [u8; KEY_BYTES] {
+        derived(&self.0, "proof")
+    }
+
+    /// What is kept of it: who reads the log cannot show it.
+    #[must_use]
+    pub fn hash_of(proof: &[u8]) -> [u8; KEY_BYTES] {
+        Sha256::digest(proof).into()
+    }
+
+    /// What the key file has to hold.
+    ///
+    /// # Errors
+    /// [`NotOpened`].
+    pub fn open(&self, sealed: Vec<u8>) -> Result<String, NotOpened> {
+        let keychain = Keychain::new(self.0);
+        let sealed = Sealed {
+            with: String::new(),
+            bytes: sealed,
+        };
+        keychain.open(NAME, &sealed)
+    }
+}
+
+impl std::fmt::Debug for TokenSecret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("TokenSecret")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn the_key_file_opens_with_the_token_and_not_with_what_was_shown() {
+        let (here, nonce) = (Keychain::new([7; 32]), [9; NONCE_BYTES]);
+        let token = here.token_secret(4);
+        let sealed = here.sealed_for(&token, nonce);
+        let copy = TokenSecret::parse(&token.text()).unwrap();
+        assert_eq!(copy.open(sealed.clone()), Ok("07".repeat(32)));
+        assert_eq!(
+            TokenSecret(token.proof()).open(sealed.clone()),
+            Err(NotOpened)
+        );
+        assert_eq!(here.token_secret(5).open(sealed), Err(NotOpened));
+    }
+}

@@ -1,0 +1,29 @@
+//! The handlers of every API operation: synchronous functions of the state and a request, without Raft or sockets.
+//!
+//! Each service is a folder and a line in `registry.rs`. A read returns its response. A write returns an [`Intent`], which the server commits,
+//! and then renders the [`Outcome`].
+
+pub mod admin;
+pub mod ecs;
+pub mod keychain;
+pub mod sts;
+
+mod context;
+mod ec2;
+mod entropy;
+mod machines;
+mod operation;
+mod records;
+mod registry;
+mod secrets;
+mod ssm;
+mod tags;
+mod task_secrets;
+#[cfg(test)]
+mod tests;
+mod typed;
+
+pub use self::context::{Caller, Context, Failure, Intent, Outcome, json_body};
+pub use self::operation::{Handler, Kind, Operation, ReadFn};
+pub use self::registry::{Service, find};
+pub use self::task_secrets::resolve as resolve_secret;

@@ -1,0 +1,130 @@
+//! How a service describes itself to the registry: its protocol, its model, and one row for each operation.
+
+use bytes::Bytes;
+use quorate_aws::codec::Protocol;
+use quorate_aws::exception::Exception;
+use quorate_aws::input::Input;
+use quorate_aws::model::Model;
+use quorate_core::StateVersion;
+use quorate_core::members::Members;
+
+use crate::context::{Context, Intent, Outcome};
+
+/// One service.
+pub(crate) struct ServiceDefinition {
+    /// Identifies the service between nodes, and is the prefix of its IAM actions.
+    pub(crate) name: &'static str,
+    /// The service in the credential scope of a request's signature.
+    pub(crate) signing_name: &'static str,
+    pub(crate) protocol: Protocol,
+    /// `None` only for Quorate's own operations, which validate their input themselves.
+    pub(crate) model: Option<EmbeddedModel>,
+    pub(crate) operations: &'static [Operation],
+}
+
+/// The output of `reduce.py`, as text and parsed.
+pub(crate) struct EmbeddedModel {
+    pub(crate) source: &'static str,
+    pub(crate) get: fn() -> &'static Model,
+}
+
+/// The `model.json` beside the calling file. The argument is the service's error for input that breaks a constraint.
+macro_rules! embedded_model {
+    ($invalid:expr) => {{
+        use quorate_aws::model::Model;
+        const SOURCE: &str = include_str!("model.json");
+        static MODEL: std::sync::LazyLock<Model> =
+            std::sync::LazyLock::new(|| Model::embedded(SOURCE, $invalid));
+        Some($crate::operation::EmbeddedModel {
+            source: SOURCE,
+            get: || &MODEL,
+        })
+    }};
+}
+pub(crate) use embedded_model;
+
+/// One row of the registry.
+pub struct Operation {
+    /// The name of its service.
+    pub service: &'static str,
+    /// Its name.
+    pub name: &'static str,
+    /// The resource part of the ARN that IAM authorizes it for, with input members in braces, or `*`.
+    pub resource: &'static str,
+    /// What answers it.
+    pub handler: Handler,
+    /// The state version that the leader must know to execute it.
+    pub since: StateVersion,
+}
+
+/// Renders a response from the state.
+pub type ReadFn = fn(&Context<'_>, Input) -> Result<Bytes, Exception>;
+type WriteFn = fn(&Context<'_>, Input) -> Result<Intent, Exception>;
+type MembershipFn = fn(&Context<'_>, &Members, Input) -> Result<Intent, Exception>;
+type RespondFn = fn(&Context<'_>, &Outcome) -> Result<Bytes, Exception>;
+
+/// How an operation is answered.
+pub enum Handler {
+    /// On any node, after a read barrier.
+    Read(ReadFn),
+    /// The same for a read that may take seconds of CPU time.
+    ExpensiveRead(ReadFn),
+    /// On the called node, without a barrier. It must not depend on the state.
+    Local(ReadFn),
+    /// On the leader: validates the request, then renders the outcome.
+    Write(WriteFn, RespondFn),
+    /// A write that also needs the leader's view of Raft's members.
+    Membership(MembershipFn, RespondFn),
+    /// `ListNodes`, which the server answers by asking every node.
+    Nodes,
+    /// `DescribeUpgrade`, answered in the same way.
+    Upgrade,
+}
+
+/// Who has to answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// Any node whose state is as new as the call.
+    Read,
+    /// The leader.
+    Write,
+    /// This node, as it is.
+    Here,
+}
+
+impl Operation {
+    pub(crate) const fn new(
+        service: &'static str,
+        name: &'static str,
+        resource: &'static str,
+        handler: Handler,
+    ) -> Self {
+        Self {
+            service,
+            name,
+            resource,
+            handler,
+            since: StateVersion::FIRST,
+        }
+    }
+
+    pub(crate) const fn since(self, since: StateVersion) -> Self {
+        Self { since, ..self }
+    }
+
+    /// Its action in IAM policies.
+    #[must_use]
+    pub fn action(&self) -> String {
+        format!("{}:{}", self.service, self.name)
+    }
+
+    /// Which node has to answer.
+    #[must_use]
+    pub fn kind(&self) -> Kind {
+        match self.handler {
+            Handler::Read(_) | Handler::ExpensiveRead(_) => Kind::Read,
+            Handler::Write(..) | Handler::Membership(..) => Kind::Write,
+            Handler::Local(_) | Handler::Nodes | Handler::Upgrade => Kind::Here,
+        }
+    }
+}

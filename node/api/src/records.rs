@@ -1,0 +1,202 @@
+//! Typed access to the generic table: records with tags, the changes of one request, and encrypted values.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use quorate_aws::exception::{Exception, Kind};
+use quorate_core::Millis;
+use quorate_core::documents::tags::{self, TAGS_MAX};
+use quorate_core::documents::{Document, Tag, Tags};
+use quorate_core::state::{Sealed, State};
+use quorate_core::table::{Row, RowKey, RowValue, Transaction};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::keychain::Keychain;
+use crate::{entropy, typed};
+
+/// The type of a resource's row.
+pub(crate) trait Resource: Serialize + DeserializeOwned {
+    /// Stored in every key; never rename it.
+    const KIND: &'static str;
+}
+
+/// A resource, read from the table or about to be written.
+pub(crate) struct Record<T> {
+    pub(crate) key: RowKey,
+    pub(crate) data: T,
+    pub(crate) tags: Tags,
+    /// Rows that cannot be deleted while this one exists.
+    pub(crate) references: Vec<RowKey>,
+    /// When the table deletes it.
+    pub(crate) expires_at: Option<Millis>,
+    /// `None` if it is new.
+    version: Option<u64>,
+}
+
+impl<T: Resource> Record<T> {
+    pub(crate) fn new(id: &str, data: T) -> Self {
+        Self {
+            key: RowKey::new(T::KIND, id),
+            data,
+            tags: Tags::new(),
+            references: Vec::new(),
+            expires_at: None,
+            version: None,
+        }
+    }
+
+    pub(crate) fn get(state: &State, id: &str) -> Option<Self> {
+        state.table().get(&RowKey::new(T::KIND, id)).map(Self::of)
+    }
+
+    /// Those whose id starts with `prefix`, in id order.
+    pub(crate) fn list<'a>(
+        state: &'a State,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = Self> + use<'a, T> {
+        state.table().resources(T::KIND, prefix).map(Self::of)
+    }
+}
+
+impl<T: DeserializeOwned> Record<T> {
+    pub(crate) fn of(row: &Row) -> Self {
+        Self {
+            key: row.key.clone(),
+            data: body(row),
+            tags: row.value.tags.clone(),
+            references: row.value.references.clone(),
+            expires_at: row.value.expires_at,
+            version: Some(row.version),
+        }
+    }
+
+    pub(crate) fn id(&self) -> &str {
+        &self.key.id
+    }
+
+    /// One of the rows that are deleted with this resource.
+    pub(crate) fn part<P: DeserializeOwned>(&self, state: &State, part: &str) -> Option<P> {
+        state.table().get(&self.key.part(part)).map(body)
+    }
+
+    /// Adds tags, or replaces those with the same keys.
+    pub(crate) fn tag(
+        &mut self,
+        added: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<(), Exception> {
+        let invalid = |text: String| Exception::new(Kind::VALIDATION, text);
+        let added: Tags = added
+            .into_iter()
+            .map(|(key, value)| Tag { key, value })
+            .collect();
+        tags::check(&added).map_err(|error| invalid(error.to_string()))?;
+        self.tags
+            .retain(|old| added.iter().all(|new| new.key != old.key));
+        self.tags.extend(added);
+        if self.tags.len() > TAGS_MAX {
+            return Err(invalid(format!(
+                "A resource can have at most {TAGS_MAX} tags."
+            )));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn untag(&mut self, keys: &[String]) {
+        self.tags.retain(|tag| !keys.contains(&tag.key));
+    }
+}
+
+fn body<T: DeserializeOwned>(row: &Row) -> T {
+    serde_json::from_str(row.value.body.text()).expect("a row is read as the type that wrote it")
+}
+
+/// What one request changes. It is applied only if no record that it writes or deletes has changed since it was read.
+#[derive(Default)]
+pub(crate) struct Changes(Transaction);
+
+impl Changes {
+    pub(crate) fn put<T: Serialize>(&mut self, record: &Record<T>) {
+        self.0.expected.push((record.key.clone(), record.version));
+        let value = RowValue {
+            tags: record.tags.clone(),
+            references: record.references.clone(),
+            expires_at: record.expires_at,
+            ..value(&record.data)
+        };
+        self.0.puts.push((record.key.clone(), value));
+    }
+
+    /// Deletes a resource with its parts.
+    pub(crate) fn delete<T>(&mut self, record: &Record<T>) {
+        self.0.expected.push((record.key.clone(), record.version));
+        self.0.deletes.push(record.key.clone());
+    }
+
+    /// Writes a part. The same request must [`put`](Self::put) the resource, whose version guards its parts.
+    pub(crate) fn put_part<T>(&mut self, record: &Record<T>, part: &str, data: &impl Serialize) {
+        self.0.puts.push((record.key.part(part), value(data)));
+    }
+
+    /// Deletes a part, under the same condition as [`put_part`](Self::put_part).
+    pub(crate) fn delete_part<T>(&mut self, record: &Record<T>, part: &str) {
+        self.0.deletes.push(record.key.part(part));
+    }
+
+    pub(crate) fn into_transaction(self, response: Document) -> Transaction {
+        Transaction { response, ..self.0 }
+    }
+}
+
+fn value(data: &impl Serialize) -> RowValue {
+    RowValue {
+        body: Document::new(&typed::object(data)),
+        tags: Tags::new(),
+        references: Vec::new(),
+        expires_at: None,
+    }
+}
+
+/// A value encrypted with the key file and bound to the row that holds it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Encrypted {
+    key_file: String,
+    /// Base64 of nonce, ciphertext and authentication tag.
+    pub(crate) ciphertext: String,
+}
+
+impl Encrypted {
+    pub(crate) fn new(keychain: &Keychain, row: &RowKey, value: &str) -> Self {
+        let sealed = keychain.seal(&associated_data(row), value, entropy::bytes());
+        Self {
+            key_file: sealed.with,
+            ciphertext: STANDARD.encode(sealed.bytes),
+        }
+    }
+
+    pub(crate) fn decrypt(&self, keychain: &Keychain, row: &RowKey) -> Result<String, Exception> {
+        let sealed = Sealed {
+            with: self.key_file.clone(),
+            bytes: STANDARD.decode(&self.ciphertext).unwrap_or_default(),
+        };
+        keychain.open(&associated_data(row), &sealed).map_err(|_| {
+            let text = format!(
+                "The value of {row} was encrypted with key file {}, and this node has {}. Give all nodes the same key file.",
+                self.key_file,
+                keychain.fingerprint()
+            );
+            Exception::new(Kind::Modeled("DecryptionFailure"), text)
+        })
+    }
+}
+
+fn associated_data(row: &RowKey) -> String {
+    format!("{}\0{}\0{}", row.kind, row.id, row.part)
+}
+
+/// Refuses the first member that is set and that Quorate does not implement.
+pub(crate) fn refuse_members(members: &[(&str, bool)]) -> Result<(), Exception> {
+    match members.iter().find(|(_, is_set)| *is_set) {
+        Some((member, _)) => Err(Exception::unsupported(member)),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,159 @@
+//! The services that Quorate answers for. A new service is one folder and one line in [`SERVICES`].
+
+use std::fmt;
+use std::hash::{Hash, Hasher};
+
+use quorate_aws::codec::Protocol;
+use quorate_aws::exception::Exception;
+use quorate_aws::input::Input;
+use quorate_aws::model::Model;
+
+use crate::operation::{Operation, ServiceDefinition};
+use crate::{admin, ec2, ecs, secrets, ssm, sts};
+
+/// Every service.
+const SERVICES: &[&ServiceDefinition] = &[
+    &ec2::SERVICE,
+    &ecs::SERVICE,
+    &admin::SERVICE,
+    &secrets::SERVICE,
+    &ssm::SERVICE,
+    &sts::SERVICE,
+];
+
+/// A service that this control plane answers for.
+#[derive(Clone, Copy)]
+pub struct Service(&'static ServiceDefinition);
+
+#[expect(
+    non_upper_case_globals,
+    reason = "these were the variants of an enum in the first release"
+)]
+impl Service {
+    /// Amazon ECS.
+    pub const Ecs: Self = Self(&ecs::SERVICE);
+    /// AWS STS.
+    pub const Sts: Self = Self(&sts::SERVICE);
+    /// Amazon EC2.
+    pub const Ec2: Self = Self(&ec2::SERVICE);
+    /// AWS Systems Manager.
+    pub const Ssm: Self = Self(&ssm::SERVICE);
+    /// Quorate's own operations, such as `ListNodes`. They are signed for `ecs`.
+    pub const Quorate: Self = Self(&admin::SERVICE);
+}
+
+impl Service {
+    /// What stands before the dot in `X-Amz-Target` for Quorate's own operations.
+    pub const QUORATE_TARGET_PREFIX: &str = admin::TARGET_PREFIX;
+
+    /// Every service.
+    pub fn all() -> impl Iterator<Item = Self> {
+        SERVICES.iter().copied().map(Self)
+    }
+
+    /// The service with this name in a credential scope.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::all().find(|one| one.signing_name() == name && *one != Self::Quorate)
+    }
+
+    /// The service whose `X-Amz-Target` starts with `prefix`.
+    pub fn with_target_prefix(prefix: &str) -> Option<Self> {
+        Self::all().find(|one| matches!(one.protocol(), Protocol::Json { target_prefix } if target_prefix == prefix))
+    }
+
+    /// Its name in the registry.
+    pub const fn name(self) -> &'static str {
+        self.0.name
+    }
+
+    /// The name that its requests must be signed for.
+    pub const fn signing_name(self) -> &'static str {
+        self.0.signing_name
+    }
+
+    /// Its wire format.
+    pub const fn protocol(self) -> Protocol {
+        self.0.protocol
+    }
+
+    /// Its model. Only Quorate's own operations have none.
+    pub fn model(self) -> Option<&'static Model> {
+        self.0.model.as_ref().map(|model| (model.get)())
+    }
+
+    /// Its model as JSON text, from which tests generate inputs.
+    pub fn model_source(self) -> Option<&'static str> {
+        self.0.model.as_ref().map(|model| model.source)
+    }
+
+    /// Its model, if that has `operation`.
+    pub fn model_of(self, operation: &str) -> Option<&'static Model> {
+        self.model()
+            .filter(|model| model.operation(operation).is_some())
+    }
+
+    /// The operations that it implements.
+    pub const fn operations(self) -> &'static [Operation] {
+        self.0.operations
+    }
+
+    /// Whether its reads support `X-Quorate-At`.
+    pub fn supports_point_in_time_reads(self) -> bool {
+        self == Self::Ecs || self == Self::Quorate
+    }
+}
+
+impl PartialEq for Service {
+    fn eq(&self, other: &Self) -> bool {
+        self.name() == other.name()
+    }
+}
+
+impl Eq for Service {}
+
+impl Hash for Service {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.name().hash(state);
+    }
+}
+
+impl fmt::Display for Service {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl fmt::Debug for Service {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// The operation of that name. One that the service's model has and Quorate has not is refused by name.
+pub fn find(service: &str, name: &str) -> Result<&'static Operation, Exception> {
+    let unknown = || Exception::unknown_operation(name);
+    let service = Service::all()
+        .find(|one| one.name() == service)
+        .ok_or_else(unknown)?;
+    let found = service.operations().iter().find(|row| row.name == name);
+    found.ok_or_else(|| match service.model_of(name) {
+        // Quorate's own agent is updated like any other program of its machine.
+        Some(_) if name == "UpdateContainerAgent" => Exception::of_agents(name),
+        Some(_) => Exception::unsupported(name),
+        None => unknown(),
+    })
+}
+
+impl Operation {
+    /// Parses a validated body, and drops the members that the model does not know.
+    pub fn input(&self, body: &[u8]) -> Result<Input, Exception> {
+        Input::parse(self.model(), self.name, body)
+    }
+
+    /// The model that describes this operation, if one does.
+    pub fn model(&self) -> Option<&'static Model> {
+        Service::all()
+            .find(|one| one.name() == self.service)?
+            .model_of(self.name)
+    }
+}

@@ -1,0 +1,46 @@
+//! AWS Secrets Manager: secrets, their versions and staging labels, tags, and random passwords.
+
+mod listing;
+mod password;
+mod rows;
+mod secret;
+#[cfg(test)]
+mod tests;
+mod types;
+mod versions;
+
+use quorate_aws::codec::Protocol;
+use quorate_aws::exception::Kind;
+
+use crate::operation::{ServiceDefinition, embedded_model};
+use crate::typed::operation;
+
+pub(crate) use self::versions::{exists, resolve};
+
+const NAME: &str = "secretsmanager";
+
+#[rustfmt::skip]
+pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
+    name: NAME,
+    signing_name: NAME,
+    protocol: Protocol::Json {
+        target_prefix: NAME,
+    },
+    model: embedded_model!(Kind::VALIDATION),
+    operations: &[
+        operation!(NAME, write, "CreateSecret", "secret:{Name}", secret::create),
+        operation!(NAME, write, "DeleteSecret", "secret:{SecretId}", secret::delete),
+        operation!(NAME, read, "DescribeSecret", "secret:{SecretId}", secret::describe),
+        operation!(NAME, read, "GetRandomPassword", "*", password::generate),
+        operation!(NAME, read, "GetResourcePolicy", "secret:{SecretId}", secret::resource_policy),
+        operation!(NAME, read, "GetSecretValue", "secret:{SecretId}", versions::get),
+        operation!(NAME, list, "ListSecretVersionIds", "secret:{SecretId}", listing::versions),
+        operation!(NAME, list, "ListSecrets", "*", listing::secrets),
+        operation!(NAME, write, "PutSecretValue", "secret:{SecretId}", versions::put),
+        operation!(NAME, write, "RestoreSecret", "secret:{SecretId}", secret::restore),
+        operation!(NAME, tag, "TagResource", "secret:{SecretId}", secret::find_tagged),
+        operation!(NAME, untag, "UntagResource", "secret:{SecretId}", secret::find_tagged),
+        operation!(NAME, write, "UpdateSecret", "secret:{SecretId}", secret::update),
+        operation!(NAME, write, "UpdateSecretVersionStage", "secret:{SecretId}", versions::move_stage),
+    ],
+};

@@ -1,0 +1,45 @@
+//! AWS Systems Manager: Parameter Store, and container instances as managed instances.
+
+mod instances;
+mod listing;
+mod parameters;
+mod rows;
+#[cfg(test)]
+mod tests;
+mod types;
+
+use quorate_aws::codec::Protocol;
+use quorate_aws::exception::Kind;
+
+use crate::operation::{ServiceDefinition, embedded_model};
+use crate::typed::operation;
+
+pub(crate) use self::parameters::resolve;
+
+const NAME: &str = "ssm";
+
+#[rustfmt::skip]
+pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
+    name: NAME,
+    signing_name: NAME,
+    protocol: Protocol::Json {
+        target_prefix: "AmazonSSM",
+    },
+    model: embedded_model!(Kind::VALIDATION),
+    operations: &[
+        operation!(NAME, tag, "AddTagsToResource", "parameter/{ResourceId}", parameters::find_tagged),
+        operation!(NAME, write, "DeleteParameter", "parameter/{Name}", parameters::delete),
+        operation!(NAME, write, "DeleteParameters", "parameter/{Names}", parameters::delete_many),
+        operation!(NAME, list, "DescribeInstanceInformation", "*", instances::describe),
+        operation!(NAME, list, "DescribeParameters", "*", listing::describe),
+        operation!(NAME, read, "GetParameter", "parameter/{Name}", parameters::get),
+        operation!(NAME, list, "GetParameterHistory", "parameter/{Name}", listing::history),
+        operation!(NAME, read, "GetParameters", "parameter/{Names}", parameters::get_many),
+        operation!(NAME, list, "GetParametersByPath", "parameter/{Path}", listing::by_path),
+        operation!(NAME, write, "LabelParameterVersion", "parameter/{Name}", parameters::label),
+        operation!(NAME, list_tags, "ListTagsForResource", "parameter/{ResourceId}", parameters::find_tagged),
+        operation!(NAME, write, "PutParameter", "parameter/{Name}", parameters::put),
+        operation!(NAME, untag, "RemoveTagsFromResource", "parameter/{ResourceId}", parameters::find_tagged),
+        operation!(NAME, write, "UnlabelParameterVersion", "parameter/{Name}", parameters::unlabel),
+    ],
+};

@@ -1,0 +1,166 @@
+//! How parameters are stored and found. Each version is a part of its parameter's row, named after its number.
+//! Values of every type are encrypted.
+
+use std::collections::BTreeMap;
+
+use quorate_aws::exception::{Exception, Kind};
+use quorate_core::{ArnScope, Millis, State};
+use serde::{Deserialize, Serialize};
+
+use super::types::Parameter;
+use crate::context::Context;
+use crate::keychain::Keychain;
+use crate::records::{Encrypted, Record, Resource};
+
+pub(super) const SECURE: &str = "SecureString";
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct StoredParameter {
+    /// As its author wrote it. The row's id has no leading slash, because `a` and `/a` are one parameter.
+    pub(super) name: String,
+    /// The number of the newest version.
+    pub(super) version: i64,
+    pub(super) labels: BTreeMap<String, i64>,
+    /// Those of the newest version.
+    pub(super) details: Details,
+}
+
+/// Everything about a version but its value.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Details {
+    pub(super) kind: String,
+    pub(super) tier: String,
+    pub(super) data_type: String,
+    pub(super) description: Option<String>,
+    pub(super) key_id: Option<String>,
+    pub(super) allowed_pattern: Option<String>,
+    pub(super) modified_at: Millis,
+    pub(super) modified_by: String,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct StoredVersion {
+    pub(super) details: Details,
+    pub(super) value: Encrypted,
+}
+
+impl Resource for StoredParameter {
+    const KIND: &'static str = "ssm:parameter";
+}
+
+pub(super) fn id_of(name: &str) -> &str {
+    name.strip_prefix('/').unwrap_or(name)
+}
+
+impl Record<StoredParameter> {
+    /// The parameter with this name or ARN.
+    pub(super) fn find(state: &State, arn_scope: &ArnScope, name: &str) -> Result<Self, Exception> {
+        let id = name
+            .strip_prefix(&arn_prefix(arn_scope))
+            .unwrap_or(id_of(name.trim()));
+        Self::get(state, id)
+            .ok_or_else(|| error("ParameterNotFound", format!("Parameter {name} not found.")))
+    }
+
+    /// The parameter and the version number of `NAME`, `NAME:VERSION` or `NAME:LABEL`, and that selector.
+    pub(super) fn select<'a>(
+        state: &State,
+        arn_scope: &ArnScope,
+        text: &'a str,
+    ) -> Result<(Self, i64, Option<&'a str>), Exception> {
+        let start = if text.starts_with("arn:") {
+            text.find('/').unwrap_or(text.len())
+        } else {
+            0
+        };
+        let (name, selector) = match text[start..].find(':') {
+            Some(at) => (&text[..start + at], Some(&text[start + at + 1..])),
+            None => (text, None),
+        };
+        let found = Self::find(state, arn_scope, name)?;
+        let number = match selector {
+            None => Some(found.data.version),
+            Some(selector) => selector
+                .parse()
+                .ok()
+                .or_else(|| found.data.labels.get(selector).copied()),
+        };
+        let number = number.ok_or_else(|| version_not_found(name, selector.unwrap_or_default()))?;
+        Ok((found, number, selector))
+    }
+
+    pub(super) fn arn(&self, arn_scope: &ArnScope) -> String {
+        arn_prefix(arn_scope) + self.id()
+    }
+
+    pub(super) fn version(&self, state: &State, number: i64) -> Result<StoredVersion, Exception> {
+        let part = number.to_string();
+        self.part(state, &part)
+            .ok_or_else(|| version_not_found(&self.data.name, &part))
+    }
+
+    /// A version's details and value. A SecureString is shown as ciphertext unless `decrypts`.
+    pub(super) fn value(
+        &self,
+        state: &State,
+        keychain: &Keychain,
+        number: i64,
+        decrypts: bool,
+    ) -> Result<(Details, String), Exception> {
+        let StoredVersion { details, value } = self.version(state, number)?;
+        if details.kind == SECURE && !decrypts {
+            return Ok((details, value.ciphertext));
+        }
+        Ok((
+            details,
+            value.decrypt(keychain, &self.key.part(&number.to_string()))?,
+        ))
+    }
+
+    pub(super) fn shown(
+        &self,
+        cx: &Context<'_>,
+        number: i64,
+        decrypts: Option<bool>,
+    ) -> Result<Parameter, Exception> {
+        let (details, value) = self.value(cx.state, cx.keychain, number, decrypts == Some(true))?;
+        Ok(Parameter {
+            arn: Some(self.arn(cx.arn_scope)),
+            data_type: Some(details.data_type),
+            last_modified_date: Some(details.modified_at.as_epoch_seconds()),
+            name: Some(self.data.name.clone()),
+            r#type: Some(details.kind),
+            value: Some(value),
+            version: Some(number),
+            ..Default::default()
+        })
+    }
+
+    pub(super) fn labels_of(&self, number: i64) -> Vec<String> {
+        let labels = self
+            .data
+            .labels
+            .iter()
+            .filter(|(_, version)| **version == number);
+        labels.map(|(label, _)| label.clone()).collect()
+    }
+}
+
+fn arn_prefix(arn_scope: &ArnScope) -> String {
+    quorate_aws::arn::regional(arn_scope, "ssm", "parameter/")
+}
+
+fn version_not_found(name: &str, version: &str) -> Exception {
+    let text = format!(
+        "Systems Manager could not find version {version} of {name}. Verify the version and try again."
+    );
+    error("ParameterVersionNotFound", text)
+}
+
+pub(super) fn error(code: &'static str, text: impl Into<String>) -> Exception {
+    Exception::new(Kind::Modeled(code), text.into())
+}
+
+pub(super) fn invalid(text: impl Into<String>) -> Exception {
+    Exception::new(Kind::VALIDATION, text.into())
+}

@@ -1,0 +1,27 @@
+//! AWS STS: the identity of the caller, and temporary credentials.
+
+mod assume_role;
+mod identity;
+mod session;
+mod types;
+
+use quorate_aws::codec::Protocol;
+use quorate_aws::exception::Kind;
+
+pub use self::session::{Session, secret as session_secret};
+use crate::operation::{ServiceDefinition, embedded_model};
+use crate::typed::operation;
+
+const NAME: &str = "sts";
+
+#[rustfmt::skip]
+pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
+    name: NAME,
+    signing_name: NAME,
+    protocol: Protocol::Query,
+    model: embedded_model!(Kind::InvalidParameter),
+    operations: &[
+        operation!(NAME, read, "AssumeRole", "{RoleArn}", assume_role::assume_role),
+        operation!(NAME, local, "GetCallerIdentity", "*", identity::get),
+    ],
+};

@@ -1,0 +1,66 @@
+//! Temporary credentials without a table: the session token is the session, sealed with the deployment's key file; the secret follows from the token.
+//! So any node knows any session, and none outlives its time.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use quorate_core::Millis;
+use quorate_core::state::Sealed;
+use serde::{Deserialize, Serialize};
+use sha2::Sha256;
+
+use crate::entropy;
+use crate::keychain::Keychain;
+
+/// What a token is sealed for.
+const NAME: &str = "session";
+const PURPOSE: &str = "session secrets";
+
+/// What a session token says.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Session {
+    /// `ASIA` and sixteen letters and digits.
+    #[serde(rename = "k")]
+    pub access_key_id: String,
+    /// `arn:aws:sts::ACCOUNT:assumed-role/ROLE/SESSION`.
+    #[serde(rename = "a")]
+    pub arn: String,
+    /// `AROA...:SESSION`.
+    #[serde(rename = "u")]
+    pub user_id: String,
+    /// The access key whose holder began it, be it by way of other sessions: with that it ends.
+    #[serde(rename = "b")]
+    pub begun_by: String,
+    /// It is good before this.
+    #[serde(rename = "e")]
+    pub expires_at: Millis,
+}
+
+impl Session {
+    /// The token, which its holder sends with each request.
+    pub(super) fn token(&self, keychain: &Keychain) -> String {
+        let text = serde_json::to_string(self).expect("a session is plain");
+        let sealed = keychain.seal(NAME, &text, entropy::bytes());
+        URL_SAFE_NO_PAD.encode(sealed.bytes)
+    }
+
+    /// What the token says, if this deployment made it.
+    pub fn open(keychain: &Keychain, token: &str) -> Option<Self> {
+        let sealed = Sealed {
+            with: keychain.fingerprint().to_owned(),
+            bytes: URL_SAFE_NO_PAD.decode(token).ok()?,
+        };
+        let text = keychain.open(NAME, &sealed).ok()?;
+        serde_json::from_str(&text).ok()
+    }
+}
+
+/// The secret that belongs to a token.
+pub fn secret(keychain: &Keychain, token: &str) -> String {
+    let key = keychain.derive(PURPOSE);
+    let mut mac: Hmac<Sha256> = Hmac::new_from_slice(&key).expect("HMAC takes a key of any length");
+    mac.update(token.as_bytes());
+    let mut secret = STANDARD_NO_PAD.encode(mac.finalize().into_bytes());
+    secret.truncate(40);
+    secret
+}

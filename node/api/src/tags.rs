@@ -1,0 +1,111 @@
+//! Tagging operations for every resource in the generic table. A service supplies only the function that finds the row.
+//!
+//! Services spell tags in a few ways. Requests are read in any of them, and the model decides the form of a response.
+
+use bytes::Bytes;
+use quorate_aws::exception::Exception;
+use quorate_aws::input::Input;
+use quorate_core::Command;
+use quorate_core::documents::{Document, Tag};
+use quorate_core::table::RowKey;
+use serde_json::{Map, Value, json};
+
+use crate::context::{Context, Intent, json_body};
+use crate::records::{Changes, Record};
+
+/// Finds the resource that a request names, or returns the service's error.
+type Find = fn(&Context<'_>, &Map<String, Value>) -> Result<RowKey, Exception>;
+
+pub(crate) fn add(cx: &Context<'_>, input: &Input, find: Find) -> Result<Intent, Exception> {
+    let mut record = record(cx, input, find)?;
+    let tags: Vec<(String, String)> = match member(input.object(), "Tags") {
+        Value::Object(tags) => tags
+            .iter()
+            .map(|(key, value)| (key.clone(), text(value)))
+            .collect(),
+        list => {
+            let tags = list
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(Value::as_object);
+            tags.map(|tag| (text(member(tag, "Key")), text(member(tag, "Value"))))
+                .collect()
+        }
+    };
+    record.tag(tags)?;
+    Ok(save(&record))
+}
+
+pub(crate) fn remove(cx: &Context<'_>, input: &Input, find: Find) -> Result<Intent, Exception> {
+    let mut record = record(cx, input, find)?;
+    let keys = member(input.object(), "TagKeys")
+        .as_array()
+        .into_iter()
+        .flatten();
+    record.untag(&keys.map(text).collect::<Vec<_>>());
+    Ok(save(&record))
+}
+
+pub(crate) fn list(cx: &Context<'_>, input: &Input, find: Find) -> Result<Bytes, Exception> {
+    let sample = [Tag {
+        key: "a".into(),
+        value: "b".into(),
+    }];
+    let fits = |form: &Value| {
+        cx.model
+            .is_some_and(|model| model.check_output(cx.operation, form).is_ok())
+    };
+    let form = response_forms(&sample)
+        .iter()
+        .position(fits)
+        .expect("the tests of each service list its tags");
+    Ok(json_body(
+        &response_forms(&record(cx, input, find)?.tags)[form],
+    ))
+}
+
+fn response_forms(tags: &[Tag]) -> [Value; 5] {
+    let list = |key: &str, value: &str| -> Value {
+        tags.iter()
+            .map(|tag| json!({key: tag.key, value: tag.value}))
+            .collect()
+    };
+    let map: Map<String, Value> = tags
+        .iter()
+        .map(|tag| (tag.key.clone(), tag.value.clone().into()))
+        .collect();
+    [
+        json!({"Tags": list("Key", "Value")}),
+        json!({"TagList": list("Key", "Value")}),
+        json!({"tags": list("key", "value")}),
+        json!({"Tags": map}),
+        json!({"tags": map}),
+    ]
+}
+
+fn record(cx: &Context<'_>, input: &Input, find: Find) -> Result<Record<Value>, Exception> {
+    let row = cx.state.table().get(&find(cx, input.object())?);
+    Ok(Record::of(
+        row.expect("it was just found in the same state"),
+    ))
+}
+
+fn save(record: &Record<Value>) -> Intent {
+    let mut changes = Changes::default();
+    changes.put(record);
+    Intent::Change(Command::Transact(Box::new(
+        changes.into_transaction(Document::new(&Map::new())),
+    )))
+}
+
+fn member<'a>(object: &'a Map<String, Value>, name: &str) -> &'a Value {
+    let found = object
+        .iter()
+        .find(|(key, _)| key.eq_ignore_ascii_case(name));
+    found.map_or(&Value::Null, |(_, value)| value)
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_default().to_owned()
+}

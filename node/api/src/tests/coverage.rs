@@ -1,0 +1,133 @@
+//! `docs/api-coverage.md` says what each operation of the model comes to, and what keeps a task definition from running. `UPDATE_OPERATIONS=1` writes it anew.
+
+use std::fmt::Write as _;
+use std::fs;
+use std::path::Path;
+
+use quorate_core::documents::definition::features;
+
+use super::*;
+
+/// What the table says beside the name.
+fn note(operation: &'static str) -> (&'static str, String) {
+    match find("ecs", operation) {
+        Ok(_) if operation == "ExecuteCommand" => (
+            "refuses",
+            "`UnsupportedFeatureException`, and so do RunTask, StartTask and services with `enableExecuteCommand`: use `docker exec`"
+                .to_owned(),
+        ),
+        Ok(_) if operation == "ListServicesByNamespace" => (
+            "refuses",
+            "`NamespaceNotFoundException`: there are no namespaces".to_owned(),
+        ),
+        Ok(_) if operation == "SubmitAttachmentStateChanges" => (
+            "works",
+            "answered by any node; nothing is attached to tasks, so any attachment is refused"
+                .to_owned(),
+        ),
+        Ok(row) => match row.kind() {
+            Kind::Write => ("works", "answered by the leader".to_owned()),
+            Kind::Read | Kind::Here => ("works", "answered by any node".to_owned()),
+        },
+        Err(exception) => ("refuses", exception.to_string()),
+    }
+}
+
+fn page() -> String {
+    let rows: Vec<_> = model::operations().map(|name| (name, note(name))).collect();
+    let works = rows
+        .iter()
+        .filter(|(_, (what, _))| *what == "works")
+        .count();
+    let mut page = format!(
+        "# API coverage\n\n\
+         A test generates this page from the models and the registry: `UPDATE_OPERATIONS=1 tests/run -E 'test(coverage)'`.\n\n\
+         An IAM resource is the end of an ARN, with request members in braces. No policy is enforced yet.\n\n\
+         ## ECS\n\n\
+         Of the {} operations of the public model, {works} work and {} are refused by name.\n\n\
+         | Operation | Status | Note | IAM resource |\n| --- | --- | --- | --- |\n",
+        rows.len(),
+        rows.len() - works,
+    );
+    for (name, (what, more)) in rows {
+        let resource =
+            find("ecs", name).map_or_else(|_| String::new(), |row| format!("`{}`", row.resource));
+        writeln!(page, "| {name} | {what} | {more} | {resource} |").unwrap();
+    }
+    page + &not_run() + &other_services()
+}
+
+/// The members of task definitions that are refused where tasks are to be started.
+fn not_run() -> String {
+    let names = |members: &[&str]| format!("`{}`", members.join("`, `"));
+    format!(
+        "\n## Task definitions that do not run\n\n\
+         Any definition can be registered. RunTask, StartTask and services refuse one that sets these members, with `UnsupportedFeatureException`:\n\n\
+         - Task: {}, and an `operatingSystemFamily` other than LINUX.\n\
+         - Container: {}, and `resourceRequirements` other than GPU.\n\
+         - Mounted volume: {}.\n",
+        names(features::UNSUPPORTED_TASK_MEMBERS),
+        names(features::UNSUPPORTED_CONTAINER_MEMBERS),
+        names(features::UNSUPPORTED_VOLUME_MEMBERS),
+    )
+}
+
+fn other_services() -> String {
+    let mut text = "\n## Other services\n\nOperations that are not listed are refused by name.\n\n| Action | IAM resource |\n| --- | --- |\n".to_owned();
+    let rows = Service::all()
+        .filter(|service| *service != Service::Ecs)
+        .flat_map(Service::operations);
+    // The upgrade tests' build has one more.
+    for row in rows.filter(|row| row.name != "RehearseUpgrade") {
+        writeln!(text, "| {} | `{}` |", row.action(), row.resource).unwrap();
+    }
+    text
+}
+
+#[test]
+fn the_page_of_operations_is_true() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/api-coverage.md");
+    let page = page();
+    if std::env::var_os("UPDATE_OPERATIONS").is_some() {
+        fs::write(&path, &page).unwrap();
+    }
+    let kept = fs::read_to_string(&path).unwrap_or_default();
+    assert!(
+        kept == page,
+        "docs/api-coverage.md is not what the table says: UPDATE_OPERATIONS=1 writes it"
+    );
+}
+
+#[test]
+fn what_only_agents_of_ecs_call_says_what_to_run_instead() {
+    let exception = find("ecs", "UpdateContainerAgent")
+        .map(|row| row.name)
+        .unwrap_err();
+    assert_eq!(exception.kind(), Refused::UnsupportedFeature);
+    assert!(exception.message().contains("quorate agent"), "{exception}");
+}
+
+#[test]
+fn a_command_in_a_container_is_refused_by_name_and_before_that_for_what_is_wrong_with_it() {
+    let mut api = TestApi::with_room();
+    let ran = api.ok("RunTask", json!({"taskDefinition": "web"}));
+    let task = &ran["tasks"][0]["taskArn"];
+    let exec = |task: &Value| json!({"task": task, "command": "sh", "interactive": true});
+    let (kind, text) = api.refused("ExecuteCommand", exec(task));
+    assert_eq!(kind, Refused::UnsupportedFeature);
+    assert!(text.contains("docker exec"), "{text}");
+    let mut elsewhere = exec(task);
+    elsewhere["container"] = json!("none");
+    assert_eq!(
+        api.refused("ExecuteCommand", elsewhere).0,
+        Refused::InvalidParameter
+    );
+    let nobody = exec(&json!("0".repeat(32)));
+    assert_eq!(
+        api.refused("ExecuteCommand", nobody),
+        (
+            Refused::InvalidParameter,
+            "The referenced task was not found.".to_owned()
+        )
+    );
+}

@@ -1,0 +1,116 @@
+//! Error responses in each protocol, including those that no service here speaks.
+
+use bytes::Bytes;
+use serde_json::Value;
+
+use super::xml::Document;
+use crate::model::Model;
+
+/// An error that is about to be encoded. The XML encoders return the status too, because some errors have another one there.
+pub struct ErrorResponse<'a> {
+    name: String,
+    message: String,
+    status: u16,
+    model: Option<&'a Model>,
+}
+
+impl<'a> ErrorResponse<'a> {
+    /// `body` is the error in AWS JSON. An error that `model` declares gets the model's code and status.
+    pub fn new(model: Option<&'a Model>, status: u16, body: &[u8]) -> Self {
+        let body: Value = serde_json::from_slice(body).unwrap_or_default();
+        let text = |member: &str| body[member].as_str().unwrap_or_default().to_owned();
+        Self {
+            name: text("__type"),
+            message: text("message"),
+            status,
+            model,
+        }
+    }
+
+    /// The status in REST JSON, whose body is that of AWS JSON.
+    pub fn status(&self) -> u16 {
+        let declared = self
+            .model
+            .and_then(|model| model.error_codes.get(&self.name));
+        declared
+            .and_then(|error| error.http_status_code)
+            .unwrap_or(self.status)
+    }
+
+    /// AWS Query.
+    pub fn query(&self, request_id: &str) -> (u16, Bytes) {
+        let (code, status) = self.xml_code("ValidationError");
+        let namespace = self.model.map_or("", |model| &model.xml_namespace);
+        let body = Document::build("ErrorResponse", namespace, |xml| {
+            xml.element("Error", |xml| {
+                xml.text_element("Type", if status >= 500 { "Receiver" } else { "Sender" });
+                self.write(xml, code);
+            });
+            xml.text_element("RequestId", request_id);
+        });
+        (status, body)
+    }
+
+    /// EC2.
+    pub fn ec2(&self, request_id: &str) -> (u16, Bytes) {
+        let (code, status) = self.xml_code("InvalidParameterValue");
+        let body = Document::build("Response", "", |xml| {
+            xml.element("Errors", |xml| {
+                xml.element("Error", |xml| self.write(xml, code));
+            });
+            xml.text_element("RequestID", request_id);
+        });
+        (status, body)
+    }
+
+    /// REST XML, as S3 has it.
+    pub fn rest_xml(&self, request_id: &str) -> (u16, Bytes) {
+        let body = Document::build("Error", "", |xml| {
+            self.write(xml, self.xml_code("InvalidArgument").0);
+            xml.text_element("RequestId", request_id);
+        });
+        (self.status, body)
+    }
+
+    /// rpc-v2-cbor: a map of the name and the message (RFC 8949).
+    pub fn cbor(&self) -> Bytes {
+        let mut bytes = vec![0xa2];
+        for text in ["__type", &self.name, "message", &self.message] {
+            // Major type 3 with a 32-bit length.
+            bytes.push(0x7a);
+            bytes.extend(
+                u32::try_from(text.len())
+                    .expect("a message is short")
+                    .to_be_bytes(),
+            );
+            bytes.extend(text.as_bytes());
+        }
+        bytes.into()
+    }
+
+    fn write(&self, xml: &mut Document, code: &str) {
+        xml.text_element("Code", code);
+        xml.text_element("Message", &self.message);
+    }
+
+    /// The XML protocols have their own names for common errors. `invalid` is the one for an invalid parameter.
+    fn xml_code(&self, invalid: &'static str) -> (&str, u16) {
+        let declared = self
+            .model
+            .and_then(|model| model.error_codes.get(&self.name));
+        match (self.name.as_str(), declared) {
+            ("InvalidSignatureException", _) => ("SignatureDoesNotMatch", 403),
+            ("UnrecognizedClientException", _) => ("InvalidClientTokenId", 403),
+            ("ExpiredTokenException", _) => ("ExpiredToken", 403),
+            ("MissingAuthenticationTokenException", _) => ("MissingAuthenticationToken", 403),
+            ("AccessDeniedException", _) => ("AccessDenied", 403),
+            (name, Some(error)) => (error.code.as_deref().unwrap_or(name), self.status()),
+            ("UnknownOperationException", _) => ("InvalidAction", self.status),
+            ("SerializationException", _) => ("MalformedInput", self.status),
+            ("InvalidParameterException" | "ValidationException", _) => (invalid, self.status),
+            ("ServerException", _) => ("InternalFailure", self.status),
+            ("DryRunOperation", _) => ("DryRunOperation", 412),
+            (name, _) => (name.strip_suffix("Exception").unwrap_or(name), self.status),
+        }
+    }
+}

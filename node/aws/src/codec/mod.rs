@@ -1,0 +1,27 @@
+//! Converts between wire formats and JSON with the model's member names, epoch seconds and base64 blobs.
+//!
+//! AWS JSON 1.1 is already in that form. Decoding drops unknown members and validates nothing; [`Model`](crate::model::Model) does that next.
+
+pub mod error;
+pub mod query;
+pub mod rest_json;
+mod scalar;
+#[cfg(test)]
+mod tests;
+pub mod xml;
+
+/// How a service's requests and responses are encoded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Protocol {
+    /// AWS JSON 1.1. `X-Amz-Target` is the prefix, a dot and the operation.
+    Json {
+        /// What stands before the dot.
+        target_prefix: &'static str,
+    },
+    /// AWS Query: a form in, XML out.
+    Query,
+    /// EC2's variant of AWS Query.
+    Ec2Query,
+    /// REST JSON. Method and path name the operation.
+    RestJson,
+}

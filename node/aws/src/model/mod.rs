@@ -1,0 +1,132 @@
+//! Service models as data: which operations exist, what their inputs and outputs look like, and how they travel.
+//!
+//! Each model is botocore's without its prose (see `reduce.py`), embedded and parsed once. Every input is validated against it before the call
+//! goes anywhere; tests check every output.
+
+mod check;
+mod json;
+mod prune;
+pub(crate) mod shape;
+mod streaming;
+pub(crate) mod wire;
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use self::check::Direction;
+
+pub use self::json::{DEPTH, parse};
+use self::shape::{ShapeId, Shapes};
+use self::wire::{ErrorCode, Route};
+use crate::exception::{Exception, Kind};
+
+/// The model of one service.
+pub struct Model {
+    target_prefix: String,
+    pub(crate) xml_namespace: String,
+    pub(crate) operations: BTreeMap<String, Operation>,
+    pub(crate) shapes: Shapes,
+    /// By the name of the error's shape.
+    pub(crate) error_codes: BTreeMap<String, ErrorCode>,
+    /// The error for input that breaks a constraint.
+    pub(crate) invalid: Kind,
+}
+
+pub(crate) struct Operation {
+    pub(crate) input: ShapeId,
+    pub(crate) output: ShapeId,
+    errors: Vec<String>,
+    /// Only in a REST protocol.
+    pub(crate) http: Option<Route>,
+}
+
+impl Model {
+    /// Parses the output of `reduce.py`. `invalid` is the service's error for input that breaks a constraint.
+    ///
+    /// # Panics
+    /// If it does not parse; a test parses every embedded model.
+    pub fn embedded(source: &str, invalid: Kind) -> Self {
+        Self::parse(source, invalid).expect("embedded models are tested to parse")
+    }
+
+    /// The names of all operations, sorted.
+    pub fn operations(&self) -> impl Iterator<Item = &str> {
+        self.operations.keys().map(String::as_str)
+    }
+
+    /// What stands before the dot in `X-Amz-Target`; empty in other protocols than JSON 1.1.
+    pub fn target_prefix(&self) -> &str {
+        &self.target_prefix
+    }
+
+    /// The names of the errors that the operation declares.
+    pub fn errors(&self, operation: &str) -> &[String] {
+        self.operations
+            .get(operation)
+            .map_or(&[], |known| &known.errors)
+    }
+
+    /// The error for input that breaks a constraint.
+    pub fn validation_error(&self) -> Kind {
+        self.invalid
+    }
+
+    /// Whether the streaming validator accepts `body`. It accepts no invalid input, and leaves some valid ones to [`Self::validate_input`].
+    pub fn accepts_streaming(&self, operation: &str, body: &[u8]) -> bool {
+        self.operations
+            .get(operation)
+            .is_some_and(|known| self.shapes.takes(known.input, body))
+    }
+
+    pub(crate) fn find(&self, operation: &str) -> Result<&Operation, Exception> {
+        self.operations
+            .get(operation)
+            .ok_or_else(|| Exception::unknown_operation(operation))
+    }
+
+    /// The operation's name as the model owns it, if the model has it.
+    pub fn operation(&self, name: &str) -> Option<&str> {
+        self.operations
+            .get_key_value(name)
+            .map(|(name, _)| name.as_str())
+    }
+
+    /// Checks a body as the operation's input, without building its value unless it is refused.
+    pub fn check_input(&self, operation: &str, body: &[u8]) -> Result<(), Exception> {
+        if self.accepts_streaming(operation, body) {
+            return Ok(());
+        }
+        self.validate_input(operation, &parse(body)?)
+    }
+
+    /// Checks a value as the operation's input. Members that the model does not know pass, as they do on AWS; `null` is the same as absent.
+    ///
+    /// Wrong types are `SerializationException`. Missing members, unknown enum values and broken limits get the service's error and name the member.
+    pub fn validate_input(&self, operation: &str, input: &Value) -> Result<(), Exception> {
+        let known = self.find(operation)?;
+        let checked = self.shapes.check(known.input, input, Direction::Input);
+        checked.map_err(|fault| fault.exception(self.invalid))
+    }
+
+    /// Drops from a checked input the members that the model does not know, and those that are `null`.
+    pub fn prune_input(&self, operation: &str, input: &mut Value) {
+        if let Some(operation) = self.operations.get(operation) {
+            self.shapes.prune(operation.input, input);
+        }
+    }
+
+    /// The first member of `input` that the model does not know: its path, and the members that are known there.
+    pub fn unknown_member(&self, operation: &str, input: &Value) -> Option<(String, Vec<&str>)> {
+        self.shapes
+            .unknown_member(self.operations.get(operation)?.input, input)
+    }
+
+    /// Checks a value as the operation's output, strictly: an unknown member, a `null` and a broken limit are all errors.
+    pub fn check_output(&self, operation: &str, output: &Value) -> Result<(), String> {
+        let known = self.operations.get(operation);
+        let known = known.ok_or_else(|| format!("no operation {operation}"))?;
+        let checked = self.shapes.check(known.output, output, Direction::Output);
+        checked.map_err(|fault| format!("{operation}: {}", fault.exception(self.invalid).message()))
+    }
+}

@@ -1,0 +1,264 @@
+//! The access keys that may sign, of the settings and of the deployment, and the signing keys derived from them.
+//!
+//! Deriving takes four HMACs and gives the same key all day, so the derived key is kept, ready to use, per access key,
+//! day and service (the region is the server's own). A key that nobody has costs the same work as one that exists.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use hmac::{Hmac, KeyInit, Mac};
+use parking_lot::RwLock;
+use quorate_core::Millis;
+use sha2::Sha256;
+
+use super::{AccessKey, KeyFinder, Principal};
+
+/// Derived keys kept per access key: two services, on the two days that a time window can touch.
+const DERIVED_KEPT: usize = 4;
+
+/// All keys that this listener knows.
+pub(super) struct KeyRing {
+    region: String,
+    account: String,
+    /// Of the settings.
+    known: HashMap<String, Arc<Signer>>,
+    finder: KeyFinder,
+    /// Of those that were found: as many as the deployment has, at most.
+    found: RwLock<HashMap<String, Arc<Signer>>>,
+    /// Signs for keys that nobody has; its signatures are thrown away.
+    stranger: Arc<Signer>,
+}
+
+impl KeyRing {
+    /// A key of the settings is a user of the same name.
+    pub(super) fn new(
+        region: String,
+        account: String,
+        keys: &[AccessKey],
+        finder: KeyFinder,
+    ) -> Self {
+        let signer = |id: &str, secret: &str| {
+            let principal = Principal {
+                arn: format!("arn:aws:iam::{account}:user/{id}"),
+                account: account.clone(),
+                access_key_id: id.to_owned(),
+                user_id: id.to_owned(),
+            };
+            Arc::new(Signer::new(secret.to_owned(), principal))
+        };
+        let known = keys
+            .iter()
+            .map(|key| (key.id.clone(), signer(&key.id, &key.secret)))
+            .collect();
+        let stranger = signer("", "nobody");
+        Self {
+            region,
+            account,
+            known,
+            finder,
+            found: RwLock::default(),
+            stranger,
+        }
+    }
+
+    /// Whoever has the key now. What was found before is used again as long as the secret is the same.
+    fn signer(&self, key_id: &str, token: Option<&str>) -> Option<Arc<Signer>> {
+        if let Some(known) = self.known.get(key_id) {
+            return token.is_none().then(|| Arc::clone(known));
+        }
+        let Some(key) = (self.finder)(key_id, token) else {
+            if self.found.read().contains_key(key_id) {
+                self.found.write().remove(key_id);
+            }
+            return None;
+        };
+        if token.is_some() && !self.is_good(&key.begun_by) {
+            return None;
+        }
+        let before = self.found.read().get(key_id).cloned();
+        if let Some(before) = before.filter(|signer| signer.secret == key.secret) {
+            return Some(before);
+        }
+        let principal = Principal {
+            arn: key.arn,
+            account: self.account.clone(),
+            access_key_id: key.begun_by,
+            user_id: key.user_id,
+        };
+        let signer = Arc::new(Signer {
+            expires_at: key.expires_at,
+            ..Signer::new(key.secret, principal)
+        });
+        // Anybody can have as many sessions as he likes: they are not kept.
+        if token.is_none() {
+            let mut found = self.found.write();
+            found.insert(key_id.to_owned(), Arc::clone(&signer));
+        }
+        Some(signer)
+    }
+
+    /// Whether somebody has the key now. A session ends with the key that it was begun by.
+    fn is_good(&self, key_id: &str) -> bool {
+        self.known.contains_key(key_id) || (self.finder)(key_id, None).is_some()
+    }
+
+    pub(super) fn region(&self) -> &str {
+        &self.region
+    }
+
+    /// The signature that the key would give, and its principal if somebody has the key, with the time at which it stops being good.
+    pub(super) fn sign(
+        &self,
+        (key_id, token): (&str, Option<&str>),
+        day: &str,
+        service: &'static str,
+        string_to_sign: &[&[u8]],
+    ) -> ([u8; 32], Option<(Principal, Option<Millis>)>) {
+        let known = self.signer(key_id, token);
+        let mut mac = known
+            .as_ref()
+            .unwrap_or(&self.stranger)
+            .derived(day, &self.region, service);
+        for piece in string_to_sign {
+            mac.update(piece);
+        }
+        (
+            mac.finalize().into_bytes().into(),
+            known.map(|signer| (signer.principal.clone(), signer.expires_at)),
+        )
+    }
+}
+
+struct Signer {
+    secret: String,
+    principal: Principal,
+    expires_at: Option<Millis>,
+    /// The newest last.
+    derived: RwLock<Vec<Derived>>,
+}
+
+struct Derived {
+    day: String,
+    service: &'static str,
+    mac: Hmac<Sha256>,
+}
+
+impl Signer {
+    fn new(secret: String, principal: Principal) -> Self {
+        Self {
+            secret,
+            principal,
+            expires_at: None,
+            derived: RwLock::new(Vec::with_capacity(DERIVED_KEPT)),
+        }
+    }
+
+    fn derived(&self, day: &str, region: &str, service: &'static str) -> Hmac<Sha256> {
+        let is_it = |derived: &&Derived| derived.service == service && derived.day == day;
+        if let Some(derived) = self.derived.read().iter().find(is_it) {
+            return derived.mac.clone();
+        }
+        let mac = derive(&self.secret, day, region, service);
+        let mut kept = self.derived.write();
+        if !kept.iter().any(|derived| is_it(&derived)) {
+            if kept.len() == DERIVED_KEPT {
+                kept.remove(0);
+            }
+            kept.push(Derived {
+                day: day.to_owned(),
+                service,
+                mac: mac.clone(),
+            });
+        }
+        mac
+    }
+}
+
+/// The signing key of a scope.
+pub(super) fn derive(secret: &str, day: &str, region: &str, service: &str) -> Hmac<Sha256> {
+    let mut key = keyed(format!("AWS4{secret}").as_bytes());
+    for part in [day, region, service, "aws4_request"] {
+        key.update(part.as_bytes());
+        key = keyed(&key.finalize().into_bytes());
+    }
+    key
+}
+
+fn keyed(key: &[u8]) -> Hmac<Sha256> {
+    Hmac::new_from_slice(key).expect("HMAC takes a key of any length")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sigv4::KnownKey;
+
+    #[test]
+    fn derived_keys_are_kept_but_not_without_end() {
+        let key = AccessKey {
+            id: "AK".into(),
+            secret: "secret".into(),
+        };
+        let nobody: KeyFinder = Arc::new(|_, _| None);
+        let ring = KeyRing::new("us-east-1".into(), "000000000000".into(), &[key], nobody);
+        let sign = |day: &str| ring.sign(("AK", None), day, "ecs", &[b"text"]).0;
+        let first = sign("20261101");
+        for day in 2..20 {
+            assert_ne!(sign(&format!("202611{day:02}")), first);
+        }
+        assert_eq!(sign("20261101"), first);
+        assert_eq!(ring.known["AK"].derived.read().len(), DERIVED_KEPT);
+    }
+
+    #[test]
+    fn a_key_that_is_found_signs_as_long_as_it_is_found_and_with_its_secret_of_now() {
+        let secret = Arc::new(RwLock::new(Some("one".to_owned())));
+        let held = Arc::clone(&secret);
+        let finder: KeyFinder = Arc::new(move |id, _| {
+            let secret = held.read().clone().filter(|_| id == "AKIA1")?;
+            Some(KnownKey {
+                secret,
+                begun_by: id.to_owned(),
+                arn: "arn:aws:iam::000000000000:user/ci".into(),
+                user_id: "AIDACI".into(),
+                expires_at: None,
+            })
+        });
+        let ring = KeyRing::new("us-east-1".into(), "000000000000".into(), &[], finder);
+        let sign = |id: &str| ring.sign((id, None), "20261101", "ecs", &[b"text"]);
+        let (first, principal) = sign("AKIA1");
+        let (principal, _) = principal.expect("it is found");
+        assert_eq!(principal.arn, "arn:aws:iam::000000000000:user/ci");
+        assert_eq!(sign("AKIA1").0, first);
+        assert_eq!(sign("AKIA2").1, None);
+        *secret.write() = Some("two".to_owned());
+        assert_ne!(sign("AKIA1").0, first);
+        *secret.write() = None;
+        assert_eq!(sign("AKIA1").1, None);
+        assert!(ring.found.read().is_empty());
+    }
+
+    #[test]
+    fn a_session_ends_with_the_key_that_it_was_begun_by() {
+        let is_there = Arc::new(RwLock::new(true));
+        let held = Arc::clone(&is_there);
+        let finder: KeyFinder = Arc::new(move |id, token| {
+            let is_known = token.is_some() || id == "AKIA1" && *held.read();
+            is_known.then(|| KnownKey {
+                secret: "s".to_owned(),
+                begun_by: "AKIA1".to_owned(),
+                arn: "arn:aws:sts::000000000000:assumed-role/deploy/ci".into(),
+                user_id: "AROA:ci".into(),
+                expires_at: None,
+            })
+        });
+        let ring = KeyRing::new("us-east-1".into(), "000000000000".into(), &[], finder);
+        let who = || {
+            let signed = ring.sign(("ASIA1", Some("t")), "20261101", "ecs", &[b"text"]);
+            signed.1.map(|(principal, _)| principal.access_key_id)
+        };
+        assert_eq!(who().as_deref(), Some("AKIA1"));
+        *is_there.write() = false;
+        assert_eq!(who(), None);
+    }
+}

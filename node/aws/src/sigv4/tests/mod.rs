@@ -1,0 +1,70 @@
+//! What a signature proves here, shown by three means: AWS's own signing test suite, another signer as an oracle, and one
+//! attack for each known way to get verification wrong.
+
+#![allow(clippy::unwrap_used)]
+
+mod attacks;
+mod oracle;
+mod signer;
+mod suite;
+
+use http::{HeaderValue, Request};
+
+use self::signer::{ACCOUNT, KEY, NOW, REGION, SECRET, Signer, call};
+use super::*;
+
+fn now() -> Timestamp {
+    Timestamp::from_second(NOW).unwrap()
+}
+
+fn verifier() -> Verifier {
+    let key = AccessKey {
+        id: KEY.into(),
+        secret: SECRET.into(),
+    };
+    Verifier::new(
+        REGION.into(),
+        ACCOUNT.into(),
+        &[key],
+        std::sync::Arc::new(|_, _| None),
+        ["ecs", "sts"],
+    )
+}
+
+fn verify(request: &Request<Vec<u8>>) -> Result<Verified, Exception> {
+    let (parts, body) = request.clone().into_parts();
+    verifier().verify(&Head::of(&parts), &body, now())
+}
+
+fn refusal(request: &Request<Vec<u8>>) -> (Kind, String) {
+    let exception = verify(request).unwrap_err();
+    (exception.kind(), exception.message().to_owned())
+}
+
+/// The same, signed as it should be.
+fn signed_call() -> Request<Vec<u8>> {
+    Signer::default().sign(call("ListClusters", "{}"))
+}
+
+/// Replaces text in the `Authorization` header.
+fn tampered(mut request: Request<Vec<u8>>, from: &str, to: &str) -> Request<Vec<u8>> {
+    let authorization = request.headers()["authorization"].to_str().unwrap();
+    assert!(
+        authorization.contains(from),
+        "{from} is not in {authorization}"
+    );
+    let authorization = HeaderValue::from_str(&authorization.replace(from, to)).unwrap();
+    request.headers_mut().insert("authorization", authorization);
+    request
+}
+
+#[test]
+fn a_signed_call_is_its_signers() {
+    let verified = verify(&signed_call()).unwrap();
+    assert_eq!(verified.service, "ecs");
+    assert_eq!(
+        verified.principal.arn,
+        "arn:aws:iam::123456789012:user/AKIDEXAMPLE"
+    );
+    assert_eq!(verified.principal.account, ACCOUNT);
+}

@@ -1,0 +1,309 @@
+//! Recently applied entries, with a few base states. Any state in between is rebuilt by replay, for point-in-time reads and `quorate why`.
+//!
+//! Each node keeps its own history in memory. It starts with what the node replayed from its log, and nothing depends on it.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use crate::{Entry, Millis, State, apply};
+
+/// Stretches of history, each with the state that it begins with. More would make looking back quicker, and each state of the past keeps what has
+/// been replaced since.
+const STRETCHES: usize = 4;
+/// What an entry takes besides its bytes.
+const ENTRY_OVERHEAD_BYTES: usize = 64;
+
+/// How far back history reaches: whichever ends first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HistoryLimits {
+    /// In time.
+    pub span: Duration,
+    /// In bytes of entries.
+    pub bytes: usize,
+}
+
+impl Default for HistoryLimits {
+    fn default() -> Self {
+        Self {
+            span: Duration::from_hours(24),
+            bytes: 32 << 20,
+        }
+    }
+}
+
+/// A moment in the life of the state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum At {
+    /// Behind the entry with this index, and all before it.
+    Index(u64),
+    /// Behind the last entry of this time, by the cluster's clock.
+    Time(Millis),
+}
+
+impl At {
+    /// Whether the moment is not before a state, or an entry, that has this index and time.
+    fn is_behind(self, index: u64, now: Millis) -> bool {
+        match self {
+            Self::Index(at) => index <= at,
+            Self::Time(at) => now <= at,
+        }
+    }
+}
+
+/// A moment that is not kept any more, or never was.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Gone {
+    /// Where history begins, if there is any.
+    pub first: Option<(u64, Millis)>,
+}
+
+/// What passed between two moments.
+pub struct Passage {
+    /// The state at the first.
+    pub before: State,
+    /// The entries from then until the second, with their indexes.
+    pub entries: Vec<(u64, Entry)>,
+}
+
+/// The newest history. Clones are the same.
+#[derive(Clone)]
+pub struct History {
+    limits: HistoryLimits,
+    ring: Arc<Mutex<VecDeque<Stretch>>>,
+}
+
+/// Entries in a row, and the state that the first of them found.
+struct Stretch {
+    before: State,
+    passed: Vec<Passed>,
+    bytes: usize,
+}
+
+#[derive(Clone)]
+struct Passed {
+    index: u64,
+    /// The time of the state behind it.
+    now: Millis,
+    /// Encoded: decoded, it is several times as large, and it is seldom asked for.
+    entry: Bytes,
+}
+
+impl Passed {
+    fn read(&self) -> Entry {
+        Entry::decode(&self.entry).expect("it was decoded before it was applied")
+    }
+}
+
+impl History {
+    /// With nothing in it.
+    pub fn new(limits: HistoryLimits) -> Self {
+        Self {
+            limits,
+            ring: Arc::default(),
+        }
+    }
+
+    /// Keeps an entry that is about to be applied to the state `before` it.
+    pub fn keep(&self, before: &State, index: u64, at: Millis, entry: &Bytes) {
+        let passed = Passed {
+            index,
+            now: before.now().max(at),
+            // It may be a small part of a large message, which would stay with it.
+            entry: Bytes::copy_from_slice(entry),
+        };
+        let mut gone = Vec::new();
+        let mut ring = self.ring.lock();
+        if ring
+            .back()
+            .is_none_or(|last| self.is_full(last, passed.now))
+        {
+            while self.is_too_long(&ring, passed.now)
+                && let Some(oldest) = ring.pop_front()
+            {
+                gone.push(oldest);
+            }
+            ring.push_back(Stretch {
+                before: before.clone(),
+                passed: Vec::new(),
+                bytes: 0,
+            });
+        }
+        let last = ring.back_mut().expect("it was just looked at or made");
+        last.bytes += passed.entry.len() + ENTRY_OVERHEAD_BYTES;
+        last.passed.push(passed);
+        drop(ring);
+        // What only the oldest state still held is freed now, while nobody waits for the lock.
+        drop(gone);
+    }
+
+    fn is_full(&self, last: &Stretch, now: Millis) -> bool {
+        last.bytes >= self.limits.bytes / STRETCHES
+            || now.since_ms(last.before.now()) >= self.span_ms() / STRETCHES as u64
+    }
+
+    /// Whether the oldest stretch has to make room for another.
+    fn is_too_long(&self, ring: &VecDeque<Stretch>, now: Millis) -> bool {
+        let bytes: usize = ring.iter().map(|one| one.bytes).sum();
+        let is_outlived = |next: &Stretch| now.since_ms(next.before.now()) >= self.span_ms();
+        bytes > self.limits.bytes - self.limits.bytes / STRETCHES
+            || ring.get(1).is_some_and(is_outlived)
+    }
+
+    fn span_ms(&self) -> u64 {
+        u64::try_from(self.limits.span.as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// The state came whole: how it came to be is not known here.
+    pub fn clear(&self) {
+        let gone = std::mem::take(&mut *self.ring.lock());
+        drop(gone);
+    }
+
+    /// The state at a moment. Costs applying what passed since the stretch began.
+    pub fn state(&self, at: At) -> Result<State, Gone> {
+        Ok(self.between(at, at)?.before)
+    }
+
+    /// The entry with this index, and the state that it found.
+    pub fn entry(&self, index: u64) -> Option<(State, Entry)> {
+        let before = At::Index(index.checked_sub(1)?);
+        let Passage { before, entries } = self.between(before, At::Index(index)).ok()?;
+        let (found, entry) = entries.into_iter().next()?;
+        (found == index).then_some((before, entry))
+    }
+
+    /// What passed between two moments.
+    pub fn between(&self, from: At, to: At) -> Result<Passage, Gone> {
+        let (mut before, passed) = self.entries_since_base(from, to)?;
+        let since = passed.partition_point(|one| from.is_behind(one.index, one.now));
+        for one in &passed[..since] {
+            apply(&mut before, one.index, &one.read());
+        }
+        let entries = passed[since..].iter().map(|one| (one.index, one.read()));
+        Ok(Passage {
+            before,
+            entries: entries.collect(),
+        })
+    }
+
+    /// The last state that was kept by `from`, and all that passed from there until `to`.
+    fn entries_since_base(&self, from: At, to: At) -> Result<(State, Vec<Passed>), Gone> {
+        let ring = self.ring.lock();
+        let begun = ring
+            .partition_point(|one| from.is_behind(one.before.applied_index(), one.before.now()));
+        let Some(first) = begun.checked_sub(1) else {
+            let first = ring.front().map(|one| &one.before);
+            return Err(Gone {
+                first: first.map(|state| (state.applied_index(), state.now())),
+            });
+        };
+        let passed = ring.range(first..).flat_map(|one| &one.passed);
+        let passed = passed.take_while(|one| to.is_behind(one.index, one.now));
+        Ok((ring[first].before.clone(), passed.cloned().collect()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use crate::documents::{Document, Tags};
+    use crate::ids::RequestId;
+    use crate::{Command, Item};
+
+    use super::*;
+
+    /// Applies entries at indexes 2, 4, 6 ..., each a second after the one before, and each making a cluster; gives every state.
+    fn lived(history: &History, count: u64) -> Vec<State> {
+        let mut state = State::default();
+        let mut states = vec![state.clone()];
+        for number in 1..=count {
+            let command = Command::CreateCluster {
+                name: format!("c{number}").parse().unwrap(),
+                tags: Tags::default(),
+                document: Document::default(),
+                capacity: Default::default(),
+            };
+            let entry = Entry {
+                at: Millis(number * 1000),
+                items: vec![Item {
+                    request: RequestId::from_u128(number.into()),
+                    command,
+                    by: None,
+                }],
+            };
+            history.keep(&state, 2 * number, entry.at, &entry.encode());
+            apply(&mut state, 2 * number, &entry);
+            states.push(state.clone());
+        }
+        states
+    }
+
+    #[test]
+    fn every_moment_is_as_it_was() {
+        // A stretch has a few entries, and nothing is forgotten.
+        let history = History::new(HistoryLimits {
+            span: Duration::from_secs(40),
+            bytes: 1 << 20,
+        });
+        let states = lived(&history, 30);
+        assert!(history.ring.lock().len() > 2);
+        for (number, state) in states.iter().enumerate().skip(1) {
+            let number = number as u64;
+            for at in [
+                At::Index(2 * number),
+                At::Index(2 * number + 1),
+                At::Time(Millis(number * 1000)),
+                At::Time(Millis(number * 1000 + 999)),
+            ] {
+                assert_eq!(&history.state(at).unwrap(), state, "{at:?}");
+            }
+            let (before, entry) = history.entry(2 * number).unwrap();
+            assert_eq!(
+                (&before, entry.at),
+                (&states[number as usize - 1], Millis(number * 1000))
+            );
+            assert!(history.entry(2 * number + 1).is_none());
+        }
+        let passage = history
+            .between(At::Index(10), At::Time(Millis(25_000)))
+            .unwrap();
+        assert_eq!(passage.before, states[5]);
+        let indexes: Vec<u64> = passage.entries.iter().map(|(index, _)| *index).collect();
+        assert_eq!(
+            indexes,
+            (6..=25).map(|number| 2 * number).collect::<Vec<_>>()
+        );
+    }
+
+    #[test]
+    fn what_is_too_old_or_too_much_is_forgotten() {
+        for (span, bytes) in [
+            (Duration::from_secs(40), 1 << 20),
+            (Duration::from_hours(1), 8 << 10),
+        ] {
+            let history = History::new(HistoryLimits { span, bytes });
+            let states = lived(&history, 500);
+            let Err(Gone {
+                first: Some((index, now)),
+            }) = history.state(At::Index(2))
+            else {
+                panic!("500 seconds ago is kept")
+            };
+            assert!(now >= Millis(400_000), "{now:?}");
+            assert_eq!(
+                history.state(At::Index(index)).unwrap(),
+                states[index as usize / 2]
+            );
+            assert!(history.ring.lock().len() <= STRETCHES + 2);
+            history.clear();
+            assert_eq!(
+                history.state(At::Index(1000)).unwrap_err(),
+                Gone { first: None }
+            );
+        }
+    }
+}

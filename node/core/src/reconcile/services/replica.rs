@@ -1,0 +1,203 @@
+//! A REPLICA service, or a task set: as many tasks as its author wants.
+//!
+//! Replacements are started before anything is stopped, as far as the maximum and the instances allow. What is to be replaced is
+//! stopped when a healthy replacement is there; before that only to make room, and then never below the minimum.
+
+use super::order;
+use super::plan::Plan;
+use super::view::{Member, ServiceView, Standing};
+use super::{balance, launch, throttle, words};
+use crate::mint::Mint;
+use crate::state::{Deployment, Task, Topic};
+use crate::time::Millis;
+
+pub(super) fn moves(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut Mint) {
+    let staying = service_view.staying().count() as u64;
+    let missing = service_view.desired.saturating_sub(staying);
+    let started = start(service_view, plan, missing, mint);
+    // What the step had no place for is not short of room, nor is what no room would help.
+    let is_short = !plan.has_more && !plan.is_unplaceable;
+    let short = if is_short { missing - started } else { 0 };
+    let surplus = staying.saturating_sub(service_view.desired);
+    let mut healthy = service_view.healthy_count();
+    let surplus = balance::go_on(service_view, plan, surplus, &mut healthy);
+    let too_many = order::first(service_view, service_view.staying(), surplus);
+    stop(service_view, plan, too_many, &mut healthy);
+    replace(service_view, plan, short, &mut healthy, |_| false);
+    tell_if_blocked(service_view, plan, short, surplus);
+    plan.look_at(service_view.next_turn());
+    balance::begin(service_view, plan, mint);
+}
+
+/// Starts as many of `missing` tasks as may be started and can be placed.
+fn start(service_view: &ServiceView<'_>, plan: &mut Plan, missing: u64, mint: &mut Mint) -> u64 {
+    let Some(deployment) = service_view.starter() else {
+        return 0;
+    };
+    let running_max = service_view.running_max();
+    let room = running_max.saturating_sub(service_view.members.len() as u64);
+    let wanted = missing.min(room);
+    plan.unplaced.count = wanted;
+    if wanted == 0 || is_throttled(service_view, plan, deployment) {
+        return 0;
+    }
+    let count = usize::try_from(wanted).unwrap_or(usize::MAX);
+    let room = plan.room().min(launch::step_max(service_view, deployment));
+    if count > room {
+        plan.has_more = true;
+    }
+    let placed = launch::place_anywhere(service_view, plan, deployment, (count, room), mint);
+    if placed < count.min(room) {
+        plan.has_more = false;
+    }
+    plan.unplaced.count -= placed as u64;
+    placed as u64
+}
+
+/// Whether tasks failed lately, so that the next have to wait; told if it goes on.
+pub(super) fn is_throttled(
+    service_view: &ServiceView<'_>,
+    plan: &mut Plan,
+    deployment: &Deployment,
+) -> bool {
+    let desired = service_view.desired;
+    if throttle::is_impaired(deployment, desired) {
+        plan.say_about(
+            service_view,
+            Topic::StartImpaired,
+            words::impaired(service_view),
+        );
+    }
+    let at = gap_end(service_view, deployment);
+    plan.look_at(at);
+    at.is_some()
+}
+
+/// Stops those of `members` whose end the minimum allows.
+pub(super) fn stop(
+    service_view: &ServiceView<'_>,
+    plan: &mut Plan,
+    members: Vec<&Member<'_>>,
+    healthy: &mut u64,
+) {
+    let min = service_view.healthy_min();
+    for member in members {
+        let is_allowed = !member.is_healthy || *healthy > min;
+        if is_allowed && plan.stop(service_view, member) {
+            *healthy -= u64::from(member.is_healthy);
+        }
+    }
+}
+
+/// Stops what is to be replaced: at once what does not run yet, the rest as its replacements become healthy, or to make room for
+/// `short` tasks that could not be started. What `stays` says stays for now.
+pub(super) fn replace(
+    service_view: &ServiceView<'_>,
+    plan: &mut Plan,
+    short: u64,
+    healthy: &mut u64,
+    stays: impl Fn(&Task) -> bool,
+) {
+    let leaving = || service_view.leaving().filter(|one| !stays(one.task));
+    let waiting = leaving().filter(|one| !one.is_running() && one.standing != Standing::Unhealthy);
+    stop(
+        service_view,
+        plan,
+        order::first(service_view, waiting, u64::MAX),
+        healthy,
+    );
+    let running = || leaving().filter(|one| one.is_running());
+    let replaced = service_view.staying().filter(|one| one.is_healthy).count() as u64;
+    let kept = service_view.desired.saturating_sub(replaced);
+    let spare = (running().count() as u64).saturating_sub(kept);
+    stop(
+        service_view,
+        plan,
+        order::first(service_view, running(), spare),
+        healthy,
+    );
+    let Some(starter) = service_view.starter() else {
+        return;
+    };
+    // Making room for tasks that may not be started yet would only take some away.
+    let gap_end = gap_end(service_view, starter);
+    if short > 0 {
+        plan.look_at(gap_end);
+    }
+    if gap_end.is_none() {
+        let freed = service_view.ending_count() + plan.stop.len() as u64;
+        let more = running().filter(|one| !plan.is_stopping(&one.task.id));
+        let mut more = order::first(service_view, more, short.saturating_sub(freed));
+        let mut sick_left = sick_spare(service_view, plan, *healthy);
+        more.retain(|one| {
+            let is_sick = one.standing == Standing::Unhealthy;
+            let goes = !is_sick || sick_left > 0;
+            sick_left = sick_left.saturating_sub(u64::from(is_sick));
+            goes
+        });
+        stop(service_view, plan, more, healthy);
+    }
+}
+
+/// How many tasks that fail their checks may be stopped before their replacements are there. Where all fail at once, it may be for
+/// something that none can help, and they still serve: so here they count towards the minimum, but one at a time may always go (ECS).
+fn sick_spare(service_view: &ServiceView<'_>, plan: &Plan, healthy: u64) -> u64 {
+    let sick = service_view
+        .members
+        .iter()
+        .filter(|one| one.standing == Standing::Unhealthy && !plan.is_stopping(&one.task.id));
+    let serving = healthy + sick.count() as u64;
+    let is_one_under_way = service_view.ending_count() > 0
+        || !plan.stop.is_empty()
+        || !plan.start.is_empty()
+        || service_view.staying().any(|one| !one.is_healthy);
+    let spare = serving.saturating_sub(service_view.healthy_min());
+    spare.max(u64::from(!is_one_under_way))
+}
+
+/// Until when the deployment's next tasks have to wait, because others failed.
+fn gap_end(service_view: &ServiceView<'_>, deployment: &Deployment) -> Option<Millis> {
+    throttle::may_start_at(deployment, service_view.desired).filter(|at| *at > service_view.now)
+}
+
+/// Says so when tasks should move and none can, or when some are missing and none will be started.
+pub(super) fn tell_if_blocked(
+    service_view: &ServiceView<'_>,
+    plan: &mut Plan,
+    short: u64,
+    surplus: u64,
+) {
+    let leaving = service_view.leaving().count() as u64;
+    let in_the_way = service_view
+        .members
+        .iter()
+        .filter(|one| one.is_leaving() || surplus > 0);
+    let until = in_the_way
+        .filter(|one| one.is_protected)
+        .filter_map(|one| one.task.protected_until)
+        .min();
+    plan.look_at(until);
+    if let Some(failed) = service_view.failed().filter(|_| service_view.lacks_tasks()) {
+        plan.say_about(
+            service_view,
+            Topic::Blocked,
+            words::given_up(service_view, failed.id),
+        );
+        return;
+    }
+    let moves = !plan.start.is_empty() || !plan.stop.is_empty() || service_view.ending_count() > 0;
+    let is_told = plan.wants_room || plan.is_unplaceable;
+    let has_hope = is_told || service_view.staying().any(|one| !one.is_healthy);
+    let starter = service_view.starter();
+    let may_start = starter.is_some_and(|one| gap_end(service_view, one).is_none());
+    let is_going = service_view.current().is_some_and(Deployment::is_draining);
+    if moves || has_hope || !(may_start || is_going) || short + leaving + surplus == 0 {
+        return;
+    }
+    let message = if until.is_some() {
+        words::protected(service_view)
+    } else {
+        words::blocked(service_view)
+    };
+    plan.say_about(service_view, Topic::Blocked, message);
+}

@@ -1,0 +1,266 @@
+//! What services say, in ECS's words: deploy tools read them.
+
+use std::collections::BTreeSet;
+
+use super::launch::closeness;
+use super::plan::Plan;
+use super::view::{Member, ServiceView, Standing};
+use crate::documents::Controller;
+use crate::ids::{DeploymentId, TaskId};
+use crate::placement::{Refusal, Refused, RuleError};
+use crate::state::Membership;
+
+/// Ends messages about placement, as in ECS.
+const MORE: &str =
+    "For more information, see the Troubleshooting section of the Amazon ECS Developer Guide.";
+
+fn of(service_view: &ServiceView<'_>, text: impl AsRef<str>) -> String {
+    let (name, text) = (&service_view.service.key.name, text.as_ref());
+    match service_view.set {
+        Some(id) => format!("(service {name}, taskSet {id}) {text}"),
+        None => format!("(service {name}) {text}"),
+    }
+}
+
+/// What a step starts and stops.
+pub(super) fn moves(service_view: &ServiceView<'_>, plan: &mut Plan) {
+    let sick: Vec<TaskId> = plan
+        .stop
+        .iter()
+        .filter(|stop| stop.is_failure)
+        .map(|stop| stop.task)
+        .collect();
+    for task in sick {
+        let text = format!("(task {task}) failed container health checks.");
+        plan.say(of(service_view, text));
+    }
+    not_applied(service_view, plan);
+    let started: Vec<TaskId> = plan.start.iter().map(|start| start.task.id).collect();
+    if !started.is_empty() {
+        let text = format!("has started {} tasks: {}.", started.len(), list(&started));
+        plan.say(of(service_view, text));
+    }
+    let stopped: Vec<TaskId> = plan.stop.iter().map(|stop| stop.task).collect();
+    if !stopped.is_empty() {
+        let text = format!(
+            "has stopped {} running tasks: {}.",
+            stopped.len(),
+            list(&stopped)
+        );
+        plan.say(of(service_view, text));
+    }
+}
+
+fn list(tasks: &[TaskId]) -> String {
+    let each: Vec<String> = tasks.iter().map(|task| format!("(task {task})")).collect();
+    each.join(" ")
+}
+
+/// stoppedReason of a task that its service stops.
+pub(super) fn stop_reason(service_view: &ServiceView<'_>, member: &Member<'_>) -> String {
+    match member.standing {
+        Standing::Unhealthy => "Task failed container health checks".to_owned(),
+        Standing::Draining => "Service scheduler: container instance is DRAINING".to_owned(),
+        Standing::Staying | Standing::Outdated | Standing::Ending => {
+            scaled(service_view, member.task.service.as_ref())
+        }
+    }
+}
+
+/// The same of one that is not wanted any more.
+pub(super) fn scaled(service_view: &ServiceView<'_>, member: Option<&Membership>) -> String {
+    let by = match service_view.service.spec.controller {
+        Controller::Ecs => service_view
+            .service
+            .primary()
+            .map(|one| ("deployment", one.id)),
+        Controller::External => member.map(|of| ("taskSet", of.deployment)),
+    };
+    match by {
+        Some((kind, id)) => format!("Scaling activity initiated by ({kind} {id})"),
+        None => "Scaling activity initiated by the service scheduler".to_owned(),
+    }
+}
+
+/// The same of one that is stopped because another of the service's tasks was started where it is better placed.
+pub(super) fn moved(service_view: &ServiceView<'_>) -> String {
+    match service_view.service.primary() {
+        Some(primary) => format!(
+            "Rebalancing activity initiated by (deployment {})",
+            primary.id
+        ),
+        None => "Rebalancing activity initiated by the service scheduler".to_owned(),
+    }
+}
+
+pub(super) fn rebalancing(service_view: &ServiceView<'_>) -> String {
+    let text =
+        "has started rebalancing its tasks across Availability Zones and container instances.";
+    of(service_view, text)
+}
+
+pub(super) fn rebalanced(service_view: &ServiceView<'_>) -> String {
+    let text =
+        "has completed rebalancing its tasks across Availability Zones and container instances.";
+    of(service_view, text)
+}
+
+pub(super) fn steady(service_view: &ServiceView<'_>) -> String {
+    of(service_view, "has reached a steady state.")
+}
+
+pub(super) fn completed(service_view: &ServiceView<'_>, id: DeploymentId) -> String {
+    of(
+        service_view,
+        format!("(deployment {id}) deployment completed."),
+    )
+}
+
+pub(super) fn tripped(service_view: &ServiceView<'_>, id: DeploymentId) -> String {
+    let text = format!("(deployment {id}) deployment failed: tasks failed to start.");
+    of(service_view, text)
+}
+
+pub(super) fn stopped_by_caller(service_view: &ServiceView<'_>, id: DeploymentId) -> String {
+    let text = format!("(deployment {id}) deployment failed: stopped by StopServiceDeployment.");
+    of(service_view, text)
+}
+
+pub(super) fn held(service_view: &ServiceView<'_>, id: DeploymentId) -> String {
+    let text = format!("(deployment {id}) deployment failed: a lifecycle hook was not continued.");
+    of(service_view, text)
+}
+
+pub(super) fn rolling_back(service_view: &ServiceView<'_>, to: DeploymentId) -> String {
+    of(service_view, format!("rolling back to deployment {to}."))
+}
+
+pub(super) fn impaired(service_view: &ServiceView<'_>) -> String {
+    of(
+        service_view,
+        "is unable to consistently start tasks successfully.",
+    )
+}
+
+pub(super) fn blocked(service_view: &ServiceView<'_>) -> String {
+    of(
+        service_view,
+        "was unable to stop or start tasks during a deployment because of the service deployment configuration. \
+         Update the minimumHealthyPercent or maximumPercent value and try again.",
+    )
+}
+
+pub(super) fn given_up(service_view: &ServiceView<'_>, id: DeploymentId) -> String {
+    let text = format!(
+        "was unable to start tasks because (deployment {id}) failed. Start a new deployment of the service and try again."
+    );
+    of(service_view, text)
+}
+
+pub(super) fn protected(service_view: &ServiceView<'_>) -> String {
+    let count = service_view
+        .members
+        .iter()
+        .filter(|one| one.is_protected)
+        .count();
+    of(
+        service_view,
+        format!("was unable to scale in due to (reason {count} tasks under protection)"),
+    )
+}
+
+/// Why a task was not placed: no instances at all, or what is in the way on the one that came closest.
+pub(super) fn not_placed(service_view: &ServiceView<'_>, refused: &[Refused]) -> String {
+    if let Some(message) = waits_for_volume(service_view, refused) {
+        return message;
+    }
+    let head =
+        "was unable to place a task because no container instance met all of its requirements.";
+    // Of those that came equally far, the lowest id.
+    let closest = refused.iter().rev().max_by_key(|one| closeness(&one.why));
+    let why = match closest {
+        None => "Reason: No Container Instances were found in your cluster.".to_owned(),
+        Some(one) => format!(
+            "The closest matching (container-instance {}) {}",
+            one.instance,
+            in_the_way(&one.why)
+        ),
+    };
+    of(service_view, format!("{head} {why} {MORE}"))
+}
+
+/// For a service whose sticky volume is tied: the instance that holds it, and why that one takes no task.
+fn waits_for_volume(service_view: &ServiceView<'_>, refused: &[Refused]) -> Option<String> {
+    let definition = service_view
+        .state
+        .definition(&service_view.lead?.definition)?;
+    let mut volumes = definition.spec.sticky_volumes.iter();
+    let cluster = &service_view.service.key.cluster;
+    let (name, holder) = volumes
+        .find_map(|name| Some((name, service_view.state.volume_holder(cluster, name)?.id)))?;
+    let why = match refused
+        .iter()
+        .find(|one| one.instance == holder)
+        .map(|one| &one.why)
+    {
+        None => "is deregistered.".to_owned(),
+        Some(Refusal::NotActive) => "is draining.".to_owned(),
+        Some(Refusal::AgentDisconnected) => "is disconnected.".to_owned(),
+        Some(other) => in_the_way(other),
+    };
+    let text = format!(
+        "is waiting for (container-instance {holder}), which holds the sticky volume {name} and {why} \
+         To start elsewhere with an empty volume, run: quorate volume release {name}"
+    );
+    Some(of(service_view, text))
+}
+
+/// Reports once which members of a definition are not applied where a task starts.
+fn not_applied(service_view: &ServiceView<'_>, plan: &mut Plan) {
+    let messages = plan.start.iter().filter_map(|start| {
+        let definition = service_view.state.definition(&start.task.definition)?;
+        let instance = service_view.state.instance(&start.task.instance)?;
+        let members = definition
+            .features()
+            .not_applied(|name| instance.attribute(name).is_some());
+        let text = || {
+            format!(
+                "(task definition {}) runs without: {}.",
+                definition.id,
+                members.join(", ")
+            )
+        };
+        (!members.is_empty()).then(|| of(service_view, text()))
+    });
+    for message in messages.collect::<BTreeSet<_>>() {
+        let mut events = service_view.state.events_of(&service_view.service.key);
+        if !events.any(|event| event.message == message) {
+            plan.say(message);
+        }
+    }
+}
+
+/// Rules that were taken when they were written, and that this version cannot read.
+pub(super) fn unreadable(service_view: &ServiceView<'_>, why: &RuleError) -> String {
+    let head = "was unable to place a task because its placement rules can not be read:";
+    of(service_view, format!("{head} {why}"))
+}
+
+fn in_the_way(why: &Refusal) -> String {
+    match why {
+        Refusal::Cpu => "has insufficient CPU units available.".to_owned(),
+        Refusal::Memory | Refusal::Overcommitted => "has insufficient memory available.".to_owned(),
+        Refusal::Ports(_) | Refusal::PortTaken(_) => {
+            "is already using a port required by your task.".to_owned()
+        }
+        Refusal::Attribute(_) => "is missing an attribute required by your task.".to_owned(),
+        Refusal::Capacity(_)
+        | Refusal::NotActive
+        | Refusal::AgentDisconnected
+        | Refusal::RuntimeDown
+        | Refusal::Volume(..)
+        | Refusal::Gpu
+        | Refusal::MemberOf(_)
+        | Refusal::DistinctInstance => format!("encountered error \"{why}\"."),
+    }
+}

@@ -1,0 +1,31 @@
+//! The one place that draws entropy.
+
+use quorate_core::Mint;
+use rand::rngs::StdRng;
+use rand::{Rng as _, RngCore as _, SeedableRng as _};
+
+/// A mint with a seed that nobody can guess.
+#[must_use]
+pub fn mint() -> Mint {
+    Mint::new(StdRng::from_os_rng().random())
+}
+
+/// A number that nobody can guess.
+#[must_use]
+pub fn number() -> u128 {
+    StdRng::from_os_rng().random()
+}
+
+/// Bytes that nobody can guess.
+#[must_use]
+pub fn bytes<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    StdRng::from_os_rng().fill_bytes(&mut bytes);
+    bytes
+}
+
+/// A source of random numbers for jitter and the like.
+#[must_use]
+pub fn source() -> StdRng {
+    StdRng::from_os_rng()
+}

@@ -1,0 +1,245 @@
+//! Recent events of the entries that this node applied, kept so that a watcher can start late or resume.
+//!
+//! Kept in memory on every node; a node that was started anew has what it took from its log. A point is a place in the log, so it means
+//! the same on all nodes, whoever leads.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use quorate_core::events::{Event, Point};
+use tokio::sync::watch;
+
+/// Events that are kept of the last ten minutes: a reader that was cut off is back by then. Most take a few hundred bytes that the state does not have
+/// any more.
+const KEPT_MAX: usize = 10_000;
+const KEPT_FOR_MS: u64 = 10 * 60 * 1000;
+/// Events that are kept however old they are.
+const KEPT_ALWAYS: usize = 1_000;
+/// What a reader is given at once.
+const BATCH: usize = 256;
+
+/// An event and its place.
+#[derive(Debug, PartialEq)]
+pub struct SequencedEvent {
+    /// Its cursor.
+    pub point: Point,
+    /// What happened.
+    pub event: Event,
+}
+
+/// What lies behind a point.
+#[derive(Debug, PartialEq)]
+pub struct EventBatch {
+    /// Events, some of them if there are many.
+    pub told: Vec<Arc<SequencedEvent>>,
+    /// The cursor after these, and after later entries without events.
+    pub next: Point,
+}
+
+/// Events behind a point are no longer kept here, or never were.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Gap {
+    /// From here on all are kept.
+    pub kept: Point,
+}
+
+/// The newest events. Clones are the same.
+#[derive(Clone)]
+pub struct Events {
+    ring: Arc<Mutex<Ring>>,
+    /// The end of what was told.
+    end: watch::Sender<Point>,
+}
+
+struct Ring {
+    told: VecDeque<Arc<SequencedEvent>>,
+    /// All that was told behind it is kept.
+    kept: Point,
+}
+
+impl Ring {
+    fn has_too_many(&self) -> bool {
+        let (Some(oldest), Some(newest)) = (self.told.front(), self.told.back()) else {
+            return false;
+        };
+        let age_ms = newest.event.at.since_ms(oldest.event.at);
+        self.told.len() > KEPT_MAX || self.told.len() > KEPT_ALWAYS && age_ms > KEPT_FOR_MS
+    }
+}
+
+impl Events {
+    /// Empty, with its cursor after the entry at `index`.
+    pub(crate) fn starting_after(index: u64) -> Self {
+        let kept = Point::behind(index);
+        Self {
+            ring: Arc::new(Mutex::new(Ring {
+                told: VecDeque::new(),
+                kept,
+            })),
+            end: watch::Sender::new(kept),
+        }
+    }
+
+    /// Gives the events of one entry their cursors.
+    pub(crate) fn number(
+        index: u64,
+        events: Vec<Event>,
+    ) -> impl Iterator<Item = Arc<SequencedEvent>> {
+        (1..).zip(events).map(move |(place, event)| {
+            let point = Point { index, place };
+            Arc::new(SequencedEvent { point, event })
+        })
+    }
+
+    /// Adds the events of the entries up to `index`.
+    pub(crate) fn publish(&self, told: Vec<Arc<SequencedEvent>>, index: u64) {
+        let mut gone = Vec::new();
+        let mut ring = self.ring.lock();
+        ring.told.extend(told);
+        while ring.has_too_many()
+            && let Some(oldest) = ring.told.pop_front()
+        {
+            ring.kept = oldest.point;
+            gone.push(oldest);
+        }
+        drop(ring);
+        // Freed while nobody waits for the lock.
+        drop(gone);
+        self.end.send_replace(Point::behind(index));
+    }
+
+    /// A snapshot up to `index` was installed; the events of its entries are unknown here.
+    pub(crate) fn skip_to(&self, index: u64) {
+        let mut ring = self.ring.lock();
+        ring.told.clear();
+        ring.kept = Point::behind(index);
+        drop(ring);
+        self.end.send_replace(Point::behind(index));
+    }
+
+    /// The cursor after the newest event. It changes when there are more.
+    pub fn end(&self) -> watch::Receiver<Point> {
+        self.end.subscribe()
+    }
+
+    /// The cursor before the oldest retained event.
+    pub fn kept(&self) -> Point {
+        self.ring.lock().kept
+    }
+
+    /// The events after `point`.
+    pub fn after(&self, point: Point) -> Result<EventBatch, Gap> {
+        // Before the ring: what is told meanwhile is found the next time.
+        let end = *self.end.borrow();
+        let ring = self.ring.lock();
+        if point < ring.kept {
+            return Err(Gap { kept: ring.kept });
+        }
+        let first = ring.told.partition_point(|told| told.point <= point);
+        let told: Vec<Arc<SequencedEvent>> =
+            ring.told.range(first..).take(BATCH).cloned().collect();
+        let next = match told.last() {
+            Some(last) if told.len() == BATCH => last.point,
+            Some(last) => end.max(last.point),
+            None => end.max(point),
+        };
+        Ok(EventBatch { told, next })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use quorate_core::Millis;
+    use quorate_core::events::{Action, ServiceAction, What};
+    use quorate_core::ids::ServiceKey;
+
+    use super::*;
+
+    fn events(at: Millis, count: usize) -> Vec<Event> {
+        let action = ServiceAction {
+            service: ServiceKey {
+                cluster: "c".parse().unwrap(),
+                name: "s".parse().unwrap(),
+            },
+            action: Action::SteadyState,
+            set: None,
+            reason: String::new(),
+        };
+        let event = Event {
+            at,
+            what: What::Service(action),
+        };
+        vec![event; count]
+    }
+
+    fn publish(kept: &Events, index: u64, count: usize) {
+        kept.publish(
+            Events::number(index, events(Millis(1), count)).collect(),
+            index,
+        );
+    }
+
+    /// All places behind a point, batch by batch, and where to go on.
+    fn read(kept: &Events, mut point: Point) -> (Vec<Point>, Point) {
+        let mut places = Vec::new();
+        loop {
+            let starting_after = kept.after(point).unwrap();
+            places.extend(starting_after.told.iter().map(|told| told.point));
+            if starting_after.next == point {
+                return (places, point);
+            }
+            point = starting_after.next;
+        }
+    }
+
+    #[test]
+    fn a_reader_goes_on_where_it_was() {
+        let kept = Events::starting_after(4);
+        publish(&kept, 5, 3);
+        publish(&kept, 6, 0);
+        publish(&kept, 7, BATCH + 1);
+        let (whole, end) = read(&kept, Point::behind(4));
+        assert_eq!((whole.len(), end), (BATCH + 4, Point::behind(7)));
+        for (at, point) in whole.iter().enumerate() {
+            assert_eq!(read(&kept, *point).0, whole[at + 1..]);
+        }
+    }
+
+    #[test]
+    fn what_is_no_longer_kept_is_refused() {
+        let kept = Events::starting_after(0);
+        publish(&kept, 1, 2);
+        publish(&kept, 2, KEPT_MAX - 1);
+        let first = Point { index: 1, place: 1 };
+        assert_eq!(kept.after(Point::behind(0)), Err(Gap { kept: first }));
+        assert_eq!(read(&kept, first).0.len(), KEPT_MAX);
+        kept.skip_to(9);
+        assert_eq!(
+            kept.after(Point { index: 9, place: 1 }),
+            Err(Gap {
+                kept: Point::behind(9)
+            })
+        );
+        assert_eq!(read(&kept, Point::behind(9)).0, []);
+    }
+
+    #[test]
+    fn a_quiet_cluster_keeps_old_events_and_not_all_of_them() {
+        let kept = Events::starting_after(0);
+        publish(&kept, 1, KEPT_ALWAYS + 5);
+        let late = events(Millis(2 + KEPT_FOR_MS), 1);
+        kept.publish(Events::number(2, late).collect(), 2);
+        assert_eq!(read(&kept, kept.kept()).0.len(), KEPT_ALWAYS);
+    }
+
+    #[test]
+    fn a_reader_ahead_of_this_node_waits() {
+        let kept = Events::starting_after(0);
+        let ahead = Point { index: 5, place: 2 };
+        assert_eq!(kept.after(ahead).unwrap().next, ahead);
+        publish(&kept, 5, 3);
+        assert_eq!(read(&kept, ahead).0, [Point { index: 5, place: 3 }]);
+    }
+}

@@ -1,0 +1,64 @@
+//! Raft consensus and its storage. This is the only crate that uses openraft and sled.
+//!
+//! [`start`] opens a node's data directory and joins its cluster. Commands go in through [`Consensus`] and come out committed and applied.
+//!
+//! | Module | Content |
+//! | --- | --- |
+//! | `storage` | The log, snapshots and the guard file |
+//! | `transport` | gRPC between nodes |
+//! | `membership` | Joining, leaving, and who may vote or lead |
+//! | `recovery` | Backups, and forcing a new cluster |
+
+pub mod clock;
+pub mod entropy;
+pub mod files;
+
+mod barrier;
+mod config;
+mod convert;
+mod digests;
+mod events;
+mod gauges;
+mod leadership;
+mod liveness;
+mod membership;
+mod node;
+mod proposals;
+mod read_index;
+mod recovery;
+mod start;
+mod state_machine;
+mod status;
+mod storage;
+mod submit;
+#[cfg(test)]
+mod tests;
+mod threads;
+mod tick;
+mod time;
+mod transport;
+mod types;
+
+pub use barrier::BarrierError;
+pub use config::ConsensusConfig;
+pub use events::{EventBatch, Events, Gap, SequencedEvent};
+pub use leadership::{Leadership, StopReason};
+pub use membership::Member;
+pub use membership::arrival::Arrival;
+pub use membership::quorum::Leaderless;
+pub use node::Consensus;
+pub use proposals::{ProposeError, Proposed};
+pub use recovery::backup::{
+    About, Backup, BackupError, check as check_backup, read as read_backup,
+};
+pub use recovery::new_cluster::{Beginning, NewClusterError, force_new_cluster};
+pub use recovery::offline::{Contents, InspectError, OfflineStore, inspect};
+pub use start::{StartError, start};
+pub use state_machine::ChangeSet;
+pub use status::{Status, is_quorum};
+pub use storage::engine::{EngineError, EngineKind, UnknownEngine};
+pub use storage::guard::Loss;
+pub use storage::log_store::{StoreError, StoreIdentity, identity};
+pub use storage::snapshot::LogLimits;
+pub use threads::Threads;
+pub use transport::{Connect, Handshake, RaftService, Wire, WireVersions, other_realm, say_realm};

@@ -1,0 +1,428 @@
+//! Whether this node may vote with the disk it has.
+//!
+//! A node whose disk is empty may be new, or may have lost what it promised: then a second vote in one term, or a forgotten entry, could undo
+//! what was acknowledged. The cluster's state knows every node with the id of its store, so a node with an empty disk asks before it takes part.
+//! It needs answers of so many others that at least one of them has seen whatever a majority with this node could have committed.
+//!
+//! A disk that is not empty may be an older copy of itself, guard and all. That only others can know, and they do (`witness`). Such a node asks
+//! too, but waits for nobody: a cluster must come up again with a bare majority. Who is late is asked again until all have answered, and may
+//! still refuse.
+//!
+//! A leader's record of what a follower acknowledged is exact, so it is asked for that, too, however late it answers.
+//!
+//! What this leaves open: what was lost within about a second of its being promised, where the leader of that second is gone as well. Then two nodes
+//! have failed, and of three nobody is left who could know. If that leader's disk comes back, it stops and keeps what the others lack (`wire/overruled`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_core::command::NodeRejection;
+use quorate_core::ids::{NodeId, RequestId, StoreId};
+use quorate_core::{ArnScope, Command, Item, Rejection, State, StateVersion};
+use quorate_proto::peer;
+use tokio::time::{Instant, sleep};
+use tonic::Status;
+
+use super::Member;
+use super::watermarks::{Kept, PeerWatermarks};
+use crate::leadership::StopReason;
+use crate::node::Shared;
+use crate::state_machine::View;
+use crate::submit::Submitter;
+use crate::transport::{Calls, difference};
+
+/// How long one answer may take.
+const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
+/// How long a node may take to say that it runs where it was: less than its twin waits for an answer.
+const TWIN_PATIENCE: Duration = Duration::from_millis(500);
+/// Pause before those who have not answered are asked again: peers start at their own pace.
+const ASK_AGAIN: Duration = Duration::from_millis(200);
+/// How long one try to make this node known may take.
+const RECORD_PATIENCE: Duration = Duration::from_secs(10);
+/// Pause before the next.
+const RECORD_AGAIN: Duration = Duration::from_millis(500);
+
+/// Closed until this node may take part; nothing of Raft passes before. Clones share it.
+#[derive(Clone, Default)]
+pub(crate) struct Gate(Arc<AtomicBool>);
+
+impl Gate {
+    /// Lets Raft pass from now on.
+    pub(crate) fn open(&self) {
+        self.0.store(true, Ordering::Release);
+    }
+
+    /// Refuses while closed; the caller tries again.
+    pub(crate) fn check(&self) -> Result<(), Status> {
+        if self.0.load(Ordering::Acquire) {
+            Ok(())
+        } else {
+            Err(Status::unavailable("this node has not been admitted yet"))
+        }
+    }
+}
+
+/// How this node found the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Found {
+    /// Nobody who answered has begun.
+    New,
+    /// The cluster is there, and will bring this node up.
+    Begun,
+}
+
+/// What a node that starts says of itself.
+#[derive(Clone, Copy)]
+pub(crate) struct Asker {
+    pub(crate) node: NodeId,
+    pub(crate) store: StoreId,
+    /// What its disk held before anybody could add to it.
+    pub(crate) found: Kept,
+}
+
+/// The questions of a node that starts, and who has answered them.
+pub(crate) struct Asking<'a> {
+    calls: &'a Calls,
+    witness: &'a PeerWatermarks,
+    found: Kept,
+    store: StoreId,
+    others: Vec<Member>,
+    answers: BTreeMap<NodeId, peer::AdmitReply>,
+}
+
+impl<'a> Asking<'a> {
+    /// Nobody has answered yet.
+    pub(crate) fn of(shared: &'a Shared, found: Kept, others: Vec<Member>) -> Self {
+        Self {
+            calls: &shared.submitter.calls,
+            witness: &shared.witness,
+            found,
+            store: shared.store_id,
+            others,
+            answers: BTreeMap::new(),
+        }
+    }
+
+    /// For a disk that is not empty: whether it was refused before, because it held less.
+    pub(crate) fn check_remembered(&self) -> Result<(), StopReason> {
+        let known = self.witness.of(NodeId(self.calls.from.node));
+        known.map_or(Ok(()), |known| self.check_held(&self.found, &known))
+    }
+
+    /// What this disk lacks is noted on it: who refused it need not be there when somebody wants to go on with it.
+    async fn remember(&self, held: Option<u64>) {
+        if held.is_some() {
+            let me = NodeId(self.calls.from.node);
+            self.witness.take_in(me, holding(held));
+            self.witness.keep().await;
+        }
+    }
+
+    /// Asks, all at one time, those who have not answered; gives those who do so now. Who may be at two places is asked at both.
+    pub(crate) async fn once(&mut self) -> Result<Vec<NodeId>, StopReason> {
+        let unasked = self
+            .others
+            .iter()
+            .filter(|member| !self.answers.contains_key(&member.node));
+        let (calls, store, found) = (self.calls, self.store, self.found);
+        let asked = unasked.map(|member| async move {
+            let reply = calls.admit(member, store, found, ANSWER_PATIENCE).await;
+            (member, reply)
+        });
+        let mut answered = Vec::new();
+        for (member, reply) in join_all(asked).await {
+            let node = member.node;
+            match reply {
+                // Another one has its address now.
+                Ok(reply) if reply.node != node.0 => {}
+                Ok(reply) if reply.removed => return Err(StopReason::Removed(reply.why)),
+                Ok(reply) if reply.copy => return Err(StopReason::Copy(reply.why)),
+                Ok(reply) if !reply.admitted => {
+                    self.remember(reply.followed).await;
+                    return Err(StopReason::Refused(reply.why));
+                }
+                Ok(reply) => {
+                    if self.calls.channels.place(node.0).is_none() {
+                        let channels = &self.calls.channels;
+                        channels.put_place(node.0, &member.peer_address);
+                    }
+                    self.answers.insert(node, reply);
+                    answered.push(node);
+                }
+                Err(status) => {
+                    tracing::debug!(%node, %status, "no answer yet on whether this node may vote");
+                }
+            }
+        }
+        Ok(answered)
+    }
+
+    /// For an empty disk: asks until enough have answered, or one refuses.
+    pub(crate) async fn until_enough(&mut self) -> Result<Found, StopReason> {
+        let needed = answers_needed(self.count());
+        let mut is_told = false;
+        loop {
+            self.once().await?;
+            if self.answers.len() >= needed {
+                let has_begun = self.answers.values().any(|reply| reply.initialized);
+                return Ok(if has_begun { Found::Begun } else { Found::New });
+            }
+            if !is_told {
+                tracing::info!(
+                    answered = self.answers.len(),
+                    needed,
+                    "the log is empty: waiting for other nodes to say whether this node may vote"
+                );
+                is_told = true;
+            }
+            sleep(ASK_AGAIN).await;
+        }
+    }
+
+    /// For an empty disk: whether this node has the region and account of those who have answered.
+    pub(crate) fn check_realm(&self, mine: &ArnScope) -> Result<(), StopReason> {
+        let why = disagreement(self.calls.from.node, mine, &self.answers);
+        why.map_or(Ok(()), |why| Err(StopReason::OtherRealm(why)))
+    }
+
+    /// For a disk that was not empty and holds so much by now: whether a leader has seen it hold more. A leader sends nothing to a node that has lost
+    /// something, so that this can be told from what has come since the start.
+    pub(crate) async fn check_followed(&self, now: &Kept) -> Result<(), StopReason> {
+        let followed = self.answers.values().filter_map(|reply| reply.followed);
+        let held = followed.max();
+        let checked = self.check_held(now, &holding(held));
+        if checked.is_err() {
+            self.remember(held).await;
+        }
+        checked
+    }
+
+    fn check_held(&self, now: &Kept, known: &peer::Promised) -> Result<(), StopReason> {
+        let me = self.calls.from.node;
+        now.falls_short_of(known).map_or(Ok(()), |loss| {
+            let why = format!("node {me} holds less than others have seen it hold: {loss}");
+            Err(StopReason::Refused(why))
+        })
+    }
+
+    /// Who has answered.
+    pub(crate) fn answered(&self) -> impl Iterator<Item = NodeId> {
+        self.answers.keys().copied()
+    }
+
+    /// Whether there is nobody left to ask.
+    pub(crate) fn is_done(&self) -> bool {
+        self.answers.len() == self.count()
+    }
+
+    /// How many there are to ask.
+    fn count(&self) -> usize {
+        let nodes: BTreeSet<NodeId> = self.others.iter().map(|other| other.node).collect();
+        nodes.len()
+    }
+}
+
+/// A log up to there.
+fn holding(index: Option<u64>) -> peer::Promised {
+    peer::Promised {
+        held: index.map(|index| peer::LogId {
+            index,
+            ..peer::LogId::default()
+        }),
+        ..peer::Promised::default()
+    }
+}
+
+/// Of `others`, so many that every majority of the whole cluster that this node was in has one of them.
+fn answers_needed(others: usize) -> usize {
+    let majority = others.div_ceil(2) + 1;
+    (others + 2 - majority).min(others)
+}
+
+/// Why `me` can not found a cluster with those who answered, or be in the one they have: a cluster that has begun says what region and account
+/// are, else the first of its founders.
+fn disagreement(
+    me: u64,
+    mine: &ArnScope,
+    answers: &BTreeMap<NodeId, peer::AdmitReply>,
+) -> Option<String> {
+    let begun = answers.values().find(|reply| reply.initialized);
+    let first = answers.values().next().filter(|reply| reply.node < me);
+    // Who says nothing is older than this check.
+    let said = begun.or(first).filter(|reply| !reply.region.is_empty())?;
+    difference((&mine.region, &mine.account), (&said.region, &said.account))
+}
+
+/// Why `asker` must not vote, as far as the state, and what this node has witnessed of it, go.
+pub(crate) fn objection(
+    state: &State,
+    witnessed: Option<&peer::Promised>,
+    asker: &Asker,
+) -> Option<String> {
+    let Asker { node, store, found } = asker;
+    let known = state.node(*node).and_then(|record| record.store);
+    if let Some(known) = known.filter(|known| known != store) {
+        return Some(known_otherwise(*node, &known));
+    }
+    let witnessed = witnessed?;
+    if witnessed.store_id != store.to_string() {
+        return Some(known_otherwise(*node, &witnessed.store_id));
+    }
+    let loss = found.falls_short_of(witnessed)?;
+    Some(format!(
+        "node {node} holds less than this node has seen it hold: {loss}"
+    ))
+}
+
+/// Whether `node` is no member any more; then what to tell it. One that is still voted out has to help with that.
+pub(crate) fn farewell(state: &State, members: &[Member], node: NodeId) -> Option<String> {
+    let record = state.node(node)?;
+    let is_member = members.iter().any(|member| member.node == node);
+    let is_gone = record.removed_at.is_some() && !is_member;
+    is_gone.then(|| NodeRejection::Removed(node).to_string())
+}
+
+/// Why nobody may be `asker` at the address it names: the node runs at another one, on the disk of which this is a copy.
+pub(crate) async fn twin(shared: &Shared, asker: &Asker, peer_address: &str) -> Option<String> {
+    let node = asker.node;
+    let known = shared.status().members;
+    let mut known = known.into_iter().find(|member| member.node == node)?;
+    if let Some(place) = shared.channels.place(node.0) {
+        known.peer_address = place;
+    }
+    if known.peer_address == peer_address || peer_address.is_empty() {
+        return None;
+    }
+    let calls = &shared.submitter.calls;
+    let reply = calls.admit(&known, shared.store_id, shared.found, TWIN_PATIENCE);
+    let reply = reply.await.ok()?;
+    (reply.node == node.0 && reply.store_id == asker.store.to_string()).then(|| {
+        format!(
+            "node {node} runs at {} already, and this is a copy of its disk",
+            known.peer_address
+        )
+    })
+}
+
+fn known_otherwise(node: NodeId, known: &dyn fmt::Display) -> String {
+    format!("node {node} is known with another store, {known}")
+}
+
+/// Makes this node known, once: its addresses, its program, and the store it votes with.
+pub(crate) async fn record(
+    view: &View,
+    submitter: &Submitter,
+    me: &Member,
+    store: StoreId,
+    (version, knows): (&str, StateVersion),
+) -> Result<(), StopReason> {
+    // Nobody else proposes under this id, and core does not remember it: doing it twice is doing it once.
+    let request = RequestId::from_u128(store.as_u128());
+    let command = Command::RecordNode {
+        node: me.node,
+        store,
+        peer_address: me.peer_address.clone(),
+        api_address: me.api_address.clone(),
+        version: version.to_owned(),
+        state_version: knows,
+    };
+    while !is_recorded(&view.state(), me, store, (version, knows)) {
+        let item = Item {
+            request,
+            command: command.clone(),
+            by: None,
+        };
+        let proposed = submitter
+            .submit(vec![item], Instant::now() + RECORD_PATIENCE)
+            .await;
+        let outcome = proposed.map(|proposed| proposed.outcomes.into_iter().next());
+        match outcome {
+            Ok(Some(Err(Rejection::NodeHasOtherStore { node, known }))) => {
+                return Err(StopReason::Refused(known_otherwise(node, &known)));
+            }
+            Ok(Some(Err(Rejection::Node(gone @ NodeRejection::Removed(_))))) => {
+                return Err(StopReason::Removed(gone.to_string()));
+            }
+            Ok(Some(Err(Rejection::Outdated(outdated)))) => {
+                return Err(StopReason::Outdated(outdated.to_string()));
+            }
+            Ok(_) => return Ok(()),
+            Err(error) => tracing::debug!(%error, "this node is not recorded yet"),
+        }
+        sleep(RECORD_AGAIN).await;
+    }
+    Ok(())
+}
+
+fn is_recorded(
+    state: &State,
+    me: &Member,
+    store: StoreId,
+    (version, knows): (&str, StateVersion),
+) -> bool {
+    state.node(me.node).is_some_and(|record| {
+        record.store == Some(store)
+            && record.peer_address == me.peer_address
+            && record.api_address == me.api_address
+            && record.version == version
+            && record.state_version == knows
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answers_meet_every_majority_that_this_node_was_in() {
+        // Others in a majority with this node: majority - 1. Those not asked must be fewer.
+        for others in 1..10_usize {
+            let majority = others.div_ceil(2) + 1;
+            let needed = answers_needed(others);
+            assert!(
+                others - needed < majority - 1,
+                "{others} others, {needed} answers"
+            );
+            assert!(needed <= others);
+        }
+        assert_eq!([0, 2, 4].map(answers_needed), [0, 2, 3]);
+    }
+
+    #[test]
+    fn the_first_founder_says_the_region_until_the_cluster_has_begun() {
+        let reply = |node: u64, region: &str, initialized: bool| {
+            let reply = peer::AdmitReply {
+                node,
+                region: region.to_owned(),
+                initialized,
+                ..peer::AdmitReply::default()
+            };
+            (NodeId(node), reply)
+        };
+        let mine = ArnScope {
+            region: "here".to_owned(),
+            account: String::new(),
+        };
+        let is_refused = |me, answers: [_; 2]| {
+            let answers = BTreeMap::from(answers);
+            disagreement(me, &mine, &answers).is_some()
+        };
+        let (there, here) = (reply(1, "there", false), reply(3, "here", false));
+        assert!(is_refused(2, [there.clone(), here.clone()]));
+        assert!(!is_refused(
+            2,
+            [reply(1, "here", false), reply(3, "there", false)]
+        ));
+        assert!(!is_refused(1, [reply(2, "there", false), here]));
+        assert!(is_refused(
+            1,
+            [reply(2, "here", false), reply(3, "there", true)]
+        ));
+        assert!(!is_refused(2, [there, reply(3, "here", true)]));
+        assert!(!is_refused(2, [reply(1, "", true), reply(3, "", false)]));
+    }
+}

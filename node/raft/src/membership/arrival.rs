@@ -1,0 +1,71 @@
+//! A new node's data directory before its cluster has let it in: who it will be is known from its token, and noted for good once it is let in.
+
+use std::sync::Arc;
+
+use quorate_core::ids::StoreId;
+use quorate_proto::peer;
+
+use super::Member;
+use crate::config::ConsensusConfig;
+use crate::files::Lock;
+use crate::storage::disk::Disk;
+use crate::storage::guard::Guard;
+use crate::storage::log_store::{self, StoreConfig, StoreError};
+
+/// The directory, held until this is dropped.
+pub struct Arrival {
+    guard: Guard,
+    _lock: Box<dyn Lock>,
+}
+
+impl Arrival {
+    /// Prepares the directory for the node of `config` in `cluster_id`. Trying again after a crash finds the same store.
+    ///
+    /// # Errors
+    /// If the directory cannot be used, or a node has begun there.
+    pub fn prepare(config: &ConsensusConfig, cluster_id: &str) -> Result<Self, StoreError> {
+        let (directory, node) = (&config.directory, config.node.0);
+        let (lock, mut guard) = log_store::hold(&StoreConfig {
+            disk: Disk {
+                files: Arc::clone(&config.files),
+                threads: config.threads,
+            },
+            dir: directory.clone(),
+            engine: config.engine,
+            cluster_id: cluster_id.to_owned(),
+            node,
+            store_id: StoreId::from_u128(crate::entropy::number()).to_string(),
+        })?;
+        let promises = guard.promises();
+        if promises.has_begun() {
+            return Err(StoreError::Foreign {
+                dir: directory.clone(),
+                what: "node",
+                found: promises.node.to_string(),
+                wanted: node.to_string(),
+            });
+        }
+        if promises.node != node || promises.cluster_id != cluster_id {
+            guard.update(|promises| {
+                promises.node = node;
+                cluster_id.clone_into(&mut promises.cluster_id);
+            })?;
+        }
+        Ok(Self { guard, _lock: lock })
+    }
+
+    /// The disk that the node will vote with.
+    #[must_use]
+    pub fn store_id(&self) -> &str {
+        &self.guard.promises().store_id
+    }
+
+    /// Notes that the node was let in by `hosts`; from now on the directory is its own.
+    ///
+    /// # Errors
+    /// If that cannot be written.
+    pub fn settle(mut self, hosts: Vec<Member>) -> Result<(), StoreError> {
+        let hosts = hosts.into_iter().map(peer::Member::from).collect();
+        self.guard.update(|promises| promises.hosts = hosts)
+    }
+}

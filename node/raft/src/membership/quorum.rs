@@ -1,0 +1,249 @@
+//! Who is missing, on a node that has not been led for a while. openraft goes on naming the last leader, be it this node itself, until there is another: so
+//! what counts here is when a leader was last heard, or a majority last answered one.
+
+use std::fmt;
+use std::time::Duration;
+
+use futures::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+use openraft::{Instant as _, RaftMetrics, ServerState};
+use quorate_core::ids::NodeId;
+use tokio::time::Instant;
+
+use super::Member;
+use crate::node::Shared;
+use crate::status::is_quorum;
+use crate::transport::is_of_another_cluster;
+use crate::types::Types;
+
+/// Elections are over long before; people who look by then want to know.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// A leader that no majority has answered for so long may be none any more.
+const UNCERTAIN_AFTER: Duration = Duration::from_secs(2);
+/// How long a member may take to answer.
+const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
+
+/// What is known of a cluster that has had no leader for a while.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Leaderless {
+    /// Who says so.
+    pub node: NodeId,
+    /// Voting members that do not answer this node.
+    pub silent: Vec<Member>,
+    /// Those at whose address a node of another cluster answers.
+    pub strangers: Vec<Member>,
+    /// How many vote.
+    pub voters: usize,
+    /// Whether those who answer can elect a leader. While the membership changes, they need a majority of before and one of after.
+    pub has_majority: bool,
+}
+
+impl Leaderless {
+    /// Whether nobody can lead before somebody does something about it.
+    #[must_use]
+    pub fn is_stuck(&self) -> bool {
+        self.voters > 0 && !self.has_majority
+    }
+
+    /// What is wrong, and the next step. `data_dir` is what commands call the node's data directory.
+    #[must_use]
+    pub fn advice(&self, data_dir: impl fmt::Display) -> String {
+        let node = self.node;
+        if !self.is_stuck() {
+            return self.to_string();
+        }
+        if !self.strangers.is_empty() {
+            return format!(
+                "{self}. If that one went on without node {node} (quorate recover, or a restored backup), set {data_dir} aside and let the machine of node {node} \
+                 join it with what quorate node join prints there; if not, start the missing nodes again where they were"
+            );
+        }
+        format!(
+            "{self}. Start them again. Only if they are lost for good, stop node {node} and run there: quorate recover --data-dir {data_dir}"
+        )
+    }
+}
+
+impl fmt::Display for Leaderless {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.voters == 0 {
+            return f.write_str(
+                "the cluster has not begun: the nodes that are to found it wait for each other",
+            );
+        }
+        if self.has_majority {
+            return f.write_str("a majority answers this node, and has elected nobody yet");
+        }
+        let (silent, strangers, voters) = (&self.silent, &self.strangers, self.voters);
+        if !strangers.is_empty() {
+            let verb = if strangers.len() == 1 { "is" } else { "are" };
+            write!(f, "{} {verb} of another cluster now", names(strangers))?;
+            if silent.is_empty() {
+                return Ok(());
+            }
+            f.write_str(", ")?;
+        }
+        let verb = if silent.len() == 1 { "does" } else { "do" };
+        write!(f, "{} {verb} not answer, and ", names(silent))?;
+        let there = voters - silent.len() - strangers.len();
+        if 2 * there > voters {
+            f.write_str("while the membership changes, a majority of the old members and one of the new have to")
+        } else {
+            write!(f, "{} of {voters} voting members have to", voters / 2 + 1)
+        }
+    }
+}
+
+fn names(members: &[Member]) -> String {
+    let names: Vec<String> = members.iter().map(ToString::to_string).collect();
+    match names.split_last() {
+        Some((last, before)) if !before.is_empty() => format!("{} and {last}", before.join(", ")),
+        _ => names.concat(),
+    }
+}
+
+/// Looks about every second whether this node is led.
+pub(crate) struct Watch {
+    led_at: Instant,
+}
+
+impl Watch {
+    pub(crate) fn begin() -> Self {
+        Self {
+            led_at: Instant::now(),
+        }
+    }
+
+    /// Looks, and tells who is missing as long as nobody leads.
+    pub(crate) async fn check(&mut self, shared: &Shared) {
+        let led_at = led_ago(shared).await;
+        let led_at = led_at.and_then(|ago| Instant::now().checked_sub(ago));
+        self.led_at = led_at.map_or(self.led_at, |at| at.max(self.led_at));
+        let leadership = shared.leadership.borrow().clone();
+        if leadership.is_me && self.led_at.elapsed() >= UNCERTAIN_AFTER {
+            // Agents look for a node that can answer them, and none can: their silence says nothing until there is a majority again.
+            shared.contacts.begin(leadership.term, Instant::now());
+        }
+        let found = if self.led_at.elapsed() < PATIENCE {
+            None
+        } else {
+            Some(ask(shared).await)
+        };
+        shared.leaderless.send_if_modified(|known| {
+            let is_news = *known != found;
+            *known = found;
+            is_news
+        });
+    }
+}
+
+/// How long ago this node was last certain to be led.
+async fn led_ago(shared: &Shared) -> Option<Duration> {
+    let leading = {
+        let metrics = shared.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.current_leader?;
+        (metrics.state == ServerState::Leader).then(|| majority_ago(&metrics))
+    };
+    match leading {
+        Some(ago) => ago,
+        None => {
+            let heard = shared
+                .raft
+                .with_raft_state(|state| state.vote_last_modified());
+            heard.await.ok()?.map(|at| at.elapsed())
+        }
+    }
+}
+
+/// How long ago a majority last answered this leader.
+fn majority_ago(metrics: &RaftMetrics<Types>) -> Option<Duration> {
+    let mut voters = metrics.membership_config.membership().voter_ids();
+    if voters.all(|voter| voter == metrics.id) {
+        return Some(Duration::ZERO);
+    }
+    metrics.last_quorum_acked.map(|at| at.elapsed())
+}
+
+/// Asks the other voting members whether they are there. What they answer is all the same, as long as they are of this cluster.
+async fn ask(shared: &Shared) -> Leaderless {
+    let status = shared.status();
+    let is_other =
+        |member: &&Member| member.node != status.node && status.voters.contains(&member.node);
+    let asked = status.members.iter().filter(is_other).map(async |member| {
+        let calls = &shared.submitter.calls;
+        let answer = calls.admit(member, shared.store_id, shared.found, ANSWER_PATIENCE);
+        let is_stranger = match answer.await {
+            Ok(_) => return None,
+            Err(refused) => is_of_another_cluster(&refused),
+        };
+        Some((is_stranger, member.clone()))
+    });
+    let missing: Vec<(bool, Member)> = join_all(asked).await.into_iter().flatten().collect();
+    let answers = |node: &NodeId| missing.iter().all(|(_, member)| member.node != *node);
+    let has_majority = is_quorum(&status.quorums, answers);
+    let (strangers, silent): (Vec<_>, Vec<_>) = missing.into_iter().partition(|one| one.0);
+    let members =
+        |found: Vec<(bool, Member)>| found.into_iter().map(|(_, member)| member).collect();
+    Leaderless {
+        node: status.node,
+        silent: members(silent),
+        strangers: members(strangers),
+        voters: status.voters.len(),
+        has_majority,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_is_missing_is_named() {
+        let member = |node: u64| Member {
+            node: NodeId(node),
+            peer_address: format!("n{node}:1"),
+            api_address: String::new(),
+        };
+        let told = |silent: &[u64], voters| {
+            let silent: Vec<Member> = silent.iter().copied().map(member).collect();
+            let has_majority = 2 * (voters - silent.len()) > voters;
+            let strangers = Vec::new();
+            Leaderless {
+                node: NodeId(1),
+                silent,
+                strangers,
+                voters,
+                has_majority,
+            }
+            .to_string()
+        };
+        assert_eq!(
+            told(&[2, 3], 3),
+            "node 2 at n2:1 and node 3 at n3:1 do not answer, and 2 of 3 voting members have to"
+        );
+        assert_eq!(
+            told(&[2], 2),
+            "node 2 at n2:1 does not answer, and 2 of 2 voting members have to"
+        );
+        assert!(told(&[2, 3, 4], 5).starts_with("node 2 at n2:1, node 3 at n3:1 and node 4"));
+        assert!(told(&[2], 3).starts_with("a majority answers"));
+        assert!(told(&[], 0).starts_with("the cluster has not begun"));
+        let mut leaderless = Leaderless {
+            node: NodeId(1),
+            silent: vec![member(3)],
+            strangers: vec![member(2)],
+            voters: 3,
+            has_majority: false,
+        };
+        assert_eq!(
+            leaderless.to_string(),
+            "node 2 at n2:1 is of another cluster now, node 3 at n3:1 does not answer, and 2 of 3 voting members have to"
+        );
+        leaderless.strangers.clear();
+        let told = leaderless.to_string();
+        assert!(
+            told.starts_with("node 3 at n3:1 does not answer, and while the membership changes")
+        );
+    }
+}

@@ -1,0 +1,190 @@
+//! Raft's membership follows what the state says of nodes: on the leader, step by step. What has to be done next is decided in
+//! `quorate_core::members`, from what is there; so a change that its leader did not finish is finished by the next one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ClientWriteError, RaftError};
+use openraft::raft::Precondition;
+use openraft::{ChangeMembers, Instant as _};
+use quorate_core::command::NodeChange;
+use quorate_core::ids::{NodeId, RequestId};
+use quorate_core::members::{self, Members, Step};
+use quorate_core::{Command, Item, State};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tonic::Code;
+
+use crate::entropy;
+use crate::node::{Consensus, Shared};
+use crate::types::{self, Membership, Types};
+
+/// How often the leader compares the two. People wait for it.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// A step that finds no majority within this is given up, and looked at anew: what it left in the log counts once it is committed, or never.
+const STEP_PATIENCE: Duration = Duration::from_secs(10);
+/// A member that has not answered for so long does not count as there: some elections would fit in.
+const SILENT_AFTER: Duration = Duration::from_millis(1500);
+/// Entries that a member may be behind and still count as caught up: what a busy cluster commits in a moment.
+const CLOSE: u64 = 500;
+
+type WriteError = RaftError<Types, ClientWriteError<Types>>;
+
+impl Consensus {
+    /// The members as this node sees them, which is worth something if it leads. Those that seem to be there are asked: by its heartbeats, one that died
+    /// a moment ago would count toward a majority.
+    pub async fn roll_call(&self) -> Members {
+        let shared = &self.shared;
+        let seen = shared.members().reachable;
+        let others = shared.status().members.into_iter();
+        let others = others.filter(|one| one.node != shared.me.node && seen.contains(&one.node));
+        let asked = others.map(async |member| {
+            let answer = shared.submitter.calls.vitals(&member, SILENT_AFTER).await;
+            // An older program that does not know the question has answered all the same.
+            let is_silent = answer.is_err_and(|status| status.code() != Code::Unimplemented);
+            is_silent.then_some(member.node)
+        });
+        let silent = join_all(asked).await;
+        let mut members = shared.members();
+        for node in silent.iter().flatten() {
+            members.reachable.remove(node);
+            members.caught_up.remove(node);
+        }
+        members
+    }
+}
+
+impl Shared {
+    fn members(&self) -> Members {
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        let membership = metrics.membership_config.membership();
+        let is_me = |node: u64| node == self.me.node.0;
+        let answers = |node: u64| {
+            let acknowledged = metrics.heartbeat.as_ref().and_then(|all| *all.get(&node)?);
+            acknowledged.is_some_and(|at| at.elapsed() < SILENT_AFTER)
+        };
+        let end = metrics.last_log_index.unwrap_or_default();
+        let is_close = |node: u64| {
+            let matched = metrics.replication.as_ref();
+            let matched = matched.and_then(|all| all.get(&node).copied().flatten());
+            matched.is_some_and(|id| id.index() + CLOSE >= end)
+        };
+        let all = || membership.nodes().map(|(node, _)| *node);
+        let reachable = all().filter(|node| is_me(*node) || answers(*node));
+        let caught_up = all().filter(|node| is_me(*node) || answers(*node) && is_close(*node));
+        Members {
+            cluster_id: self.address.cluster.clone(),
+            leader: self.me.node,
+            voters: membership.voter_ids().map(NodeId).collect(),
+            learners: membership.learner_ids().map(NodeId).collect(),
+            reachable: reachable.map(NodeId).collect(),
+            caught_up: caught_up.map(NodeId).collect(),
+        }
+    }
+
+    /// Changes the membership, if it still is the one of the entry `seen`.
+    async fn change_membership(
+        &self,
+        seen: Option<types::LogId>,
+        change: ChangeMembers<u64, types::Member>,
+    ) -> Result<(), WriteError> {
+        let unmoved = Precondition::LastMembershipLogId {
+            last_membership_log_id: seen,
+        };
+        // Who votes no more is no member any more.
+        let changed = self.raft.change_membership_if(change, false, [unmoved]);
+        changed.await.map(drop)
+    }
+}
+
+/// Goes on until dropped.
+pub(crate) async fn follow_records(shared: &Shared) {
+    let mut ticks = interval(LOOK_EVERY);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        if !shared.leadership.borrow().is_me {
+            continue;
+        }
+        match timeout(STEP_PATIENCE, step(shared)).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::debug!(%error, "the membership is looked at again"),
+            Err(_) => tracing::warn!(
+                "a change of the membership finds no majority: it is made when enough members answer"
+            ),
+        }
+    }
+}
+
+async fn step(shared: &Shared) -> Result<(), WriteError> {
+    let stored = shared
+        .raft
+        .metrics()
+        .borrow_watched()
+        .membership_config
+        .clone();
+    let (seen, membership) = (*stored.log_id(), stored.membership());
+    let change = |change| shared.change_membership(seen, change);
+    if membership.get_joint_config().len() > 1 {
+        tracing::info!("a change of the membership was left half-way, and goes on");
+        return change(ChangeMembers::AddVoterIds(BTreeSet::new())).await;
+    }
+    let state = shared.view.state();
+    let moved = moved(&state, membership);
+    if !moved.is_empty() {
+        tracing::info!(?moved, "members have other addresses");
+        return change(ChangeMembers::SetNodes(moved)).await;
+    }
+    let Some(step) = members::next(&state, &shared.members()) else {
+        return Ok(());
+    };
+    tracing::info!(?step, "the membership changes");
+    let ids = |nodes: BTreeSet<NodeId>| nodes.into_iter().map(|node| node.0).collect();
+    match step {
+        Step::HandOver => {
+            shared.hand_over(None).await;
+            Ok(())
+        }
+        Step::Vote(voters) => change(ChangeMembers::ReplaceAllVoters(ids(voters))).await,
+        Step::Drop(nodes) => change(ChangeMembers::RemoveNodes(ids(nodes))).await,
+        Step::Learn(node) => {
+            let place = state.node(node).map(place_of).unwrap_or_default();
+            change(ChangeMembers::AddNodes(BTreeMap::from([(node.0, place)]))).await
+        }
+        Step::Retire(node) => {
+            retire(shared, node).await;
+            Ok(())
+        }
+    }
+}
+
+/// Members that have made themselves known at other addresses than the membership has.
+fn moved(state: &State, membership: &Membership) -> BTreeMap<u64, types::Member> {
+    let now = membership.nodes().filter_map(|(node, member)| {
+        let record = state.node(NodeId(*node))?;
+        let place = place_of(record);
+        (record.store.is_some() && place != *member).then_some((*node, place))
+    });
+    now.collect()
+}
+
+fn place_of(record: &quorate_core::state::NodeRecord) -> types::Member {
+    types::Member {
+        peer_address: record.peer_address.clone(),
+        api_address: record.api_address.clone(),
+    }
+}
+
+/// Notes that a node was replaced. Where that fails it is tried again at the next look.
+async fn retire(shared: &Shared, node: NodeId) {
+    let item = Item {
+        request: RequestId::from_u128(entropy::number()),
+        command: Command::ChangeNode(Box::new(NodeChange::Remove { node })),
+        by: None,
+    };
+    let deadline = Instant::now() + STEP_PATIENCE;
+    if let Err(error) = shared.submitter.submit(vec![item], deadline).await {
+        tracing::debug!(%error, %node, "a node that was replaced is not recorded so yet");
+    }
+}

@@ -1,0 +1,111 @@
+//! Backups: the whole state of one moment, in a form that outlives the cluster it is of. What comes of one is a new cluster (`anew`): the old one's
+//! votes, log and members are not in it.
+
+mod file;
+
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use quorate_core::State;
+use quorate_core::snapshot::{self, Digest};
+use quorate_proto::peer;
+
+use crate::files::{Files, Open, Sequential};
+use crate::node::Consensus;
+use crate::storage::throttle::Pace;
+
+pub use file::{BackupError, check, read};
+
+/// What a backup says of itself.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct About {
+    /// The cluster it is of.
+    #[prost(string, tag = "1")]
+    pub cluster_id: String,
+    /// The last entry in it.
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    /// The term in which it was made.
+    #[prost(uint64, tag = "3")]
+    pub term: u64,
+    /// When it was made, in Unix milliseconds, by the clock of the node that made it.
+    #[prost(uint64, tag = "4")]
+    pub at_ms: u64,
+    /// The version of the program that made it.
+    #[prost(string, tag = "5")]
+    pub version: String,
+    /// The number of the form that the state is in.
+    #[prost(uint32, tag = "6")]
+    pub state_format: u32,
+    /// The node that made it.
+    #[prost(uint64, tag = "7")]
+    pub node: u64,
+    /// Who there was.
+    #[prost(message, repeated, tag = "8")]
+    pub members: Vec<peer::Member>,
+    /// Fingerprint of the key file that its access keys are sealed with; empty if there are none.
+    #[prost(string, tag = "9")]
+    pub key_file: String,
+}
+
+/// The state of one moment, ready to be written. It shares the state's rows with the node, which goes on.
+#[derive(Clone, Debug)]
+pub struct Backup {
+    about: About,
+    state: Arc<State>,
+    pace: Pace,
+}
+
+impl Consensus {
+    /// The state as applied here, as a backup. Costs nothing before it is written; that is work to be done aside.
+    #[must_use]
+    pub fn backup(&self) -> Backup {
+        let (status, state) = (self.status(), self.state());
+        let members = status.members.into_iter().map(|member| peer::Member {
+            node: member.node.0,
+            peer_address: member.peer_address,
+            api_address: member.api_address,
+        });
+        let about = About {
+            cluster_id: status.cluster_id,
+            index: state.applied_index(),
+            term: status.leadership.term,
+            at_ms: self.clock().wall().0,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            state_format: snapshot::format_of(&state),
+            node: status.node.0,
+            members: members.collect(),
+            key_file: state.key_file().unwrap_or_default().to_owned(),
+        };
+        let pace = self.shared.config.threads.pace();
+        Backup { about, state, pace }
+    }
+}
+
+impl Backup {
+    /// What it says of itself.
+    #[must_use]
+    pub fn about(&self) -> &About {
+        &self.about
+    }
+
+    /// Writes it, in one pass and little memory; gives the digest of its state.
+    ///
+    /// # Errors
+    /// What `to` says. What was written is no backup then, and [`check`] knows it.
+    pub fn write(&self, to: impl Write) -> io::Result<Digest> {
+        file::write(&self.about, &self.state, self.pace, to)
+    }
+
+    /// Writes it into a new file and waits until that is on disk. Its name is the caller's business.
+    ///
+    /// # Errors
+    /// As the disk says.
+    pub fn write_file(&self, files: &dyn Files, path: &Path) -> io::Result<Digest> {
+        let mut file = Sequential::new(files.open(path, Open::Create)?);
+        let digest = self.write(&mut file)?;
+        file.file().sync_data()?;
+        Ok(digest)
+    }
+}

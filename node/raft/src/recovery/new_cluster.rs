@@ -1,0 +1,210 @@
+//! A new cluster of one node that begins with a state that is there: that of a backup, or of the disk that is left of another cluster.
+//!
+//! It has an id of its own, so that nodes of the old cluster are strangers: none of them can come back and vote. And its log begins beyond any place
+//! that a log of the old one can have reached. Agents do not take back what a later index told them: they follow the new cluster at
+//! once, though it may know less than they heard, and what is left of the old one can start nothing at them any more.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use openraft::entry::RaftEntry as _;
+use prost::Message as _;
+use quorate_core::command::NodeChange;
+use quorate_core::ids::{RequestId, StoreId};
+use quorate_core::snapshot::Digest;
+use quorate_core::{Command, Item, Millis, State};
+use quorate_proto::peer;
+
+use crate::convert::{encode_entry, from_log_id};
+use crate::entropy;
+use crate::files::Files;
+use crate::membership::{Member, versions};
+use crate::start::SNAPSHOTS;
+use crate::storage::engine::{Batch, EngineError, EngineKind, Record};
+use crate::storage::guard::{Guard, Promises};
+use crate::storage::log_store::{LOG_DIR, StoreError};
+use crate::storage::snapshot::{CATALOGUED, Header, Moment, write_first};
+use crate::types::{self, Entry, LogId, Membership, Payload, StoredMembership};
+
+/// Nodes of the old cluster may have come to terms that the one that is left never heard of. No term is to have been there twice.
+const TERMS_APART: u64 = 1_000;
+
+/// Why there is no new cluster. Nothing else was changed.
+#[derive(Debug, thiserror::Error)]
+pub enum NewClusterError {
+    /// The directory cannot be made.
+    #[error("make {}", path.display())]
+    Directory {
+        /// Which.
+        path: PathBuf,
+        /// What the system said.
+        source: io::Error,
+    },
+    /// The state cannot be written, or read back.
+    #[error("write the state to {}", path.display())]
+    State {
+        /// Where to.
+        path: PathBuf,
+        /// What went wrong.
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
+    /// The log cannot be begun.
+    #[error("begin the log")]
+    Log(#[from] EngineError),
+    /// The guard file cannot be written.
+    #[error(transparent)]
+    Guard(#[from] StoreError),
+    /// The disk does not give back what was written to it.
+    #[error("{} was written with the digest {written} and reads as {found}: the disk is not to be trusted", path.display())]
+    Changed {
+        /// Where.
+        path: PathBuf,
+        /// What was written.
+        written: Digest,
+        /// What was read.
+        found: Digest,
+    },
+}
+
+/// How a new cluster begins.
+#[derive(Debug)]
+pub struct Beginning<'a> {
+    /// What it knows.
+    pub state: &'a State,
+    /// The last term that is known of the old one.
+    pub term: u64,
+    /// Its only node.
+    pub node: Member,
+    /// The id of the node's disk: a new one, unless the state knows the node with another.
+    pub store: StoreId,
+    /// What keeps its log.
+    pub engine: EngineKind,
+    /// The disk.
+    pub files: Arc<dyn Files>,
+    /// The time, by that machine's clock.
+    pub at: Millis,
+}
+
+/// Makes `directory`, which must not be there, that of the only node of a new cluster; gives the cluster's id. All is on disk then but the
+/// directory's own name. Takes as long as the disk needs.
+///
+/// # Errors
+/// [`NewClusterError`]; what is in the directory then is of no use.
+pub fn force_new_cluster(
+    directory: &Path,
+    beginning: &Beginning<'_>,
+) -> Result<String, NewClusterError> {
+    let files = &beginning.files;
+    files
+        .create_dir_all(directory)
+        .map_err(|source| NewClusterError::Directory {
+            path: directory.to_owned(),
+            source,
+        })?;
+    let cluster_id = format!("{:032x}", entropy::number());
+    let term = beginning.term + TERMS_APART;
+    let last = LogId::new_term_index(term, first_index(beginning));
+    keep_state(&**files, directory, &cluster_id, last, beginning)?;
+    let vote = Some(peer::Vote {
+        term,
+        node: beginning.node.node.0,
+        committed: false,
+    });
+    let parting = parting(beginning, last);
+    let end = from_log_id(parting.log_id);
+    let mut batch = Batch {
+        vote,
+        committed: Some(end),
+        purged: Some(from_log_id(last)),
+        ..Batch::default()
+    };
+    let entry = from_log_id(last).encode_to_vec();
+    batch.catalogue(CATALOGUED.to_owned(), Some(entry.into()));
+    batch.catalogue(
+        versions::CATALOGUED.to_owned(),
+        Some(versions::entry(beginning.state.version())),
+    );
+    batch.append([Record {
+        term: end.term,
+        leader: end.node,
+        index: end.index,
+        data: encode_entry(&parting),
+    }]);
+    let (log, _) = beginning.engine.open(files, &directory.join(LOG_DIR))?;
+    log.commit(&batch)?;
+    let promises = Promises {
+        cluster_id: cluster_id.clone(),
+        node: beginning.node.node.0,
+        store_id: beginning.store.to_string(),
+        engine: beginning.engine.name().to_owned(),
+        initialized: true,
+        vote,
+        confirmed_vote: vote,
+        high_water: Some(end),
+        ..Promises::default()
+    };
+    Guard::create(&**files, directory, promises)?;
+    Ok(cluster_id)
+}
+
+/// What stands first in the new log: the other nodes that the state knows are gone for good. Else a leader would wait for them to come, and agents would be
+/// sent to them.
+fn parting(beginning: &Beginning<'_>, last: LogId) -> Entry {
+    let (state, me) = (beginning.state, beginning.node.node);
+    let others = state.present_nodes().filter(|other| other.node != me);
+    let items = others.map(|other| Item {
+        request: RequestId::from_u128(entropy::number()),
+        command: Command::ChangeNode(Box::new(NodeChange::Remove { node: other.node })),
+        by: None,
+    });
+    let entry = quorate_core::Entry {
+        at: state.now(),
+        items: items.collect(),
+    };
+    let place = LogId::new_term_index(from_log_id(last).term, last.index() + 1);
+    Entry::new(place, Payload::Normal(types::Command(entry.encode())))
+}
+
+/// Where the new log begins: microseconds since 1970. No log gets a million entries in each second of its life, so none of an earlier
+/// cluster, whichever backups it went through, has come so far; and whatever reads JSON can still hold the number.
+fn first_index(beginning: &Beginning<'_>) -> u64 {
+    let now = beginning.at.0.saturating_mul(1000);
+    now.max(beginning.state.applied_index() + 1)
+}
+
+/// Writes the state as the snapshot that ends with `last`, and makes sure that the disk gives it back.
+fn keep_state(
+    files: &dyn Files,
+    directory: &Path,
+    cluster_id: &str,
+    last: LogId,
+    beginning: &Beginning<'_>,
+) -> Result<(), NewClusterError> {
+    let path = directory.join(SNAPSHOTS);
+    let (id, member) = beginning.node.as_raft();
+    let membership = Membership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, member)]));
+    let membership = membership.expect("the one voter is described");
+    let header = Header {
+        cluster: cluster_id.to_owned(),
+        moment: Moment {
+            last: Some(last),
+            membership: StoredMembership::new(Some(last), membership),
+        },
+    };
+    let found = write_first(files, &path, &header, beginning.state);
+    let found = found.map_err(|source| NewClusterError::State {
+        path: path.clone(),
+        source: source.into(),
+    })?;
+    let (written, found) = (beginning.state.digest(), found.digest());
+    if written == found {
+        return Ok(());
+    }
+    Err(NewClusterError::Changed {
+        path,
+        written,
+        found,
+    })
+}

@@ -1,0 +1,201 @@
+//! What the disk of a node holds, read while no node runs on it: for an operator who has lost the majority of a cluster and has to know what this
+//! disk can save.
+//!
+//! Every entry that is there counts, also those that this node does not know to be committed: whoever was told that such a one was done was told so
+//! because a majority had it, of which this disk may be all that is left.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use futures::TryStreamExt as _;
+use openraft::RaftLogReader as _;
+use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
+use quorate_core::State;
+use quorate_core::ids::{NodeId, StoreId};
+
+use super::new_cluster::{Beginning, NewClusterError, force_new_cluster};
+use crate::config::ConsensusConfig;
+use crate::files::Lock;
+use crate::membership::Member;
+use crate::membership::watermarks::PeerWatermarks;
+use crate::start::{self, StartError};
+use crate::state_machine::Machine;
+use crate::status::quorums;
+use crate::storage::guard::{Guard, Promises};
+use crate::storage::log_store::{LogStore, StoreError, lock};
+use crate::types::LogId;
+
+/// Why a disk tells nothing.
+#[derive(Debug, thiserror::Error)]
+pub enum InspectError {
+    /// No node has begun there.
+    #[error("{} is not the directory of a node that has taken part in a cluster", directory.display())]
+    Nobody {
+        /// Where.
+        directory: PathBuf,
+    },
+    /// Log or snapshots cannot be opened.
+    #[error("open what the node left")]
+    Open(#[from] StartError),
+    /// The log cannot be read to its end.
+    #[error("read the log to its end")]
+    Log(#[source] io::Error),
+}
+
+impl InspectError {
+    /// Whether the node runs.
+    #[must_use]
+    pub fn is_in_use(&self) -> bool {
+        matches!(
+            self,
+            Self::Open(StartError::Store(StoreError::InUse { .. }))
+        )
+    }
+}
+
+impl From<StoreError> for InspectError {
+    fn from(error: StoreError) -> Self {
+        Self::Open(error.into())
+    }
+}
+
+/// What a disk holds. No node starts on it as long as this lives.
+#[derive(Debug)]
+pub struct OfflineStore {
+    /// The cluster it is of.
+    pub cluster_id: String,
+    /// Its node.
+    pub node: Member,
+    /// What is there.
+    pub holds: Contents,
+    store: StoreId,
+    config: ConsensusConfig,
+    _lock: Box<dyn Lock>,
+}
+
+/// What log and snapshots come to.
+#[derive(Debug)]
+pub struct Contents {
+    /// Who there was.
+    pub members: Vec<Member>,
+    /// Who of them votes.
+    pub voters: Vec<NodeId>,
+    /// The sets of voters of each of which a majority is needed.
+    pub quorums: Vec<BTreeSet<NodeId>>,
+    /// The term of the last entry.
+    pub term: u64,
+    /// The last entry.
+    pub last: u64,
+    /// Up to here entries are known to be committed.
+    pub committed: u64,
+    /// What other nodes were last known to hold of the committed log.
+    pub witnessed: BTreeMap<NodeId, u64>,
+    /// All entries together.
+    pub state: State,
+    /// The last term that the node knew of.
+    voted: u64,
+}
+
+impl OfflineStore {
+    /// The name of [`Self::force_new_cluster`] in the first release.
+    #[doc(hidden)]
+    pub fn begin_anew(&self, directory: &Path) -> Result<String, NewClusterError> {
+        self.force_new_cluster(directory)
+    }
+
+    /// Makes `directory`, which must not be there, that of the same node on the same state, alone in a new cluster; gives the cluster's id.
+    ///
+    /// # Errors
+    /// As [`force_new_cluster`].
+    pub fn force_new_cluster(&self, directory: &Path) -> Result<String, NewClusterError> {
+        let beginning = Beginning {
+            state: &self.holds.state,
+            term: self.holds.voted.max(self.holds.term),
+            node: self.node.clone(),
+            store: self.store,
+            engine: self.config.engine,
+            files: Arc::clone(&self.config.files),
+            at: self.config.clock.wall(),
+        };
+        force_new_cluster(directory, &beginning)
+    }
+}
+
+/// Reads all that a node left in the directory of `config`, and changes nothing that a start of the node would not change. It is refused while one runs
+/// there. Who the node was, and what kept its log, the directory says.
+///
+/// # Errors
+/// [`InspectError`] says what is wrong with the disk.
+pub async fn inspect(config: ConsensusConfig) -> Result<OfflineStore, InspectError> {
+    boxed_read(config).await
+}
+
+/// Keeps the storage code from being compiled again in the crates that await it.
+#[inline(never)]
+fn boxed_read(
+    config: ConsensusConfig,
+) -> futures::future::BoxFuture<'static, Result<OfflineStore, InspectError>> {
+    Box::pin(read_store(config))
+}
+
+async fn read_store(mut config: ConsensusConfig) -> Result<OfflineStore, InspectError> {
+    let (files, directory) = (Arc::clone(&config.files), config.directory.clone());
+    let nobody = || InspectError::Nobody {
+        directory: directory.clone(),
+    };
+    let promises = Guard::peek(&*files, &directory)?.filter(Promises::has_begun);
+    let promises = promises.ok_or_else(nobody)?;
+    let node = NodeId(promises.node);
+    config.node = node;
+    config.engine = settled(promises.engine.parse())?;
+    let store = settled(promises.store_id.parse())?;
+    let (log, machine) = start::open(&config).await?;
+    let holds = read_all(log.clone(), machine).await;
+    log.stop().await.map_err(InspectError::Log)?;
+    let holds = holds.map_err(InspectError::Log)?;
+    let me = holds.members.iter().find(|member| member.node == node);
+    Ok(OfflineStore {
+        cluster_id: promises.cluster_id,
+        node: me.cloned().ok_or_else(nobody)?,
+        store,
+        config,
+        holds,
+        _lock: lock(&*files, &directory)?,
+    })
+}
+
+/// A word of the guard file as a value: a newer version may know more of them.
+fn settled<T, E: Error + Send + Sync + 'static>(parsed: Result<T, E>) -> Result<T, StartError> {
+    parsed.map_err(|error| StartError::Settings(error.into()))
+}
+
+/// Applies every entry that is left, and says what all of it comes to.
+async fn read_all(mut log: LogStore, mut machine: Machine) -> io::Result<Contents> {
+    let in_snapshot = machine.last();
+    let from = in_snapshot.map_or(0, |last| last.index() + 1);
+    let mut reader = log.clone();
+    let entries = reader.entries_stream(from..).await;
+    let entries = Box::pin(entries.map_ok(|entry| (entry, None)));
+    machine.apply(entries).await?;
+    let (last, membership) = machine.applied_state().await?;
+    let index = |id: Option<LogId>| id.map_or(0, |id| id.index());
+    let vote = log.read_vote().await?;
+    let membership = membership.membership();
+    Ok(Contents {
+        members: membership
+            .nodes()
+            .map(|(node, member)| Member::of(*node, member))
+            .collect(),
+        voters: membership.voter_ids().map(NodeId).collect(),
+        quorums: quorums(membership),
+        term: last.map_or(0, |id| id.committed_leader_id().term),
+        last: index(last),
+        committed: index(log.read_committed().await?).max(index(in_snapshot)),
+        witnessed: PeerWatermarks::open(log).held(),
+        voted: vote.map_or(0, |vote| vote.leader_id.term),
+        state: (*machine.view().state()).clone(),
+    })
+}

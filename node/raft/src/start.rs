@@ -1,0 +1,394 @@
+//! How a node takes up its part: it opens its disk, makes sure that it may vote, and finds or founds its cluster.
+
+use std::error::Error;
+use std::io;
+use std::sync::Arc;
+
+use openraft::storage::RaftLogStorage;
+use parking_lot::Mutex;
+use quorate_core::StateVersion;
+use quorate_core::ids::StoreId;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::barrier::{self, Confirm};
+use crate::config::ConsensusConfig;
+use crate::leadership::{self, Leadership};
+use crate::liveness::Contacts;
+use crate::membership::admission::Gate;
+use crate::membership::watermarks::{Kept, PeerWatermarks};
+use crate::membership::{Member, cluster_id, join, steps, versions};
+use crate::node::{Consensus, Raft, RaftThreads, Shared};
+use crate::state_machine::{Machine, View};
+use crate::storage::disk::Disk;
+use crate::storage::log_store::{self, LogStore, StoreConfig, StoreError};
+use crate::storage::snapshot::{SnapshotError, Snapshots};
+use crate::submit::Submitter;
+use crate::threads::Threads;
+use crate::transport::{Address, Awaited, Calls, Channels, Greeting, Links, forwarder};
+use crate::types::LogId;
+use crate::{digests, proposals, tick, time};
+
+/// Where the snapshots are, below the node's directory.
+pub(crate) const SNAPSHOTS: &str = "snapshots";
+
+/// Why consensus does not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The settings do not name this node among the members.
+    #[error("node {0} is not among the members of the cluster")]
+    NotAMember(quorate_core::ids::NodeId),
+    /// The settings cannot work together.
+    #[error("the settings of consensus do not fit each other")]
+    Settings(#[source] Box<dyn Error + Send + Sync>),
+    /// The log cannot be opened, or holds less than this node promised.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The newest snapshot cannot be read.
+    #[error("open the snapshots")]
+    Snapshot(#[source] Box<dyn Error + Send + Sync>),
+    /// Snapshots do not reach as far as the catalogue knows, or as the log was shortened for.
+    #[error(
+        "entries up to {promised} were in a snapshot, but the newest one on this disk ends at {}: the disk holds less than this node \
+         promised. Bring the snapshots back, or let this machine join the cluster again with a NEW \
+         node id (`quorate node replace` at a healthy node prints how)",
+        .found.unwrap_or_default()
+    )]
+    SnapshotLost {
+        /// The last entry that a snapshot held.
+        promised: u64,
+        /// The last entry in the newest snapshot that is there.
+        found: Option<u64>,
+    },
+    /// The state on the disk has come to a version that this program does not know.
+    #[error(
+        "the cluster's state has version {found}, and this program knows it up to version {known}: start this node with the program that the \
+         other nodes run"
+    )]
+    StateTooNew {
+        /// The version that it has.
+        found: StateVersion,
+        /// The newest that this program knows.
+        known: StateVersion,
+    },
+    /// The state on the disk was found to be wrong.
+    #[error(
+        "{0}: move the data directory aside and let this machine join the cluster again with a NEW node id (`quorate node replace` at a healthy node prints how)"
+    )]
+    WrongState(String),
+    /// Raft does not start on what the disk holds.
+    #[error("start raft")]
+    Raft(#[source] Box<dyn Error + Send + Sync>),
+    /// The system gives no threads.
+    #[error("start the threads of consensus")]
+    Threads(#[source] io::Error),
+}
+
+impl From<SnapshotError> for StartError {
+    fn from(error: SnapshotError) -> Self {
+        match error {
+            SnapshotError::Lost { promised, found } => StartError::SnapshotLost { promised, found },
+            other => StartError::Snapshot(other.into()),
+        }
+    }
+}
+
+/// Takes up this node's part. It serves others once [`Consensus::raft_service`] is mounted, and has a leader some time after; until then calls
+/// wait. What ends its part later, [`Consensus::stopped`] tells.
+///
+/// # Errors
+/// If the settings or the disk do not allow it. An empty disk of a node that is already known is found out later, from the other nodes.
+pub async fn start(config: ConsensusConfig) -> Result<Consensus, StartError> {
+    spawn_start(config)?
+        .await
+        .map_err(|error| StartError::Threads(io::Error::other(error)))?
+}
+
+/// The body of an `async fn` is compiled in every crate that awaits it. This function keeps openraft's code in this crate.
+#[inline(never)]
+fn spawn_start(
+    config: ConsensusConfig,
+) -> Result<tokio::task::JoinHandle<Result<Consensus, StartError>>, StartError> {
+    let threads = threads(config.threads)?;
+    let handle = threads.handle.clone();
+    // Everything that Raft spawns belongs to its own threads.
+    Ok(handle.spawn(start_on(config, threads)))
+}
+
+fn threads(wanted: Threads) -> Result<RaftThreads, StartError> {
+    let Threads::Own(workers) = wanted else {
+        return Ok(RaftThreads {
+            handle: Handle::current(),
+            own: Mutex::new(None),
+        });
+    };
+    let runtime = Builder::new_multi_thread()
+        .worker_threads(workers.max(1))
+        .thread_name("raft")
+        .enable_all()
+        .build();
+    let runtime = runtime.map_err(StartError::Threads)?;
+    Ok(RaftThreads {
+        handle: runtime.handle().clone(),
+        own: Mutex::new(Some(runtime)),
+    })
+}
+
+async fn start_on(config: ConsensusConfig, threads: RaftThreads) -> Result<Consensus, StartError> {
+    let opened = open_raft(&config).await?;
+    let shared = Arc::new(wire_up(config, threads, opened));
+    take_part(&shared).await?;
+    Ok(Consensus { shared })
+}
+
+/// Raft on this node's disk, and what it was opened with.
+struct Opened {
+    me: Member,
+    address: Address,
+    store_id: StoreId,
+    raft: Raft,
+    log: LogStore,
+    witness: PeerWatermarks,
+    found: Kept,
+    view: View,
+    snapshots: Snapshots,
+    contacts: Contacts,
+    channels: Arc<Channels>,
+    awaited: Awaited,
+}
+
+async fn open_raft(config: &ConsensusConfig) -> Result<Opened, StartError> {
+    let me = config
+        .me()
+        .cloned()
+        .ok_or(StartError::NotAMember(config.node))?;
+    let (log, machine) = open(config).await?;
+    // The disk's word, not the settings'.
+    let cluster = log.identity().cluster_id.clone();
+    let raft_config = config
+        .for_raft(&cluster)
+        .map_err(|error| StartError::Settings(error.into()))?;
+    let found = Kept::on(&log).with_snapshot(machine.last());
+    let witness = PeerWatermarks::open(log.clone());
+    let store_id = log.identity().store_id.parse::<StoreId>();
+    let store_id = store_id.map_err(|error| StartError::Settings(error.into()))?;
+    let (view, snapshots, contacts) = (machine.view(), machine.snapshots(), machine.contacts());
+    let address = Address {
+        cluster,
+        node: me.node.0,
+    };
+    let greeting = Greeting {
+        node: address.node,
+        speaks: config.wire,
+    };
+    let channels = Arc::new(Channels::new(config.connect.clone(), greeting));
+    let disk = snapshots.disk().clone();
+    let links = Links::new(address.clone(), Arc::clone(&channels), disk);
+    let awaited = links.awaited();
+    let raft = Raft::new(address.node, raft_config, links, log.clone(), machine).await;
+    let raft = raft.map_err(|fatal| StartError::Raft(fatal.into()))?;
+    Ok(Opened {
+        me,
+        address,
+        store_id,
+        raft,
+        log,
+        witness,
+        found,
+        view,
+        snapshots,
+        contacts,
+        channels,
+        awaited,
+    })
+}
+
+/// Puts the desks around Raft where calls and peers find them, and sets them to work.
+fn wire_up(config: ConsensusConfig, threads: RaftThreads, opened: Opened) -> Shared {
+    let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
+    let (leads, leadership) = watch::channel(Leadership::default());
+    let (stopped, _) = watch::channel(None);
+    let following = leadership::follow(
+        opened.raft.metrics(),
+        opened.log.fatal(),
+        leads,
+        opened.contacts.clone(),
+        stopped.clone(),
+        stop.clone(),
+    );
+    tasks.spawn(following);
+    let calls = Calls {
+        from: opened.address.clone(),
+        peer_address: opened.me.peer_address.clone(),
+        channels: Arc::clone(&opened.channels),
+    };
+    let view = opened.view.clone();
+    let clock = time::of_cluster(config.clock.clone(), move || view.state().now());
+    let (proposer, proposing) = proposals::proposer(
+        opened.raft.clone(),
+        opened.view.clone(),
+        clock.clone(),
+        stop.clone(),
+    );
+    tasks.spawn(proposing);
+    let (leaderless, _) = watch::channel(None);
+    let (barriers, confirming) = barrier::barriers(
+        Confirm {
+            raft: opened.raft.clone(),
+            log: opened.log.clone(),
+            calls: calls.clone(),
+        },
+        leadership.clone(),
+        leaderless.subscribe(),
+        opened.view.clone(),
+        stop.clone(),
+    );
+    tasks.spawn(confirming);
+    let (hop, passing_on) = forwarder::hop(calls.clone(), leadership.clone(), stop.clone());
+    tasks.spawn(passing_on);
+    Shared {
+        started_at: config.clock.wall(),
+        config,
+        clock,
+        me: opened.me,
+        address: opened.address,
+        store_id: opened.store_id,
+        raft: opened.raft,
+        log: opened.log,
+        view: opened.view,
+        snapshots: opened.snapshots,
+        channels: opened.channels,
+        awaited: opened.awaited,
+        submitter: Submitter {
+            proposer,
+            calls,
+            hop,
+            leadership: leadership.clone(),
+        },
+        barriers,
+        contacts: opened.contacts,
+        gate: Gate::default(),
+        witness: opened.witness,
+        found: opened.found,
+        admitted_by: Mutex::default(),
+        heard_leader: Mutex::new(Instant::now()),
+        leadership,
+        stopped,
+        leaderless,
+        stop,
+        tasks,
+        threads,
+    }
+}
+
+/// Opens log and snapshots, and makes sure that there is no hole between them.
+pub(crate) async fn open(config: &ConsensusConfig) -> Result<(LogStore, Machine), StartError> {
+    let disk = Disk {
+        files: Arc::clone(&config.files),
+        threads: config.threads,
+    };
+    let (opening, config) = (disk.clone(), config.clone());
+    let opened = disk.spawn_blocking(move || {
+        // Drawn for a new directory; an old one keeps what it was given.
+        let store_id = StoreId::from_u128(crate::entropy::number()).to_string();
+        let log = log_store::open(&StoreConfig {
+            disk: opening.clone(),
+            dir: config.directory.clone(),
+            engine: config.engine,
+            cluster_id: cluster_id(&config.cluster_name, &config.members),
+            node: config.node.0,
+            store_id,
+        })?;
+        versions::check(&log, config.knows)?;
+        digests::check(&log)?;
+        let machine = Machine::open(&config, opening, log.clone())?;
+        Ok::<_, StartError>((log, machine))
+    });
+    let (mut log, machine) = opened.await.map_err(StartError::Threads)??;
+    let log_state = log
+        .get_log_state()
+        .await
+        .map_err(|error| StartError::Raft(error.into()))?;
+    let index = |id: LogId| id.index();
+    match (
+        log_state.last_purged_log_id.map(index),
+        machine.last().map(index),
+    ) {
+        (Some(promised), found) if found.is_none_or(|found| found < promised) => {
+            Err(StartError::SnapshotLost { promised, found })
+        }
+        _ => Ok((log, machine)),
+    }
+}
+
+/// Begins all that goes on while this node has its part.
+async fn take_part(shared: &Arc<Shared>) -> Result<(), StartError> {
+    let is_initialized = shared.raft.is_initialized().await;
+    let is_initialized = is_initialized.map_err(|fatal| StartError::Raft(fatal.into()))?;
+    let has_begun = is_initialized || !shared.log.identity().hosts.is_empty();
+    let others = others(shared).await?;
+    let joining = Arc::clone(shared);
+    shared.tasks.spawn(async move {
+        let joined = joining
+            .stop
+            .run_until_cancelled(join::join(&joining, has_begun, others))
+            .await;
+        if let Some(Err(reason)) = joined {
+            tracing::error!(%reason, "this node cannot take part");
+            joining.stopped.send_replace(Some(reason));
+        }
+    });
+    let leading = Arc::clone(shared);
+    shared.tasks.spawn(async move {
+        leading
+            .stop
+            .run_until_cancelled(steps::follow_records(&leading))
+            .await;
+    });
+    let beating = Arc::clone(shared);
+    shared.tasks.spawn(async move {
+        beating
+            .stop
+            .run_until_cancelled(tick::pulse(&beating))
+            .await;
+    });
+    let comparing = Arc::clone(shared);
+    shared.tasks.spawn(async move {
+        let comparison = digests::compare(&comparing);
+        comparing.stop.run_until_cancelled(comparison).await;
+    });
+    Ok(())
+}
+
+/// The members besides this node: those that its disk knows, else those that let it in, else those that found the cluster. Where the settings have
+/// another address for one of them, it may be at either.
+async fn others(shared: &Shared) -> Result<Vec<Member>, StartError> {
+    let known = shared.raft.with_raft_state(|state| {
+        let membership = state.membership_state.effective().membership().clone();
+        let members = membership.nodes();
+        members
+            .map(|(node, member)| Member::of(*node, member))
+            .collect::<Vec<_>>()
+    });
+    let mut members = known
+        .await
+        .map_err(|fatal| StartError::Raft(fatal.into()))?;
+    if members.is_empty() {
+        members.clone_from(&shared.log.identity().hosts);
+    }
+    let founders = &shared.config.members;
+    if members.is_empty() {
+        members.clone_from(founders);
+    }
+    let elsewhere = |founder: &&Member| {
+        let mut known = members.iter().filter(|member| member.node == founder.node);
+        known.any(|member| member.peer_address != founder.peer_address)
+    };
+    let elsewhere: Vec<Member> = founders.iter().filter(elsewhere).cloned().collect();
+    members.extend(elsewhere);
+    members.retain(|member| member.node != shared.me.node);
+    Ok(members)
+}

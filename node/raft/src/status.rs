@@ -1,0 +1,141 @@
+//! How this node is doing: for `/readyz`, for `quorate node ls`, for metrics.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use openraft::{LogIdOptionExt, RaftMetrics, ServerState};
+use quorate_core::ids::NodeId;
+
+use crate::leadership::{Leadership, StopReason};
+use crate::membership::Member;
+use crate::types::{Membership, Types};
+
+/// How this node is doing, at one moment.
+#[derive(Clone, Debug)]
+pub struct Status {
+    /// This node.
+    pub node: NodeId,
+    /// Its cluster.
+    pub cluster_id: String,
+    /// Who leads.
+    pub leadership: Leadership,
+    /// leader, follower, candidate, learner or stopping.
+    pub role: &'static str,
+    /// Who there is.
+    pub members: Vec<Member>,
+    /// Who of them votes.
+    pub voters: Vec<NodeId>,
+    /// The sets of voters of each of which a majority has to agree: one, or while they are changed those of before and those of after.
+    pub quorums: Vec<BTreeSet<NodeId>>,
+    /// Index of the last entry in this node's log.
+    pub last_index: u64,
+    /// Index up to which this node knows entries to be committed.
+    pub committed_index: u64,
+    /// Index up to which they are in this node's state.
+    pub applied_index: u64,
+    /// Index up to which a snapshot on disk has them.
+    pub snapshot_index: u64,
+    /// On the leader: up to where each node's log is known to match.
+    pub matched: BTreeMap<NodeId, u64>,
+    /// Items that wait for their outcome.
+    pub proposals_pending: usize,
+    /// Why consensus is over, where it is.
+    pub stopped: Option<StopReason>,
+}
+
+impl Status {
+    /// Whether this node can serve: there is a leader, and nothing has failed here.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.stopped.is_none() && self.leadership.leader.is_some()
+    }
+
+    /// On the leader: up to where `node` has acknowledged what is committed.
+    pub(crate) fn followed(&self, node: NodeId) -> Option<u64> {
+        let matched = self.matched.get(&node)?;
+        let followed = self.committed_index.min(*matched);
+        (followed > 0).then_some(followed)
+    }
+
+    /// On the leader: how many entries each node lacks.
+    pub(crate) fn lags(&self) -> BTreeMap<NodeId, f64> {
+        let matched = self.matched.iter();
+        let lag = |index: &u64| self.last_index.saturating_sub(*index) as f64;
+        matched.map(|(node, index)| (*node, lag(index))).collect()
+    }
+}
+
+/// Whether of each set more than half are `there`.
+pub fn is_quorum(quorums: &[BTreeSet<NodeId>], there: impl Fn(&NodeId) -> bool) -> bool {
+    let has_half =
+        |set: &BTreeSet<NodeId>| 2 * set.iter().filter(|node| there(node)).count() > set.len();
+    quorums.iter().all(has_half)
+}
+
+/// The sets of voters of a membership.
+pub(crate) fn quorums(membership: &Membership) -> Vec<BTreeSet<NodeId>> {
+    let sets = membership.get_joint_config().iter();
+    sets.map(|set| set.iter().copied().map(NodeId).collect())
+        .collect()
+}
+
+/// What openraft knows of it.
+pub(crate) struct Known {
+    pub(crate) role: &'static str,
+    pub(crate) members: Vec<Member>,
+    pub(crate) voters: Vec<NodeId>,
+    pub(crate) quorums: Vec<BTreeSet<NodeId>>,
+    pub(crate) last_index: u64,
+    pub(crate) committed_index: u64,
+    pub(crate) snapshot_index: u64,
+    pub(crate) matched: BTreeMap<NodeId, u64>,
+}
+
+impl Known {
+    pub(crate) fn of(metrics: &RaftMetrics<Types>) -> Self {
+        let membership = metrics.membership_config.membership();
+        let matched = metrics.replication.iter().flatten();
+        Self {
+            role: role(metrics.state),
+            members: membership
+                .nodes()
+                .map(|(node, member)| Member::of(*node, member))
+                .collect(),
+            voters: membership.voter_ids().map(NodeId).collect(),
+            quorums: quorums(membership),
+            last_index: metrics.last_log_index.unwrap_or_default(),
+            committed_index: metrics.local_committed.index().unwrap_or_default(),
+            snapshot_index: metrics.snapshot.index().unwrap_or_default(),
+            matched: matched
+                .map(|(node, id)| (NodeId(*node), id.index().unwrap_or_default()))
+                .collect(),
+        }
+    }
+}
+
+/// The role of who leads.
+pub(crate) const LEADER: &str = "leader";
+/// The role of who would.
+pub(crate) const CANDIDATE: &str = "candidate";
+
+fn role(state: ServerState) -> &'static str {
+    match state {
+        ServerState::Learner => "learner",
+        ServerState::Follower => "follower",
+        ServerState::Candidate => CANDIDATE,
+        ServerState::Leader => LEADER,
+        ServerState::Shutdown => "stopping",
+    }
+}
+
+/// Puts the status into the metrics. Counters of what is committed and applied follow the log's index: one entry each.
+pub(crate) fn measure(status: &Status) {
+    metrics::gauge!("quorate_has_leader")
+        .set(f64::from(u8::from(status.leadership.leader.is_some())));
+    metrics::gauge!("quorate_is_leader").set(f64::from(u8::from(status.leadership.is_me)));
+    metrics::gauge!("quorate_raft_term").set(status.leadership.term as f64);
+    metrics::counter!("quorate_proposals_committed_total").absolute(status.committed_index);
+    metrics::counter!("quorate_proposals_applied_total").absolute(status.applied_index);
+    metrics::gauge!("quorate_proposals_pending").set(status.proposals_pending as f64);
+    metrics::gauge!("quorate_raft_last_index").set(status.last_index as f64);
+    metrics::gauge!("quorate_snapshot_index").set(status.snapshot_index as f64);
+}

@@ -1,0 +1,54 @@
+//! This node's disk: the files, and where work that waits for them is done.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use tokio::time::sleep;
+
+use crate::files::Files;
+use crate::threads::Threads;
+
+/// The disk of one node. Clones are the same disk.
+#[derive(Clone, Debug)]
+pub(crate) struct Disk {
+    pub(crate) files: Arc<dyn Files>,
+    pub(crate) threads: Threads,
+}
+
+impl Disk {
+    /// Does work that waits for the disk, without holding up the runtime.
+    ///
+    /// # Errors
+    /// As [`Threads::spawn_blocking`].
+    pub(crate) async fn spawn_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let done = self.threads.spawn_blocking(work).await;
+        self.simulate_latency().await;
+        done
+    }
+
+    /// Lets the time pass that a simulated disk says its work took; a real one has taken it.
+    pub(crate) async fn simulate_latency(&self) {
+        let took = self.files.take_latency();
+        if !took.is_zero() {
+            sleep(took).await;
+        }
+    }
+}
+
+/// The length of all files below a directory. What goes away meanwhile does not count.
+pub(crate) fn bytes_below(files: &dyn Files, dir: &Path) -> u64 {
+    let names = files.list(dir).unwrap_or_default();
+    let of = |name: String| {
+        let path = dir.join(name);
+        match files.metadata(&path) {
+            Ok(found) if found.is_file => found.len,
+            Ok(_) => bytes_below(files, &path),
+            Err(_) => 0,
+        }
+    };
+    names.into_iter().map(of).sum()
+}

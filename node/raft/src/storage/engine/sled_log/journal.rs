@@ -1,0 +1,142 @@
+//! Frames that sled does not have yet, in a file that is written over and over. A commit is one write to a place that is there already, and one sync: no file
+//! grows, and none of sled's threads is woken. When the file is full, sled gets all of it at once.
+//!
+//! Each frame stands behind the number of its slot. Slots only rise, so a frame that does not follow on the one before it is left from an earlier round.
+//! What is left lies where it did, with all that callers wrote in it, so numbers are under a key that only sled has: nobody can write what passes for a frame here.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use super::slots;
+use crate::files::{File, Files, Fs, Open};
+use crate::storage::engine::{Batch, EngineError, frame};
+
+const NAME: &str = "journal";
+/// How much sled gets at once. Whoever commits next waits for that, so it is not more.
+pub(super) const BYTES: usize = 256 << 10;
+const SLOT_BYTES: usize = 8;
+
+/// The file, and how much of it counts.
+pub(super) struct Journal {
+    path: PathBuf,
+    file: Box<dyn File>,
+    key: u64,
+    end: usize,
+}
+
+/// Whether anything was ever written to the journal there.
+pub(super) fn is_used(dir: &Path) -> Result<bool, EngineError> {
+    let path = dir.join(NAME);
+    match Fs.read(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        read => {
+            let written = read.map_err(EngineError::io("read", &path))?;
+            Ok(written.iter().any(|byte| *byte != 0))
+        }
+    }
+}
+
+impl Journal {
+    /// Opens or creates the journal of a tree whose frames end before slot `next`, and hands over those from there on, in order. They have to be in sled before
+    /// anything is appended.
+    pub(super) fn open(
+        dir: &Path,
+        key: u64,
+        next: u64,
+        mut take: impl FnMut(Bytes, &Batch) -> Result<(), EngineError>,
+    ) -> Result<Journal, EngineError> {
+        let path = dir.join(NAME);
+        let file = open_file(&path).map_err(EngineError::io("open", &path))?;
+        let written = Bytes::from(Fs.read(&path).map_err(EngineError::io("read", &path))?);
+        let (mut at, mut expected) = (0, None);
+        while let Some(entry) = Entry::at(&written, key, at)
+            && expected.is_none_or(|expected| expected == entry.slot)
+        {
+            let due = expected.unwrap_or(next).max(next);
+            if entry.slot > due {
+                break;
+            }
+            if entry.slot == due {
+                take(entry.frame.clone(), &entry.batch)?;
+            }
+            at += SLOT_BYTES + entry.frame.len();
+            expected = Some(entry.slot + slots::pieces(entry.frame.len()));
+        }
+        // Each frame was durable before the next was written: one that is broken with another behind it was not torn by a crash.
+        let due = expected.unwrap_or(next).max(next);
+        if Entry::any_behind(&written, key, at, due) {
+            let what = format!("{} at byte {at}", path.display());
+            return Err(EngineError::damaged(what));
+        }
+        Ok(Journal {
+            path,
+            file,
+            key,
+            end: 0,
+        })
+    }
+
+    /// Whether a frame of so many bytes may be appended.
+    pub(super) fn has_room(&self, bytes: usize) -> bool {
+        self.end + SLOT_BYTES + bytes <= BYTES
+    }
+
+    /// Writes the frame for `slot`, and returns once it would survive a power cut.
+    pub(super) fn append(&mut self, slot: u64, frame: &[u8]) -> Result<(), EngineError> {
+        let entry = [&(slot ^ self.key).to_be_bytes()[..], frame].concat();
+        let written = self.file.write_all_at(&entry, self.end as u64);
+        written
+            .and_then(|()| self.file.sync_data())
+            .map_err(EngineError::io("append to", &self.path))?;
+        self.end += entry.len();
+        Ok(())
+    }
+
+    /// Sled has all of it for good.
+    pub(super) fn start_over(&mut self) {
+        self.end = 0;
+    }
+}
+
+/// A file of full length: later writes change neither that nor where it lies.
+fn open_file(path: &Path) -> io::Result<Box<dyn File>> {
+    let how = match Fs.metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Open::Create,
+        found => found.map(|_| Open::ReadWrite)?,
+    };
+    let file = Fs.open(path, how)?;
+    let found = usize::try_from(file.len()?).unwrap_or(BYTES);
+    if found < BYTES {
+        file.write_all_at(&vec![0; BYTES - found], found as u64)?;
+        file.sync_data()?;
+        Fs.sync_dir(path.parent().unwrap_or(path))?;
+    }
+    Ok(file)
+}
+
+/// A frame as it stands in the file.
+struct Entry {
+    slot: u64,
+    frame: Bytes,
+    batch: Batch,
+}
+
+impl Entry {
+    fn at(file: &Bytes, key: u64, at: usize) -> Option<Entry> {
+        let slot = file.get(at..at + SLOT_BYTES)?;
+        let slot = u64::from_be_bytes(slot.try_into().ok()?) ^ key;
+        let rest = file.slice(at + SLOT_BYTES..);
+        let (batch, bytes) = slots::find(&rest, slot)?;
+        let frame = rest.slice(..usize::try_from(bytes).ok()?);
+        Some(Entry { slot, frame, batch })
+    }
+
+    /// Whether an entry for `slot` or a later one begins at `from` or behind it.
+    fn any_behind(file: &Bytes, key: u64, from: usize, slot: u64) -> bool {
+        frame::marks(file, from + SLOT_BYTES)
+            .filter_map(|at| Entry::at(file, key, at - SLOT_BYTES))
+            .any(|entry| entry.slot >= slot)
+    }
+}

@@ -1,0 +1,156 @@
+//! Why a node's data directory cannot be used, or can be used no longer. Each says what to do.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::storage::engine::EngineError;
+use crate::storage::guard::Loss;
+
+/// What is wrong with the data directory.
+#[derive(Debug, thiserror::Error)]
+pub enum StoreError {
+    /// It cannot be created or written.
+    #[error("the data directory {} cannot be used; {}", dir.display(), mend(source.kind()))]
+    Unusable {
+        /// The data directory.
+        dir: PathBuf,
+        /// What the system said.
+        source: io::Error,
+    },
+    /// Another process has it open.
+    #[error("the data directory {} is in use by another process; each node needs a directory of its own", dir.display())]
+    InUse {
+        /// The data directory.
+        dir: PathBuf,
+    },
+    /// A newer version of Quorate has written it.
+    #[error(
+        "the data directory has format {found}, this version knows formats up to {known}; start a newer version"
+    )]
+    TooNew {
+        /// The format it has.
+        found: u32,
+        /// The newest format this build reads.
+        known: u32,
+    },
+    /// It belongs to another node, cluster or engine.
+    #[error("the data directory {} belongs to {what} {found}, but the settings say {wanted}; correct them, or choose another directory", dir.display())]
+    Foreign {
+        /// The data directory.
+        dir: PathBuf,
+        /// Which setting differs.
+        what: &'static str,
+        /// What the directory says.
+        found: String,
+        /// What the settings say.
+        wanted: String,
+    },
+    /// There is a log, but the file that says what was promised is gone.
+    #[error(
+        "the data directory {} holds a log but no guard file, so nobody knows what this node has promised; {}",
+        dir.display(), advice(dir)
+    )]
+    GuardMissing {
+        /// The data directory.
+        dir: PathBuf,
+    },
+    /// The file that says what was promised is unreadable.
+    #[error("the guard file {} is damaged; {}", path.display(), advice(path.parent().unwrap_or(path)))]
+    GuardDamaged {
+        /// The guard file.
+        path: PathBuf,
+    },
+    /// The guard file could not be read or written.
+    #[error("the guard file {} cannot be read or written; {}", path.display(), mend(source.kind()))]
+    Guard {
+        /// The guard file.
+        path: PathBuf,
+        /// What the system said.
+        source: io::Error,
+    },
+    /// The disk holds less than this node has promised to its cluster.
+    #[error(
+        "the Raft log is missing a vote or entries that this node acknowledged; {}",
+        advice(dir)
+    )]
+    Lost {
+        /// The data directory.
+        dir: PathBuf,
+        /// What is lost.
+        source: Loss,
+    },
+    /// The log cannot be read or is damaged.
+    #[error("the log in {} cannot be opened; {}", dir.display(), way_on(source, dir))]
+    Unreadable {
+        /// The data directory.
+        dir: PathBuf,
+        /// What the engine said.
+        source: EngineError,
+    },
+    /// A write failed. What the disk holds is unknown until the node is started again.
+    #[error("a write to the log failed, so the node stops; {}", mend(source.kind()))]
+    Write {
+        /// What the engine said.
+        source: EngineError,
+    },
+    /// The thread that writes the log could not be started.
+    #[error("start the log's writer thread")]
+    Thread {
+        /// What the system said.
+        source: io::Error,
+    },
+    /// The store was stopped.
+    #[error("the log store has been stopped")]
+    Stopped,
+}
+
+impl StoreError {
+    /// For `map_err` on the guard file.
+    pub(crate) fn guard(path: &Path) -> impl FnOnce(io::Error) -> StoreError {
+        move |source| StoreError::Guard {
+            path: path.to_owned(),
+            source,
+        }
+    }
+
+    /// For `map_err` on the data directory.
+    pub(super) fn unusable(dir: &Path) -> impl FnOnce(io::Error) -> StoreError {
+        move |source| StoreError::Unusable {
+            dir: dir.to_owned(),
+            source,
+        }
+    }
+}
+
+/// What to do where the system did not do as asked. Nothing is lost by that: what was not written was not promised.
+fn mend(kind: io::ErrorKind) -> &'static str {
+    use io::ErrorKind::{PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
+    match kind {
+        StorageFull | QuotaExceeded => {
+            "the disk is full: free some space, then start the node again"
+        }
+        PermissionDenied | ReadOnlyFilesystem => {
+            "make it writable for the user that the node runs as, then start the node again"
+        }
+        // After a failed sync the kernel may go on showing what never reached the disk.
+        _ => {
+            "see what the kernel's log says of this disk, then start the machine again, not only the node"
+        }
+    }
+}
+
+/// What to do about a log that does not open: only one that is damaged makes a disk unfit.
+fn way_on(source: &EngineError, dir: &Path) -> String {
+    match source.kind() {
+        io::ErrorKind::InvalidData => advice(dir),
+        kind => mend(kind).to_owned(),
+    }
+}
+
+/// The one safe way on: a node that may have forgotten a vote must never vote under its old id again.
+fn advice(dir: &Path) -> String {
+    format!(
+        "move {} aside and let this machine join the cluster again with a NEW node id (`quorate node replace` at a healthy node prints how)",
+        dir.display()
+    )
+}

@@ -1,0 +1,178 @@
+//! What arrives of another node's snapshot. It stays when the transfer breaks off, also over a restart, and the next transfer of the same snapshot
+//! goes on behind it; a whole one is handed on to be checked and installed.
+//!
+//! The same moment may be written differently by another node, or another version. So the sender compares a checksum of what is here with its own file
+//! before it goes on, and what a power cut left of it needs no sync.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_proto::peer;
+
+use super::{LogId, Snapshots, UNFINISHED, name};
+use crate::files::{File, Files, Open};
+
+/// Names of what has arrived so far begin so.
+const PARTIAL: &str = "incoming-";
+/// Bytes that are read at a time for a checksum.
+const SUMMED_BYTES: usize = 1 << 20;
+
+/// The CRC-32C of the first `bytes` of a file.
+pub(crate) fn checksum(file: &dyn File, bytes: u64) -> io::Result<u32> {
+    let mut buffer = vec![0; SUMMED_BYTES];
+    let (mut at, mut crc) = (0, 0);
+    while at < bytes {
+        let wanted =
+            usize::try_from(bytes - at).map_or(SUMMED_BYTES, |left| left.min(SUMMED_BYTES));
+        file.read_exact_at(&mut buffer[..wanted], at)?;
+        crc = crc32c::crc32c_append(crc, &buffer[..wanted]);
+        at += wanted as u64;
+    }
+    Ok(crc)
+}
+
+impl Snapshots {
+    /// What is here of the snapshot that ends with `last`, but not whole.
+    pub(crate) async fn held(&self, last: Option<LogId>) -> io::Result<peer::SnapshotHeldReply> {
+        let (this, path) = (self.clone(), self.partial(last));
+        let held = self.disk().spawn_blocking(move || {
+            let file = match this.files().open(&path, Open::Read) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    return Ok(peer::SnapshotHeldReply::default());
+                }
+                file => file?,
+            };
+            let bytes = file.len()?;
+            let crc = checksum(&*file, bytes)?;
+            Ok(peer::SnapshotHeldReply { bytes, crc })
+        });
+        held.await?
+    }
+
+    /// Takes in the snapshot that ends with `last`, behind the first `offset` bytes, which are here. Whoever was taking one in can do so no more: its
+    /// sender has given up, or is no leader any more.
+    pub(crate) async fn take(&self, last: Option<LogId>, offset: u64) -> io::Result<Arrival> {
+        let (this, path) = (self.clone(), self.partial(last));
+        let begun = self.disk().spawn_blocking(move || {
+            let mut turn = this.shared.turn.lock();
+            *turn += 1;
+            // No leader sends another again once it sends this one.
+            this.forget_partials(|held| held == name(last))?;
+            let how = if offset == 0 {
+                Open::Create
+            } else {
+                Open::ReadWrite
+            };
+            let file = this.files().open(&path, how)?;
+            if file.len()? < offset {
+                let why = "less of the snapshot is here than its sender counts on";
+                return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
+            }
+            file.set_len(offset)?;
+            Ok((*turn, path, file))
+        });
+        let (turn, path, file) = begun.await??;
+        Ok(Arrival {
+            snapshots: self.clone(),
+            file: file.into(),
+            path,
+            turn,
+            position: offset,
+        })
+    }
+
+    fn partial(&self, last: Option<LogId>) -> PathBuf {
+        let directory = &self.shared.directory;
+        directory.join(format!("{UNFINISHED}{PARTIAL}{}", name(last)))
+    }
+
+    /// Removes what has arrived of snapshots whose names are not `wanted`.
+    pub(super) fn forget_partials(&self, wanted: impl Fn(&str) -> bool) -> io::Result<()> {
+        let directory = &self.shared.directory;
+        for file in self.files().list(directory)? {
+            if arrived_of(&file).is_some_and(|snapshot| !wanted(snapshot)) {
+                self.files().remove_file(&directory.join(&file))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The name of the snapshot of which a file holds what has arrived, if it does.
+pub(super) fn arrived_of(file: &str) -> Option<&str> {
+    file.strip_prefix(UNFINISHED)?.strip_prefix(PARTIAL)
+}
+
+/// A snapshot that is being taken in.
+pub(crate) struct Arrival {
+    snapshots: Snapshots,
+    file: Arc<dyn File>,
+    path: PathBuf,
+    turn: u64,
+    position: u64,
+}
+
+impl Arrival {
+    /// How much of it is here.
+    pub(crate) fn position(&self) -> u64 {
+        self.position
+    }
+
+    /// Adds what comes next.
+    pub(crate) async fn add(&mut self, data: Bytes) -> io::Result<()> {
+        let (file, at, turn) = (Arc::clone(&self.file), self.position, self.turn);
+        self.position += data.len() as u64;
+        let snapshots = self.snapshots.clone();
+        let added = self.snapshots.disk().spawn_blocking(move || {
+            // Held while it is written, so that nothing of this transfer gets into the next.
+            let newest = snapshots.shared.turn.lock();
+            is_its_turn(turn, *newest)?;
+            file.write_all_at(&data, at)
+        });
+        added.await?
+    }
+
+    /// All of it is here: it gets a name that no other transfer will touch.
+    pub(crate) async fn finish(self) -> io::Result<Incoming> {
+        let disk = self.snapshots.disk().clone();
+        let finished = disk.spawn_blocking(move || {
+            self.file.sync_data()?;
+            let snapshots = &self.snapshots;
+            let newest = snapshots.shared.turn.lock();
+            is_its_turn(self.turn, *newest)?;
+            let path = snapshots
+                .shared
+                .directory
+                .join(format!("{UNFINISHED}whole-{}", self.turn));
+            snapshots.files().rename(&self.path, &path)?;
+            let files = Arc::clone(&snapshots.disk().files);
+            Ok(Incoming { files, path })
+        });
+        finished.await?
+    }
+}
+
+fn is_its_turn(turn: u64, newest: u64) -> io::Result<()> {
+    if turn == newest {
+        Ok(())
+    } else {
+        Err(io::Error::other("another transfer has begun since"))
+    }
+}
+
+/// A received file that nobody has taken over yet; removed when it is dropped.
+#[derive(Debug)]
+pub(crate) struct Incoming {
+    files: Arc<dyn Files>,
+    /// Where it lies.
+    pub(crate) path: PathBuf,
+}
+
+impl Drop for Incoming {
+    fn drop(&mut self) {
+        // Once installed it has another name, and there is nothing left to remove.
+        let _ = self.files.remove_file(&self.path);
+    }
+}

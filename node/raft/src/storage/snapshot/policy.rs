@@ -1,0 +1,154 @@
+//! When a snapshot is due, and how much of the log may stay behind it. Decided here, acted on by the periodic tick.
+//!
+//! Snapshots by the number of entries are openraft's part (`ConsensusConfig::snapshot_every`). But entries may be of a hundred bytes or of a
+//! million: what the log takes on disk and in memory, and how long a start has to read it, is bounded here.
+//!
+//! A snapshot is the whole state. Written again for a log that is smaller, it would be most of what a disk has to write (Ongaro, "Consensus: Bridging
+//! Theory and Practice", 5.1.3): so a large state has a longer log.
+
+use std::time::Duration;
+
+/// What a log may come to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogLimits {
+    /// Bytes of log after which a snapshot is due, however few the entries, unless the last one is larger.
+    pub fresh_bytes: u64,
+    /// Time after which a snapshot is due if there is anything new, so that a quiet cluster does not start from last month's.
+    pub age: Duration,
+    /// Bytes of log that may stay behind a snapshot, for nodes that lag and to make up for a snapshot that is damaged.
+    pub kept_bytes: u64,
+    /// How many times the size of the last snapshot the log may have in any case, fresh; twice as much stays.
+    pub snapshots: u64,
+}
+
+impl LogLimits {
+    /// The limits while the newest snapshot has this size.
+    #[must_use]
+    pub(crate) fn beside(&self, snapshot_bytes: u64) -> Self {
+        let least = self.snapshots.saturating_mul(snapshot_bytes);
+        Self {
+            fresh_bytes: self.fresh_bytes.max(least),
+            kept_bytes: self.kept_bytes.max(least.saturating_mul(2)),
+            ..*self
+        }
+    }
+}
+
+impl Default for LogLimits {
+    fn default() -> Self {
+        Self {
+            fresh_bytes: 16 << 20,
+            age: Duration::from_secs(3600),
+            kept_bytes: 32 << 20,
+            snapshots: 1,
+        }
+    }
+}
+
+/// A log as it stands. Indexes are 0 where there is none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LogSight {
+    /// Up to here entries were given up.
+    pub(crate) purged: u64,
+    /// The last entry in the newest snapshot.
+    pub(crate) snapshot: u64,
+    /// How long that has been the newest.
+    pub(crate) age: Duration,
+    /// The last entry in the state.
+    pub(crate) applied: u64,
+    /// From here on the log takes at most [`LogLimits::fresh_bytes`].
+    pub(crate) fresh_from: u64,
+    /// From here on the log takes at most [`LogLimits::kept_bytes`].
+    pub(crate) kept_from: u64,
+}
+
+impl LogSight {
+    /// Why a snapshot is due now, if one is.
+    pub(crate) fn snapshot_due(&self, limits: &LogLimits) -> Option<&'static str> {
+        let is_news = self.applied > self.snapshot;
+        if is_news && self.fresh_from > self.snapshot + 1 {
+            Some("bytes of log")
+        } else if is_news && self.age >= limits.age {
+            Some("time")
+        } else {
+            None
+        }
+    }
+
+    /// Up to where the log is to be given up now, if it takes too much: never beyond the snapshot that holds the same.
+    pub(crate) fn purge_due(&self) -> Option<u64> {
+        let upto = self.snapshot.min(self.kept_from.saturating_sub(1));
+        (upto > self.purged).then_some(upto)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIMITS: LogLimits = LogLimits {
+        fresh_bytes: 10,
+        age: Duration::from_secs(60),
+        kept_bytes: 20,
+        snapshots: 1,
+    };
+    /// 50 entries behind the snapshot, 30 before it; all of it light and young.
+    const CALM: LogSight = LogSight {
+        purged: 50,
+        snapshot: 100,
+        age: Duration::from_secs(5),
+        applied: 130,
+        fresh_from: 40,
+        kept_from: 20,
+    };
+
+    #[test]
+    fn a_light_young_log_is_left_alone() {
+        assert_eq!(CALM.snapshot_due(&LIMITS), None);
+        assert_eq!(CALM.purge_due(), None);
+        assert_eq!(LogSight::default().snapshot_due(&LIMITS), None);
+        assert_eq!(LogSight::default().purge_due(), None);
+    }
+
+    #[test]
+    fn a_large_state_has_a_longer_log() {
+        assert_eq!(LIMITS.beside(10), LIMITS);
+        let longer = LIMITS.beside(30);
+        assert_eq!((longer.fresh_bytes, longer.kept_bytes), (30, 60));
+    }
+
+    #[test]
+    fn heavy_entries_since_the_snapshot_call_for_the_next() {
+        let at = |fresh_from| LogSight { fresh_from, ..CALM };
+        assert_eq!(at(101).snapshot_due(&LIMITS), None, "just within");
+        assert_eq!(at(102).snapshot_due(&LIMITS), Some("bytes of log"));
+        // What is not applied yet cannot be in a snapshot.
+        let waiting = LogSight {
+            applied: 100,
+            ..at(120)
+        };
+        assert_eq!(waiting.snapshot_due(&LIMITS), None);
+    }
+
+    #[test]
+    fn an_old_snapshot_is_followed_by_another_only_if_anything_is_new() {
+        let old = LogSight {
+            age: LIMITS.age,
+            ..CALM
+        };
+        assert_eq!(old.snapshot_due(&LIMITS), Some("time"));
+        let idle = LogSight {
+            applied: old.snapshot,
+            ..old
+        };
+        assert_eq!(idle.snapshot_due(&LIMITS), None);
+    }
+
+    #[test]
+    fn a_heavy_log_is_given_up_as_far_as_a_snapshot_has_it() {
+        let at = |kept_from| LogSight { kept_from, ..CALM };
+        assert_eq!(at(71).purge_due(), Some(70));
+        assert_eq!(at(51).purge_due(), None, "it is purged up to 50");
+        assert_eq!(at(125).purge_due(), Some(100));
+    }
+}

@@ -1,0 +1,93 @@
+//! Proposals from any node: made here, or one hop on by whoever leads, and made again with the same request ids for as long as the caller waits.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::Item;
+use quorate_core::version::{self, StateVersion};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::leadership::{Leadership, other_leader};
+use crate::proposals::{ENTRY_BYTES, ProposeError, Proposed, Proposer, Side, fits};
+use crate::transport::Calls;
+use crate::transport::forwarder::{ProposalForwarder, pass_on};
+
+/// Pause before a new try where no change of leader is seen: as long as a commit takes, so as not to be late nor to hammer.
+const TRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// What submitting needs.
+#[derive(Clone)]
+pub(crate) struct Submitter {
+    pub(crate) proposer: Proposer,
+    pub(crate) calls: Calls,
+    pub(crate) hop: ProposalForwarder,
+    pub(crate) leadership: watch::Receiver<Leadership>,
+}
+
+impl Submitter {
+    /// Proposes here or through the leader, until there is an answer or the deadline comes.
+    pub(crate) async fn submit(
+        &self,
+        items: Vec<Item>,
+        deadline: Instant,
+    ) -> Result<Proposed, ProposeError> {
+        let mut leadership = self.leadership.clone();
+        let mut is_unknown = false;
+        let needs = version::needed(&items);
+        let items: Vec<Bytes> = items.iter().map(Item::encode).collect();
+        let bytes = items.iter().map(Bytes::len).sum();
+        fits(bytes)?;
+        loop {
+            let now = leadership.borrow_and_update().clone();
+            // What fills an entry has no company. What came to nothing in company is tried without: the fault may have been another's, or its own.
+            let goes_alone = is_unknown || bytes >= ENTRY_BYTES;
+            let tried = tokio::select! {
+                tried = self.attempt(&now, &items, needs, deadline, goes_alone) => tried,
+                // Whoever led does not any more, and may never answer.
+                () = other_leader(&mut leadership, &now) => Err(ProposeError::Timeout),
+            };
+            match tried {
+                Err(ProposeError::Timeout) => is_unknown = true,
+                Err(ProposeError::NotLeader { .. }) => {}
+                settled => return settled,
+            }
+            let pause = async {
+                tokio::select! {
+                    () = sleep(TRY_PAUSE) => {}
+                    () = other_leader(&mut leadership, &now) => {}
+                }
+            };
+            if timeout_at(deadline, pause).await.is_err() {
+                let leader = now.leader;
+                return Err(if is_unknown {
+                    ProposeError::Timeout
+                } else {
+                    ProposeError::NotLeader { leader }
+                });
+            }
+        }
+    }
+
+    async fn attempt(
+        &self,
+        leadership: &Leadership,
+        items: &[Bytes],
+        needs: StateVersion,
+        deadline: Instant,
+        goes_alone: bool,
+    ) -> Result<Proposed, ProposeError> {
+        let items = items.to_vec();
+        match &leadership.leader {
+            _ if leadership.is_me => {
+                let proposer = &self.proposer;
+                proposer
+                    .propose(Side::Cluster, items, needs, deadline)
+                    .await
+            }
+            Some(leader) if goes_alone => pass_on(&self.calls, leader, items, deadline).await,
+            Some(_) => self.hop.take(items, deadline).await,
+            None => Err(ProposeError::NotLeader { leader: None }),
+        }
+    }
+}

@@ -1,0 +1,15 @@
+//! Several nodes in one process, speaking to each other over loopback: the promises of [`super::Consensus`], with both log engines.
+
+mod cluster;
+mod digests;
+mod failover;
+mod files;
+mod fitness;
+mod forwarding;
+mod large;
+mod membership;
+mod recovery;
+mod serving;
+mod shared;
+mod snapshots;
+mod versions;

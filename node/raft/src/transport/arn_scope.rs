@@ -1,0 +1,64 @@
+//! Where a new node says that things are: with another region or account than the others' it would print other ARNs of the same things.
+//! `joining` says it, and `gateway` looks before it lets the node in; nodes that found a cluster compare (`admission`).
+
+use quorate_core::ArnScope;
+use tonic::Request;
+use tonic::metadata::{Ascii, MetadataValue};
+
+/// Where the call says it.
+const HEADER: &str = "quorate-realm";
+
+/// Has a call say the `realm` of its sender.
+pub fn say_realm<T>(message: &mut Request<T>, realm: &ArnScope) {
+    let text = format!("{} {}", realm.region, realm.account);
+    let value: MetadataValue<Ascii> = text.parse().expect("checked in Config::check");
+    message.metadata_mut().insert(HEADER, value);
+}
+
+/// Why the sender of a call can not be one of us, and which setting to change. One that says nothing can.
+pub fn other_realm<T>(message: &Request<T>, ours: &ArnScope) -> Option<String> {
+    let said = message.metadata().get(HEADER)?.to_str().ok()?;
+    difference(said.split_once(' ')?, (&ours.region, &ours.account))
+}
+
+/// Why a node with the region and account `theirs` can not be in a cluster with `ours`.
+pub(crate) fn difference(theirs: (&str, &str), ours: (&str, &str)) -> Option<String> {
+    let mut settings = [("region", theirs.0, ours.0), ("account", theirs.1, ours.1)].into_iter();
+    let (setting, theirs, ours) = settings.find(|(_, theirs, ours)| theirs != ours)?;
+    Some(format!(
+        "its {setting} is {theirs}, and the cluster's is {ours}; start it with --{setting} {ours}"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn realm(region: &str, account: &str) -> ArnScope {
+        ArnScope {
+            region: region.to_owned(),
+            account: account.to_owned(),
+        }
+    }
+
+    #[test]
+    fn a_node_of_another_region_or_account_is_told_what_to_change() {
+        let ours = realm("eu-west-1", "000000000000");
+        let refusal = |theirs: &ArnScope| {
+            let mut message = Request::new(());
+            say_realm(&mut message, theirs);
+            other_realm(&message, &ours)
+        };
+        assert_eq!(refusal(&ours), None);
+        let region = refusal(&realm("us-east-1", "000000000000"));
+        assert_eq!(
+            region.as_deref(),
+            Some(
+                "its region is us-east-1, and the cluster's is eu-west-1; start it with --region eu-west-1"
+            )
+        );
+        let account = refusal(&realm("eu-west-1", "111111111111"));
+        let account = account.expect("another account");
+        assert!(account.ends_with("--account 000000000000"), "{account}");
+    }
+}

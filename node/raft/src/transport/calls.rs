@@ -1,0 +1,177 @@
+//! What a node asks another besides replication, each as one call.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::ids::{InstanceId, StoreId};
+use quorate_proto::peer;
+use quorate_proto::peer::raft_client::RaftClient;
+use tonic::{Request, Response, Status};
+
+use super::channel::{Channels, Lane, Wire};
+use super::{Address, MESSAGE_BYTES};
+use crate::membership::Member;
+use crate::membership::watermarks::Kept;
+
+/// The way to ask other nodes. Clones share connections.
+#[derive(Clone)]
+pub(crate) struct Calls {
+    /// This node and its cluster.
+    pub(crate) from: Address,
+    /// Where others reach this node.
+    pub(crate) peer_address: String,
+    /// The connections to use.
+    pub(crate) channels: Arc<Channels>,
+}
+
+impl Calls {
+    fn client(&self, to: &Member, lane: Lane) -> RaftClient<Wire> {
+        RaftClient::new(self.channels.to(to.node.0, &to.peer_address, lane))
+            .max_decoding_message_size(MESSAGE_BYTES)
+    }
+
+    fn request<T>(message: T, patience: Duration) -> Request<T> {
+        let mut request = Request::new(message);
+        request.set_timeout(patience);
+        request
+    }
+
+    /// Asks the leader for its read index, and tells it this node's vote.
+    pub(crate) async fn read_barrier(
+        &self,
+        to: &Member,
+        probe: u64,
+        vote: Option<peer::Vote>,
+        patience: Duration,
+    ) -> Result<peer::ReadBarrierReply, Status> {
+        let message = peer::ReadBarrierRequest {
+            probe,
+            cluster_id: self.from.cluster.clone(),
+            target: to.node.0,
+            node: self.from.node,
+            vote,
+        };
+        self.client(to, Lane::Urgent)
+            .read_barrier(Self::request(message, patience))
+            .await
+            .map(Response::into_inner)
+    }
+
+    /// Has the leader propose encoded items.
+    pub(crate) async fn propose(
+        &self,
+        to: &Member,
+        items: Vec<Bytes>,
+        patience: Duration,
+    ) -> Result<peer::ProposeReply, Status> {
+        let message = peer::ProposeRequest {
+            items,
+            cluster_id: self.from.cluster.clone(),
+            target: to.node.0,
+            deadline_ms: u64::try_from(patience.as_millis()).unwrap_or(u64::MAX),
+        };
+        self.client(to, Lane::Calls)
+            .propose(Self::request(message, patience))
+            .await
+            .map(Response::into_inner)
+    }
+
+    /// Tells the leader which instances were heard, and how long ago.
+    pub(crate) async fn heard(
+        &self,
+        to: &Member,
+        notes: &[(InstanceId, Duration)],
+        patience: Duration,
+    ) -> Result<(), Status> {
+        let note = |(instance, age): &(InstanceId, Duration)| peer::HeardInstance {
+            instance_id: instance.to_string(),
+            age_ms: u64::try_from(age.as_millis()).unwrap_or(u64::MAX),
+        };
+        let message = peer::HeardRequest {
+            node: self.from.node,
+            instances: notes.iter().map(note).collect(),
+            cluster_id: self.from.cluster.clone(),
+            target: to.node.0,
+        };
+        self.client(to, Lane::Calls)
+            .heard(Self::request(message, patience))
+            .await
+            .map(drop)
+    }
+
+    /// Asks whether this node may vote with the disk it has.
+    pub(crate) async fn admit(
+        &self,
+        to: &Member,
+        store: StoreId,
+        found: Kept,
+        patience: Duration,
+    ) -> Result<peer::AdmitReply, Status> {
+        let message = peer::AdmitRequest {
+            cluster_id: self.from.cluster.clone(),
+            node: self.from.node,
+            store_id: store.to_string(),
+            vote: found.vote,
+            end: found.end,
+            peer_address: self.peer_address.clone(),
+        };
+        self.client(to, Lane::Urgent)
+            .admit(Self::request(message, patience))
+            .await
+            .map(Response::into_inner)
+    }
+
+    /// Tells what this node's disk holds.
+    pub(crate) async fn witness(
+        &self,
+        to: &Member,
+        promised: &peer::Promised,
+        patience: Duration,
+    ) -> Result<(), Status> {
+        let message = peer::WitnessRequest {
+            node: self.from.node,
+            promised: Some(promised.clone()),
+            cluster_id: self.from.cluster.clone(),
+            target: to.node.0,
+        };
+        self.client(to, Lane::Calls)
+            .witness(Self::request(message, patience))
+            .await
+            .map(drop)
+    }
+
+    /// Asks what a node's state came to at an entry.
+    pub(crate) async fn digest(
+        &self,
+        to: &Member,
+        index: u64,
+        patience: Duration,
+    ) -> Result<peer::DigestReply, Status> {
+        let message = peer::DigestRequest {
+            index,
+            cluster_id: self.from.cluster.clone(),
+            target: to.node.0,
+        };
+        self.client(to, Lane::Calls)
+            .digest(Self::request(message, patience))
+            .await
+            .map(Response::into_inner)
+    }
+
+    /// Asks a node how its disk and clock are.
+    pub(crate) async fn vitals(
+        &self,
+        to: &Member,
+        patience: Duration,
+    ) -> Result<peer::VitalsReply, Status> {
+        let message = peer::VitalsRequest {
+            cluster_id: self.from.cluster.clone(),
+            target: to.node.0,
+        };
+        self.client(to, Lane::Calls)
+            .vitals(Self::request(message, patience))
+            .await
+            .map(Response::into_inner)
+    }
+}

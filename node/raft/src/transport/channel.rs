@@ -1,0 +1,135 @@
+//! Connections between nodes, all built in one function: the place where mutual TLS will come in.
+
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::transport::Endpoint;
+use tower::util::BoxCloneSyncService;
+use tower::{ServiceExt as _, service_fn};
+
+use super::Greeting;
+use crate::types::NodeId;
+
+/// A node that does not take a connection within this is not there; the next try is for the caller to make.
+const CONNECT_PATIENCE: Duration = Duration::from_secs(1);
+/// A silent connection is probed this often, and given up after as long again: a host that lost power says no goodbye.
+const PROBE_EVERY: Duration = Duration::from_secs(2);
+/// As much as one stream may have on its way: the append window of 8 MiB must fit.
+const STREAM_WINDOW: u32 = 16 << 20;
+
+/// What carries the calls to one peer address. Whatever it is, it connects when first used and again after a loss, and ends a call whose
+/// `grpc-timeout` has passed.
+pub type Wire = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Status>;
+
+/// How to reach a peer address. Real nodes use [`Connect::tcp`]; a simulation brings its own network.
+#[derive(Clone)]
+pub struct Connect(Arc<dyn Fn(&str) -> Wire + Send + Sync>);
+
+impl std::fmt::Debug for Connect {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Connect")
+    }
+}
+
+impl Connect {
+    /// By TCP; connects when first used, and again after a loss.
+    #[must_use]
+    pub fn tcp() -> Self {
+        Self::new(tcp)
+    }
+
+    /// The way to one address.
+    #[must_use]
+    pub fn to(&self, peer_address: &str) -> Wire {
+        (self.0)(peer_address)
+    }
+
+    /// By anything that makes a wire of a peer address.
+    pub fn new(connect: impl Fn(&str) -> Wire + Send + Sync + 'static) -> Self {
+        Self(Arc::new(connect))
+    }
+}
+
+fn tcp(peer_address: &str) -> Wire {
+    let channel = match Endpoint::from_shared(format!("http://{peer_address}")) {
+        Ok(endpoint) => endpoint
+            .connect_timeout(CONNECT_PATIENCE)
+            .tcp_nodelay(true)
+            .http2_keep_alive_interval(PROBE_EVERY)
+            .keep_alive_timeout(PROBE_EVERY)
+            .keep_alive_while_idle(true)
+            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(2 * STREAM_WINDOW)
+            .connect_lazy(),
+        Err(error) => return unusable(format!("{peer_address:?} is no address: {error}")),
+    };
+    BoxCloneSyncService::new(channel.map_err(|error| Status::from_error(error.into())))
+}
+
+/// A wire on which every call fails with the reason: a wrong address is found out where it is used, as a dead one is.
+fn unusable(why: String) -> Wire {
+    let refuse = move |_| ready(Err(Status::unavailable(why.clone())));
+    BoxCloneSyncService::new(service_fn(refuse))
+}
+
+/// What a connection is for. Each kind has its own, so that bulk never delays what elections depend on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Lane {
+    /// Votes, heartbeats and read barriers.
+    Urgent,
+    /// The log.
+    Log,
+    /// Snapshots.
+    Snapshot,
+    /// What agents report, and what nodes ask each other.
+    Calls,
+    /// Calls of users that are passed on: a connection carries only so many at once, and reports must not wait for them.
+    Relay,
+}
+
+/// The connections of this node, made once for each peer and lane.
+pub(crate) struct Channels {
+    connect: Connect,
+    me: Greeting,
+    open: Mutex<BTreeMap<(String, Lane), Wire>>,
+    /// Where nodes said that they are. The membership follows, and a stream of the log does not look there again.
+    places: Mutex<BTreeMap<NodeId, String>>,
+}
+
+impl Channels {
+    /// No connections yet. Every call on them will say who is speaking.
+    pub(crate) fn new(connect: Connect, me: Greeting) -> Self {
+        Self {
+            connect,
+            me,
+            open: Mutex::default(),
+            places: Mutex::default(),
+        }
+    }
+
+    /// The connection for `lane` to a node that is known to be at `peer_address`, unless it has said another since. Call it in the runtime that
+    /// is to carry the connection.
+    pub(crate) fn to(&self, node: NodeId, peer_address: &str, lane: Lane) -> Wire {
+        let address = self.place(node);
+        let address = address.unwrap_or_else(|| peer_address.to_owned());
+        let mut open = self.open.lock();
+        let wire = open.entry((address, lane));
+        wire.or_insert_with_key(|(address, _)| self.me.on(self.connect.to(address)))
+            .clone()
+    }
+
+    /// Where a node said that it is.
+    pub(crate) fn place(&self, node: NodeId) -> Option<String> {
+        self.places.lock().get(&node).cloned()
+    }
+
+    /// A node says where it is. It tells every member, for as long as that takes, so that the last word is known everywhere.
+    pub(crate) fn put_place(&self, node: NodeId, peer_address: &str) {
+        self.places.lock().insert(node, peer_address.to_owned());
+    }
+}

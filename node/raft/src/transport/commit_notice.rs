@@ -1,0 +1,183 @@
+//! That more is committed is told with the next entries, where those come soon. A notice of its own costs both nodes a dozen wake-ups, and just when the
+//! answer to the write is on its way: for one caller who writes again and again, a third of all messages. It is not held back from a node where a read waits for it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::{self, BoxStream, Fuse};
+use futures::{Stream, StreamExt as _};
+use openraft::raft::AppendEntriesRequest;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::types::{NodeId, Types};
+
+/// How long a notice waits for entries: a caller in the same network has written again by then, and no agent minds hearing of a task so much later.
+const LINGER: Duration = Duration::from_millis(2);
+
+type Append = AppendEntriesRequest<Types>;
+
+/// The highest read index that this leader gave to each node: reads wait there until it knows so much to be committed. Clones are the same record.
+#[derive(Clone, Default)]
+pub(crate) struct Awaited(Arc<Mutex<BTreeMap<NodeId, watch::Sender<u64>>>>);
+
+impl Awaited {
+    /// Reads at `node` wait for `index`.
+    pub(super) fn raise(&self, node: NodeId, index: u64) {
+        if let Some(awaited) = self.0.lock().get(&node) {
+            awaited.send_if_modified(|known| {
+                let is_higher = index > *known;
+                *known = index.max(*known);
+                is_higher
+            });
+        }
+    }
+
+    /// What reads at `node` wait for.
+    pub(super) fn at(&self, node: NodeId) -> watch::Receiver<u64> {
+        self.0.lock().entry(node).or_default().subscribe()
+    }
+}
+
+/// `appends`, without those notices that entries follow in time: these say all that a notice does, and one answer serves both.
+pub(super) fn with_what_follows<S>(
+    appends: S,
+    awaited: watch::Receiver<u64>,
+) -> BoxStream<'static, Append>
+where
+    S: Stream<Item = Append> + Send + Unpin + 'static,
+{
+    let outbox = Outbox {
+        appends: appends.fuse(),
+        awaited,
+        told: None,
+    };
+    let appends = stream::unfold(outbox, |mut outbox| async move {
+        Some((outbox.next().await?, outbox))
+    });
+    appends.boxed()
+}
+
+struct Outbox<S> {
+    appends: Fuse<S>,
+    awaited: watch::Receiver<u64>,
+    /// The commit index that was sent last. None before the first append of a stream, which never waits: it may be a heartbeat, or a probe.
+    told: Option<u64>,
+}
+
+impl<S: Stream<Item = Append> + Unpin> Outbox<S> {
+    async fn next(&mut self) -> Option<Append> {
+        let mut append = self.appends.next().await?;
+        if append.entries.is_empty()
+            && let Some(told) = self.told
+        {
+            tokio::select! {
+                biased;
+                next = self.appends.next() => append = next.unwrap_or(append),
+                _ = self.awaited.wait_for(|awaited| *awaited > told) => {}
+                () = sleep(LINGER) => {}
+            }
+        }
+        self.told = append.leader_commit.map(|id| id.index);
+        Some(append)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use bytes::Bytes;
+    use openraft::entry::RaftEntry;
+    use tokio::sync::mpsc;
+    use tokio::time::Instant;
+    use tokio_stream::wrappers::ReceiverStream;
+
+    use super::*;
+    use crate::types::{Command, Entry, LogId, Payload, Vote};
+
+    const AT_ONCE: Duration = Duration::ZERO;
+    const SOON: Duration = Duration::from_millis(1);
+
+    /// Tells that all up to `committed` is, and has so many entries after that.
+    fn append(committed: u64, entries: u64) -> Append {
+        let id = |index| LogId::new_term_index(1, index);
+        let entry = |index| Entry::new(id(index), Payload::Normal(Command(Bytes::new())));
+        AppendEntriesRequest {
+            vote: Vote::new_committed(1, 1),
+            prev_log_id: Some(id(committed)),
+            entries: (committed + 1..=committed + entries).map(entry).collect(),
+            leader_commit: Some(id(committed)),
+        }
+    }
+
+    /// The commit index and the number of entries of what is sent next, and how long that took on a clock that stands still unless all wait.
+    async fn next(appends: &mut BoxStream<'static, Append>) -> (u64, usize, Duration) {
+        let begun = Instant::now();
+        let append = appends.next().await.unwrap();
+        let committed = append.leader_commit.unwrap().index();
+        (committed, append.entries.len(), begun.elapsed())
+    }
+
+    /// A stream to node 2, which has been told that entry 1 is committed.
+    async fn begun(awaited: &Awaited) -> (mpsc::Sender<Append>, BoxStream<'static, Append>) {
+        let (sender, receiver) = mpsc::channel(8);
+        let mut appends = with_what_follows(ReceiverStream::new(receiver), awaited.at(2));
+        sender.send(append(1, 0)).await.unwrap();
+        assert_eq!(next(&mut appends).await, (1, 0, AT_ONCE), "a heartbeat");
+        (sender, appends)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_notice_goes_with_entries_that_come_soon_and_else_by_itself() {
+        let awaited = Awaited::default();
+        let (sender, mut appends) = begun(&awaited).await;
+        sender.send(append(2, 0)).await.unwrap();
+        let (sent, ()) = tokio::join!(next(&mut appends), async {
+            sleep(SOON).await;
+            sender.send(append(2, 3)).await.unwrap();
+        });
+        assert_eq!(sent, (2, 3, SOON), "both in one");
+
+        sender.send(append(5, 0)).await.unwrap();
+        assert_eq!(next(&mut appends).await, (5, 0, LINGER));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn entries_and_the_last_word_neither_wait_nor_are_lost() {
+        let awaited = Awaited::default();
+        let (sender, mut appends) = begun(&awaited).await;
+        let all = [(1, 1), (2, 1), (3, 0)];
+        for (committed, entries) in all {
+            sender.send(append(committed, entries)).await.unwrap();
+        }
+        drop(sender);
+        for (committed, entries) in all {
+            let wanted = (committed, entries as usize, AT_ONCE);
+            assert_eq!(next(&mut appends).await, wanted);
+        }
+        assert!(appends.next().await.is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_notice_that_a_read_waits_for_is_not_held_back() {
+        let awaited = Awaited::default();
+        let (sender, mut appends) = begun(&awaited).await;
+        awaited.raise(2, 2);
+        sender.send(append(2, 0)).await.unwrap();
+        assert_eq!(next(&mut appends).await, (2, 0, AT_ONCE));
+
+        sender.send(append(3, 0)).await.unwrap();
+        let (sent, ()) = tokio::join!(next(&mut appends), async {
+            sleep(SOON).await;
+            awaited.raise(2, 3);
+        });
+        assert_eq!(sent, (3, 0, SOON), "the read came second");
+
+        let _other = awaited.at(3);
+        awaited.raise(3, 4);
+        sender.send(append(4, 0)).await.unwrap();
+        assert_eq!(next(&mut appends).await, (4, 0, LINGER), "another's read");
+    }
+}

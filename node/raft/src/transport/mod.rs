@@ -1,0 +1,81 @@
+//! gRPC between nodes. `channel` builds connections, `link` is openraft's client for one peer, `append` its pipelined stream, `snapshots` the
+//! file transfer, `service` the server side, and `forwarder` sends proposals to the leader. `greeting` checks protocol versions, `arn_scope` the
+//! region and account.
+
+mod append;
+mod arn_scope;
+mod calls;
+mod channel;
+mod commit_notice;
+pub(crate) mod forwarder;
+mod greeting;
+mod link;
+mod overruled;
+mod service;
+mod snapshots;
+
+use tonic::{Code, Status};
+
+pub(crate) use arn_scope::difference;
+pub use arn_scope::{other_realm, say_realm};
+pub(crate) use calls::Calls;
+pub(crate) use channel::{Channels, Lane};
+pub use channel::{Connect, Wire};
+pub(crate) use commit_notice::Awaited;
+pub(crate) use greeting::Greeting;
+pub use greeting::{Handshake, WireVersions};
+pub(crate) use link::Links;
+pub use service::RaftService;
+
+use crate::types::{NodeId, Types};
+
+/// Bytes of entries in one append message. Bigger appends are cut, so that no message holds up what shares the connection for long.
+const APPEND_BYTES: usize = 1 << 20;
+/// What gRPC is told to take: an append may hold one entry of the greatest size besides, and frames.
+pub(crate) const MESSAGE_BYTES: usize = 4 * APPEND_BYTES;
+
+/// The cluster and node a conversation is meant for, and whether that is us.
+#[derive(Clone, Debug)]
+pub(crate) struct Address {
+    /// The cluster's id.
+    pub(crate) cluster: String,
+    /// The node.
+    pub(crate) node: NodeId,
+}
+
+/// How every refusal of [`Address::check`] begins.
+const MEANT_FOR: &str = "meant for node";
+
+/// Whether a call was refused because a node of another cluster took it. Nodes whose programs do not understand each other refuse by the same code.
+pub(crate) fn is_of_another_cluster(refused: &Status) -> bool {
+    refused.code() == Code::FailedPrecondition && refused.message().starts_with(MEANT_FOR)
+}
+
+impl Address {
+    /// Refuses what was meant for another cluster or node: an address can be taken over, an identity cannot.
+    fn check(&self, cluster: &str, node: NodeId) -> Result<(), Status> {
+        if cluster == self.cluster && node == self.node {
+            return Ok(());
+        }
+        let Self {
+            cluster: own,
+            node: me,
+        } = self;
+        Err(Status::failed_precondition(format!(
+            "{MEANT_FOR} {node} of cluster {cluster}; this is node {me} of cluster {own}"
+        )))
+    }
+}
+
+type RpcError = openraft::errors::RPCError<Types>;
+
+/// A failed call, for openraft: whether it should try at once or leave the node alone for a while.
+fn rpc_error(status: &Status) -> RpcError {
+    let text = format!("{:?}: {}", status.code(), status.message());
+    match status.code() {
+        Code::Unavailable | Code::FailedPrecondition | Code::Unimplemented => {
+            RpcError::Unreachable(openraft::errors::Unreachable::from_string(text))
+        }
+        _ => RpcError::Network(openraft::errors::NetworkError::from_string(text)),
+    }
+}

@@ -1,0 +1,41 @@
+//! A leader that lacks what was committed. While disks keep what they promised there is none; where one did not, and nobody was there who knew, its
+//! node has voted for such a leader. openraft takes for granted that what is committed is equal everywhere: it would take the leader's entries for
+//! its own, and go on with another state. So whoever still has what is lacking stops, and keeps it.
+
+use openraft::raft::AppendEntriesRequest;
+
+use crate::leadership::StopReason;
+use crate::storage::log_store::LogStore;
+use crate::types::{LogId, Types};
+
+/// Why this node can not follow the leader that sends `request`, if so.
+pub(super) async fn overruled(
+    log: &LogStore,
+    request: &AppendEntriesRequest<Types>,
+) -> Option<StopReason> {
+    let (committed, term) = log.settled();
+    let (committed, leader) = (committed?, request.vote.leader_id);
+    // Who led before may still believe in entries of its own.
+    if leader.term < term {
+        return None;
+    }
+    let theirs = shared_end(request, committed.index)?;
+    let ours = if theirs.index == committed.index {
+        Some(committed)
+    } else {
+        log.id_at(theirs.index).await
+    };
+    ours.filter(|ours| *ours != theirs).map(|_| {
+        let (index, node) = (theirs.index, leader.voted_for);
+        StopReason::Overruled(format!(
+            "node {node} leads with another entry {index} than this node knows to be committed"
+        ))
+    })
+}
+
+/// The last entry that the leader names and that is committed here. Logs that agree in it agree in all before.
+fn shared_end(request: &AppendEntriesRequest<Types>, committed: u64) -> Option<LogId> {
+    let entries = request.entries.iter().map(|entry| entry.log_id);
+    let named = request.prev_log_id.into_iter().chain(entries);
+    named.take_while(|id| id.index <= committed).last()
+}

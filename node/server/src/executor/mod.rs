@@ -1,0 +1,403 @@
+//! Runs the API's handlers: reads on this node's state, writes through the planner.
+//!
+//! A leader decides on its own state. That is sound if the state holds every acknowledged write: one barrier at the start of each term ensures it,
+//! and after that nothing is acknowledged before it is applied here. A request that is refused without a proposal is confirmed by a barrier too,
+//! so that a deposed leader does not refuse what its successor would allow.
+
+pub(crate) mod nodes;
+mod upgrade;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use quorate_api::keychain::Keychain;
+use quorate_api::{Caller, Context, Handler, Intent, Operation, Outcome, ReadFn, admin, ecs};
+use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::input::Input;
+use quorate_core::history::At;
+use quorate_core::ids::RequestId;
+use quorate_core::table::TransactionError;
+use quorate_core::{ArnScope, Command, Item, Policy, Rejection, Reply, State};
+use quorate_raft::Consensus;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
+
+use crate::planner::{PlanError, Planner};
+
+/// How often a change is built on the newest state before its caller is told that the state moves too fast. Several who change one service all the
+/// time each lose to the others now and then, and on a busy machine more often.
+const TRIES: usize = 12;
+/// What is reckoned at once: each takes a processor from what the node is there for.
+const EXPENSIVE_READS_MAX: usize = 2;
+
+/// A call as operations see it: what, by whom, until when.
+#[derive(Debug, Clone)]
+pub struct Request {
+    /// Equal ids are carried out once.
+    pub id: RequestId,
+    /// The input, which the listener has checked.
+    pub body: Bytes,
+    /// Who asks.
+    pub caller: Caller,
+    /// The moment that a read looks at; `None`: now.
+    pub at: Option<At>,
+    /// Nothing is waited for beyond it.
+    pub deadline: Instant,
+}
+
+impl Request {
+    fn item(&self, command: Command) -> Item {
+        Item {
+            request: self.id,
+            command,
+            by: Some(self.caller.arn.as_str().into()),
+        }
+    }
+}
+
+/// What an operation shows, and from when.
+#[derive(Debug, Clone)]
+pub struct Response {
+    /// The output, as JSON.
+    pub body: Bytes,
+    /// The place in the log of the state that it shows; nothing where it shows none.
+    pub index: Option<u64>,
+}
+
+impl Response {
+    fn of(state: &State, body: Bytes) -> Self {
+        Self {
+            body,
+            index: Some(state.applied_index()),
+        }
+    }
+
+    const fn without_state(body: Bytes) -> Self {
+        Self { body, index: None }
+    }
+}
+
+/// Why a write has no answer yet. The same request may be tried again, here or elsewhere.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Unsettled {
+    /// This node cannot decide it, and nothing was changed.
+    #[error("this node does not lead")]
+    NotLeader,
+    /// It may or may not have been carried out.
+    #[error("the outcome is unknown")]
+    Unknown,
+}
+
+/// Carries operations out. Clones share everything.
+#[derive(Clone)]
+pub struct Executor {
+    consensus: Consensus,
+    planner: Planner,
+    arn_scope: Arc<ArnScope>,
+    keychain: Arc<Keychain>,
+    policy: Policy,
+    /// Whoever reckons holds one.
+    turns: Arc<Semaphore>,
+    /// The last term in which this node led and was sure to hold all that was acknowledged before.
+    caught_up_term: Arc<AtomicU64>,
+}
+
+impl Executor {
+    /// Operations on this node.
+    #[must_use]
+    pub fn new(
+        consensus: Consensus,
+        planner: Planner,
+        arn_scope: ArnScope,
+        policy: Policy,
+        keychain: Arc<Keychain>,
+    ) -> Self {
+        Self {
+            consensus,
+            planner,
+            arn_scope: Arc::new(arn_scope),
+            keychain,
+            policy,
+            turns: Arc::new(Semaphore::new(EXPENSIVE_READS_MAX)),
+            caught_up_term: Arc::default(),
+        }
+    }
+
+    /// Where and whose this control plane is.
+    pub(crate) fn arn_scope(&self) -> &Arc<ArnScope> {
+        &self.arn_scope
+    }
+
+    /// The deployment's secret.
+    pub(crate) fn keychain(&self) -> &Arc<Keychain> {
+        &self.keychain
+    }
+
+    /// Answers on this node's state as it is. Whoever wants a linearizable answer has waited for a barrier.
+    pub async fn answer(
+        &self,
+        operation: &'static Operation,
+        request: &Request,
+    ) -> Result<Response, Exception> {
+        match operation.handler {
+            Handler::Read(read) if request.at.is_none() => {
+                let input = operation.input(&request.body)?;
+                let state = self.consensus.state();
+                let body = read(&self.context(&state, operation, request), input)?;
+                Ok(Response::of(&state, body))
+            }
+            // A state of the past has to be made again.
+            Handler::Read(read) | Handler::ExpensiveRead(read) => {
+                self.expensive_read(operation, read, request).await
+            }
+            Handler::Local(read) => {
+                let state = self.consensus.state();
+                read(
+                    &self.context(&state, operation, request),
+                    operation.input(&request.body)?,
+                )
+                .map(Response::without_state)
+            }
+            Handler::Nodes => {
+                let nodes = nodes::list(&self.consensus, request.deadline).await;
+                Ok(Response::without_state(nodes))
+            }
+            Handler::Upgrade => {
+                let upgrade = upgrade::describe(&self.consensus, request.deadline).await;
+                Ok(Response::without_state(upgrade))
+            }
+            Handler::Write(..) | Handler::Membership(..) => {
+                unreachable!("the gateway takes writes to change()")
+            }
+        }
+    }
+
+    /// The same for an answer that may take seconds of work: where it holds up nobody, and few at once.
+    async fn expensive_read(
+        &self,
+        operation: &'static Operation,
+        read: ReadFn,
+        request: &Request,
+    ) -> Result<Response, Exception> {
+        let waited = timeout_at(request.deadline, Arc::clone(&self.turns).acquire_owned()).await;
+        let Ok(Ok(turn)) = waited else {
+            return Err(Exception::new(
+                Kind::Throttling,
+                "Too many expensive queries are running. Retry later.",
+            ));
+        };
+        let (this, request) = (self.clone(), request.clone());
+        let result = self.consensus.spawn_blocking(move || {
+            let _turn = turn;
+            let input = operation.input(&request.body)?;
+            let state = state_at(&this.consensus, request.at)?;
+            let body = read(&this.context(&state, operation, &request), input)?;
+            Ok(Response::of(&state, body))
+        });
+        result
+            .await
+            .unwrap_or_else(|error| Err(Exception::server(format!("The query failed: {error}."))))
+    }
+
+    /// Carries out a write, which this node does only if it leads.
+    pub async fn change(
+        &self,
+        operation: &Operation,
+        request: &Request,
+    ) -> Result<Result<Response, Exception>, Unsettled> {
+        let (Handler::Write(_, answer) | Handler::Membership(_, answer)) = operation.handler else {
+            unreachable!("the gateway takes reads to answer()")
+        };
+        let term = self.catch_up(request.deadline).await?;
+        let mut tries = 0;
+        let done = loop {
+            tries += 1;
+            let wanted = match operation.handler {
+                Handler::Write(ask, _) => self.intent(operation, request, ask),
+                Handler::Membership(ask, _) => {
+                    let members = self.consensus.roll_call().await;
+                    self.intent(operation, request, |cx, input| ask(cx, &members, input))
+                }
+                _ => unreachable!("the gateway takes reads to answer()"),
+            };
+            let intent = match wanted {
+                Ok(intent) => intent,
+                Err(refusal) => {
+                    return self
+                        .confirm(term, request.deadline)
+                        .await
+                        .map(|()| Err(refusal));
+                }
+            };
+            match self.execute(intent, request).await {
+                // What it was built on has moved: it is built anew.
+                Err(PlanError::Rejected(
+                    Rejection::ServiceMoved(_)
+                    | Rejection::Transaction(TransactionError::Conflict(_)),
+                )) if tries < TRIES => {}
+                done => break done,
+            }
+        };
+        match done {
+            Ok((outcome, state)) => {
+                let idle = matches!(&outcome.reply, Reply::Tasks(tasks) if tasks.is_empty());
+                if idle {
+                    self.confirm(term, request.deadline).await?;
+                }
+                let cx = self.context(&state, operation, request);
+                Ok(answer(&cx, &outcome).map(|body| Response::of(&state, body)))
+            }
+            Err(error) => self.unplanned(error),
+        }
+    }
+
+    fn context<'a>(
+        &'a self,
+        state: &'a State,
+        operation: &Operation,
+        request: &'a Request,
+    ) -> Context<'a> {
+        Context {
+            state,
+            arn_scope: &self.arn_scope,
+            keychain: &self.keychain,
+            caller: &request.caller,
+            model: operation.model(),
+            operation: operation.name,
+            request: request.id,
+            history: self.consensus.history(),
+            now: match request.at {
+                Some(_) => state.now(),
+                None => self.consensus.clock().wall(),
+            },
+            policy: &self.policy,
+            cluster_id: self.consensus.cluster_id(),
+            node: self.consensus.node(),
+        }
+    }
+
+    /// Sees to it, once in each term, that this leader's state holds all that was acknowledged before the term. Gives the term.
+    async fn catch_up(&self, deadline: Instant) -> Result<u64, Unsettled> {
+        let term = self.consensus.leadership().borrow().term;
+        if self.caught_up_term.load(Ordering::Acquire) < term {
+            self.confirm(term, deadline).await?;
+            self.consensus.await_first_version(deadline).await;
+            self.caught_up_term.fetch_max(term, Ordering::AcqRel);
+        }
+        Ok(term)
+    }
+
+    /// Makes sure that the cluster still follows this node in `term`. A barrier alone does not say so: any node may pass one.
+    async fn confirm(&self, term: u64, deadline: Instant) -> Result<(), Unsettled> {
+        let passed = self.consensus.barrier(deadline).await.is_ok();
+        let now = self.consensus.leadership().borrow().clone();
+        if passed && now.is_me && now.term == term {
+            Ok(())
+        } else {
+            Err(Unsettled::NotLeader)
+        }
+    }
+
+    /// What the request wants. One that was carried out before is not looked at again: the state has moved on since.
+    fn intent(
+        &self,
+        operation: &Operation,
+        request: &Request,
+        ask: impl FnOnce(&Context<'_>, Input) -> Result<Intent, Exception>,
+    ) -> Result<Intent, Exception> {
+        let state = self.consensus.state();
+        let input = operation.input(&request.body)?;
+        let cx = self.context(&state, operation, request);
+        if let Some(reply) = state.remembered(request.id) {
+            let reply = reply.clone();
+            // Whose answer got lost hears all of it again.
+            let failures = match operation.name {
+                "RunTask" | "StartTask" => ecs::failures_again(&cx, input)?,
+                _ => Vec::new(),
+            };
+            return Ok(Intent::Already(Outcome { reply, failures }));
+        }
+        ask(&cx, input)
+    }
+
+    async fn execute(
+        &self,
+        intent: Intent,
+        request: &Request,
+    ) -> Result<(Outcome, Arc<State>), PlanError> {
+        match intent {
+            Intent::Already(outcome) => Ok((outcome, self.consensus.state())),
+            Intent::HandOver(to) => {
+                let is_done = self.consensus.hand_over(to, request.deadline).await;
+                let done = is_done.then(|| (Outcome::of(Reply::Node(to)), self.consensus.state()));
+                done.ok_or(PlanError::TimedOut)
+            }
+            Intent::Change(command) => {
+                let item = request.item(command);
+                let done = self.planner.change(item, request.deadline).await?;
+                Ok((Outcome::of(done.reply), done.state))
+            }
+            Intent::ChangeSome { command, failures } => {
+                let item = request.item(command);
+                let done = self.planner.change(item, request.deadline).await?;
+                let reply = done.reply;
+                Ok((Outcome { reply, failures }, done.state))
+            }
+            Intent::Run { ask, missing } => {
+                let cluster = ask.cluster.clone();
+                let by = request.caller.arn.as_str().into();
+                let run = self.planner.run(request.id, by, *ask, request.deadline);
+                let ran = run.await?;
+                let missed = ecs::missed(&ran.missed, &cluster, &self.arn_scope);
+                let failures = missing.into_iter().chain(missed).collect();
+                Ok((
+                    Outcome {
+                        reply: Reply::Tasks(ran.tasks),
+                        failures,
+                    },
+                    ran.state,
+                ))
+            }
+        }
+    }
+
+    fn unplanned(&self, error: PlanError) -> Result<Result<Response, Exception>, Unsettled> {
+        match error {
+            PlanError::Rejected(rejection) => {
+                let state = self.consensus.state();
+                Ok(Err(ecs::rejection(&rejection, &state, &self.arn_scope)))
+            }
+            PlanError::Overloaded => Ok(Err(Exception::new(
+                Kind::Throttling,
+                "Too many requests are waiting; nothing was changed.",
+            ))),
+            PlanError::TooEarly(why) => Ok(Err(Exception::new(Kind::UnsupportedFeature, why))),
+            PlanError::NotLeader(_) | PlanError::Stopped => Err(Unsettled::NotLeader),
+            PlanError::TimedOut => Err(Unsettled::Unknown),
+        }
+    }
+}
+
+/// The state that a call looks at: this node's, as it is or as it was.
+fn state_at(consensus: &Consensus, at: Option<At>) -> Result<Arc<State>, Exception> {
+    let newest = consensus.state();
+    match at {
+        None => Ok(newest),
+        Some(At::Time(time)) if time >= newest.now() => Ok(newest),
+        Some(At::Index(index)) if index >= newest.applied_index() => {
+            let applied = *consensus.applied().borrow();
+            if index > applied {
+                return Err(Exception::invalid_parameter(format!(
+                    "Log entry {index} does not exist yet; the newest is {applied}."
+                )));
+            }
+            Ok(newest)
+        }
+        Some(at) => consensus
+            .history()
+            .state(at)
+            .map(Arc::new)
+            .map_err(admin::gone),
+    }
+}

@@ -1,0 +1,177 @@
+//! The nodes of the control plane: Quorate's own ListNodes. Each node speaks for itself; one that cannot be reached is listed as
+//! such. No leader is needed: this is what people look at when there is none.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use quorate_api::json_body;
+use quorate_core::ids::NodeId;
+use quorate_core::node_health::{NodeHealth, health_issues};
+use quorate_proto::peer::relay_client::RelayClient;
+use quorate_proto::peer::{StatusReply, StatusRequest};
+use quorate_raft::{Consensus, Member};
+use serde::Serialize;
+use tokio::time::{Instant, timeout_at};
+
+/// A node that takes longer to say how it is counts as unreachable: people are waiting.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+#[derive(Serialize)]
+struct Answer {
+    nodes: Vec<NodeJson>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct NodeJson {
+    node_id: u64,
+    peer_address: String,
+    api_address: String,
+    /// Whether it counts when a majority is needed; the others learn.
+    votes: bool,
+    reachable: bool,
+    #[serde(flatten)]
+    said: Option<SaidJson>,
+}
+
+/// What a node says of itself.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct SaidJson {
+    role: String,
+    term: u64,
+    /// The end of its log.
+    last_index: u64,
+    applied_index: u64,
+    /// How far its state is behind the leader's, in entries of the log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lag: Option<u64>,
+    disk_bytes: u64,
+    /// Seconds since 1970.
+    started_at: f64,
+    digest: String,
+    version: String,
+    /// What makes it a bad leader.
+    ailments: Vec<String>,
+}
+
+/// ListNodes: all members by id.
+pub(crate) async fn list(consensus: &Consensus, deadline: Instant) -> Bytes {
+    let nodes = ask_all(consensus, deadline).await;
+    // All were asked at one moment.
+    let vitals: Vec<NodeHealth> = nodes.iter().filter_map(|(_, said)| vitals(said)).collect();
+    let voters = consensus.status().voters;
+    let nodes = nodes.into_iter().map(|(member, said)| {
+        let own = vitals.iter().find(|one| one.node == member.node);
+        let ailments = own.map(|own| health_issues(own, &vitals, voters.len()));
+        let ailments = ailments.iter().flatten().map(ToString::to_string);
+        let votes = voters.contains(&member.node);
+        node(member, votes, said, ailments.collect())
+    });
+    let mut nodes: Vec<NodeJson> = nodes.collect();
+    let leaders = nodes.iter().filter_map(|node| node.said.as_ref());
+    let leaders = leaders.filter(|said| said.role == "LEADER");
+    let end = leaders.max_by_key(|said| said.term);
+    if let Some(end) = end.map(|leader| leader.applied_index) {
+        let said = nodes.iter_mut().filter_map(|node| node.said.as_mut());
+        said.for_each(|said| said.lag = Some(end.saturating_sub(said.applied_index)));
+    }
+    json_body(&Answer { nodes })
+}
+
+/// All members by id, with what each says of itself.
+pub(crate) async fn ask_all(
+    consensus: &Consensus,
+    deadline: Instant,
+) -> Vec<(Member, Option<StatusReply>)> {
+    let deadline = deadline.min(Instant::now() + PATIENCE);
+    let status = consensus.status();
+    let asked = status.members.into_iter().map(async |member| {
+        let said = if member.node == status.node {
+            Some(here(consensus).await)
+        } else {
+            ask(consensus, &member, deadline).await
+        };
+        (member, said)
+    });
+    let mut nodes = join_all(asked).await;
+    nodes.sort_by_key(|(member, _)| member.node);
+    nodes
+}
+
+/// What this node says of itself.
+pub(crate) async fn here(consensus: &Consensus) -> StatusReply {
+    let (status, state) = (consensus.status(), consensus.state());
+    let applied_index = state.applied_index();
+    let disk = consensus.clone();
+    let weighed = consensus.spawn_blocking(move || (state.digest().to_string(), disk.disk_bytes()));
+    let (digest, disk_bytes) = weighed
+        .await
+        .expect("a digest is taken without failing, and never aborted");
+    // Who led, and hears from no majority any more, goes on calling itself leader.
+    let is_led = consensus.leaderless().borrow().is_none();
+    let role = match status.role {
+        "leader" if !is_led => "candidate",
+        role => role,
+    };
+    let (has_slow_disk, wall) = consensus.fitness();
+    let (version, knows) = consensus.program();
+    StatusReply {
+        has_slow_disk,
+        wall_ms: wall.0,
+        cluster_id: consensus.cluster_id().to_owned(),
+        node: status.node.0,
+        role: role.to_uppercase(),
+        term: status.leadership.term,
+        applied_index,
+        digest,
+        version: version.to_owned(),
+        state_version: knows.0,
+        last_index: status.last_index,
+        disk_bytes,
+        started_at_ms: consensus.started_at().0,
+    }
+}
+
+async fn ask(consensus: &Consensus, member: &Member, deadline: Instant) -> Option<StatusReply> {
+    let mut client = RelayClient::new(consensus.channel(member));
+    let reply = timeout_at(deadline, client.status(StatusRequest {})).await;
+    let reply = reply.ok()?.ok()?.into_inner();
+    // Another node may have the address now; after a recovery even one of the same id, which leads another cluster.
+    let is_ours = reply.cluster_id.is_empty() || reply.cluster_id == consensus.cluster_id();
+    (is_ours && reply.node == member.node.0).then_some(reply)
+}
+
+/// How a node is, by what it says; programs of before there was such a thing do not say what time it is.
+fn vitals(said: &Option<StatusReply>) -> Option<NodeHealth> {
+    let said = said.as_ref().filter(|said| said.wall_ms > 0)?;
+    Some(NodeHealth {
+        node: NodeId(said.node),
+        has_slow_disk: said.has_slow_disk,
+        clock_ms: said.wall_ms.cast_signed(),
+        log_end: said.last_index,
+    })
+}
+
+fn node(member: Member, votes: bool, said: Option<StatusReply>, ailments: Vec<String>) -> NodeJson {
+    NodeJson {
+        node_id: member.node.0,
+        peer_address: member.peer_address,
+        api_address: member.api_address,
+        votes,
+        reachable: said.is_some(),
+        said: said.map(|reply| SaidJson {
+            role: reply.role,
+            term: reply.term,
+            last_index: reply.last_index,
+            applied_index: reply.applied_index,
+            lag: None,
+            disk_bytes: reply.disk_bytes,
+            started_at: reply.started_at_ms as f64 / 1000.0,
+            digest: reply.digest,
+            version: reply.version,
+            ailments,
+        }),
+    }
+}

@@ -1,0 +1,84 @@
+//! What calls that other nodes pass on may take of this one. Each node lets in as many writes as it has room for itself, and all of them come to the node
+//! that leads: what is more than that has room for is refused as soon as it is heard, and the node that it came by tells its caller.
+//!
+//! This node's own callers have limits of their own, at the listener.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_proto::peer::SubmitRequest;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::WRITES;
+
+/// Calls at once: all writes that two other nodes let in.
+const CALLS: usize = 2 * WRITES;
+/// Bytes of their bodies: half of what those of this node's own callers may have.
+const BYTES: usize = 64 << 20;
+
+/// Room for calls of other nodes. Clones share it.
+#[derive(Clone)]
+pub(super) struct AdmissionLimit {
+    calls: Arc<Semaphore>,
+    bytes: Arc<Semaphore>,
+}
+
+/// What one call takes, until it is dropped.
+pub(super) type Share = [OwnedSemaphorePermit; 2];
+
+impl Default for AdmissionLimit {
+    fn default() -> Self {
+        Self {
+            calls: Arc::new(Semaphore::new(CALLS)),
+            bytes: Arc::new(Semaphore::new(BYTES)),
+        }
+    }
+}
+
+impl AdmissionLimit {
+    /// Lets a call in, if there is room. Its body gets a buffer of its own: as it comes it is a part of a message, and would keep all of that.
+    pub(super) fn admit(&self, call: SubmitRequest) -> Option<(SubmitRequest, Share)> {
+        let size = u32::try_from(call.body.len()).ok()?;
+        let share = [
+            Arc::clone(&self.calls).try_acquire_owned().ok()?,
+            Arc::clone(&self.bytes).try_acquire_many_owned(size).ok()?,
+        ];
+        let body = Bytes::copy_from_slice(&call.body);
+        Some((SubmitRequest { body, ..call }, share))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    fn call(body: Bytes) -> SubmitRequest {
+        SubmitRequest {
+            body,
+            ..SubmitRequest::default()
+        }
+    }
+
+    #[test]
+    fn bodies_are_let_in_until_there_is_no_room_for_more() {
+        let admission = AdmissionLimit::default();
+        let largest = call(Bytes::from(vec![b' '; MIB]));
+        let let_in: Vec<_> = (0..CALLS)
+            .map_while(|_| admission.admit(largest.clone()))
+            .collect();
+        assert_eq!(let_in.len(), BYTES / MIB);
+        let small = call(Bytes::from_static(b"{}"));
+        assert!(admission.admit(small.clone()).is_none());
+        drop(let_in);
+        assert!(admission.admit(small).is_some());
+    }
+
+    #[test]
+    fn a_small_body_does_not_keep_the_message_that_it_came_in() {
+        let message = Bytes::from(vec![b' '; MIB]);
+        let let_in = AdmissionLimit::default().admit(call(message.slice(..2)));
+        assert!(let_in.is_some_and(|(call, _)| call.body.len() == 2 && message.is_unique()));
+    }
+}

@@ -1,0 +1,272 @@
+//! Takes one request from its head to its response: limits, body, signature, decoding, handler. Every failure becomes an error in the caller's protocol.
+
+use std::any::Any;
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use futures::FutureExt;
+use http::request::Parts;
+use http::{HeaderName, Method, Request, Response};
+use hyper::body::Incoming;
+use jiff::Timestamp;
+use quorate_aws::exception::Exception;
+use quorate_aws::sigv4::{Head, Verifier, canonical_path, single};
+use quorate_core::history::At;
+use tokio::sync::{Semaphore, TryAcquireError};
+use tokio::time::{Instant, timeout_at};
+use tracing::{Instrument, debug, debug_span, error, info};
+
+use super::backup::{self, Backups};
+use super::body::Bodies;
+use super::events::{self, Events};
+use super::outgoing::Outgoing;
+use super::protocol::{HEADERS, Refusal, WireFormat, decode, foreign, put_request_id, wrong_port};
+use super::tally::Tally;
+use super::{Handler, HttpConfig, KeyFinder};
+use crate::gateway::{Answer, Call, Service};
+use crate::{clock, entropy};
+
+/// Calls at once. Far above what the log can take in a call's time; the rest is told to come back.
+const CALLS: usize = 4096;
+/// From a request's head to its answer.
+pub(super) const CALL_TIME: Duration = Duration::from_secs(30);
+/// The moment that a call wants to look at, in our own clients' calls.
+const AT: HeaderName = HeaderName::from_static("x-quorate-at");
+/// What a handler may take beyond the deadline that it was told, before it is given up.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// Answers requests.
+pub(super) struct ApiService {
+    verifier: Verifier,
+    handler: Handler,
+    events: Events,
+    backups: Backups,
+    call_time: Duration,
+    calls: Semaphore,
+    bodies: Bodies,
+    tally: Tally,
+}
+
+/// What is known of a request by the time that it is answered.
+struct Seen {
+    wire_format: WireFormat,
+    model: Option<&'static quorate_aws::model::Model>,
+    /// A name of the table of operations; fit for a label.
+    operation: Option<&'static str>,
+}
+
+impl ApiService {
+    pub(super) fn new(
+        config: HttpConfig,
+        key: KeyFinder,
+        handler: Handler,
+        (events, backups): (Events, Backups),
+        call_time: Duration,
+    ) -> Self {
+        let verifier = Verifier::new(
+            config.region,
+            config.account,
+            &config.access_keys,
+            key,
+            Service::all().map(Service::signing_name),
+        );
+        Self {
+            verifier,
+            handler,
+            events,
+            backups,
+            call_time,
+            calls: Semaphore::new(CALLS),
+            bodies: Bodies::default(),
+            tally: Tally::default(),
+        }
+    }
+
+    /// Answers one request, whatever it is.
+    pub(super) async fn answer(&self, request: Request<Incoming>) -> Response<Outgoing> {
+        let started = Instant::now();
+        let request_id = request_id();
+        let (parts, body) = request.into_parts();
+        if let Some(response) = wrong_port(&parts) {
+            return response;
+        }
+        let mut seen = Seen {
+            wire_format: WireFormat::guess(&parts),
+            model: None,
+            operation: None,
+        };
+        if events::is_asked(&parts) || backup::is_asked(&parts) {
+            return self.stream(&parts, body, &request_id, started).await;
+        }
+        let answer = match self
+            .call(&parts, body, &request_id, started, &mut seen)
+            .await
+        {
+            Ok(answer) => answer,
+            Err(refusal) => refusal.into(),
+        };
+        let operation = seen.operation.unwrap_or("none");
+        self.record(operation, &answer, &request_id, started);
+        seen.wire_format
+            .render(seen.model, seen.operation, answer, &request_id, now())
+    }
+
+    /// Answers with the stream of events or a backup, or says why not.
+    async fn stream(
+        &self,
+        parts: &Parts,
+        body: Incoming,
+        request_id: &str,
+        started: Instant,
+    ) -> Response<Outgoing> {
+        let (deadline, is_backup) = (started + self.call_time, backup::is_asked(parts));
+        let told = async {
+            check_size(parts)?;
+            let body = self.bodies.read(body, deadline).await?;
+            self.verifier.verify(&Head::of(parts), &body.bytes, now())?;
+            let told = if is_backup {
+                self.backups.send(deadline).await
+            } else {
+                self.events.stream(parts, deadline).await
+            };
+            told.map_err(Refusal::from)
+        };
+        match told.await {
+            Ok(mut response) => {
+                put_request_id(response.headers_mut(), request_id);
+                response
+            }
+            Err(refusal) => {
+                let answer = Answer::from(refusal);
+                let operation = if is_backup {
+                    "SaveBackup"
+                } else {
+                    "WatchEvents"
+                };
+                self.record(operation, &answer, request_id, started);
+                WireFormat::Json.render(None, None, answer, request_id, now())
+            }
+        }
+    }
+
+    async fn call(
+        &self,
+        parts: &Parts,
+        body: Incoming,
+        request_id: &str,
+        started: Instant,
+        seen: &mut Seen,
+    ) -> Result<Answer, Refusal> {
+        check_size(parts)?;
+        let foreign = foreign::service(parts);
+        let is_rest = seen.wire_format == WireFormat::RestJson;
+        if foreign.is_none() && !is_rest && parts.method != Method::POST {
+            return Err(Refusal::no_such_method());
+        }
+        let _room = self.calls.try_acquire().map_err(busy)?;
+        let deadline = started + self.call_time;
+        let body = self.bodies.read(body, deadline).await?;
+        if let Some(service) = foreign {
+            return Err(foreign::refusal(service, parts, &body.bytes).into());
+        }
+        let verified = self.verifier.verify(&Head::of(parts), &body.bytes, now())?;
+        let service = Service::named(verified.service)
+            .expect("the verifier accepts only the registry's names");
+        (seen.wire_format, seen.model) = (WireFormat::of(service), service.model());
+        if !is_rest && canonical_path(parts.uri.path()) != "/" {
+            return Err(Refusal::no_such_path());
+        }
+        let decoded = decode(service, parts, body.bytes.clone())?;
+        seen.operation = Some(decoded.operation);
+        let call = Call {
+            service: decoded.service,
+            operation: decoded.operation.to_owned(),
+            body: decoded.input,
+            request_id: request_id.to_owned(),
+            principal: verified.principal,
+            at: moment(parts)?,
+            deadline,
+        };
+        Ok(self.handle(call, request_id).await)
+    }
+
+    /// The handler's answer, or ours if it panics or forgets the time.
+    async fn handle(&self, call: Call, request_id: &str) -> Answer {
+        // Only those who debug pay for it. What is logged of calls at higher levels names the request itself.
+        let span = debug_span!("call", request_id, operation = %call.operation, key = %call.principal.access_key_id);
+        let limit = call.deadline + GRACE;
+        let answer = AssertUnwindSafe(async { (self.handler)(call).await }).catch_unwind();
+        match timeout_at(limit, answer.instrument(span)).await {
+            Ok(Ok(answer)) => answer,
+            Ok(Err(panic)) => {
+                error!(
+                    request_id,
+                    panic = panic_text(&*panic),
+                    "a call's handler panicked"
+                );
+                Exception::server("An internal error occurred; the log of this node has more under the request id.").into()
+            }
+            Err(_) => {
+                error!(request_id, "a call's handler missed its deadline");
+                Exception::server(
+                    "The call was not answered in time; whether it took effect is not known.",
+                )
+                .into()
+            }
+        }
+    }
+
+    fn record(&self, operation: &'static str, answer: &Answer, request_id: &str, started: Instant) {
+        let (status, elapsed) = (answer.status, started.elapsed());
+        self.tally.count(operation, status, elapsed);
+        let elapsed_ms = elapsed.as_millis();
+        match status {
+            200 => debug!(request_id, operation, elapsed_ms, "call answered"),
+            _ => {
+                let answer = String::from_utf8_lossy(&answer.body);
+                info!(request_id, operation, status, elapsed_ms, %answer, "call refused");
+            }
+        }
+    }
+}
+
+/// The moment of the past that the call looks at, if it names one.
+fn moment(parts: &Parts) -> Result<Option<At>, Exception> {
+    let text = single(&parts.headers, &AT)?;
+    text.map(|text| quorate_api::admin::moment(text, clock::wall()))
+        .transpose()
+}
+
+fn check_size(parts: &Parts) -> Result<(), Refusal> {
+    let size: usize = parts
+        .headers
+        .iter()
+        .map(|(name, value)| name.as_str().len() + value.len())
+        .sum();
+    if size > HEADERS {
+        return Err(Refusal::headers_too_large());
+    }
+    Ok(())
+}
+
+/// What is said where there is no room.
+pub(super) fn busy(_: TryAcquireError) -> Exception {
+    Exception::throttled()
+}
+
+/// A UUID, as AWS has it. It begins with the time (version 7 of RFC 9562), so that what the state remembers of calls is written in one place.
+fn request_id() -> String {
+    uuid::Builder::from_unix_timestamp_millis(clock::wall().0, &entropy::bytes())
+        .into_uuid()
+        .to_string()
+}
+
+fn now() -> Timestamp {
+    clock::timestamp(clock::wall())
+}
+
+fn panic_text(panic: &(dyn Any + Send)) -> &str {
+    let text = panic.downcast_ref::<&str>().copied();
+    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str))
+        .unwrap_or("without a text")
+}

@@ -1,0 +1,102 @@
+//! Finds the operation that a verified request names, and validates its input against the model.
+
+use bytes::Bytes;
+use http::HeaderMap;
+use http::header::CONTENT_TYPE;
+use http::request::Parts;
+use quorate_api::{Service, find};
+use quorate_aws::codec::query::Form;
+use quorate_aws::codec::{Protocol, rest_json};
+use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::model;
+use quorate_aws::sigv4::single;
+
+use super::{FORM, TARGET};
+
+const JSON: [&str; 3] = [
+    "application/x-amz-json-1.1",
+    "application/x-amz-json-1.0",
+    "application/json",
+];
+
+/// An operation and its validated input as JSON.
+#[derive(Debug)]
+pub(crate) struct Decoded {
+    pub(crate) service: Service,
+    pub(crate) operation: &'static str,
+    pub(crate) input: Bytes,
+}
+
+/// `signed_for` is the service in the request's signature.
+pub(crate) fn decode(signed_for: Service, head: &Parts, body: Bytes) -> Result<Decoded, Exception> {
+    let protocol = signed_for.protocol();
+    let (Some(model), Protocol::Query | Protocol::Ec2Query | Protocol::RestJson) =
+        (signed_for.model(), protocol)
+    else {
+        return json(signed_for, &head.headers, body);
+    };
+    let (operation, input) = if protocol == Protocol::RestJson {
+        let (name, input) = rest_json::decode(model, head, &body)?;
+        (find(signed_for.name(), name)?.name, input)
+    } else {
+        check_media_type(&head.headers, &[FORM])?;
+        let form = Form::parse(&body)?;
+        let operation = find(signed_for.name(), form.action().unwrap_or_default())?.name;
+        (operation, form.decode(model, protocol, operation)?)
+    };
+    model.validate_input(operation, &input)?;
+    Ok(Decoded {
+        service: signed_for,
+        operation,
+        input: input.to_string().into(),
+    })
+}
+
+fn json(signed_for: Service, headers: &HeaderMap, body: Bytes) -> Result<Decoded, Exception> {
+    check_media_type(headers, &JSON)?;
+    let target = single(headers, &TARGET)?.ok_or_else(|| {
+        Exception::new(
+            Kind::UnknownOperation,
+            "The header X-Amz-Target must name the operation.",
+        )
+    })?;
+    let named = target
+        .split_once('.')
+        .and_then(|(prefix, name)| Some((Service::with_target_prefix(prefix)?, name)));
+    let (service, name) = named.ok_or_else(|| Exception::unknown_operation(target))?;
+    if service.signing_name() != signed_for.signing_name() {
+        let message = format!(
+            "Credential should be scoped to correct service: '{}'.",
+            service.signing_name()
+        );
+        return Err(Exception::new(Kind::InvalidSignature, message));
+    }
+    let operation = find(service.name(), name)?.name;
+    match service.model() {
+        Some(model) => model.check_input(operation, &body)?,
+        None if model::parse(&body)?.is_object() => {}
+        None => {
+            return Err(Exception::new(
+                Kind::Serialization,
+                "The body is not a JSON object.",
+            ));
+        }
+    }
+    Ok(Decoded {
+        service,
+        operation,
+        input: body,
+    })
+}
+
+/// The error names the first of `allowed`.
+fn check_media_type(headers: &HeaderMap, allowed: &[&str]) -> Result<(), Exception> {
+    let value = single(headers, &CONTENT_TYPE)?.unwrap_or_default();
+    if allowed.contains(&value.split(';').next().unwrap_or_default().trim()) {
+        return Ok(());
+    }
+    Err(Exception::new(
+        Kind::UnknownOperation,
+        format!("The Content-Type must be {}.", allowed[0]),
+    ))
+}

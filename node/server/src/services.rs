@@ -1,0 +1,216 @@
+//! What a node consists of behind its listeners: consensus and the services on top of it, opened, handed out as services, and closed in order.
+//!
+//! Sockets, HTTP and health are not here: [`crate::run`] puts them on top, and a simulation puts its own network there.
+
+use std::sync::Arc;
+
+use quorate_api::keychain::Keychain;
+use quorate_core::{ArnScope, Policy};
+use quorate_raft::Consensus;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tonic::service::Routes;
+
+use crate::dispatch::Dispatch;
+use crate::gateway::Gateway;
+use crate::planner::Planner;
+use crate::reconciler::Reconciler;
+
+/// The services of one node, at work.
+pub struct NodeServices {
+    consensus: Consensus,
+    dispatch: Dispatch,
+    gateway: Gateway,
+    /// Ends the planner's queue and the reconciler.
+    leader_stop: CancellationToken,
+    leader: TaskTracker,
+}
+
+impl NodeServices {
+    /// Sets all services to work on `consensus`, on the caller's runtime.
+    #[must_use]
+    pub fn open(
+        consensus: Consensus,
+        arn_scope: ArnScope,
+        policy: Policy,
+        keychain: Arc<Keychain>,
+    ) -> Self {
+        let (leader_stop, leader) = (CancellationToken::new(), TaskTracker::new());
+        let node = consensus.status().node;
+        let dispatch = Dispatch::new(
+            consensus.clone(),
+            arn_scope.clone(),
+            Arc::clone(&keychain),
+            node,
+        );
+        let planner = Planner::start(consensus.clone(), leader_stop.clone(), &leader);
+        let reconciler = Reconciler::new(consensus.clone(), policy);
+        leader.spawn(reconciler.run(leader_stop.clone()));
+        Self {
+            gateway: Gateway::new(consensus.clone(), planner, arn_scope, policy, keychain),
+            consensus,
+            dispatch,
+            leader_stop,
+            leader,
+        }
+    }
+
+    /// What all services stand on.
+    #[must_use]
+    pub fn consensus(&self) -> &Consensus {
+        &self.consensus
+    }
+
+    /// The way in for calls of users.
+    #[must_use]
+    pub fn gateway(&self) -> Gateway {
+        self.gateway.clone()
+    }
+
+    /// The way in for nodes and agents. Serve it in [`Consensus::runtime`].
+    #[must_use]
+    pub fn routes(&self) -> Routes {
+        Routes::new(self.consensus.raft_service())
+            .add_service(self.gateway.relay_service())
+            .add_service(self.dispatch.service())
+    }
+
+    /// Ends the services in order: agents are sent elsewhere, the leader's work ends, leadership is handed over, the log is closed. Whoever serves
+    /// calls of users has to have ended before, and serves nodes until after.
+    pub async fn close(self) {
+        self.dispatch.shutdown().await;
+        self.leader_stop.cancel();
+        self.leader.close();
+        self.leader.wait().await;
+        self.consensus.shutdown().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use std::collections::BTreeMap;
+    use std::path::Path;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use parking_lot::Mutex;
+    use quorate_core::ids::NodeId;
+    use tokio::time::Instant;
+    use tonic::Status;
+    use tower::{ServiceExt as _, service_fn};
+
+    use super::*;
+    use crate::gateway::{Answer, Call, Principal, Service};
+    use quorate_raft::{
+        Connect, ConsensusConfig, EngineKind, Member, StopReason, Threads, Wire, start,
+    };
+
+    /// How long a call may take, elections included: the machines that run tests are busy.
+    const PATIENCE: Duration = Duration::from_secs(60);
+
+    /// Who is reached at which address.
+    type Network = Arc<Mutex<BTreeMap<String, Routes>>>;
+
+    fn connect(network: &Network) -> Connect {
+        let network = Arc::clone(network);
+        Connect::new(move |address| {
+            let (network, address) = (Arc::clone(&network), address.to_owned());
+            Wire::new(service_fn(move |request: http::Request<_>| {
+                let routes = network.lock().get(&address).cloned();
+                async move {
+                    let routes = routes.ok_or_else(|| Status::unavailable("nobody is there"))?;
+                    routes
+                        .oneshot(request)
+                        .await
+                        .map_err(|never| match never {})
+                }
+            }))
+        })
+    }
+
+    fn member(node: u64) -> Member {
+        Member {
+            node: NodeId(node),
+            peer_address: format!("n{node}:6571"),
+            api_address: format!("n{node}:6570"),
+        }
+    }
+
+    async fn open(node: u64, directory: &Path, network: &Network) -> NodeServices {
+        let members = (1..=3).map(member).collect();
+        let place = directory.join(node.to_string());
+        let mut config = ConsensusConfig::new(NodeId(node), members, place);
+        config.engine = EngineKind::Segments;
+        config.threads = Threads::Shared;
+        config.connect = connect(network);
+        let arn_scope = ArnScope {
+            region: "us-east-1".into(),
+            account: "000000000000".into(),
+        };
+        let keychain = Arc::new(Keychain::new([7; 32]));
+        let services = NodeServices::open(
+            start(config).await.unwrap(),
+            arn_scope,
+            Policy::default(),
+            keychain,
+        );
+        let address = member(node).peer_address;
+        network.lock().insert(address, services.routes());
+        services
+    }
+
+    async fn call(
+        services: &NodeServices,
+        number: u32,
+        operation: &str,
+        body: &'static str,
+    ) -> Answer {
+        let call = Call {
+            service: Service::Ecs,
+            operation: operation.to_owned(),
+            body: body.into(),
+            request_id: format!("{number:032x}"),
+            principal: Principal {
+                arn: "arn:aws:iam::000000000000:user/dev".into(),
+                account: "000000000000".into(),
+                access_key_id: "AK".into(),
+                user_id: "AIDADEV".into(),
+            },
+            at: None,
+            deadline: Instant::now() + PATIENCE,
+        };
+        services.gateway().call(call).await
+    }
+
+    #[tokio::test]
+    async fn nodes_without_sockets_are_a_cluster_too() {
+        let directory = tempfile::tempdir().unwrap();
+        let network = Network::default();
+        let mut nodes = Vec::new();
+        for node in 1..=3 {
+            nodes.push(open(node, directory.path(), &network).await);
+        }
+        let create = r#"{"clusterName":"c"}"#;
+        let describe = r#"{"clusters":["c"]}"#;
+        // Two of these go one hop further.
+        for (number, services) in (1..).zip(&nodes) {
+            let answer = call(services, number, "CreateCluster", create).await;
+            assert_eq!(answer.status, 200, "{answer:?}");
+        }
+        // A node leaves; the others go on without it.
+        let gone = nodes.remove(0);
+        network.lock().remove(&member(1).peer_address);
+        let consensus = gone.consensus().clone();
+        gone.close().await;
+        assert_eq!(consensus.stopped().await, StopReason::Shutdown);
+        for (number, services) in (11..).zip(&nodes) {
+            let answer = call(services, number, "DescribeClusters", describe).await;
+            let found = String::from_utf8_lossy(&answer.body).contains("cluster/c");
+            assert!(answer.status == 200 && found, "{answer:?}");
+        }
+        for services in nodes {
+            services.close().await;
+        }
+    }
+}
