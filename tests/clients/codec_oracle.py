@@ -17,10 +17,10 @@ import botocore.serialize
 import botocore.session
 
 sys.path.insert(0, str(pathlib.Path(__file__).parents[2] / "node" / "aws"))
-import reduce  # noqa: E402
+import reduce
 
 TEXT = "a <b> & \"c\" /+=%20 \u00e9"
-TIME = datetime.datetime(2026, 11, 22, 18, 30, 5, tzinfo=datetime.timezone.utc)
+TIME = datetime.datetime(2026, 11, 22, 18, 30, 5, tzinfo=datetime.UTC)
 SCALARS = {"blob": b"\x00\xff", "boolean": True, "integer": 7, "long": 2**40, "double": 1.5, "timestamp": TIME}
 
 

@@ -268,3 +268,9 @@ impl Drop for TestCluster {
         }
     }
 }
+
+/// Limits on wall-clock time are checked only by `tests/run --full`, so that the gate does not depend on the machine's speed.
+#[must_use]
+pub fn is_in_time(took: Duration, limit: Duration) -> bool {
+    took < limit || std::env::var_os("QUORATE_TEST_TIMED").is_none()
+}

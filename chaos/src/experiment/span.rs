@@ -58,52 +58,17 @@ impl fmt::Display for Span {
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
     let text = text.trim();
     let wrong = || format!("{text} is no length of time; write 500ms, 10s, 2m or 1h");
-    let time = match text.strip_prefix("PT") {
-        Some(iso) => iso_8601(iso).ok_or_else(wrong)?,
-        None => {
-            let at = text
-                .find(|c: char| !c.is_ascii_digit() && c != '.')
-                .ok_or_else(|| format!("{text} has no unit; write {text}s or {text}ms"))?;
-            let (number, unit) = text.split_at(at);
-            let number: f64 = number.parse().map_err(|_| wrong())?;
-            let unit = match unit.trim() {
-                "ms" => 0.001,
-                "s" => 1.0,
-                "m" | "min" => 60.0,
-                "h" => 3_600.0,
-                _ => return Err(wrong()),
-            };
-            Duration::try_from_secs_f64(number * unit).map_err(|_| wrong())?
-        }
-    };
+    if text.parse::<f64>().is_ok() {
+        return Err(format!("{text} has no unit; write {text}s or {text}ms"));
+    }
+    let time: jiff::SignedDuration = text.parse().map_err(|_| wrong())?;
+    let time = Duration::try_from(time).map_err(|_| wrong())?;
     if time > LONGEST {
         return Err(format!(
             "{text} is more than a day; for long runs see `quorate-chaos soak --help`"
         ));
     }
     Ok(time)
-}
-
-/// What stands behind `PT`, as AWS writes it: hours, minutes, seconds.
-fn iso_8601(text: &str) -> Option<Duration> {
-    let (mut seconds, mut number) = (0, String::new());
-    for letter in text.chars() {
-        let unit = match letter {
-            '0'..='9' => {
-                number.push(letter);
-                continue;
-            }
-            'H' => 3_600,
-            'M' => 60,
-            'S' => 1,
-            _ => return None,
-        };
-        seconds += std::mem::take(&mut number)
-            .parse::<u64>()
-            .ok()?
-            .checked_mul(unit)?;
-    }
-    (number.is_empty() && !text.is_empty()).then(|| Duration::from_secs(seconds))
 }
 
 #[cfg(test)]

@@ -10,9 +10,10 @@ use quorate_core::state::{Sealed, State};
 use quorate_core::table::{Row, RowKey, RowValue, Transaction};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
+use crate::entropy;
 use crate::keychain::Keychain;
-use crate::{entropy, typed};
 
 /// The type of a resource's row.
 pub(crate) trait Resource: Serialize + DeserializeOwned {
@@ -149,7 +150,7 @@ impl Changes {
 
 fn value(data: &impl Serialize) -> RowValue {
     RowValue {
-        body: Document::new(&typed::object(data)),
+        body: Document::new(&object(data)),
         tags: Tags::new(),
         references: Vec::new(),
         expires_at: None,
@@ -198,5 +199,25 @@ pub(crate) fn refuse_members(members: &[(&str, bool)]) -> Result<(), Exception> 
     match members.iter().find(|(_, is_set)| *is_set) {
         Some((member, _)) => Err(Exception::unsupported(member)),
         None => Ok(()),
+    }
+}
+
+/// A struct as a JSON object, without its `null` members.
+pub(crate) fn object(value: &impl Serialize) -> Map<String, Value> {
+    fn drop_nulls(value: &mut Value) {
+        match value {
+            Value::Object(members) => {
+                members.retain(|_, member| !member.is_null());
+                members.values_mut().for_each(drop_nulls);
+            }
+            Value::Array(items) => items.iter_mut().for_each(drop_nulls),
+            _ => {}
+        }
+    }
+    let mut value = serde_json::to_value(value).expect("responses and rows have only string keys");
+    drop_nulls(&mut value);
+    match value {
+        Value::Object(members) => members,
+        _ => unreachable!("responses and rows are structs"),
     }
 }

@@ -1,9 +1,9 @@
 //! Adapts handlers that take and return generated types to rows of the registry.
 //!
 //! ```text
-//! fn describe(scene: &Scene<'_>, request: DescribeRequest) -> Result<DescribeResponse, Exception>
-//! fn list(scene: &Scene<'_>, request: ListRequest, paging: &Paging) -> Result<ListResponse, Exception>
-//! fn create(scene: &Scene<'_>, request: CreateRequest, changes: &mut Changes) -> Result<CreateResponse, Exception>
+//! fn describe(cx: &Context<'_>, request: DescribeRequest) -> Result<DescribeResponse, Exception>
+//! fn list(cx: &Context<'_>, request: ListRequest, paging: &Paging) -> Result<ListResponse, Exception>
+//! fn create(cx: &Context<'_>, request: CreateRequest, changes: &mut Changes) -> Result<CreateResponse, Exception>
 //! ```
 
 use bytes::Bytes;
@@ -14,10 +14,9 @@ use quorate_core::documents::Document;
 use quorate_core::{Command, Reply};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value};
 
 use crate::context::{Context, Intent, Outcome, json_body};
-use crate::records::Changes;
+use crate::records::{Changes, object};
 
 /// A row of the registry: `operation!(SERVICE_NAME, KIND, "OperationName", "iam-resource", handler)`.
 ///
@@ -99,25 +98,5 @@ pub(crate) fn respond(_: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Excep
     match &outcome.reply {
         Reply::Transaction(response) => Ok(Bytes::copy_from_slice(response.text().as_bytes())),
         _ => Err(outcome.unexpected_reply()),
-    }
-}
-
-/// A struct as a JSON object, without its `null` members.
-pub(crate) fn object(value: &impl Serialize) -> Map<String, Value> {
-    fn drop_nulls(value: &mut Value) {
-        match value {
-            Value::Object(members) => {
-                members.retain(|_, member| !member.is_null());
-                members.values_mut().for_each(drop_nulls);
-            }
-            Value::Array(items) => items.iter_mut().for_each(drop_nulls),
-            _ => {}
-        }
-    }
-    let mut value = serde_json::to_value(value).expect("responses and rows have only string keys");
-    drop_nulls(&mut value);
-    match value {
-        Value::Object(members) => members,
-        _ => unreachable!("responses and rows are structs"),
     }
 }

@@ -6,6 +6,8 @@ use serde_json::json;
 use crate::failure::{Exit, Failure};
 use crate::render::short;
 
+/// A shorter prefix is too easily a typo or the name of a service, such as `db`.
+const DIGITS_MIN: usize = 4;
 /// The candidates that the error for an ambiguous prefix lists.
 const CANDIDATES_SHOWN: usize = 5;
 
@@ -23,7 +25,8 @@ impl Kind {
             Self::Task => (text, 32),
             Self::Instance => (without_scheme(text), 17),
         };
-        (1..length).contains(&digits.len()) && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
+        (DIGITS_MIN..length).contains(&digits.len())
+            && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
     }
 
     /// Completes the prefixes among `texts`. One that matches nothing is left for the API to refuse.
@@ -132,7 +135,7 @@ mod tests {
         assert_eq!(completed("0"), Err(2));
         assert!(
             !Kind::Task.is_prefix("")
-                && !Kind::Task.is_prefix("web")
+                && !Kind::Task.is_prefix("db")
                 && !Kind::Task.is_prefix(&"a".repeat(32))
         );
     }

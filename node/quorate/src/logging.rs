@@ -74,18 +74,21 @@ fn colour_is_wanted() -> bool {
         && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
 
-/// Raft logged under `quorate_server` in the first release. Directives for it go on covering Raft, unless the filter names that crate itself.
+/// Raft logged under `quorate_server::consensus` in the first release. The most specific directive for that still applies to it, unless the
+/// filter names `quorate_raft`.
 fn with_moved_targets(filter: &str) -> String {
-    let moved = filter
+    let directives = filter
         .split(',')
-        .filter(|_| !filter.contains("quorate_raft"))
-        .filter_map(|directive| {
-            let (target, level) = directive.split_once('=').unwrap_or((directive, "trace"));
-            ["quorate_server", "quorate_server::consensus"]
-                .contains(&target)
-                .then(|| format!(",quorate_raft={level}"))
-        });
-    moved.fold(filter.to_owned(), |all, directive| all + &directive)
+        .map(|directive| directive.split_once('=').unwrap_or((directive, "trace")));
+    let moved = directives.filter(|(target, _)| {
+        *target == "quorate_server" || target.starts_with("quorate_server::consensus")
+    });
+    match moved.max_by_key(|(target, _)| target.len()) {
+        Some((_, level)) if !filter.contains("quorate_raft") => {
+            format!("{filter},quorate_raft={level}")
+        }
+        _ => filter.to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -97,6 +100,10 @@ mod tests {
         assert_eq!(
             with_moved_targets("warn,quorate_server=debug"),
             "warn,quorate_server=debug,quorate_raft=debug"
+        );
+        assert!(
+            with_moved_targets("quorate_server::consensus=debug,quorate_server=info")
+                .ends_with("info,quorate_raft=debug")
         );
         for filter in [
             "info",

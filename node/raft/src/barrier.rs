@@ -12,10 +12,9 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use crate::leadership::Leadership;
-use crate::membership::quorum::Leaderless;
-use crate::node::Raft;
+use crate::membership::leaderless::Leaderless;
 use crate::read_index::read_index;
-use crate::state_machine::View;
+use crate::state_machine::{Raft, View};
 use crate::storage::log_store::LogStore;
 use crate::transport::Calls;
 

@@ -151,6 +151,12 @@ fn as_ms(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// The period of the background checks in `tick`.
+pub(crate) const TICK: Duration = Duration::from_secs(1);
+
+/// A leader that shuts down hands over first; the others would notice its absence by themselves, only later.
+pub(crate) const TRANSFER_WAIT: Duration = Duration::from_secs(1);
+
 #[cfg(test)]
 mod tests {
     use super::*;

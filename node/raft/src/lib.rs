@@ -17,6 +17,7 @@ mod barrier;
 mod config;
 mod convert;
 mod digests;
+mod divergence;
 mod events;
 mod gauges;
 mod leadership;
@@ -26,7 +27,9 @@ mod node;
 mod proposals;
 mod read_index;
 mod recovery;
+mod shared;
 mod start;
+mod start_error;
 mod state_machine;
 mod status;
 mod storage;
@@ -45,7 +48,7 @@ pub use events::{EventBatch, Events, Gap, SequencedEvent};
 pub use leadership::{Leadership, StopReason};
 pub use membership::Member;
 pub use membership::arrival::Arrival;
-pub use membership::quorum::Leaderless;
+pub use membership::leaderless::Leaderless;
 pub use node::Consensus;
 pub use proposals::{ProposeError, Proposed};
 pub use recovery::backup::{
@@ -53,7 +56,8 @@ pub use recovery::backup::{
 };
 pub use recovery::new_cluster::{Beginning, NewClusterError, force_new_cluster};
 pub use recovery::offline::{Contents, InspectError, OfflineStore, inspect};
-pub use start::{StartError, start};
+pub use start::start;
+pub use start_error::StartError;
 pub use state_machine::ChangeSet;
 pub use status::{Status, is_quorum};
 pub use storage::engine::{EngineError, EngineKind, UnknownEngine};
@@ -61,4 +65,6 @@ pub use storage::guard::Loss;
 pub use storage::log_store::{StoreError, StoreIdentity, identity};
 pub use storage::snapshot::LogLimits;
 pub use threads::Threads;
-pub use transport::{Connect, Handshake, RaftService, Wire, WireVersions, other_realm, say_realm};
+pub use transport::{
+    Connect, Handshake, RaftService, Wire, WireVersions, arn_scope_mismatch, put_arn_scope,
+};

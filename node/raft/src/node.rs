@@ -1,102 +1,36 @@
 //! The handle on this node's consensus, and what it holds.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use openraft::async_runtime::WatchReceiver;
-use parking_lot::Mutex;
 use quorate_core::history::History;
-use quorate_core::ids::{InstanceId, NodeId, StoreId};
+use quorate_core::ids::{InstanceId, NodeId};
 use quorate_core::version::{self, StateVersion};
 use quorate_core::{Item, Liveness, Millis, State};
 use quorate_proto::peer::raft_server::RaftServer;
-use tokio::runtime::{Handle, Runtime};
+use tokio::runtime::Handle;
 use tokio::sync::{broadcast, watch};
-use tokio::time::{Instant, timeout};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use tokio::time::{Instant, timeout, timeout_at};
 use tonic::service::interceptor::InterceptedService;
 
-use crate::barrier::{BarrierError, Barriers};
+use crate::barrier::BarrierError;
 use crate::clock::Clock;
-use crate::config::ConsensusConfig;
+use crate::config;
 use crate::events::Events;
 use crate::leadership::{Leadership, StopReason};
-use crate::liveness::Contacts;
-use crate::membership::admission::Gate;
-use crate::membership::quorum::Leaderless;
-use crate::membership::watermarks::{Kept, PeerWatermarks};
-use crate::membership::{Member, transfer};
+use crate::membership::Member;
+use crate::membership::leaderless::Leaderless;
 use crate::proposals::{ProposeError, Proposed, Side};
-use crate::state_machine::{ChangeSet, Machine, View};
-use crate::status::{CANDIDATE, Known, LEADER, Status};
+use crate::shared::Shared;
+use crate::state_machine::ChangeSet;
+use crate::status::Status;
 use crate::storage::disk::bytes_below;
-use crate::storage::log_store::LogStore;
-use crate::storage::snapshot::Snapshots;
-use crate::submit::Submitter;
-use crate::transport::{
-    Address, Awaited, Channels, Greeting, Handshake, Lane, MESSAGE_BYTES, RaftService, Wire,
-};
-use crate::types::Types;
-
-pub(crate) type Raft = openraft::Raft<Types, Machine>;
+use crate::transport::{Greeting, Handshake, Lane, MESSAGE_BYTES, RaftService, Wire};
 
 /// This node's part in the cluster. Clones are the same part.
 #[derive(Clone)]
 pub struct Consensus {
     pub(crate) shared: Arc<Shared>,
-}
-
-/// What the handle and the wire share.
-pub(crate) struct Shared {
-    pub(crate) config: ConsensusConfig,
-    /// The cluster's time.
-    pub(crate) clock: Clock,
-    pub(crate) started_at: Millis,
-    pub(crate) me: Member,
-    /// This node and its cluster, as others must address it.
-    pub(crate) address: Address,
-    pub(crate) store_id: StoreId,
-    pub(crate) raft: Raft,
-    pub(crate) log: LogStore,
-    pub(crate) view: View,
-    pub(crate) snapshots: Snapshots,
-    pub(crate) channels: Arc<Channels>,
-    pub(crate) awaited: Awaited,
-    pub(crate) submitter: Submitter,
-    pub(crate) barriers: Barriers,
-    pub(crate) contacts: Contacts,
-    pub(crate) gate: Gate,
-    pub(crate) witness: PeerWatermarks,
-    /// What the disk held when this node started.
-    pub(crate) found: Kept,
-    /// Who has answered whether this node may vote, and so may hear what it holds.
-    pub(crate) admitted_by: Mutex<BTreeSet<NodeId>>,
-    /// When a leader last spoke to this node.
-    pub(crate) heard_leader: Mutex<Instant>,
-    pub(crate) leadership: watch::Receiver<Leadership>,
-    pub(crate) stopped: watch::Sender<Option<StopReason>>,
-    pub(crate) leaderless: watch::Sender<Option<Leaderless>>,
-    pub(crate) stop: CancellationToken,
-    pub(crate) tasks: TaskTracker,
-    pub(crate) threads: RaftThreads,
-}
-
-/// Where Raft runs: a runtime of its own, which ends with this value, or the caller's.
-pub(crate) struct RaftThreads {
-    pub(crate) handle: Handle,
-    pub(crate) own: Mutex<Option<Runtime>>,
-}
-
-impl Drop for RaftThreads {
-    fn drop(&mut self) {
-        if let Some(runtime) = self.own.get_mut().take() {
-            // Dropping a runtime waits for it, which async code must not.
-            runtime.shutdown_background();
-        }
-    }
 }
 
 impl Consensus {
@@ -332,7 +266,7 @@ impl Consensus {
     /// Leaves in order: hands leadership over, ends what runs, closes the log.
     pub async fn shutdown(&self) {
         let shared = &self.shared;
-        let _ = timeout(transfer::PATIENCE, shared.hand_over(None)).await;
+        let _ = timeout(config::TRANSFER_WAIT, shared.hand_over(None)).await;
         shared.stopped.send_if_modified(|reason| {
             reason.is_none() && reason.replace(StopReason::Shutdown).is_none()
         });
@@ -351,53 +285,10 @@ impl Consensus {
     }
 }
 
-impl Shared {
-    /// As [`Consensus::propose`], with the items encoded, and the version of the state that they need.
-    pub(crate) async fn propose(
-        &self,
-        side: Side,
-        items: Vec<Bytes>,
-        needs: StateVersion,
-        deadline: Instant,
-    ) -> Result<Proposed, ProposeError> {
-        let now = self.leadership.borrow().clone();
-        if !now.is_me {
-            return Err(ProposeError::NotLeader { leader: now.leader });
-        }
-        self.submitter
-            .proposer
-            .propose(side, items, needs, deadline)
-            .await
-    }
-
-    pub(crate) fn status(&self) -> Status {
-        // In this order: what openraft says next is never behind this.
-        let applied_index = *self.view.applied().borrow();
-        let known = Known::of(&self.raft.metrics().borrow_watched());
-        // What is reported follows what openraft says a moment later; who does not lead by either does not lead.
-        let mut leadership = self.leadership.borrow().clone();
-        leadership.is_me &= known.role == LEADER;
-        // Nor does it call itself leader in a term of which it has not said yet that it leads it.
-        let role = if known.role == LEADER && !leadership.is_me {
-            CANDIDATE
-        } else {
-            known.role
-        };
-        Status {
-            node: self.me.node,
-            cluster_id: self.address.cluster.clone(),
-            leadership,
-            role,
-            members: known.members,
-            voters: known.voters,
-            quorums: known.quorums,
-            last_index: known.last_index,
-            committed_index: known.committed_index,
-            applied_index,
-            snapshot_index: known.snapshot_index,
-            matched: known.matched,
-            proposals_pending: self.submitter.proposer.pending(),
-            stopped: self.stopped.borrow().clone(),
-        }
+impl Consensus {
+    /// Has `to` lead, if this node does. Once it returns true, another node leads.
+    pub async fn hand_over(&self, to: NodeId, deadline: Instant) -> bool {
+        let handed = timeout_at(deadline, self.shared.hand_over(Some(to))).await;
+        handed.unwrap_or(false)
     }
 }

@@ -22,8 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock::Clock;
 use crate::membership::Member;
-use crate::node::Raft;
-use crate::state_machine::View;
+use crate::state_machine::{Raft, View};
 use crate::types::{Command, Types};
 
 /// Items of a side that may wait or be on their way. Beyond that a caller is told so at once, instead of waiting for what comes too late.

@@ -12,7 +12,7 @@ use quorate_proto::peer;
 use tonic::Status;
 
 use crate::convert::{from_log_id, to_vote};
-use crate::node::Raft;
+use crate::state_machine::Raft;
 use crate::types::{NodeId, Types, Vote};
 
 /// A node that asks, and the vote that was on its disk after the read began.

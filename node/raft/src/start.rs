@@ -1,12 +1,10 @@
 //! How a node takes up its part: it opens its disk, makes sure that it may vote, and finds or founds its cluster.
 
-use std::error::Error;
 use std::io;
 use std::sync::Arc;
 
 use openraft::storage::RaftLogStorage;
 use parking_lot::Mutex;
-use quorate_core::StateVersion;
 use quorate_core::ids::StoreId;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
@@ -18,83 +16,22 @@ use crate::barrier::{self, Confirm};
 use crate::config::ConsensusConfig;
 use crate::leadership::{self, Leadership};
 use crate::liveness::Contacts;
-use crate::membership::admission::Gate;
+use crate::membership::gate::Gate;
 use crate::membership::watermarks::{Kept, PeerWatermarks};
-use crate::membership::{Member, cluster_id, join, steps, versions};
-use crate::node::{Consensus, Raft, RaftThreads, Shared};
-use crate::state_machine::{Machine, View};
+use crate::membership::{Member, cluster_id, join, steps};
+use crate::node::Consensus;
+use crate::shared::{RaftThreads, Shared};
+use crate::start_error::StartError;
+use crate::state_machine::{Machine, Raft, View};
 use crate::storage::disk::Disk;
-use crate::storage::log_store::{self, LogStore, StoreConfig, StoreError};
-use crate::storage::snapshot::{SnapshotError, Snapshots};
+use crate::storage::log_store::{self, LogStore, StoreConfig};
+use crate::storage::snapshot::Snapshots;
+use crate::storage::state_version;
 use crate::submit::Submitter;
 use crate::threads::Threads;
 use crate::transport::{Address, Awaited, Calls, Channels, Greeting, Links, forwarder};
 use crate::types::LogId;
-use crate::{digests, proposals, tick, time};
-
-/// Where the snapshots are, below the node's directory.
-pub(crate) const SNAPSHOTS: &str = "snapshots";
-
-/// Why consensus does not start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The settings do not name this node among the members.
-    #[error("node {0} is not among the members of the cluster")]
-    NotAMember(quorate_core::ids::NodeId),
-    /// The settings cannot work together.
-    #[error("the settings of consensus do not fit each other")]
-    Settings(#[source] Box<dyn Error + Send + Sync>),
-    /// The log cannot be opened, or holds less than this node promised.
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    /// The newest snapshot cannot be read.
-    #[error("open the snapshots")]
-    Snapshot(#[source] Box<dyn Error + Send + Sync>),
-    /// Snapshots do not reach as far as the catalogue knows, or as the log was shortened for.
-    #[error(
-        "entries up to {promised} were in a snapshot, but the newest one on this disk ends at {}: the disk holds less than this node \
-         promised. Bring the snapshots back, or let this machine join the cluster again with a NEW \
-         node id (`quorate node replace` at a healthy node prints how)",
-        .found.unwrap_or_default()
-    )]
-    SnapshotLost {
-        /// The last entry that a snapshot held.
-        promised: u64,
-        /// The last entry in the newest snapshot that is there.
-        found: Option<u64>,
-    },
-    /// The state on the disk has come to a version that this program does not know.
-    #[error(
-        "the cluster's state has version {found}, and this program knows it up to version {known}: start this node with the program that the \
-         other nodes run"
-    )]
-    StateTooNew {
-        /// The version that it has.
-        found: StateVersion,
-        /// The newest that this program knows.
-        known: StateVersion,
-    },
-    /// The state on the disk was found to be wrong.
-    #[error(
-        "{0}: move the data directory aside and let this machine join the cluster again with a NEW node id (`quorate node replace` at a healthy node prints how)"
-    )]
-    WrongState(String),
-    /// Raft does not start on what the disk holds.
-    #[error("start raft")]
-    Raft(#[source] Box<dyn Error + Send + Sync>),
-    /// The system gives no threads.
-    #[error("start the threads of consensus")]
-    Threads(#[source] io::Error),
-}
-
-impl From<SnapshotError> for StartError {
-    fn from(error: SnapshotError) -> Self {
-        match error {
-            SnapshotError::Lost { promised, found } => StartError::SnapshotLost { promised, found },
-            other => StartError::Snapshot(other.into()),
-        }
-    }
-}
+use crate::{divergence, proposals, tick, time};
 
 /// Takes up this node's part. It serves others once [`Consensus::raft_service`] is mounted, and has a leader some time after; until then calls
 /// wait. What ends its part later, [`Consensus::stopped`] tells.
@@ -302,8 +239,8 @@ pub(crate) async fn open(config: &ConsensusConfig) -> Result<(LogStore, Machine)
             node: config.node.0,
             store_id,
         })?;
-        versions::check(&log, config.knows)?;
-        digests::check(&log)?;
+        state_version::check(&log, config.knows)?;
+        divergence::check(&log)?;
         let machine = Machine::open(&config, opening, log.clone())?;
         Ok::<_, StartError>((log, machine))
     });
@@ -357,7 +294,7 @@ async fn take_part(shared: &Arc<Shared>) -> Result<(), StartError> {
     });
     let comparing = Arc::clone(shared);
     shared.tasks.spawn(async move {
-        let comparison = digests::compare(&comparing);
+        let comparison = divergence::compare(&comparing);
         comparing.stop.run_until_cancelled(comparison).await;
     });
     Ok(())

@@ -24,11 +24,10 @@ use crate::config::ConsensusConfig;
 use crate::digests::Digests;
 use crate::events::{Events, SequencedEvent};
 use crate::liveness::Contacts;
-use crate::membership::versions::{self, Unknown};
-use crate::start::SNAPSHOTS;
 use crate::storage::disk::Disk;
 use crate::storage::log_store::LogStore;
-use crate::storage::snapshot::{CATALOGUED, Kept, Moment, SnapshotError, Snapshots};
+use crate::storage::snapshot::{CATALOGUED, Kept, Moment, SNAPSHOTS, SnapshotError, Snapshots};
+use crate::storage::state_version::{self, Unknown};
 use crate::types::{Entry, LogId, Payload, Response, SnapshotFile, StoredMembership, Types};
 
 /// Entries applied between two publications: few enough that readers see a busy node move and that Raft's thread is free for a heartbeat in
@@ -294,7 +293,7 @@ impl RaftStateMachine<Types> for Machine {
         while let Some(batch) = batches.next().await {
             let version = self.state.version();
             self.take_all(batch.into_iter().collect::<io::Result<_>>()?)?;
-            versions::note(&self.log, version, self.state.version()).await?;
+            state_version::note(&self.log, version, self.state.version()).await?;
             yield_now().await;
         }
         Ok(())
@@ -318,7 +317,7 @@ impl RaftStateMachine<Types> for Machine {
         let (kept, state) =
             blocking(&self.snapshots, move || snapshots.take_in(&snapshot.path)).await?;
         catalogue(&self.log, &self.snapshots).await?;
-        versions::note(&self.log, self.state.version(), state.version()).await?;
+        state_version::note(&self.log, self.state.version(), state.version()).await?;
         self.check(state.applied_index(), state.version())?;
         self.state = state;
         self.moment = kept.moment;
@@ -393,3 +392,6 @@ fn as_openraft(kept: Kept) -> alias::SnapshotOf<Types, SnapshotFile> {
         snapshot: kept.file,
     }
 }
+
+/// openraft with this state machine.
+pub(crate) type Raft = openraft::Raft<Types, Machine>;

@@ -1,21 +1,17 @@
-//! What a node does about every second while it takes part: it tells the leader who was heard, and the others what its disk holds, looks whether it is
+//! Background work, about once a second: the node tells the leader who was heard, and the others what its disk holds, looks whether it is
 //! led itself, keeps its log within bounds, sets metrics, and as the leader takes the cluster to a new version, or gives way to a node that is fitter.
-
-use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
+use crate::config::TICK;
 use crate::gauges::{self, OfPeers};
 use crate::membership::leader_health::Checks;
 use crate::membership::quorum::Watch;
 use crate::membership::versions;
 use crate::membership::watermarks::Telling;
-use crate::node::Shared;
+use crate::shared::Shared;
 use crate::status::{self, Status};
 use crate::storage::snapshot::LogSight;
-
-/// How often.
-pub(crate) const PULSE: Duration = Duration::from_secs(1);
 
 /// Goes on until dropped.
 pub(crate) async fn pulse(shared: &Shared) {
@@ -26,7 +22,7 @@ pub(crate) async fn pulse(shared: &Shared) {
         index: 0,
         since: Instant::now(),
     };
-    let mut ticks = interval(PULSE);
+    let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
@@ -89,7 +85,7 @@ async fn tell_promised(shared: &Shared, status: &Status, telling: &mut Telling) 
             &status.members,
             &may_hear,
             &shared.submitter.calls,
-            PULSE,
+            TICK,
         )
         .await;
 }
@@ -111,7 +107,7 @@ async fn tell_heard(shared: &Shared) {
             return;
         }
         // Lost notes come again with the next sign of life; the leader's patience is many of these.
-        let told = timeout(PULSE, shared.submitter.calls.heard(leader, &notes, PULSE)).await;
+        let told = timeout(TICK, shared.submitter.calls.heard(leader, &notes, TICK)).await;
         if !matches!(told, Ok(Ok(()))) {
             tracing::debug!(%leader, instances = notes.len(), "the leader was not told who was heard");
         }

@@ -1,4 +1,4 @@
-//! The one choice of openraft's type parameters, and short names for what follows from it. Everything in `consensus` speaks these
+//! The one choice of openraft's type parameters, and short names for what follows from it. This crate speaks these
 //! names, so that a change of openraft's generics is an edit of this page.
 
 use std::fmt;

@@ -10,7 +10,7 @@ use quorate_core::ArnScope;
 use quorate_core::ids::NodeId;
 use quorate_proto::peer::relay_client::RelayClient;
 use quorate_proto::peer::{JoinReply, JoinRequest};
-use quorate_raft::{Arrival, Connect, ConsensusConfig, Member, StoreError, say_realm};
+use quorate_raft::{Arrival, Connect, ConsensusConfig, Member, StoreError, put_arn_scope};
 use tokio::time::{sleep, timeout};
 
 use crate::config::{Config, NodeAddress, Token};
@@ -120,7 +120,7 @@ async fn ask(
         for host in hosts {
             let mut client = RelayClient::new(connect.to(host));
             let mut message = tonic::Request::new(request.clone());
-            say_realm(&mut message, realm);
+            put_arn_scope(&mut message, realm);
             let reply = timeout(ANSWER_PATIENCE, client.join(message)).await;
             let why = match reply.map(|reply| reply.map(tonic::Response::into_inner)) {
                 Ok(Ok(reply)) if reply.refused.is_empty() => return Ok(reply),

@@ -1,6 +1,6 @@
-//! What a node consists of behind its listeners: consensus and the services on top of it, opened, handed out as services, and closed in order.
+//! The services of a node behind its listeners: started on top of Raft, exposed as gRPC routes, and shut down in order.
 //!
-//! Sockets, HTTP and health are not here: [`crate::run`] puts them on top, and a simulation puts its own network there.
+//! Sockets, HTTP and health are not here: [`crate::run`] adds them, and the simulation uses its own network instead.
 
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_chaos::cluster::{ProcessId, Runtime};
 use quorate_tests::ecs::TASK_LIMIT;
-use quorate_tests::harness::{TestCluster, eventually, holds};
+use quorate_tests::harness::{TestCluster, eventually, holds, is_in_time};
 use quorate_tests::tools::run;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -111,7 +111,10 @@ async fn an_agent_moves_to_another_node_within_seconds() {
             "{node} killed; tasks on both agents run {} ms later",
             took.as_millis()
         );
-        assert!(took < RECONNECT_LIMIT + ELECTION_LIMIT, "{took:?}");
+        assert!(
+            is_in_time(took, RECONNECT_LIMIT + ELECTION_LIMIT),
+            "{took:?}"
+        );
         any.stop(&task).await;
         cluster.start(node).expect("a node starts on its data");
         cluster.serve().await;

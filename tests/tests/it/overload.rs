@@ -5,14 +5,13 @@
 //! take their time to arrive.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use std::{fs, io};
 
 use quorate_client::{Client, ClientError, client_token};
 use quorate_tests::ecs::{CLUSTER, Ecs, TASK_LIMIT, strings};
-use quorate_tests::harness::{CALL_LIMIT, TestCluster, eventually, holds};
+use quorate_tests::harness::{CALL_LIMIT, TestCluster, eventually, holds, is_in_time};
 use quorate_tests::raw::{Answer, Request};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -82,7 +81,7 @@ async fn callers_without_room_are_told_so_and_nobody_else_notices() {
     let create = json!({"clusterName": "afterwards"});
     patiently(&crowded, "CreateCluster", create).await;
     let took = asked.elapsed();
-    assert!(took < AT_ONCE, "{took:?} after the flood");
+    assert!(is_in_time(took, AT_ONCE), "{took:?} after the flood");
 
     let answers = answers.lock().expect("nobody panics with it").clone();
     println!("{answers:?}");

@@ -257,7 +257,10 @@ async fn expect_refusal(cluster: &mut TestCluster, node: &str, engine: &str) {
     )
     .await;
     let log = cluster.log_tail(node).to_lowercase();
-    assert!(log.contains("less than"), "{engine}: what is wrong: {log}");
+    assert!(
+        log.contains("log is missing"),
+        "{engine}: what is wrong: {log}"
+    );
     let is_told = log.contains("quorate node replace");
     assert!(is_told, "{engine}: what to do: {log}");
     let code = cluster.exit_code(node).expect("the node was our child");

@@ -10,8 +10,9 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::context::Context;
+use crate::ecs::render::deployment::Counts;
 use crate::ecs::render::explained::{choice, rows, rules};
-use crate::ecs::render::service::{Counts, event};
+use crate::ecs::render::service::event;
 use crate::ecs::{clusters, render, services, tasks};
 
 /// Events that are shown with a service: what it said last is most likely about what is asked.

@@ -1,5 +1,5 @@
 //! Who belongs to the control plane, Quorate's own calls: InviteNode, JoinNode, PromoteNode, RemoveNode, TransferLeader. They change the records
-//! of nodes; the leader makes Raft's membership follow (`consensus`), which callers see in ListNodes.
+//! of nodes; the leader makes Raft's membership follow (`quorate-raft`), which callers see in ListNodes.
 
 use bytes::Bytes;
 use quorate_aws::exception::{Exception, Kind};

@@ -1,8 +1,11 @@
 //! EC2 DescribeInstances and DescribeNetworkInterfaces: container instances as the machines that they are. Clients that discover tasks (Traefik,
 //! Prometheus) ask them for addresses.
 
+use std::collections::BTreeSet;
+
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::paging::{Order, Paging};
+use quorate_core::ids::InstanceId;
 use quorate_core::state::Instance;
 
 use super::types::{
@@ -38,12 +41,11 @@ pub(super) fn describe(
             "Value ( {size} ) for parameter maxResults is invalid. Expecting a value between 5 and 1000."
         )));
     }
-    let ids = &request.instance_ids;
-    check_ids(cx, ids)?;
+    let ids = parse_ids(cx, &request.instance_ids)?;
     refuse_dry_run(request.dry_run)?;
     let mut wanted = Vec::new();
     for instance in instances(cx.state) {
-        let is_named = ids.is_empty() || ids.contains(&instance.id.to_string());
+        let is_named = ids.is_empty() || ids.contains(&instance.id);
         if is_named && passes(instance, &request.filters)? {
             wanted.push(instance);
         }
@@ -88,18 +90,18 @@ fn refuse_dry_run(dry_run: Option<bool>) -> Result<(), Exception> {
     }
 }
 
-fn check_ids(cx: &Context<'_>, ids: &[String]) -> Result<(), Exception> {
-    let exists = |id: &str| {
-        let id = id.parse().ok()?;
-        instances(cx.state).find(|instance| instance.id == id)
+fn parse_ids(cx: &Context<'_>, texts: &[String]) -> Result<BTreeSet<InstanceId>, Exception> {
+    let known: BTreeSet<InstanceId> = instances(cx.state).map(|instance| instance.id).collect();
+    let parse = |text: &String| {
+        let id = text.parse().ok().filter(|id| known.contains(id));
+        id.ok_or_else(|| {
+            Exception::new(
+                Kind::InstanceIdNotFound,
+                format!("The instance ID '{text}' does not exist"),
+            )
+        })
     };
-    match ids.iter().find(|id| exists(id).is_none()) {
-        Some(id) => Err(Exception::new(
-            Kind::InstanceIdNotFound,
-            format!("The instance ID '{id}' does not exist"),
-        )),
-        None => Ok(()),
-    }
+    texts.iter().map(parse).collect()
 }
 
 fn passes(instance: &Instance, filters: &[Filter]) -> Result<bool, Exception> {

@@ -20,8 +20,9 @@ use quorate_core::state::{
 use quorate_core::{Command, Millis, Reply};
 use serde::{Deserialize, Serialize};
 
+use super::refusals::{self, has_agent};
 use super::render::instance::{Include, InstanceJson};
-use super::{clusters, instances, refusals, render, tasks};
+use super::{clusters, instances, render, tasks};
 use crate::context::{Context, Intent, Outcome};
 
 /// ECS itself gives some fifty.
@@ -77,11 +78,6 @@ struct Device {
 #[serde(rename_all = "camelCase")]
 struct Registered<'a> {
     container_instance: InstanceJson<'a>,
-}
-
-/// The machine's own agent is connected, and speaks for it.
-pub(crate) fn has_agent() -> Exception {
-    Exception::client("The container instance's own agent is connected and reports for it.")
 }
 
 /// RegisterContainerInstance: a new instance, or with `containerInstanceArn` the one it was before. The identity document is not looked at: external

@@ -9,25 +9,23 @@ use quorate_aws::exception::Exception;
 use quorate_aws::input::{Input, check_at_most};
 use quorate_aws::paging::Order;
 use quorate_core::command::NewProvider;
-use quorate_core::documents::{Capacity, ProviderSpec, Tags, tags};
+use quorate_core::documents::{ProviderSpec, Tags, tags};
 use quorate_core::ids::ProviderName;
 use quorate_core::state::{CapacityProvider, ProviderStatus};
 use quorate_core::{Command, Reply};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::cluster_settings::ClusterCapacityRequest;
 use super::render::capacity::ProviderJson;
 use super::render::{self, Failure};
-use super::strategy::{self, Item};
-use super::{clusters, refusals};
+use super::{clusters, refusals, strategy};
 use crate::context::{Context, Intent, Outcome};
 
 /// ECS: providers in one DescribeCapacityProviders.
 const DESCRIBED_MAX: usize = 100;
 /// ECS: providers on a page of it.
 const PAGE: usize = 10;
-/// ECS: providers of one cluster.
-const ATTACHED_MAX: usize = 20;
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -301,42 +299,6 @@ fn all(cx: &Context<'_>) -> Vec<ProviderName> {
     let mut all: Vec<ProviderName> = reserved.chain(active.map(|one| one.name.clone())).collect();
     all.sort();
     all
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(crate) struct ClusterCapacityRequest {
-    capacity_providers: Vec<String>,
-    default_capacity_provider_strategy: Vec<Item>,
-}
-
-impl ClusterCapacityRequest {
-    /// What a cluster is to run tasks on, checked.
-    pub(crate) fn checked(&self, cx: &Context<'_>) -> Result<Capacity, Exception> {
-        let mut providers = Vec::new();
-        for text in &self.capacity_providers {
-            let name = strategy::provider(cx, text)?;
-            if !providers.contains(&name) {
-                providers.push(name);
-            }
-        }
-        if providers.len() > ATTACHED_MAX {
-            return Err(Exception::invalid_parameter(
-                "The maximum number of capacity providers per cluster has been exceeded.",
-            ));
-        }
-        let strategy = strategy::read(cx, &self.default_capacity_provider_strategy)?;
-        if strategy
-            .iter()
-            .any(|item| !providers.contains(&item.provider))
-        {
-            return Err(refusals::provider_not_attached());
-        }
-        Ok(Capacity {
-            providers,
-            strategy,
-        })
-    }
 }
 
 #[derive(Default, Deserialize)]

@@ -7,11 +7,9 @@ use quorate_core::documents::Document;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::cluster_settings::{Setting, check_settings};
 use super::clusters::{self, Namespace};
 use crate::context::{Context, Intent};
-
-/// What a cluster can be told of CloudWatch's Container Insights. Quorate keeps it for whoever reads it; its own figures are on each node.
-const INSIGHTS: [&str; 3] = ["enhanced", "enabled", "disabled"];
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -19,14 +17,6 @@ struct UpdateClusterRequest {
     cluster: String,
     settings: Option<Vec<Setting>>,
     service_connect_defaults: Option<Namespace>,
-}
-
-/// An entry of `settings`.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct Setting {
-    name: String,
-    value: String,
 }
 
 /// UpdateCluster.
@@ -47,19 +37,6 @@ pub(crate) fn update_settings(cx: &Context<'_>, input: Input) -> Result<Intent, 
     check_list("Settings", &settings, 1)?;
     check_settings(&settings)?;
     changed(cx, &asked.cluster, input, &["settings"])
-}
-
-/// Refuses settings that no cluster has, and values that they can not have.
-pub(crate) fn check_settings(settings: &[Setting]) -> Result<(), Exception> {
-    let wrong = settings
-        .iter()
-        .find(|one| one.name != "containerInsights" || !INSIGHTS.contains(&one.value.as_str()));
-    match wrong {
-        Some(Setting { name, value }) => Err(Exception::invalid_parameter(format!(
-            "Invalid setting {name:?} with value {value:?}: the only one is containerInsights, with enhanced, enabled or disabled."
-        ))),
-        None => Ok(()),
-    }
 }
 
 fn changed(

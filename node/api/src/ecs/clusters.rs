@@ -11,8 +11,7 @@ use quorate_core::{Command, Reply};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::capacity::ClusterCapacityRequest;
-use super::cluster_update::{Setting, check_settings};
+use super::cluster_settings::{ClusterCapacityRequest, Setting, check_settings};
 use super::render::cluster::{ClusterJson, Include};
 use super::render::{self, Failure};
 use super::{refusals, settings};

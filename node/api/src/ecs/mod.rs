@@ -3,6 +3,7 @@
 mod agent_calls;
 mod attributes;
 mod capacity;
+mod cluster_settings;
 mod cluster_update;
 pub(crate) mod clusters;
 pub(crate) mod definitions;

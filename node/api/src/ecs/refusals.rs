@@ -54,7 +54,7 @@ pub fn rejection(rejection: &Rejection, state: &State, arn_scope: &ArnScope) -> 
         ),
         Rejection::TaskNotFound(_) => Exception::task_not_found(),
         Rejection::InstanceNotFound(_) => instance_not_found(),
-        Rejection::InstanceHasAgent(_) => super::agent_calls::has_agent(),
+        Rejection::InstanceHasAgent(_) => has_agent(),
         Rejection::InstanceInactive(_) => {
             Exception::invalid_parameter("The referenced container instance was inactive.")
         }
@@ -264,4 +264,9 @@ pub(crate) fn unsupported(what: &str) -> Exception {
         Kind::UnsupportedFeature,
         format!("{what} is not supported by Quorate yet."),
     )
+}
+
+/// The machine's own agent is connected, and speaks for it.
+pub(crate) fn has_agent() -> Exception {
+    Exception::client("The container instance's own agent is connected and reports for it.")
 }

@@ -60,7 +60,10 @@ fn a_decision_that_is_forgotten_is_said_to_be() {
     assert_eq!(told["decisionKept"], false);
     let notes = told["notes"].as_array().unwrap();
     assert!(
-        notes[0].as_str().unwrap().contains("not kept any more"),
+        notes[0]
+            .as_str()
+            .unwrap()
+            .contains("no longer in the history"),
         "{told}"
     );
     assert!(

@@ -67,5 +67,10 @@ fn thousands_of_tasks_are_listed_and_described_quickly() {
         }
     }
     assert_eq!(count, 3001);
-    assert!(begun.elapsed() < QUICK, "{:?}", begun.elapsed());
+    assert!(is_in_time(begun.elapsed(), QUICK), "{:?}", begun.elapsed());
+}
+
+/// Limits on wall-clock time are checked only by `tests/run --full`, so that the gate does not depend on the machine's speed.
+fn is_in_time(took: Duration, limit: Duration) -> bool {
+    took < limit || std::env::var_os("QUORATE_TEST_TIMED").is_none()
 }

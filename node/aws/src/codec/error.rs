@@ -69,7 +69,12 @@ impl<'a> ErrorResponse<'a> {
             self.write(xml, self.xml_code("InvalidArgument").0);
             xml.text_element("RequestId", request_id);
         });
-        (self.status, body)
+        (
+            self.status,
+            [br#"<?xml version="1.0" encoding="UTF-8"?>"#, &body[..]]
+                .concat()
+                .into(),
+        )
     }
 
     /// rpc-v2-cbor: a map of the name and the message (RFC 8949).

@@ -19,7 +19,8 @@ impl Form {
     /// Parses `application/x-www-form-urlencoded`. Refuses text that is not UTF-8, and a repeated parameter.
     pub fn parse(body: &[u8]) -> Result<Self, Exception> {
         let mut form = BTreeMap::new();
-        for (name, value) in pairs(std::str::from_utf8(body).map_err(|_| malformed())?)? {
+        for pair in pairs(std::str::from_utf8(body).map_err(|_| malformed())?) {
+            let (name, value) = pair?;
             if form.insert(name, value).is_some() {
                 return Err(Exception::new(
                     Kind::Serialization,
@@ -51,21 +52,26 @@ impl Form {
     }
 }
 
+/// The operation that a form names. It decodes nothing else, so it is cheap enough for a request that is not authenticated.
+pub fn action(body: &[u8]) -> Option<String> {
+    let mut pairs = std::str::from_utf8(body).ok()?.split('&');
+    decoded(pairs.find_map(|pair| pair.strip_prefix("Action="))?).ok()
+}
+
 /// The decoded pairs of a form or query string, in order.
-pub(super) fn pairs(text: &str) -> Result<Vec<(String, String)>, Exception> {
-    let decoded = |text: &str| {
-        percent_decode_str(&text.replace('+', " "))
-            .decode_utf8()
-            .map(Cow::into_owned)
-            .map_err(|_| malformed())
-    };
+pub(super) fn pairs(text: &str) -> impl Iterator<Item = Result<(String, String), Exception>> {
     let pairs = text
         .split('&')
         .filter(|pair| !pair.is_empty())
         .map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-    pairs
-        .map(|(name, value)| Ok((decoded(name)?, decoded(value)?)))
-        .collect()
+    pairs.map(|(name, value)| Ok((decoded(name)?, decoded(value)?)))
+}
+
+fn decoded(text: &str) -> Result<String, Exception> {
+    percent_decode_str(&text.replace('+', " "))
+        .decode_utf8()
+        .map(Cow::into_owned)
+        .map_err(|_| malformed())
 }
 
 fn malformed() -> Exception {
@@ -171,7 +177,11 @@ impl Decoder<'_> {
                 }
                 Ok(Some(map.into()))
             }
+            // An empty number or boolean is absent.
             shape => text
+                .filter(|text| {
+                    !text.is_empty() || matches!(shape, Shape::String { .. } | Shape::Blob { .. })
+                })
                 .map(|text| scalar::parse(self.model, shape, path, text))
                 .transpose(),
         }

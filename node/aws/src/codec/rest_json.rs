@@ -30,7 +30,8 @@ pub fn decode<'m>(
             "The body is not a JSON object.",
         ));
     };
-    let parameters = query::pairs(head.uri.query().unwrap_or_default())?;
+    let parameters =
+        query::pairs(head.uri.query().unwrap_or_default()).collect::<Result<Vec<_>, _>>()?;
     let headers = head.headers.iter().map(|(name, value)| {
         (
             name.to_string(),

@@ -21,7 +21,13 @@ pub(super) fn parse(
             .map(Value::Number)
     };
     let (value, expected) = match shape {
-        Shape::Boolean => (text.parse::<bool>().ok().map(Value::from), "true or false"),
+        Shape::Boolean => (
+            text.to_ascii_lowercase()
+                .parse::<bool>()
+                .ok()
+                .map(Value::from),
+            "true or false",
+        ),
         Shape::Integer { .. } => (text.parse::<i32>().ok().map(Value::from), "an integer"),
         Shape::Long { .. } => (text.parse::<i64>().ok().map(Value::from), "an integer"),
         Shape::Double { .. } => (number(), "a number"),

@@ -11,12 +11,10 @@
 //! A leader's record of what a follower acknowledged is exact, so it is asked for that, too, however late it answers.
 //!
 //! What this leaves open: what was lost within about a second of its being promised, where the leader of that second is gone as well. Then two nodes
-//! have failed, and of three nobody is left who could know. If that leader's disk comes back, it stops and keeps what the others lack (`wire/overruled`).
+//! have failed, and of three nobody is left who could know. If that leader's disk comes back, it stops and keeps what the others lack (`transport/overruled`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -25,12 +23,11 @@ use quorate_core::ids::{NodeId, RequestId, StoreId};
 use quorate_core::{ArnScope, Command, Item, Rejection, State, StateVersion};
 use quorate_proto::peer;
 use tokio::time::{Instant, sleep};
-use tonic::Status;
 
 use super::Member;
 use super::watermarks::{Kept, PeerWatermarks};
 use crate::leadership::StopReason;
-use crate::node::Shared;
+use crate::shared::Shared;
 use crate::state_machine::View;
 use crate::submit::Submitter;
 use crate::transport::{Calls, difference};
@@ -45,26 +42,6 @@ const ASK_AGAIN: Duration = Duration::from_millis(200);
 const RECORD_PATIENCE: Duration = Duration::from_secs(10);
 /// Pause before the next.
 const RECORD_AGAIN: Duration = Duration::from_millis(500);
-
-/// Closed until this node may take part; nothing of Raft passes before. Clones share it.
-#[derive(Clone, Default)]
-pub(crate) struct Gate(Arc<AtomicBool>);
-
-impl Gate {
-    /// Lets Raft pass from now on.
-    pub(crate) fn open(&self) {
-        self.0.store(true, Ordering::Release);
-    }
-
-    /// Refuses while closed; the caller tries again.
-    pub(crate) fn check(&self) -> Result<(), Status> {
-        if self.0.load(Ordering::Acquire) {
-            Ok(())
-        } else {
-            Err(Status::unavailable("this node has not been admitted yet"))
-        }
-    }
-}
 
 /// How this node found the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use super::Member;
 use super::admission::{self, Asking, Found};
 use super::watermarks::Kept;
 use crate::leadership::StopReason;
-use crate::node::Shared;
+use crate::shared::Shared;
 
 /// Pause before those are asked again whom this node could not wait for.
 const ASK_LATE: Duration = Duration::from_secs(1);

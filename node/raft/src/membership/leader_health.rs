@@ -1,4 +1,4 @@
-//! A leader whose disk or clock is sick hands over to a node that is well: what is known of the nodes is gathered here, core judges.
+//! Leadership transfer on a slow disk or clock skew. This gathers the nodes' health; the core decides.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +7,11 @@ use quorate_core::node_health::{NodeHealth, better_leader, health_issues};
 use quorate_proto::peer;
 use tokio::time::timeout;
 
-use super::{Member, transfer};
+use super::Member;
+use crate::config::{self, TICK};
 use crate::gauges::OfPeers;
-use crate::node::Shared;
+use crate::shared::Shared;
 use crate::status::Status;
-use crate::tick::PULSE;
 
 /// Looks in a row, one a second, that have to find another node better: a clock that is set right, or a node that comes back, gets the time for it.
 const LOOKS: u32 = 3;
@@ -63,7 +63,7 @@ impl Checks {
             );
             metrics::counter!("quorate_leader_gave_way_total").increment(1);
             // Where it comes to nothing, the next looks find the same.
-            let _ = timeout(transfer::PATIENCE, shared.hand_over(Some(next))).await;
+            let _ = timeout(config::TRANSFER_WAIT, shared.hand_over(Some(next))).await;
         }
     }
 }
@@ -88,7 +88,7 @@ async fn ask(shared: &Shared, status: &Status) -> Vec<NodeHealth> {
             shared.vitals()
         } else {
             let calls = &shared.submitter.calls;
-            calls.vitals(member, PULSE).await.ok()?
+            calls.vitals(member, TICK).await.ok()?
         };
         let ours = shared.config.clock.wall().0;
         Some(NodeHealth {

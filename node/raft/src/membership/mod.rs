@@ -2,8 +2,10 @@
 
 pub(crate) mod admission;
 pub(crate) mod arrival;
+pub(crate) mod gate;
 pub(crate) mod join;
 pub(crate) mod leader_health;
+pub(crate) mod leaderless;
 pub(crate) mod quorum;
 pub(crate) mod steps;
 pub(crate) mod transfer;

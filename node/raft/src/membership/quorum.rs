@@ -1,7 +1,6 @@
-//! Who is missing, on a node that has not been led for a while. openraft goes on naming the last leader, be it this node itself, until there is another: so
-//! what counts here is when a leader was last heard, or a majority last answered one.
+//! Detects a loss of quorum and finds out which nodes are missing. openraft keeps naming the last leader until there is a new one, so this goes
+//! by when a leader was last heard, or when a majority last answered it.
 
-use std::fmt;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -11,7 +10,8 @@ use quorate_core::ids::NodeId;
 use tokio::time::Instant;
 
 use super::Member;
-use crate::node::Shared;
+use super::leaderless::Leaderless;
+use crate::shared::Shared;
 use crate::status::is_quorum;
 use crate::transport::is_of_another_cluster;
 use crate::types::Types;
@@ -22,85 +22,6 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const UNCERTAIN_AFTER: Duration = Duration::from_secs(2);
 /// How long a member may take to answer.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
-
-/// What is known of a cluster that has had no leader for a while.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Leaderless {
-    /// Who says so.
-    pub node: NodeId,
-    /// Voting members that do not answer this node.
-    pub silent: Vec<Member>,
-    /// Those at whose address a node of another cluster answers.
-    pub strangers: Vec<Member>,
-    /// How many vote.
-    pub voters: usize,
-    /// Whether those who answer can elect a leader. While the membership changes, they need a majority of before and one of after.
-    pub has_majority: bool,
-}
-
-impl Leaderless {
-    /// Whether nobody can lead before somebody does something about it.
-    #[must_use]
-    pub fn is_stuck(&self) -> bool {
-        self.voters > 0 && !self.has_majority
-    }
-
-    /// What is wrong, and the next step. `data_dir` is what commands call the node's data directory.
-    #[must_use]
-    pub fn advice(&self, data_dir: impl fmt::Display) -> String {
-        let node = self.node;
-        if !self.is_stuck() {
-            return self.to_string();
-        }
-        if !self.strangers.is_empty() {
-            return format!(
-                "{self}. If that one went on without node {node} (quorate recover, or a restored backup), set {data_dir} aside and let the machine of node {node} \
-                 join it with what quorate node join prints there; if not, start the missing nodes again where they were"
-            );
-        }
-        format!(
-            "{self}. Start them again. Only if they are lost for good, stop node {node} and run there: quorate recover --data-dir {data_dir}"
-        )
-    }
-}
-
-impl fmt::Display for Leaderless {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.voters == 0 {
-            return f.write_str(
-                "the cluster has not begun: the nodes that are to found it wait for each other",
-            );
-        }
-        if self.has_majority {
-            return f.write_str("a majority answers this node, and has elected nobody yet");
-        }
-        let (silent, strangers, voters) = (&self.silent, &self.strangers, self.voters);
-        if !strangers.is_empty() {
-            let verb = if strangers.len() == 1 { "is" } else { "are" };
-            write!(f, "{} {verb} of another cluster now", names(strangers))?;
-            if silent.is_empty() {
-                return Ok(());
-            }
-            f.write_str(", ")?;
-        }
-        let verb = if silent.len() == 1 { "does" } else { "do" };
-        write!(f, "{} {verb} not answer, and ", names(silent))?;
-        let there = voters - silent.len() - strangers.len();
-        if 2 * there > voters {
-            f.write_str("while the membership changes, a majority of the old members and one of the new have to")
-        } else {
-            write!(f, "{} of {voters} voting members have to", voters / 2 + 1)
-        }
-    }
-}
-
-fn names(members: &[Member]) -> String {
-    let names: Vec<String> = members.iter().map(ToString::to_string).collect();
-    match names.split_last() {
-        Some((last, before)) if !before.is_empty() => format!("{} and {last}", before.join(", ")),
-        _ => names.concat(),
-    }
-}
 
 /// Looks about every second whether this node is led.
 pub(crate) struct Watch {

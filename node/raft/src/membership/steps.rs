@@ -17,7 +17,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tonic::Code;
 
 use crate::entropy;
-use crate::node::{Consensus, Shared};
+use crate::node::Consensus;
+use crate::shared::Shared;
 use crate::types::{self, Membership, Types};
 
 /// How often the leader compares the two. People wait for it.

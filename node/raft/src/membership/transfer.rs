@@ -1,22 +1,8 @@
-//! Leadership changes hands on purpose: a leader that ends or leaves hands over first, and people may say who is to lead.
-
-use std::time::Duration;
+//! Leadership transfer: before a leader shuts down or leaves, and on an operator's request.
 
 use quorate_core::ids::NodeId;
-use tokio::time::{Instant, timeout_at};
 
-use crate::node::{Consensus, Shared};
-
-/// A leader that shuts down hands over first; the others would notice its absence by themselves, only later.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
-
-impl Consensus {
-    /// Has `to` lead, if this node does. Once it returns true, another node leads.
-    pub async fn hand_over(&self, to: NodeId, deadline: Instant) -> bool {
-        let handed = timeout_at(deadline, self.shared.hand_over(Some(to))).await;
-        handed.unwrap_or(false)
-    }
-}
+use crate::shared::Shared;
 
 impl Shared {
     /// Gives leadership to the voter that is named, or else to the one whose log is longest, and waits until another node has it. False where

@@ -20,12 +20,12 @@ use quorate_proto::peer;
 use crate::convert::{encode_entry, from_log_id};
 use crate::entropy;
 use crate::files::Files;
-use crate::membership::{Member, versions};
-use crate::start::SNAPSHOTS;
+use crate::membership::Member;
 use crate::storage::engine::{Batch, EngineError, EngineKind, Record};
 use crate::storage::guard::{Guard, Promises};
 use crate::storage::log_store::{LOG_DIR, StoreError};
-use crate::storage::snapshot::{CATALOGUED, Header, Moment, write_first};
+use crate::storage::snapshot::{CATALOGUED, Header, Moment, SNAPSHOTS, write_first};
+use crate::storage::state_version;
 use crate::types::{self, Entry, LogId, Membership, Payload, StoredMembership};
 
 /// Nodes of the old cluster may have come to terms that the one that is left never heard of. No term is to have been there twice.
@@ -123,8 +123,8 @@ pub fn force_new_cluster(
     let entry = from_log_id(last).encode_to_vec();
     batch.catalogue(CATALOGUED.to_owned(), Some(entry.into()));
     batch.catalogue(
-        versions::CATALOGUED.to_owned(),
-        Some(versions::entry(beginning.state.version())),
+        state_version::CATALOGUED.to_owned(),
+        Some(state_version::entry(beginning.state.version())),
     );
     batch.append([Record {
         term: end.term,

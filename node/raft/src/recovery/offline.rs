@@ -1,8 +1,4 @@
-//! What the disk of a node holds, read while no node runs on it: for an operator who has lost the majority of a cluster and has to know what this
-//! disk can save.
-//!
-//! Every entry that is there counts, also those that this node does not know to be committed: whoever was told that such a one was done was told so
-//! because a majority had it, of which this disk may be all that is left.
+//! Reads the disk of a stopped node, for an operator who has lost quorum and needs to know what this disk can recover.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -21,7 +17,8 @@ use crate::config::ConsensusConfig;
 use crate::files::Lock;
 use crate::membership::Member;
 use crate::membership::watermarks::PeerWatermarks;
-use crate::start::{self, StartError};
+use crate::start;
+use crate::start_error::StartError;
 use crate::state_machine::Machine;
 use crate::status::quorums;
 use crate::storage::guard::{Guard, Promises};

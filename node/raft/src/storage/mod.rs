@@ -5,4 +5,5 @@ pub(crate) mod engine;
 pub(crate) mod guard;
 pub(crate) mod log_store;
 pub(crate) mod snapshot;
+pub(crate) mod state_version;
 pub(crate) mod throttle;

@@ -8,7 +8,7 @@ use quorate_core::{Entry, Item, Millis};
 use tonic::Code;
 
 use super::cluster::{Cluster, PATIENCE};
-use crate::membership::versions;
+use crate::storage::state_version;
 use crate::types::Command;
 use crate::{EngineKind, StartError, StopReason, WireVersions};
 
@@ -90,7 +90,7 @@ async fn a_version_that_a_program_does_not_know_stops_it() {
 async fn a_disk_whose_state_has_gone_on_is_refused() {
     let mut cluster = Cluster::start(1, EngineKind::Sled).await;
     let log = cluster.on(1).shared.log.clone();
-    versions::note(&log, StateVersion::FIRST, TO_COME)
+    state_version::note(&log, StateVersion::FIRST, TO_COME)
         .await
         .unwrap();
     cluster.stop(1).await;

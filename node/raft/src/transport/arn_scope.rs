@@ -8,15 +8,15 @@ use tonic::metadata::{Ascii, MetadataValue};
 /// Where the call says it.
 const HEADER: &str = "quorate-realm";
 
-/// Has a call say the `realm` of its sender.
-pub fn say_realm<T>(message: &mut Request<T>, realm: &ArnScope) {
-    let text = format!("{} {}", realm.region, realm.account);
+/// Has a call say the `arn_scope` of its sender.
+pub fn put_arn_scope<T>(message: &mut Request<T>, arn_scope: &ArnScope) {
+    let text = format!("{} {}", arn_scope.region, arn_scope.account);
     let value: MetadataValue<Ascii> = text.parse().expect("checked in Config::check");
     message.metadata_mut().insert(HEADER, value);
 }
 
 /// Why the sender of a call can not be one of us, and which setting to change. One that says nothing can.
-pub fn other_realm<T>(message: &Request<T>, ours: &ArnScope) -> Option<String> {
+pub fn arn_scope_mismatch<T>(message: &Request<T>, ours: &ArnScope) -> Option<String> {
     let said = message.metadata().get(HEADER)?.to_str().ok()?;
     difference(said.split_once(' ')?, (&ours.region, &ours.account))
 }
@@ -34,7 +34,7 @@ pub(crate) fn difference(theirs: (&str, &str), ours: (&str, &str)) -> Option<Str
 mod tests {
     use super::*;
 
-    fn realm(region: &str, account: &str) -> ArnScope {
+    fn arn_scope(region: &str, account: &str) -> ArnScope {
         ArnScope {
             region: region.to_owned(),
             account: account.to_owned(),
@@ -43,21 +43,21 @@ mod tests {
 
     #[test]
     fn a_node_of_another_region_or_account_is_told_what_to_change() {
-        let ours = realm("eu-west-1", "000000000000");
+        let ours = arn_scope("eu-west-1", "000000000000");
         let refusal = |theirs: &ArnScope| {
             let mut message = Request::new(());
-            say_realm(&mut message, theirs);
-            other_realm(&message, &ours)
+            put_arn_scope(&mut message, theirs);
+            arn_scope_mismatch(&message, &ours)
         };
         assert_eq!(refusal(&ours), None);
-        let region = refusal(&realm("us-east-1", "000000000000"));
+        let region = refusal(&arn_scope("us-east-1", "000000000000"));
         assert_eq!(
             region.as_deref(),
             Some(
                 "its region is us-east-1, and the cluster's is eu-west-1; start it with --region eu-west-1"
             )
         );
-        let account = refusal(&realm("eu-west-1", "111111111111"));
+        let account = refusal(&arn_scope("eu-west-1", "111111111111"));
         let account = account.expect("another account");
         assert!(account.ends_with("--account 000000000000"), "{account}");
     }

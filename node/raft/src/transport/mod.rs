@@ -17,7 +17,7 @@ mod snapshots;
 use tonic::{Code, Status};
 
 pub(crate) use arn_scope::difference;
-pub use arn_scope::{other_realm, say_realm};
+pub use arn_scope::{arn_scope_mismatch, put_arn_scope};
 pub(crate) use calls::Calls;
 pub(crate) use channel::{Channels, Lane};
 pub use channel::{Connect, Wire};

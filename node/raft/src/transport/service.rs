@@ -30,9 +30,9 @@ use crate::convert::{
 use crate::membership::Member;
 use crate::membership::admission::{self, Asker};
 use crate::membership::watermarks::Kept;
-use crate::node::Shared;
 use crate::proposals::{ProposeError, Side};
 use crate::read_index::{Asking, read_index};
+use crate::shared::Shared;
 use crate::types::{SnapshotFile, StoredMembership, Types, Vote};
 
 /// Serves other nodes.

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use quorate_core::Command;
 use quorate_proto::agent::refused::Code;
-use quorate_proto::agent::{FromAgent, Refused, Register, ToAgent, from_agent};
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use quorate_proto::agent::{FromAgent, Refused, Register, from_agent};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
-use tonic::{Status, Streaming};
+use tonic::Streaming;
 
 use super::Dispatcher;
 use super::enrol::{Enrolled, enrol};
-use super::session::{Ending, Session};
+use super::session::{Ending, Say, Session};
 use super::submit::{item, submit};
 use super::words::{SILENCE, Word, refused};
 
@@ -20,9 +20,6 @@ use super::words::{SILENCE, Word, refused};
 const FIRST_WORD_PATIENCE: Duration = Duration::from_secs(5);
 /// How long this node goes on saying that an agent is gone. After that the leader has noticed its silence by itself.
 const FAREWELL_PATIENCE: Duration = Duration::from_secs(30);
-
-/// Words to one agent, in order.
-pub(super) type Say = mpsc::Sender<Result<ToAgent, Status>>;
 
 /// A stream that was opened.
 pub(super) struct Conversation {

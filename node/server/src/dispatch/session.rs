@@ -13,7 +13,6 @@ use quorate_raft::ProposeError;
 use tokio::time::{Duration, Instant, sleep_until, timeout};
 use tonic::{Status, Streaming};
 
-use super::conversation::Say;
 use super::delta::{Sent, Standing, delta, owed_of, standing};
 use super::enrol::Enrolled;
 use super::roster::{Entered, News};
@@ -21,6 +20,9 @@ use super::submit::{item, submit};
 use super::words::{HEARTBEAT, SILENCE, Word, as_ms, nodes};
 use super::{Dispatcher, assignment, report, requests};
 use crate::entropy;
+
+/// Words to one agent, in order.
+pub(super) type Say = tokio::sync::mpsc::Sender<Result<quorate_proto::agent::ToAgent, Status>>;
 
 /// How long a report may take to be committed. Agents take a node that needs longer than five seconds for one that is cut off.
 const REPORT_PATIENCE: Duration = Duration::from_secs(4);

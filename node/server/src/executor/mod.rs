@@ -28,7 +28,7 @@ use crate::planner::{PlanError, Planner};
 /// How often a change is built on the newest state before its caller is told that the state moves too fast. Several who change one service all the
 /// time each lose to the others now and then, and on a busy machine more often.
 const TRIES: usize = 12;
-/// What is reckoned at once: each takes a processor from what the node is there for.
+/// Expensive reads at once. Each takes a core from the rest of the node.
 const EXPENSIVE_READS_MAX: usize = 2;
 
 /// A call as operations see it: what, by whom, until when.
@@ -89,7 +89,7 @@ pub enum Unsettled {
     Unknown,
 }
 
-/// Carries operations out. Clones share everything.
+/// Executes operations. Clones share everything.
 #[derive(Clone)]
 pub struct Executor {
     consensus: Consensus,
@@ -97,14 +97,14 @@ pub struct Executor {
     arn_scope: Arc<ArnScope>,
     keychain: Arc<Keychain>,
     policy: Policy,
-    /// Whoever reckons holds one.
+    /// Limits concurrent expensive reads.
     turns: Arc<Semaphore>,
     /// The last term in which this node led and was sure to hold all that was acknowledged before.
     caught_up_term: Arc<AtomicU64>,
 }
 
 impl Executor {
-    /// Operations on this node.
+    /// This node's executor.
     #[must_use]
     pub fn new(
         consensus: Consensus,

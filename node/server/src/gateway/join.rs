@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_api::admin::Welcome;
 use quorate_proto::peer::{JoinReply, JoinRequest, Member};
-use quorate_raft::other_realm;
+use quorate_raft::arn_scope_mismatch;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tonic::Request;
@@ -17,7 +17,7 @@ const PATIENCE: Duration = Duration::from_secs(8);
 
 /// Has the leader decide whether the node is let in.
 pub(super) async fn pass_on(gateway: &Gateway, message: Request<JoinRequest>) -> JoinReply {
-    let elsewhere = other_realm(&message, gateway.executor.arn_scope());
+    let elsewhere = arn_scope_mismatch(&message, gateway.executor.arn_scope());
     let come = message.into_inner();
     let cluster = gateway.consensus.cluster_id();
     if come.cluster_id != cluster {

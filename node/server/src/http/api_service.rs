@@ -12,15 +12,17 @@ use jiff::Timestamp;
 use quorate_aws::exception::Exception;
 use quorate_aws::sigv4::{Head, Verifier, canonical_path, single};
 use quorate_core::history::At;
-use tokio::sync::{Semaphore, TryAcquireError};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 use tracing::{Instrument, debug, debug_span, error, info};
 
 use super::backup::{self, Backups};
-use super::body::Bodies;
+use super::body::{Bodies, busy};
 use super::events::{self, Events};
 use super::outgoing::Outgoing;
-use super::protocol::{HEADERS, Refusal, WireFormat, decode, foreign, put_request_id, wrong_port};
+use super::protocol::{
+    HEADERS, Refusal, WireFormat, claimed, decode, foreign, put_request_id, wrong_port,
+};
 use super::tally::Tally;
 use super::{Handler, HttpConfig, KeyFinder};
 use crate::gateway::{Answer, Call, Service};
@@ -92,7 +94,7 @@ impl ApiService {
         }
         let mut seen = Seen {
             wire_format: WireFormat::guess(&parts),
-            model: None,
+            model: claimed(&parts).and_then(Service::model),
             operation: None,
         };
         if events::is_asked(&parts) || backup::is_asked(&parts) {
@@ -247,11 +249,6 @@ fn check_size(parts: &Parts) -> Result<(), Refusal> {
         return Err(Refusal::headers_too_large());
     }
     Ok(())
-}
-
-/// What is said where there is no room.
-pub(super) fn busy(_: TryAcquireError) -> Exception {
-    Exception::throttled()
 }
 
 /// A UUID, as AWS has it. It begins with the time (version 7 of RFC 9562), so that what the state remembers of calls is written in one place.

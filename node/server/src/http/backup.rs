@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::api_service::busy;
+use super::body::busy;
 use super::outgoing::{Outgoing, Telling};
 use crate::gateway::Saving;
 

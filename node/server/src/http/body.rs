@@ -8,10 +8,8 @@ use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::Body;
 use quorate_aws::exception::{Exception, Kind};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError};
 use tokio::time::{Instant, timeout_at};
-
-use super::api_service::busy;
 
 /// A body at most; the largest legal input, a task definition, has 64 KiB.
 pub(super) const BODY: usize = 1024 * 1024;
@@ -139,6 +137,11 @@ async fn next(body: &mut (impl Body<Data = Bytes> + Unpin)) -> Result<Option<Byt
         }
     }
     Ok(None)
+}
+
+/// What is said where there is no room.
+pub(super) fn busy(_: TryAcquireError) -> Exception {
+    Exception::throttled()
 }
 
 #[cfg(test)]

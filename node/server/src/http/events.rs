@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::api_service::busy;
+use super::body::busy;
 use super::outgoing::{Outgoing, Telling};
 use crate::gateway::{From, Seen, WatchAsk};
 

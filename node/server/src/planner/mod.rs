@@ -1,7 +1,7 @@
-//! Look, place, propose; again if the state moved. Runs on the leader only; `operations` and `reconciler` ask.
+//! Places tasks and proposes the result, again if the state changed meanwhile. Runs on the leader only, for the executor.
 //!
-//! Asks that wait together are planned together, each seeing what those before it took, also while earlier plans are still on
-//! their way through Raft: the queue plans on the newest state with the plans in flight applied to a copy of it.
+//! Requests that wait together are planned together. Each sees what earlier ones took, because planning uses the newest state with the proposals
+//! in flight applied to a copy of it.
 
 mod queue;
 

@@ -147,7 +147,7 @@ async fn expect_image_removal(flag: &str, value: &str) {
     let registry = Registry::start().await;
     registry.publish(1);
     let mut cluster = docker_cluster(|options| {
-        options.agent_arguments = words(&[flag, value, "--cleanup-wait", "1s"]);
+        options.agent_arguments = words(&[flag, value, "--cleanup-wait", "0s"]);
     })
     .await;
     restart_agent_with(

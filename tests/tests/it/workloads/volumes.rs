@@ -28,7 +28,7 @@ async fn every_kind_of_volume_is_mounted_and_task_volumes_go_with_the_task() {
         .expect("a file can be written");
     let setting = format!("fs-1={}", efs.path().display());
     let cluster = docker_cluster(|options| {
-        options.agent_arguments = words(&["--efs", &setting, "--cleanup-wait", "1s"]);
+        options.agent_arguments = words(&["--efs", &setting, "--cleanup-wait", "0s"]);
     })
     .await;
     let ecs = cluster.any();

@@ -7,8 +7,9 @@ use quorate_core::state::{
 use quorate_core::{ArnScope, State};
 use serde_json::{Map, Value, json};
 
+use super::deployment::{Counts, launched_on};
 use super::raw_object::RawObject;
-use super::service::{Counts, configuration, launched_on};
+use super::service::configuration;
 
 /// A service deployment in a list.
 pub(crate) fn brief(arn_scope: &ArnScope, one: &ServiceDeployment) -> Value {

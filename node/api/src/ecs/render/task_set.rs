@@ -5,7 +5,7 @@ use quorate_core::state::{Deployment, Service, TaskSet};
 use quorate_core::{ArnScope, State};
 use serde_json::{Map, Value, json};
 
-use super::service::{Counts, launched_on};
+use super::deployment::{Counts, launched_on};
 
 /// Parameters that are shown as their author gave them.
 const PARAMETERS: [&str; 4] = [

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use prost::Message;
+use prost::Message as _;
 use quorate_core::State;
 use quorate_proto::peer;
 
@@ -423,3 +423,6 @@ fn remove_unfinished(files: &dyn Files, directory: &Path) -> io::Result<()> {
     }
     Ok(())
 }
+
+/// Where the snapshots are, below the node's directory.
+pub(crate) const SNAPSHOTS: &str = "snapshots";

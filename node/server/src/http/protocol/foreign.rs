@@ -2,7 +2,7 @@
 
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
-use quorate_aws::codec::query::Form;
+use quorate_aws::codec::query;
 use quorate_aws::exception::{Exception, Kind};
 
 use super::{FORM, PROTOCOL, TARGET, WireFormat, claimed_service};
@@ -74,9 +74,7 @@ fn operation(parts: &Parts, body: &[u8]) -> String {
         .headers
         .get(TARGET)
         .and_then(|value| value.to_str().ok());
-    let named = target
-        .map(str::to_owned)
-        .or_else(|| Some(Form::parse(body).ok()?.action()?.to_owned()));
+    let named = target.map(str::to_owned).or_else(|| query::action(body));
     let of_cbor = || Some(path.rsplit_once("/operation/")?.1.to_owned());
     named
         .or_else(of_cbor)

@@ -225,6 +225,11 @@ pub(super) fn put_request_id(headers: &mut HeaderMap, request_id: &str) {
     headers.insert(REQUEST_ID, value);
 }
 
+/// The service that a request says it was signed for, if Quorate has it.
+pub(super) fn claimed(head: &Parts) -> Option<Service> {
+    claimed_service(&head.headers).and_then(Service::named)
+}
+
 /// The service in the scope that a request says it was signed for.
 fn claimed_service(headers: &HeaderMap) -> Option<&str> {
     let authorization = headers.get(AUTHORIZATION)?.to_str().ok()?;

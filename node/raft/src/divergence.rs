@@ -1,0 +1,148 @@
+//! Detects replica divergence. Nodes that applied the same entries must have the same digest. A node that a majority contradicts has a faulty disk,
+//! memory or binary, and stops for good.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_core::agreement::{self, Verdict};
+use quorate_core::ids::NodeId;
+use quorate_core::snapshot::Digest;
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::leadership::StopReason;
+use crate::membership::Member;
+use crate::shared::Shared;
+use crate::start_error::StartError;
+use crate::storage::log_store::LogStore;
+
+/// The catalogue's entry that says that the state on this disk is wrong.
+const CATALOGUED: &str = "wrong-state";
+
+/// How often others are asked for theirs until they have answered: they may still be applying, or reckoning.
+const ASK_EVERY: Duration = Duration::from_secs(1);
+
+/// Refuses a disk whose state was found to be wrong.
+pub(crate) fn check(log: &LogStore) -> Result<(), StartError> {
+    let found = log.catalogue_get(CATALOGUED);
+    found.map_or(Ok(()), |why| {
+        let why = String::from_utf8_lossy(&why).into_owned();
+        Err(StartError::WrongState(why))
+    })
+}
+
+/// What is said of the state at one entry.
+struct Round {
+    index: u64,
+    said: BTreeMap<NodeId, Digest>,
+    /// Who need not be asked again.
+    answered: BTreeSet<NodeId>,
+    /// What this node made of it last.
+    verdict: Verdict,
+    is_over: bool,
+}
+
+impl Round {
+    fn begin(index: u64, me: NodeId, own: Digest) -> Self {
+        Self {
+            index,
+            said: BTreeMap::from([(me, own)]),
+            answered: BTreeSet::from([me]),
+            verdict: Verdict::Equal,
+            is_over: false,
+        }
+    }
+
+    /// Asks on, and gives whether this node is wrong.
+    async fn contradicts(&mut self, shared: &Shared) -> bool {
+        let status = shared.status();
+        self.ask(shared, &status.members).await;
+        let mut members = status.members.iter();
+        self.is_over = members.all(|member| self.answered.contains(&member.node));
+        let verdict = agreement::judge(&self.said, &status.voters);
+        if verdict != self.verdict {
+            log_verdict(self.index, &self.said, &verdict);
+            self.verdict = verdict;
+        }
+        matches!(&self.verdict, Verdict::Wrong(nodes) if nodes.contains(&shared.me.node))
+    }
+
+    /// Asks whoever has not answered, all at one time.
+    async fn ask(&mut self, shared: &Shared, members: &[Member]) {
+        let (index, calls) = (self.index, &shared.submitter.calls);
+        let silent = members
+            .iter()
+            .filter(|member| !self.answered.contains(&member.node));
+        let asked = silent.map(async |member| {
+            let reply = calls.digest(member, index, ASK_EVERY).await;
+            (member.node, reply)
+        });
+        for (node, reply) in join_all(asked).await {
+            let Some(reply) = reply.ok().filter(|reply| !reply.digest.is_empty()) else {
+                continue;
+            };
+            self.answered.insert(node);
+            // Another program may write the same state in other bytes.
+            if reply.version == shared.config.version
+                && let Ok(digest) = <[u8; 32]>::try_from(&reply.digest[..])
+            {
+                self.said.insert(node, Digest(digest));
+            }
+        }
+    }
+}
+
+fn log_verdict(index: u64, said: &BTreeMap<NodeId, Digest>, verdict: &Verdict) {
+    match verdict {
+        Verdict::Equal => {}
+        Verdict::Wrong(nodes) => tracing::error!(
+            index,
+            ?nodes,
+            "the state of these nodes is not that of the majority; they stop, and have to join again with empty disks under new ids"
+        ),
+        Verdict::Undecided => tracing::error!(
+            index,
+            ?said,
+            "nodes that applied the same entries have different states, and none a majority: nobody can tell yet which of them is wrong"
+        ),
+    }
+}
+
+/// Compares this node's digests with those of the others, until this node is found to be wrong; then it stops.
+pub(crate) async fn compare(shared: &Shared) {
+    let digests = shared.view.digests();
+    let mut ticks = interval(ASK_EVERY);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut round: Option<Round> = None;
+    loop {
+        ticks.tick().await;
+        let newest = digests.newest(shared.config.threads).await;
+        let Ok(Some((index, own))) = newest else {
+            continue;
+        };
+        let round = match &mut round {
+            Some(round) if round.index == index => round,
+            other => other.insert(Round::begin(index, shared.me.node, own)),
+        };
+        if !round.is_over && round.contradicts(shared).await {
+            let reason = give_up(shared, index).await;
+            shared.stopped.send_replace(Some(reason));
+            return;
+        }
+    }
+}
+
+/// Notes on disk that it is not to be used any more, and says why.
+async fn give_up(shared: &Shared, index: u64) -> StopReason {
+    let why = format!(
+        "after entry {index} the state of node {} was not that of the majority",
+        shared.me.node
+    );
+    tracing::error!(%why, "this node is wrong, and stops");
+    let note = Some(why.clone().into());
+    // The node stops either way; without the note it would have to be found out again.
+    if let Err(error) = shared.log.catalogue_put(CATALOGUED, note).await {
+        tracing::error!(%error, "the disk could not be marked as wrong");
+    }
+    StopReason::WrongState(why)
+}

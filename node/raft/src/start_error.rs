@@ -1,0 +1,70 @@
+//! Why a node cannot start.
+
+use std::error::Error;
+use std::io;
+
+use quorate_core::StateVersion;
+
+use crate::storage::log_store::StoreError;
+use crate::storage::snapshot::SnapshotError;
+
+/// Why consensus does not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The settings do not name this node among the members.
+    #[error("node {0} is not among the members of the cluster")]
+    NotAMember(quorate_core::ids::NodeId),
+    /// The settings cannot work together.
+    #[error("the settings of consensus do not fit each other")]
+    Settings(#[source] Box<dyn Error + Send + Sync>),
+    /// The log cannot be opened, or holds less than this node promised.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The newest snapshot cannot be read.
+    #[error("open the snapshots")]
+    Snapshot(#[source] Box<dyn Error + Send + Sync>),
+    /// Snapshots do not reach as far as the catalogue knows, or as the log was shortened for.
+    #[error(
+        "entries up to {promised} were in a snapshot, but the newest one on this disk ends at {}: the disk is missing entries that this node \
+         acknowledged. Bring the snapshots back, or let this machine join the cluster again with a NEW \
+         node id (`quorate node replace` at a healthy node prints how)",
+        .found.unwrap_or_default()
+    )]
+    SnapshotLost {
+        /// The last entry that a snapshot held.
+        promised: u64,
+        /// The last entry in the newest snapshot that is there.
+        found: Option<u64>,
+    },
+    /// The state on the disk has come to a version that this program does not know.
+    #[error(
+        "the cluster's state has version {found}, and this program knows it up to version {known}: start this node with the program that the \
+         other nodes run"
+    )]
+    StateTooNew {
+        /// The version that it has.
+        found: StateVersion,
+        /// The newest that this program knows.
+        known: StateVersion,
+    },
+    /// The state on the disk was found to be wrong.
+    #[error(
+        "{0}: move the data directory aside and let this machine join the cluster again with a NEW node id (`quorate node replace` at a healthy node prints how)"
+    )]
+    WrongState(String),
+    /// Raft does not start on what the disk holds.
+    #[error("start raft")]
+    Raft(#[source] Box<dyn Error + Send + Sync>),
+    /// The system gives no threads.
+    #[error("start the threads of consensus")]
+    Threads(#[source] io::Error),
+}
+
+impl From<SnapshotError> for StartError {
+    fn from(error: SnapshotError) -> Self {
+        match error {
+            SnapshotError::Lost { promised, found } => StartError::SnapshotLost { promised, found },
+            other => StartError::Snapshot(other.into()),
+        }
+    }
+}
