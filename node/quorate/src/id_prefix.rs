@@ -112,7 +112,10 @@ fn unique(prefix: &str, ids: &[String]) -> Result<String, Failure> {
             let shown = many[..many.len().min(CANDIDATES_SHOWN)].join(", ");
             Err(Failure::new(
                 Exit::Usage,
-                format!("{prefix} is the start of {} ids: {shown}", many.len()),
+                format!(
+                    "{prefix} is the start of {} ids, such as {shown}",
+                    many.len()
+                ),
             )
             .next("give more of the id"))
         }

@@ -26,7 +26,7 @@ pub(crate) fn check(definition: &TaskDefinition, given: Option<&Value>) -> Resul
         }
         if ebs["terminationPolicy"]["deleteOnTermination"] == false {
             return Err(refusals::unsupported(
-                "A managedEBSVolume without deleteOnTermination",
+                "deleteOnTermination=false of a managedEBSVolume",
             ));
         }
     }

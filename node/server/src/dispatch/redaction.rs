@@ -51,16 +51,34 @@ pub(super) fn redact(dispatcher: &Dispatcher, seen: &mut TaskObserved) {
     }
 }
 
-/// Output is cut to its last lines, so each line of a value is matched by itself. Very short ones would match ordinary text.
+/// Output is cut to its last lines, so each line of a value is matched by itself.
 fn lines(value: &str) -> impl Iterator<Item = &str> {
-    value
-        .lines()
-        .map(str::trim)
-        .filter(|line| line.len() >= REDACTED.len())
+    value.lines().map(str::trim).filter(|line| !line.is_empty())
 }
 
 fn without(text: &str, value: &str) -> String {
-    lines(value).fold(text.to_owned(), |text, line| text.replace(line, REDACTED))
+    // Longest first: a short line may be part of a longer one.
+    let mut lines: Vec<&str> = lines(value).collect();
+    lines.sort_by_key(|line| std::cmp::Reverse(line.len()));
+    lines.into_iter().fold(text.to_owned(), |text, line| {
+        match line.len() >= REDACTED.len() {
+            true => text.replace(line, REDACTED),
+            false => without_word(&text, line),
+        }
+    })
+}
+
+/// A very short value occurs inside ordinary words, so it is removed only where it stands alone.
+fn without_word(text: &str, word: &str) -> String {
+    let is_part = |letter: char| letter.is_alphanumeric() || letter == '*';
+    let (mut kept, mut end) = (String::new(), 0);
+    for (at, _) in text.match_indices(word) {
+        if !text[..at].ends_with(is_part) && !text[at + word.len()..].starts_with(is_part) {
+            kept.extend([&text[end..at], REDACTED]);
+            end = at + word.len();
+        }
+    }
+    kept + &text[end..]
 }
 
 /// Drops the end of a value from the start of output that was cut in the middle of it.
@@ -78,8 +96,8 @@ mod tests {
     #[test]
     fn a_value_is_removed_line_by_line_and_where_it_was_cut() {
         assert_eq!(
-            without("key: second line, a", "first line\nsecond line\na"),
-            "key: ****, a"
+            without("bad key: second line, P=a", "first line\nsecond line\na"),
+            "bad key: ****, P=****"
         );
         assert_eq!(
             without_cut_start("ng-token failed", "a-long-token"),

@@ -90,7 +90,7 @@ impl Docker {
                 Err(error) if has_fallback => {
                     warn!(image, error, "the pull failed; using the cached image");
                 }
-                Err(error) => return Err(StartError::CannotPull(error)),
+                Err(error) => return Err(StartError::CannotPull(format!("pull {image}: {error}"))),
             }
         }
         let after = if pull_ms.is_some() {
