@@ -19,6 +19,10 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 pub struct Request {
     /// Where it goes.
     pub address: String,
+    /// Its method.
+    pub method: String,
+    /// Its path and query string.
+    pub uri: String,
     /// The key pair that signs it.
     pub keys: (String, String),
     /// The region it is signed for.
@@ -60,6 +64,8 @@ impl Request {
                 .expect("the member is a node")
                 .api
                 .clone(),
+            method: "POST".to_owned(),
+            uri: "/".to_owned(),
             keys: (keys.id.clone(), keys.secret.clone()),
             region: REGION.to_owned(),
             service: "ecs",
@@ -96,16 +102,28 @@ impl Request {
         let mut headers = self.signed();
         let mut body = self.body.clone();
         spoil(&mut headers, &mut body);
-        exchange(&self.address, &headers, &body)
+        exchange(&self.address, &self.head(&headers, body.len()), &body)
             .unwrap_or_else(|error| panic!("no answer: {error}"))
     }
 
     /// All that goes out on a connection, signed now: for stories that send it by themselves.
     #[must_use]
     pub fn bytes(&self) -> Vec<u8> {
-        let mut bytes = head(&self.signed(), self.body.len()).into_bytes();
+        let mut bytes = self.head(&self.signed(), self.body.len()).into_bytes();
         bytes.extend_from_slice(&self.body);
         bytes
+    }
+
+    /// A request up to its body.
+    fn head(&self, headers: &[(String, String)], body_bytes: usize) -> String {
+        let mut head = format!("{} {} HTTP/1.1\r\n", self.method, self.uri);
+        for (name, value) in headers {
+            head.push_str(&format!("{name}: {value}\r\n"));
+        }
+        head.push_str(&format!(
+            "content-length: {body_bytes}\r\nconnection: close\r\n\r\n"
+        ));
+        head
     }
 
     fn signed(&self) -> Vec<(String, String)> {
@@ -121,12 +139,13 @@ impl Request {
             .build()
             .expect("every parameter is given")
             .into();
-        let url = format!("http://{}/", self.address);
+        let url = format!("http://{}{}", self.address, self.uri);
         let pairs = headers
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()));
-        let request = SignableRequest::new("POST", &url, pairs, SignableBody::Bytes(&self.body))
-            .expect("headers are text");
+        let request =
+            SignableRequest::new(&self.method, &url, pairs, SignableBody::Bytes(&self.body))
+                .expect("headers are text");
         let (instructions, _) = sign(request, &parameters)
             .expect("the request can be signed")
             .into_parts();
@@ -197,10 +216,10 @@ pub fn target(operation: &str) -> String {
     format!("AmazonEC2ContainerServiceV20141113.{operation}")
 }
 
-fn exchange(address: &str, headers: &[(String, String)], body: &[u8]) -> io::Result<Answer> {
+fn exchange(address: &str, head: &str, body: &[u8]) -> io::Result<Answer> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(ANSWER_LIMIT))?;
-    stream.write_all(head(headers, body.len()).as_bytes())?;
+    stream.write_all(head.as_bytes())?;
     // A node may answer and close before it has read a body that is too large.
     let sent = stream.write_all(body);
     let mut answer = Vec::new();
@@ -210,16 +229,4 @@ fn exchange(address: &str, headers: &[(String, String)], body: &[u8]) -> io::Res
             .or(sent.err())
             .unwrap_or_else(|| io::ErrorKind::InvalidData.into())
     })
-}
-
-/// A request up to its body.
-fn head(headers: &[(String, String)], body_bytes: usize) -> String {
-    let mut head = "POST / HTTP/1.1\r\n".to_owned();
-    for (name, value) in headers {
-        head.push_str(&format!("{name}: {value}\r\n"));
-    }
-    head.push_str(&format!(
-        "content-length: {body_bytes}\r\nconnection: close\r\n\r\n"
-    ));
-    head
 }

@@ -323,6 +323,18 @@ impl Drop for Judge {
     }
 }
 
+/// Runs a Python program of `tests/clients` against a node, without a [`Judge`], and gives what it printed.
+///
+/// # Panics
+/// If it fails.
+#[must_use]
+pub fn python(cluster: &Cluster, node: &str, program: &str) -> String {
+    printed(
+        program,
+        python_command(environment(cluster, node), program, &[]).output(),
+    )
+}
+
 fn python_command(environment: Environment, program: &str, arguments: &[&str]) -> Command {
     let mut command = Command::new(tool("QUORATE_PYTHON", "python3"));
     command
@@ -385,6 +397,7 @@ fn api(cluster: &Cluster, node: &str) -> String {
 fn environment_at(cluster: &Cluster, endpoint: &str) -> Environment {
     let keys = &cluster.identity().key_pair;
     vec![
+        ("AWS_ENDPOINT_URL", endpoint.to_owned()),
         ("AWS_ENDPOINT_URL_ECS", endpoint.to_owned()),
         ("AWS_ENDPOINT_URL_STS", endpoint.to_owned()),
         ("AWS_ENDPOINT_URL_EC2", endpoint.to_owned()),

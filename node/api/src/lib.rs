@@ -15,6 +15,7 @@ mod machines;
 mod operation;
 mod records;
 mod registry;
+mod scheduler;
 mod secrets;
 mod ssm;
 mod tags;

@@ -9,13 +9,14 @@ use quorate_aws::input::Input;
 use quorate_aws::model::Model;
 
 use crate::operation::{Operation, ServiceDefinition};
-use crate::{admin, ec2, ecs, secrets, ssm, sts};
+use crate::{admin, ec2, ecs, scheduler, secrets, ssm, sts};
 
 /// Every service.
 const SERVICES: &[&ServiceDefinition] = &[
     &ec2::SERVICE,
     &ecs::SERVICE,
     &admin::SERVICE,
+    &scheduler::SERVICE,
     &secrets::SERVICE,
     &ssm::SERVICE,
     &sts::SERVICE,
@@ -51,9 +52,9 @@ impl Service {
         SERVICES.iter().copied().map(Self)
     }
 
-    /// The service with this name in a credential scope.
+    /// The service with this name in a credential scope. Of two with one signing name it is the first in the registry.
     pub fn named(name: &str) -> Option<Self> {
-        Self::all().find(|one| one.signing_name() == name && *one != Self::Quorate)
+        Self::all().find(|one| one.signing_name() == name)
     }
 
     /// The service whose `X-Amz-Target` starts with `prefix`.

@@ -25,13 +25,7 @@ impl Input {
         if let Some(model) = model {
             model.prune_input(operation, &mut input);
         }
-        match input {
-            Value::Object(object) => Ok(Self(object)),
-            _ => Err(Exception::new(
-                Kind::Serialization,
-                "The body is not a JSON object.",
-            )),
-        }
+        crate::model::into_object(input).map(Self)
     }
 
     /// The input as the operation's own type.

@@ -350,7 +350,7 @@ impl FromStr for Span {
             .trim()
             .parse::<jiff::SignedDuration>()
             .ok()
-            .filter(|span| span.subsec_nanos() % 1_000_000 == 0);
+            .filter(|span| span.subsec_nanos() % 1_000_000 == 0 && !text.trim().contains(' '));
         let ms = span.and_then(|span| u64::try_from(span.as_millis()).ok());
         ms.map(Self)
             .ok_or_else(|| format!("{text:?} is not a span like 250ms, 60s, 5m or 2h"))
@@ -433,7 +433,7 @@ mod tests {
         for wrong in [&token[..70], &token.replace('@', ""), "4.c.d@a:1", ""] {
             assert!(wrong.parse::<Token>().is_err(), "{wrong}");
         }
-        for wrong in ["", "5", "5us", "5d", "-1s", "99999999999999999999h"] {
+        for wrong in ["", "5", "5 s", "5us", "5d", "-1s", "99999999999999999999h"] {
             assert!(wrong.parse::<Span>().is_err(), "{wrong}");
         }
         assert!("1=a:1/a:2,1=b:1/b:2".parse::<Nodes>().is_err());

@@ -5,9 +5,13 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 
 use crate::config::Config;
+
+/// Connections that the kernel holds until they are accepted. With the default of 128, a burst of callers makes others wait a second for a
+/// retransmitted SYN.
+const BACKLOG: u32 = 4096;
 
 /// Why a node cannot even begin.
 #[derive(Debug, thiserror::Error)]
@@ -53,11 +57,11 @@ pub(crate) struct Listeners {
 
 impl Listeners {
     /// Binds all three, so that a node never runs with only some of them.
-    pub(crate) async fn bind(config: &Config) -> Result<Self, BeginError> {
+    pub(crate) fn bind(config: &Config) -> Result<Self, BeginError> {
         Ok(Self {
-            api: bind("api", config.api).await?,
-            peer: bind("peer", config.peer).await?,
-            health: bind("health", config.health).await?,
+            api: bind("api", config.api)?,
+            peer: bind("peer", config.peer)?,
+            health: bind("health", config.health)?,
         })
     }
 }
@@ -85,17 +89,25 @@ pub(crate) fn address_toward(hosts: &[String]) -> Option<IpAddr> {
     hosts.iter().find_map(way)
 }
 
-async fn bind(key: &'static str, address: SocketAddr) -> Result<TcpListener, BeginError> {
-    TcpListener::bind(address)
-        .await
-        .map_err(|source| match source.kind() {
-            io::ErrorKind::AddrInUse => BeginError::PortTaken { key, address },
-            _ => BeginError::Listen {
-                key,
-                address,
-                source,
-            },
-        })
+fn bind(key: &'static str, address: SocketAddr) -> Result<TcpListener, BeginError> {
+    let listen = || {
+        let socket = if address.is_ipv4() {
+            TcpSocket::new_v4()?
+        } else {
+            TcpSocket::new_v6()?
+        };
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        socket.listen(BACKLOG)
+    };
+    listen().map_err(|source| match source.kind() {
+        io::ErrorKind::AddrInUse => BeginError::PortTaken { key, address },
+        _ => BeginError::Listen {
+            key,
+            address,
+            source,
+        },
+    })
 }
 
 /// Makes the data directory and proves that it can be written.
@@ -110,4 +122,22 @@ pub(crate) fn prepare_directory(path: &Path) -> Result<(), BeginError> {
         path: path.to_owned(),
         source,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use std::net::TcpStream;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_burst_of_callers_connects_before_any_is_accepted() {
+        let listener = bind("api", (Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        let address = listener.local_addr().unwrap();
+        let connect = |_| TcpStream::connect_timeout(&address, Duration::from_secs(5));
+        let connected: io::Result<Vec<_>> = (0..500).map(connect).collect();
+        assert_eq!(connected.unwrap().len(), 500);
+    }
 }

@@ -138,7 +138,7 @@ pub async fn run(
     config.check()?;
     listeners::open_many_files();
     listeners::prepare_directory(&config.data_dir)?;
-    let listeners = Listeners::bind(&config).await?;
+    let listeners = Listeners::bind(&config)?;
     let Some((config, begun)) = stop
         .run_until_cancelled(identify(config))
         .await

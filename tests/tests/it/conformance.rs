@@ -95,6 +95,14 @@ async fn boto3_asks_sts_ec2_and_ssm_on_a_follower() {
 }
 
 #[tokio::test]
+async fn boto3_speaks_rest_json_to_a_follower() {
+    let cluster = TestCluster::start(|options| options.agents = 0).await;
+    let follower = cluster.followers().await.remove(0);
+    let printed = quorate_tests::tools::python(&cluster, &follower, "schedule_groups.py");
+    assert!(printed.ends_with("schedule groups done\n"), "{printed}");
+}
+
+#[tokio::test]
 async fn the_javascript_client_does_the_main_job_on_a_follower() {
     let cluster = TestCluster::start(|_| {}).await;
     let judge = before_a_follower(&cluster).await;

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::paging::{Order, Paging};
 use quorate_core::ids::InstanceId;
+use quorate_core::placement::ZONE;
 use quorate_core::state::Instance;
 
 use super::types::{
@@ -15,7 +16,6 @@ use super::types::{
 use crate::context::Context;
 use crate::machines::{ADDRESS, instances};
 
-const ZONE: &str = "ecs.availability-zone";
 const TYPE: &str = "ecs.instance-type";
 
 /// EC2's code and name for the machine's state. A machine whose agent is disconnected counts as stopped.

@@ -5,7 +5,7 @@ use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value};
 
 use super::{query, scalar};
-use crate::exception::{Exception, Kind};
+use crate::exception::Exception;
 use crate::model::shape::{Shape, ShapeId, Shapes};
 use crate::model::wire::{Binding, Location};
 use crate::model::{self, Model};
@@ -23,13 +23,8 @@ pub fn decode<'m>(
     } else {
         model::parse(body)?
     };
-    let Value::Object(mut input) = convert(shapes, id, Binding::PLAIN, body, Direction::Decode)
-    else {
-        return Err(Exception::new(
-            Kind::Serialization,
-            "The body is not a JSON object.",
-        ));
-    };
+    let mut input =
+        model::into_object(convert(shapes, id, Binding::PLAIN, body, Direction::Decode))?;
     let parameters =
         query::pairs(head.uri.query().unwrap_or_default()).collect::<Result<Vec<_>, _>>()?;
     let headers = head.headers.iter().map(|(name, value)| {

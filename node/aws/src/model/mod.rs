@@ -21,6 +21,21 @@ use self::shape::{ShapeId, Shapes};
 use self::wire::{ErrorCode, Route};
 use crate::exception::{Exception, Kind};
 
+/// Parses a body that must be a JSON object.
+pub fn parse_object(body: &[u8]) -> Result<serde_json::Map<String, Value>, Exception> {
+    into_object(parse(body)?)
+}
+
+pub(crate) fn into_object(body: Value) -> Result<serde_json::Map<String, Value>, Exception> {
+    match body {
+        Value::Object(members) => Ok(members),
+        _ => Err(Exception::new(
+            Kind::Serialization,
+            "The body is not a JSON object.",
+        )),
+    }
+}
+
 /// The model of one service.
 pub struct Model {
     target_prefix: String,

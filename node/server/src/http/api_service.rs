@@ -21,7 +21,7 @@ use super::body::{Bodies, busy};
 use super::events::{self, Events};
 use super::outgoing::Outgoing;
 use super::protocol::{
-    HEADERS, Refusal, WireFormat, claimed, decode, foreign, put_request_id, wrong_port,
+    HEADERS, Refusal, WireFormat, claimed_service, decode, foreign, put_request_id, wrong_port,
 };
 use super::tally::Tally;
 use super::{Handler, HttpConfig, KeyFinder};
@@ -52,7 +52,7 @@ pub(super) struct ApiService {
 /// What is known of a request by the time that it is answered.
 struct Seen {
     wire_format: WireFormat,
-    model: Option<&'static quorate_aws::model::Model>,
+    service: Option<Service>,
     /// A name of the table of operations; fit for a label.
     operation: Option<&'static str>,
 }
@@ -92,9 +92,10 @@ impl ApiService {
         if let Some(response) = wrong_port(&parts) {
             return response;
         }
+        let claimed = claimed_service(&parts.headers);
         let mut seen = Seen {
-            wire_format: WireFormat::guess(&parts),
-            model: claimed(&parts).and_then(Service::model),
+            wire_format: WireFormat::guess(&parts, claimed),
+            service: claimed.and_then(Service::named),
             operation: None,
         };
         if events::is_asked(&parts) || backup::is_asked(&parts) {
@@ -109,8 +110,13 @@ impl ApiService {
         };
         let operation = seen.operation.unwrap_or("none");
         self.record(operation, &answer, &request_id, started);
-        seen.wire_format
-            .render(seen.model, seen.operation, answer, &request_id, now())
+        seen.wire_format.render(
+            seen.service.and_then(Service::model),
+            seen.operation,
+            answer,
+            &request_id,
+            now(),
+        )
     }
 
     /// Answers with the stream of events or a backup, or says why not.
@@ -174,7 +180,7 @@ impl ApiService {
         let verified = self.verifier.verify(&Head::of(parts), &body.bytes, now())?;
         let service = Service::named(verified.service)
             .expect("the verifier accepts only the registry's names");
-        (seen.wire_format, seen.model) = (WireFormat::of(service), service.model());
+        (seen.wire_format, seen.service) = (WireFormat::of(service), Some(service));
         if !is_rest && canonical_path(parts.uri.path()) != "/" {
             return Err(Refusal::no_such_path());
         }

@@ -5,6 +5,7 @@ mod bodies;
 mod definitions;
 mod meaning;
 mod registry;
+mod rest;
 mod senseless;
 mod shapes;
 

@@ -6,7 +6,7 @@ use quorate_tests::harness::TestCluster;
 use quorate_tests::raw::{Answer, Request};
 use serde_json::{Map, Value};
 
-use super::{Case, INVALID, bodies, operations, shapes};
+use super::{Case, INVALID, bodies, operations, rest, shapes};
 
 fn send(cluster: &TestCluster, service: Service, operation: &str, input: &str) -> Answer {
     let mut request = Request::ecs(cluster, "n1", operation, input);
@@ -22,9 +22,20 @@ fn send(cluster: &TestCluster, service: Service, operation: &str, input: &str) -
             )];
             request.body = format!("Action={operation}&{input}").into();
         }
-        Protocol::RestJson => panic!("the corpus cannot build requests for {service}"),
+        Protocol::RestJson => {
+            let built = rest::request(&model(service), operation, input)
+                .expect("only expressible inputs are sent");
+            request.headers = vec![("content-type".to_owned(), "application/json".to_owned())];
+            (request.method, request.uri, request.body) =
+                (built.method, built.uri, built.body.into());
+        }
     }
     request.send()
+}
+
+fn model(service: Service) -> Value {
+    serde_json::from_str(service.model_source().expect("it has a model"))
+        .expect("the model is JSON")
 }
 
 /// The case as a form, if it has only scalars and is still invalid when they are text.
@@ -63,7 +74,24 @@ fn refusals(service: Service) -> Vec<(String, String, String)> {
     let code = match service.protocol() {
         Protocol::Query => "<Code>ValidationError<",
         Protocol::Ec2Query => "<Code>InvalidParameterValue<",
-        Protocol::Json { .. } | Protocol::RestJson => {
+        // Members of the path are filled in, which may mend a case or add an earlier fault. An empty body is valid.
+        Protocol::RestJson => {
+            let source = model(service);
+            let cases = cases.into_iter().chain(bodies::cases(&operations));
+            let refusal = |case: Case| {
+                let input = rest::request(&source, &case.operation, &case.body)?.input;
+                let error = service
+                    .model()?
+                    .check_input(&case.operation, input.as_bytes())
+                    .err()?;
+                Some((case.operation, case.body, error.kind().name().to_owned()))
+            };
+            return cases
+                .filter(|case| !case.body.is_empty() && case.body != "null")
+                .filter_map(refusal)
+                .collect();
+        }
+        Protocol::Json { .. } => {
             let invalid = service
                 .model()
                 .map_or(INVALID, |model| model.validation_error().name());
@@ -119,7 +147,10 @@ async fn every_service_refuses_what_its_model_forbids() {
     assert_eq!(cluster.settled("n1").await, before, "entries were added");
 
     for service in others() {
-        let empty = if matches!(service.protocol(), Protocol::Json { .. }) {
+        let empty = if matches!(
+            service.protocol(),
+            Protocol::Json { .. } | Protocol::RestJson
+        ) {
             "{}"
         } else {
             ""

@@ -15,6 +15,7 @@ mod logs;
 mod record;
 mod shim;
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
@@ -22,6 +23,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustix::process::{PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
@@ -54,6 +56,8 @@ const LOOPBACK: MetadataRoute = MetadataRoute::Address(IpAddr::V4(Ipv4Addr::LOCA
 /// The process runtime of one data directory.
 pub(crate) struct Process {
     home: PathBuf,
+    /// The last output of each failed process, by runtime id, so that a listing does not read its log files again.
+    outputs: Mutex<BTreeMap<String, String>>,
 }
 
 impl Process {
@@ -61,7 +65,10 @@ impl Process {
     pub(crate) fn open(data_dir: &Path) -> Result<Self, RuntimeError> {
         let home = data_dir.to_owned();
         record::prepare(&home).map_err(system("prepare the directory of processes"))?;
-        Ok(Self { home })
+        Ok(Self {
+            home,
+            outputs: Mutex::default(),
+        })
     }
 
     /// Whether processes can be held to limits on this host.
@@ -94,7 +101,7 @@ impl Process {
 
     fn state(&self, files: &Files) -> std::io::Result<Seen> {
         if let Some(exit) = files.exit()? {
-            return Ok(exited(files, exit));
+            return Ok(self.exited(files, exit));
         }
         let Some(shim) = files.shim()? else {
             return Ok(Seen::Created);
@@ -104,11 +111,27 @@ impl Process {
         }
         // It may have written its last word between the two looks.
         if let Some(exit) = files.exit()? {
-            return Ok(exited(files, exit));
+            return Ok(self.exited(files, exit));
         }
         let exit = end_without_shim(&shim);
         files.write_exit(&exit)?;
-        Ok(exited(files, exit))
+        Ok(self.exited(files, exit))
+    }
+
+    fn exited(&self, files: &Files, mut exit: Exit) -> Seen {
+        if output::is_wanted(&exit) {
+            let read = || {
+                output::tail_of_files(&files.path("stdout"), &files.path("stderr"))
+                    .unwrap_or_default()
+            };
+            exit.last_output.clone_from(
+                self.outputs
+                    .lock()
+                    .entry(files.id().to_owned())
+                    .or_insert_with(read),
+            );
+        }
+        Seen::Exited(exit)
     }
 
     async fn launch(&self, files: &Files, spec: &ContainerSpec) -> Result<(), StartError> {
@@ -223,6 +246,7 @@ impl Runtime for Process {
         {
             cgroup::Group::from_directories(shim.cgroups).remove().await;
         }
+        self.outputs.lock().remove(runtime_id);
         files.remove().map_err(system("remove what a process left"))
     }
 
@@ -238,8 +262,10 @@ impl Runtime for Process {
     }
 
     async fn restart(&self, spec: &ContainerSpec) -> Result<Option<Started>, StartError> {
-        let reset = Files::of(&self.home, &spec.tag.key).reset();
-        reset
+        let files = Files::of(&self.home, &spec.tag.key);
+        self.outputs.lock().remove(files.id());
+        files
+            .reset()
             .map(|()| None)
             .map_err(|error| StartError::CannotStart(error.to_string()))
     }
@@ -271,15 +297,6 @@ impl Runtime for Process {
             }
         }
     }
-}
-
-/// Adds the end of a failed process's output. It may hold a secret, so it is read from the logs each time and is not in the record.
-fn exited(files: &Files, mut exit: Exit) -> Seen {
-    if output::is_wanted(&exit) {
-        exit.last_output =
-            output::tail_of_files(&files.path("stdout"), &files.path("stderr")).unwrap_or_default();
-    }
-    Seen::Exited(exit)
 }
 
 /// The shim was killed, or the machine was restarted: end what may be left, and say that the code is not known.

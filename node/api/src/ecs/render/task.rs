@@ -4,6 +4,7 @@ mod waiting;
 
 use quorate_core::documents::{Document, Tag};
 use quorate_core::ids::TaskId;
+use quorate_core::placement::ZONE;
 use quorate_core::state::{Container, Instance, PortBinding, Task};
 use quorate_core::{ArnScope, State};
 use serde::Serialize;
@@ -11,8 +12,6 @@ use serde_json::{Map, Value, json};
 
 use super::{Nothing, seconds, text};
 
-/// The instance's zone, where it has one (ECS's attribute).
-const ZONE: &str = "ecs.availability-zone";
 /// The instance's CPU (ECS's attribute), which tasks repeat.
 const ARCHITECTURE: &str = "ecs.cpu-architecture";
 

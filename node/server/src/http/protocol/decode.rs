@@ -74,13 +74,7 @@ fn json(signed_for: Service, headers: &HeaderMap, body: Bytes) -> Result<Decoded
     let operation = find(service.name(), name)?.name;
     match service.model() {
         Some(model) => model.check_input(operation, &body)?,
-        None if model::parse(&body)?.is_object() => {}
-        None => {
-            return Err(Exception::new(
-                Kind::Serialization,
-                "The body is not a JSON object.",
-            ));
-        }
+        None => drop(model::parse_object(&body)?),
     }
     Ok(Decoded {
         service,

@@ -116,8 +116,7 @@ impl WireFormat {
     }
 
     /// The best guess before a signature is verified, for refusals: the scope that the request claims, else its form.
-    pub(super) fn guess(parts: &Parts) -> Self {
-        let service = claimed_service(&parts.headers);
+    pub(super) fn guess(parts: &Parts, service: Option<&str>) -> Self {
         match service.and_then(Service::named) {
             Some(service) if !foreign::is_cbor(parts) => Self::of(service),
             _ => foreign::wire_format(parts, service),
@@ -225,13 +224,8 @@ pub(super) fn put_request_id(headers: &mut HeaderMap, request_id: &str) {
     headers.insert(REQUEST_ID, value);
 }
 
-/// The service that a request says it was signed for, if Quorate has it.
-pub(super) fn claimed(head: &Parts) -> Option<Service> {
-    claimed_service(&head.headers).and_then(Service::named)
-}
-
 /// The service in the scope that a request says it was signed for.
-fn claimed_service(headers: &HeaderMap) -> Option<&str> {
+pub(super) fn claimed_service(headers: &HeaderMap) -> Option<&str> {
     let authorization = headers.get(AUTHORIZATION)?.to_str().ok()?;
     // Nearly all begin so, and a search costs many times as much.
     let scope = authorization.strip_prefix("AWS4-HMAC-SHA256 Credential=");
