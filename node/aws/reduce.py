@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """Writes a service's reduced model, and the Rust types of its operations, from botocore's model (Apache-2.0).
 
-usage: reduce.py SERVICE OUTPUT.json [OPERATION...] [SHAPE=MEMBER,...]
+usage: reduce.py SERVICE OUTPUT.json [OPERATION...] [SHAPE=MEMBER,...] [--no-types]
 
 Without operations it keeps all of them and writes the model alone, as for ECS. With operations it keeps those, and
-writes types.rs beside the model. SHAPE=MEMBER,... keeps only those members of a large structure. Run it with the botocore
+writes types.rs beside the model, unless --no-types is given.
+SHAPE=MEMBER,... keeps only those members of a large structure. Run it with the botocore
 of tests/requirements.txt, then `cargo fmt`. The model's `arguments` are those of the last run.
 
 The model has one operation or shape a line, sorted and without documentation. The same input gives the same bytes.
@@ -168,12 +169,12 @@ def reduced_model(service: str, arguments: list[str]) -> Shape:
 def main() -> None:
     if len(sys.argv) < 3:
         sys.exit(__doc__)
-    service, output, arguments = sys.argv[1], pathlib.Path(sys.argv[2]), sys.argv[3:]
+    service, output, arguments = sys.argv[1], pathlib.Path(sys.argv[2]), [argument for argument in sys.argv[3:] if argument != "--no-types"]
     model = reduced_model(service, arguments)
     operations, shapes = model.pop("operations"), model.pop("shapes")
     head = "".join(f'  "{key}": {json.dumps(value)},\n' for key, value in model.items())
     output.write_text(f'{{\n{head}  "operations": {{\n{json_lines(operations)}\n  }},\n  "shapes": {{\n{json_lines(shapes)}\n  }}\n}}\n')
-    if arguments:
+    if arguments and "--no-types" not in sys.argv:
         typed = {name: one for name, one in operations.items() if name not in TAGGING}
         output.with_name("types.rs").write_text(rust_types(shapes, typed))
     print(f"{service}: {len(operations)} operations, {len(shapes)} shapes")

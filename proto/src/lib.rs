@@ -8,6 +8,11 @@ pub mod agent {
     tonic::include_proto!("quorate.agent.v1");
 }
 
+/// A machine that joins, and a node.
+pub mod machine {
+    tonic::include_proto!("quorate.machine.v1");
+}
+
 /// Node and node.
 pub mod peer {
     tonic::include_proto!("quorate.peer.v1");

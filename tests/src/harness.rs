@@ -129,6 +129,50 @@ impl TestCluster {
         cluster
     }
 
+    /// Like [`Self::start`], with agents that have joined with a token, and so get secrets and credentials.
+    ///
+    /// # Panics
+    /// If the cluster does not serve in time.
+    pub async fn start_enrolled(adjust: impl FnOnce(&mut ClusterOptions)) -> Self {
+        let mut cluster = Self::launch(adjust);
+        let agents: Vec<String> = cluster
+            .names()
+            .into_iter()
+            .filter(|name| name.starts_with('a'))
+            .collect();
+        for agent in &agents {
+            cluster.kill(agent).expect("an agent can be killed");
+        }
+        cluster.serve().await;
+        for agent in &agents {
+            cluster.start_with_token(agent).await;
+        }
+        cluster.serve().await;
+        cluster
+    }
+
+    /// Starts an agent that is down, with a new token in its settings.
+    ///
+    /// # Panics
+    /// If the cluster makes no token in time.
+    pub async fn start_with_token(&mut self, agent: &str) {
+        let ecs = self.any();
+        let made = eventually("a join token", SERVING_LIMIT, || async {
+            ecs.client()
+                .call_quorate("CreateJoinToken", json!({"role": "agent"}))
+                .await
+                .ok()
+        })
+        .await;
+        let token = made["token"].as_str().expect("a token is text").to_owned();
+        let changed = self.reconfigure(agent, |_, variables| {
+            drop(variables.insert("QUORATE_AGENT_JOIN".to_owned(), token));
+        });
+        changed
+            .and_then(|()| self.cluster.start(agent))
+            .expect("the agent starts");
+    }
+
     /// Starts the processes of a cluster and does not wait for them.
     ///
     /// # Panics

@@ -7,4 +7,5 @@ mod fleet;
 pub mod harness;
 pub mod raw;
 pub mod soak;
+pub mod tls;
 pub mod tools;

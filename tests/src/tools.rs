@@ -137,6 +137,23 @@ impl Operator {
         Self { environment }
     }
 
+    /// The same user with these variables added or changed.
+    #[must_use]
+    pub fn with(&self, variables: Environment) -> Self {
+        Self {
+            environment: [self.environment.clone(), variables].concat(),
+        }
+    }
+
+    /// Runs a Python program of `tests/clients`, which must succeed, and gives what it printed.
+    #[must_use]
+    pub fn python(&self, program: &str, arguments: &[&str]) -> String {
+        printed(
+            program,
+            python_command(self.environment.clone(), program, arguments).output(),
+        )
+    }
+
     /// `quorate ...`, to be started.
     #[must_use]
     pub fn command(&self, arguments: &[&str]) -> Command {

@@ -1,4 +1,6 @@
-//! A cluster grows: a node more, on the same machine, by the token that the others made for it.
+//! Changes to the members of a running cluster: another node on the same machine, or other settings.
+
+use std::collections::BTreeMap;
 
 use super::error::while_;
 use super::member::{Addresses, Member, Role};
@@ -16,6 +18,30 @@ const OWN: [&str; 6] = [
 ];
 
 impl Cluster {
+    /// Changes the arguments and the variables with which a member is started from now on.
+    ///
+    /// # Errors
+    /// See [`ClusterError`].
+    pub fn reconfigure(
+        &mut self,
+        name: &str,
+        change: impl FnOnce(&mut Vec<String>, &mut BTreeMap<String, String>),
+    ) -> Result<(), ClusterError> {
+        self.member(name)?;
+        if let Some(member) = self
+            .state
+            .members
+            .iter_mut()
+            .find(|member| member.name == name)
+        {
+            change(
+                &mut member.invocation.arguments,
+                &mut member.invocation.environment,
+            );
+        }
+        self.save()
+    }
+
     /// Starts a node more, which joins by `token`; gives its name. It does not wait until it serves.
     ///
     /// # Errors

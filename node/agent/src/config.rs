@@ -19,6 +19,8 @@ pub struct Config {
     pub nodes: Vec<String>,
     /// Short name or ARN of the cluster to join.
     pub cluster: String,
+    /// A join token, which is used if the cluster does not know this agent's key. It gives the defaults of `nodes` and `cluster`.
+    pub join: Option<String>,
     /// Identity, lock and, with the process runtime, containers live here. One agent per directory.
     pub data_dir: PathBuf,
     /// Which runtime to use.
@@ -62,6 +64,7 @@ impl Default for Config {
         Self {
             nodes: vec!["127.0.0.1:6571".to_owned()],
             cluster: "default".to_owned(),
+            join: None,
             data_dir: PathBuf::from("/var/lib/quorate/agent"),
             runtime: RuntimeChoice::Auto,
             attributes: BTreeMap::new(),
@@ -269,6 +272,9 @@ pub enum AgentError {
     /// The control plane will never accept this agent as it is.
     #[error("the control plane refuses this agent: {0}")]
     Refused(String),
+    /// No node could be asked to certify this agent.
+    #[error("no node of the token could be used: {0}")]
+    Unreachable(String),
     /// A newer agent speaks for this instance; two must not.
     #[error("another agent uses this instance's identity: {0}; give each agent its own --data-dir")]
     Superseded(String),
@@ -279,6 +285,7 @@ impl AgentError {
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Config(_) => 64,
+            Self::Unreachable(_) => 7,
             Self::DataDirInUse { .. } | Self::DataDir { .. } | Self::Identity { .. } => 73,
             Self::Runtime { .. } | Self::Refused(_) | Self::Superseded(_) => 1,
         }

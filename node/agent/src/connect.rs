@@ -1,19 +1,23 @@
 //! Connections to nodes: the one place where this crate builds a channel.
 
 use std::fmt;
+use std::future::ready;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use hyper_util::rt::TokioIo;
+use quorate_pki::{Credential, Trust};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::transport::Endpoint;
-use tower::ServiceExt as _;
 use tower::util::BoxCloneSyncService;
+use tower::{ServiceExt as _, service_fn};
 
 /// A live node on a working network accepts a connection well within this.
-pub(crate) const CONNECT_WAIT: Duration = Duration::from_secs(1);
+const CONNECT_WAIT: Duration = Duration::from_secs(1);
 /// With the two of these a node that vanished without a word is noticed in less than two seconds.
 const PING_EVERY: Duration = Duration::from_millis(500);
 const PING_WAIT: Duration = Duration::from_millis(1250);
@@ -26,9 +30,12 @@ pub type Wire = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, S
 
 type Opened = BoxFuture<'static, Result<Wire, Status>>;
 
-/// How to reach a node's peer address. Real agents use [`Connect::tcp`]; a simulation brings its own network.
+/// How to reach a node's peer address. An agent without a token uses [`Connect::tcp`], and a simulation brings its own network.
 #[derive(Clone)]
-pub struct Connect(Arc<dyn Fn(&str) -> Opened + Send + Sync>);
+pub struct Connect {
+    open: Arc<dyn Fn(&str) -> Opened + Send + Sync>,
+    timeout: Duration,
+}
 
 impl fmt::Debug for Connect {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -48,26 +55,65 @@ impl Connect {
     where
         F: Future<Output = Result<Wire, Status>> + Send + 'static,
     {
-        Self(Arc::new(move |address| connect(address).boxed()))
+        Self {
+            open: Arc::new(move |address| connect(address).boxed()),
+            timeout: CONNECT_WAIT,
+        }
+    }
+
+    pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
     }
 
     pub(crate) async fn open(&self, address: &str) -> Result<Wire, Status> {
-        (self.0)(address).await
+        let opened = tokio::time::timeout(self.timeout, (self.open)(address)).await;
+        opened.map_err(|late| Status::unavailable(late.to_string()))?
     }
 }
 
 async fn tcp(address: String) -> Result<Wire, Status> {
-    let status = |error: tonic::transport::Error| Status::from_error(error.into());
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(status)?;
-    let channel = endpoint
+    let channel = endpoint(&address)?
         .connect_timeout(CONNECT_WAIT)
         .tcp_nodelay(true)
+        .connect()
+        .await;
+    Ok(BoxCloneSyncService::new(
+        channel.map_err(status)?.map_err(status),
+    ))
+}
+
+/// Over mutual TLS.
+pub(crate) async fn tls(
+    address: &str,
+    trust: Trust,
+    credential: Credential,
+) -> Result<Wire, Status> {
+    let stream = Box::pin(quorate_pki::connect(address, trust, Some(&credential))).await;
+    let mut stream = Some(stream.map_err(|error| Status::unavailable(error.to_string()))?);
+    // A session ends with its connection, so there is no second one.
+    let connector = service_fn(move |_| {
+        ready(
+            stream
+                .take()
+                .map(TokioIo::new)
+                .ok_or(io::Error::from(io::ErrorKind::NotConnected)),
+        )
+    });
+    let channel = endpoint(address)?.connect_with_connector(connector).await;
+    Ok(BoxCloneSyncService::new(
+        channel.map_err(status)?.map_err(status),
+    ))
+}
+
+fn endpoint(address: &str) -> Result<Endpoint, Status> {
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(status)?;
+    Ok(endpoint
         .initial_stream_window_size(WINDOW_BYTES)
         .http2_keep_alive_interval(PING_EVERY)
         .keep_alive_timeout(PING_WAIT)
-        .keep_alive_while_idle(true)
-        .connect()
-        .await
-        .map_err(status)?;
-    Ok(BoxCloneSyncService::new(channel.map_err(status)))
+        .keep_alive_while_idle(true))
+}
+
+fn status(error: tonic::transport::Error) -> Status {
+    Status::from_error(error.into())
 }

@@ -1,12 +1,13 @@
 //! Who this agent is: the instance id the control plane gave it, kept in a store that outlives it, with where the control plane was last. On a real
 //! machine that is a file in the data directory, together with the lock that keeps a second agent out of it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use quorate_proto::agent::Superseded;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{AgentError, RuntimeChoice};
@@ -114,6 +115,9 @@ struct Record {
     /// The runtime that holds this agent's containers. The first release did not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     runtime: Option<RuntimeChoice>,
+    /// The Raft clusters that a recovery has replaced, each with its proof.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    superseded: BTreeMap<String, String>,
 }
 
 /// Peer addresses of nodes. Those in the settings may all have been replaced since they were written.
@@ -159,6 +163,7 @@ impl Identity {
             former: Vec::new(),
             nodes: Nodes::default(),
             runtime: None,
+            superseded: BTreeMap::new(),
         });
         let store = Box::new(store);
         let identity = Self { store, record };
@@ -226,6 +231,33 @@ impl Identity {
         }
         self.record.nodes = nodes;
         self.save()
+    }
+
+    /// The clusters that this agent refuses.
+    pub(crate) fn superseded(&self) -> Vec<Superseded> {
+        self.record
+            .superseded
+            .iter()
+            .map(|(id, proof)| Superseded {
+                cluster_id: id.clone(),
+                proof: proof.clone(),
+            })
+            .collect()
+    }
+
+    /// Adds to them.
+    pub(crate) fn note_superseded(&mut self, clusters: &[Superseded]) -> Result<(), AgentError> {
+        let known = self.record.superseded.len();
+        self.record.superseded.extend(
+            clusters
+                .iter()
+                .map(|one| (one.cluster_id.clone(), one.proof.clone())),
+        );
+        if self.record.superseded.len() == known {
+            Ok(())
+        } else {
+            self.save()
+        }
     }
 
     /// The runtime that was recorded.

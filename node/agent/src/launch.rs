@@ -53,6 +53,14 @@ impl<R: Runtime> Launcher<R> {
             spec.resolved
                 .environment
                 .extend(endpoint.variables(&route, &spec.tag.key));
+            if spec.task.options.has_task_role {
+                let variable = endpoint.credentials_variable(&route, &spec.tag.key);
+                spec.resolved.environment.extend(variable.map_err(|why| {
+                    StartError::CannotInitialize(format!(
+                        "unable to serve the task role's credentials: {why}"
+                    ))
+                })?);
+            }
         }
         let started = self.runtime.start(&spec, cancel).await?;
         Ok(Started {

@@ -4,7 +4,7 @@
 //! `plan` decides and is pure; `observe` and `assigned` are what it decides from; `session` talks, `runtime` does, `agent` is the
 //! loop around them, and `start` puts it on a real machine. [`run_in`] is the same loop in surroundings of one's own choice.
 //! Without a control plane the tasks go on, and the rules of essential containers and stop timeouts hold.
-//! Nothing of the control plane's own crates is used here but its words, `quorate-proto`.
+//! Nothing of the control plane's own crates is used here but `quorate-proto` and `quorate-pki`.
 
 mod addresses;
 mod agent;
@@ -13,6 +13,7 @@ mod clock;
 mod config;
 mod connect;
 mod durable;
+mod enrollment;
 mod firelens;
 mod gpus;
 mod host;
@@ -34,6 +35,7 @@ pub use agent::{Environment, run_in};
 pub use clock::Clock;
 pub use config::{AgentError, Config, PortRange, PullBehavior, RuntimeChoice, Span};
 pub use connect::{Connect, Wire};
+pub use enrollment::join;
 pub use host::Host;
 pub use identity::{Identity, IdentityStore};
 pub use runtime::choice::{Detected, detect, import_image, remove_image};

@@ -12,13 +12,13 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 use tracing::{debug, info, warn};
 
 use crate::addresses::Addresses;
 use crate::clock;
 use crate::config::AgentError;
-use crate::connect::{CONNECT_WAIT, Connect};
+use crate::connect::Connect;
 use crate::host::Host;
 use crate::identity::Identity;
 use crate::node_client::Pending;
@@ -200,7 +200,16 @@ impl Session {
             Ok(accepted) => accepted,
             Err(end) => return end,
         };
-        let is_new = match self.identity.take(&welcome.instance_id) {
+        if self
+            .identity
+            .superseded()
+            .iter()
+            .any(|old| old.cluster_id == welcome.raft_cluster_id)
+        {
+            return End::Failed("its cluster was replaced by a recovery".to_owned());
+        }
+        let stored = self.identity.note_superseded(&welcome.superseded);
+        let is_new = match stored.and_then(|()| self.identity.take(&welcome.instance_id)) {
             Ok(is_new) => is_new,
             Err(error) => return End::Fatal(error),
         };
@@ -227,10 +236,12 @@ impl Session {
     ) -> Result<(wire::Welcome, Streaming<wire::ToAgent>), End> {
         let failed =
             |what: &str, why: &dyn std::fmt::Display| End::Failed(format!("{what}: {why}"));
-        let wire = match timeout(CONNECT_WAIT, self.connect.open(address)).await {
-            Ok(Ok(wire)) => wire,
-            Ok(Err(status)) => return Err(failed("connect", &status.message())),
-            Err(late) => return Err(failed("connect", &late)),
+        let wire = match self.connect.open(address).await {
+            Ok(wire) => wire,
+            Err(status) if status.code() == Code::PermissionDenied => {
+                return Err(End::Fatal(AgentError::Refused(status.message().to_owned())));
+            }
+            Err(status) => return Err(failed("connect", &status.message())),
         };
         let register = self.registration();
         say.try_send(from_agent(Say::Register(register)))
@@ -286,6 +297,7 @@ impl Session {
             dynamic_port_first: ports.map_or(0, |range| range.first().into()),
             dynamic_port_last: ports.map_or(0, |range| range.last().into()),
             accepts_pieces: true,
+            superseded: self.identity.superseded(),
         }
     }
 

@@ -11,6 +11,7 @@ use crate::agent::{Environment, Services, run_with};
 use crate::clock::Clock;
 use crate::config::{AgentError, Config, RuntimeChoice};
 use crate::connect::Connect;
+use crate::enrollment::Enrollment;
 use crate::host::Host;
 use crate::identity::{DataDir, Identity};
 use crate::metadata::Endpoint;
@@ -28,15 +29,30 @@ const ENGINE_RETRY: Duration = Duration::from_secs(1);
 /// Runs an agent until `shutdown`, or until it must not go on. Its tasks run on in either case. `turn` is as for [`run_in`](crate::run_in),
 /// and is also called while the agent waits for its Docker engine.
 pub async fn run(
-    config: Config,
+    mut config: Config,
     shutdown: CancellationToken,
     mut turn: impl FnMut(),
 ) -> Result<(), AgentError> {
-    let nodes = Addresses::new(config.nodes.clone())?;
+    Addresses::new(config.nodes.clone())?;
+    let token = config
+        .join
+        .as_deref()
+        .map(str::parse)
+        .transpose()
+        .map_err(|error| AgentError::Config(format!("join: {error}")))?;
     let s3 = S3::of(&config)?;
     check(&config)?;
     let directory = DataDir::open(&config.data_dir)?;
     let mut identity = Identity::load(directory.identity())?;
+    let enrollment = Enrollment::open(directory.path(), token, &identity)?;
+    enrollment
+        .as_ref()
+        .inspect(|enrollment| enrollment.complete(&mut config));
+    let has_key = enrollment.is_some();
+    let nodes = (
+        Addresses::new(config.nodes.clone())?,
+        enrollment.map_or_else(Connect::tcp, Enrollment::connect),
+    );
     let recorded = identity
         .runtime()
         .or_else(|| runtime_of_first_release(&config, &identity, directory.path()));
@@ -55,6 +71,7 @@ pub async fn run(
     let metadata = Some(Endpoint::open(
         directory.path(),
         config.metadata_port.map(u16::from),
+        has_key,
     )?);
     let services = Services { metadata, s3 };
     match selected {
@@ -175,11 +192,12 @@ async fn select(
 fn here<R: Runtime>(
     runtime: R,
     config: &Config,
-    nodes: Addresses,
+    (nodes, connect): (Addresses, Connect),
     identity: Identity,
 ) -> Environment<R> {
     let mut host = Host::measure(config, runtime.version());
     let of_agent = [
+        "com.amazonaws.ecs.capability.task-iam-role",
         "ecs.capability.container-ordering",
         "ecs.capability.container-restart-policy",
         "quorate.capability.runtime-health",
@@ -202,7 +220,7 @@ fn here<R: Runtime>(
         identity,
         host,
         runtime,
-        connect: Connect::tcp(),
+        connect,
         clock: Clock::system(),
         cleanup_wait: config.cleanup_wait.duration(),
     }

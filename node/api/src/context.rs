@@ -5,6 +5,7 @@ use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_aws::model::Model;
 use quorate_aws::paging::Paging;
+use quorate_aws::sigv4::CallContext;
 use quorate_core::history::History;
 use quorate_core::ids::{ClusterName, NodeId, RequestId};
 use quorate_core::run_request::RunTaskRequest;
@@ -12,6 +13,8 @@ use quorate_core::state::Cluster;
 use quorate_core::{ArnScope, Command, Millis, Policy, Reply, State};
 use serde::Serialize;
 
+use crate::access::RightsCache;
+use crate::iam::task_roles::TaskRoles;
 use crate::keychain::Keychain;
 
 /// The initial buffer of a response. Most are smaller.
@@ -28,6 +31,8 @@ pub struct Caller {
     pub user_id: String,
     /// The key that signed, or by which the session was begun that did.
     pub access_key_id: String,
+    /// What else authorization needs.
+    pub context: CallContext,
 }
 
 /// Everything that a handler may read.
@@ -46,6 +51,8 @@ pub struct Context<'a> {
     pub request: RequestId,
     /// The deployment's secret.
     pub keychain: &'a Keychain,
+    /// Parsed policies.
+    pub rights: &'a RightsCache,
     /// Recently applied entries.
     pub history: &'a History,
     /// By this node's clock; in a point-in-time read, the time of the state.
@@ -62,6 +69,14 @@ impl Context<'_> {
     /// The page that `input` asks for.
     pub(crate) fn paging(&self, input: &Input) -> Result<Paging, Exception> {
         Paging::new(&self.keychain.derive("page tokens"), self.operation, input)
+    }
+
+    pub(crate) fn task_roles(&self) -> TaskRoles<'_> {
+        TaskRoles {
+            state: self.state,
+            arn_scope: self.arn_scope,
+            now: self.now,
+        }
     }
 
     /// Refuses an ARN that says another cluster than the call does.

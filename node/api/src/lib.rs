@@ -3,14 +3,17 @@
 //! Each service is a folder and a line in `registry.rs`. A read returns its response. A write returns an [`Intent`], which the server commits,
 //! and then renders the [`Outcome`].
 
+pub mod access;
 pub mod admin;
 pub mod ecs;
 pub mod keychain;
+pub mod security;
 pub mod sts;
 
 mod context;
 mod ec2;
 mod entropy;
+mod iam;
 mod machines;
 mod operation;
 mod records;
@@ -25,6 +28,7 @@ mod tests;
 mod typed;
 
 pub use self::context::{Caller, Context, Failure, Intent, Outcome, json_body};
+pub use self::iam::task_roles::TaskRoles;
 pub use self::operation::{Handler, Kind, Operation, ReadFn};
 pub use self::registry::{Service, find};
 pub use self::task_secrets::resolve as resolve_secret;

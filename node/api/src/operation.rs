@@ -7,7 +7,9 @@ use quorate_aws::input::Input;
 use quorate_aws::model::Model;
 use quorate_core::StateVersion;
 use quorate_core::members::Members;
+use serde_json::{Map, Value};
 
+use crate::access::Need;
 use crate::context::{Context, Intent, Outcome};
 
 /// One service.
@@ -19,6 +21,8 @@ pub(crate) struct ServiceDefinition {
     pub(crate) protocol: Protocol,
     /// `None` only for Quorate's own operations, which validate their input themselves.
     pub(crate) model: Option<EmbeddedModel>,
+    /// The permissions that a call needs; at least one.
+    pub(crate) needs: fn(&Context<'_>, &Operation, &Map<String, Value>) -> Vec<Need>,
     pub(crate) operations: &'static [Operation],
 }
 
@@ -53,7 +57,7 @@ pub struct Operation {
     pub resource: &'static str,
     /// What answers it.
     pub handler: Handler,
-    /// The state version that the leader must know to execute it.
+    /// For a write, the state version that the leader must know to execute it.
     pub since: StateVersion,
 }
 
@@ -116,6 +120,12 @@ impl Operation {
     #[must_use]
     pub fn action(&self) -> String {
         format!("{}:{}", self.service, self.name)
+    }
+
+    /// Whether the audit log records it when it is allowed: writes, and reads that hand out credentials or the whole state.
+    #[must_use]
+    pub fn is_audited(&self) -> bool {
+        self.kind() == Kind::Write || matches!(self.name, "AssumeRole" | "SaveBackup")
     }
 
     /// Which node has to answer.

@@ -36,18 +36,11 @@ pub(crate) struct Record<T> {
 
 impl<T: Resource> Record<T> {
     pub(crate) fn new(id: &str, data: T) -> Self {
-        Self {
-            key: RowKey::new(T::KIND, id),
-            data,
-            tags: Tags::new(),
-            references: Vec::new(),
-            expires_at: None,
-            version: None,
-        }
+        Self::with_key(RowKey::new(T::KIND, id), data)
     }
 
     pub(crate) fn get(state: &State, id: &str) -> Option<Self> {
-        state.table().get(&RowKey::new(T::KIND, id)).map(Self::of)
+        Self::at(state, &RowKey::new(T::KIND, id))
     }
 
     /// Those whose id starts with `prefix`, in id order.
@@ -60,6 +53,27 @@ impl<T: Resource> Record<T> {
 }
 
 impl<T: DeserializeOwned> Record<T> {
+    /// A new one, of a type that several kinds of rows have.
+    pub(crate) fn with_key(key: RowKey, data: T) -> Self {
+        Self {
+            key,
+            data,
+            tags: Tags::new(),
+            references: Vec::new(),
+            expires_at: None,
+            version: None,
+        }
+    }
+
+    pub(crate) fn at(state: &State, key: &RowKey) -> Option<Self> {
+        state.table().get(key).map(Self::of)
+    }
+
+    /// The same row with other data.
+    pub(crate) fn replaced(self, data: T) -> Self {
+        Self { data, ..self }
+    }
+
     pub(crate) fn of(row: &Row) -> Self {
         Self {
             key: row.key.clone(),
@@ -158,7 +172,7 @@ fn value(data: &impl Serialize) -> RowValue {
 }
 
 /// A value encrypted with the key file and bound to the row that holds it.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Encrypted {
     key_file: String,
     /// Base64 of nonce, ciphertext and authentication tag.

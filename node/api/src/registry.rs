@@ -7,14 +7,18 @@ use quorate_aws::codec::Protocol;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_aws::model::Model;
+use serde_json::{Map, Value};
 
+use crate::access::Need;
+use crate::context::Context;
 use crate::operation::{Operation, ServiceDefinition};
-use crate::{admin, ec2, ecs, scheduler, secrets, ssm, sts};
+use crate::{admin, ec2, ecs, iam, scheduler, secrets, ssm, sts};
 
 /// Every service.
 const SERVICES: &[&ServiceDefinition] = &[
     &ec2::SERVICE,
     &ecs::SERVICE,
+    &iam::SERVICE,
     &admin::SERVICE,
     &scheduler::SERVICE,
     &secrets::SERVICE,
@@ -153,8 +157,16 @@ impl Operation {
 
     /// The model that describes this operation, if one does.
     pub fn model(&self) -> Option<&'static Model> {
+        self.owner().model()
+    }
+
+    pub(crate) fn needs(&self, cx: &Context<'_>, input: &Map<String, Value>) -> Vec<Need> {
+        (self.owner().0.needs)(cx, self, input)
+    }
+
+    fn owner(&self) -> Service {
         Service::all()
-            .find(|one| one.name() == self.service)?
-            .model_of(self.name)
+            .find(|one| one.name() == self.service)
+            .expect("every operation is in the registry")
     }
 }

@@ -18,7 +18,13 @@ type Find = fn(&Context<'_>, &Map<String, Value>) -> Result<RowKey, Exception>;
 
 pub(crate) fn add(cx: &Context<'_>, input: &Input, find: Find) -> Result<Intent, Exception> {
     let mut record = record(cx, input, find)?;
-    let tags: Vec<(String, String)> = match member(input.object(), "Tags") {
+    record.tag(requested(input.object()))?;
+    Ok(save(&record))
+}
+
+/// The keys and values of a request's tags.
+pub(crate) fn requested(input: &Map<String, Value>) -> Vec<(String, String)> {
+    match member(input, "Tags") {
         Value::Object(tags) => tags
             .iter()
             .map(|(key, value)| (key.clone(), text(value)))
@@ -32,9 +38,7 @@ pub(crate) fn add(cx: &Context<'_>, input: &Input, find: Find) -> Result<Intent,
             tags.map(|tag| (text(member(tag, "Key")), text(member(tag, "Value"))))
                 .collect()
         }
-    };
-    record.tag(tags)?;
-    Ok(save(&record))
+    }
 }
 
 pub(crate) fn remove(cx: &Context<'_>, input: &Input, find: Find) -> Result<Intent, Exception> {

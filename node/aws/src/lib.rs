@@ -8,5 +8,6 @@ pub mod exception;
 pub mod input;
 pub mod model;
 pub mod paging;
+pub mod policy;
 pub mod sigv4;
 pub mod time;

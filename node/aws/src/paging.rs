@@ -21,8 +21,8 @@ pub const PAGE_MAX: usize = 100;
 const SEAL_BYTES: usize = 16;
 
 /// The paging members, as ECS spells them and as other services do.
-const MAX_RESULTS: [&str; 2] = ["maxResults", "MaxResults"];
-const NEXT_TOKEN: [&str; 2] = ["nextToken", "NextToken"];
+const MAX_RESULTS: [&str; 3] = ["maxResults", "MaxResults", "MaxItems"];
+const NEXT_TOKEN: [&str; 3] = ["nextToken", "NextToken", "Marker"];
 
 /// Which page a caller asks for.
 #[derive(Clone)]

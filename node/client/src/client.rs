@@ -1,6 +1,7 @@
 //! The client: picks an endpoint, signs, sends, and goes on to the next endpoint where nothing was sent.
 
 use std::error::Error as StdError;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -9,6 +10,7 @@ use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
+use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
@@ -21,6 +23,7 @@ use crate::error::ClientError;
 use crate::identity::{self, Identity};
 use crate::message::Message;
 use crate::sign::Signer;
+use crate::tls::{self, Roots};
 
 /// A host that is down often swallows the first packet; a living one in reach accepts in milliseconds.
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
@@ -44,7 +47,7 @@ pub struct Client {
 }
 
 pub(crate) struct Shared {
-    pub(crate) http: legacy::Client<HttpConnector, Full<Bytes>>,
+    pub(crate) http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     pub(crate) endpoints: Vec<Endpoint>,
     /// The endpoint that answered last, where the next call begins.
     pub(crate) preferred: AtomicUsize,
@@ -71,11 +74,25 @@ enum SendError {
 }
 
 impl Client {
-    /// A client that connects when it is first used.
+    /// A client that connects when it is first used. For `https://` it trusts the CAs in `AWS_CA_BUNDLE` or the profile's `ca_bundle`, else the system's.
     ///
     /// # Errors
     /// [`ConfigError`] says which endpoint or key cannot be used.
     pub fn new(config: ClientConfig) -> Result<Self, ConfigError> {
+        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let bundle = variable("AWS_CA_BUNDLE")
+            .or_else(|| crate::with_profile(variable).ok()?("AWS_CA_BUNDLE"));
+        Self::with_ca_bundle(config, bundle.as_deref().map(Path::new))
+    }
+
+    /// A client that trusts the CAs in a PEM file, or without one the system's.
+    ///
+    /// # Errors
+    /// As [`Client::new`].
+    pub fn with_ca_bundle(
+        config: ClientConfig,
+        bundle: Option<&Path>,
+    ) -> Result<Self, ConfigError> {
         let endpoints = config
             .endpoints
             .iter()
@@ -99,6 +116,14 @@ impl Client {
         let mut connector = HttpConnector::new();
         connector.set_nodelay(true);
         connector.set_connect_timeout(Some(CONNECT_LIMIT));
+        let secure = endpoints
+            .iter()
+            .find(|endpoint| endpoint.uri.scheme_str() == Some("https"));
+        let roots = secure.map_or(Roots::None, |_| bundle.map_or(Roots::System, Roots::Bundle));
+        let connector = tls::connector(connector, &roots).map_err(|why| ConfigError::Endpoint {
+            endpoint: secure.map(Endpoint::to_string).unwrap_or_default(),
+            why,
+        })?;
         let http = legacy::Client::builder(TokioExecutor::new())
             .pool_idle_timeout(IDLE_LIMIT)
             .pool_timer(TokioTimer::new())

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use http::Uri;
-use http::uri::Scheme;
 
 /// The region that is assumed when none is named, as everywhere in Quorate.
 const DEFAULT_REGION: &str = "us-east-1";
@@ -15,7 +14,7 @@ pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(40);
 /// Where a client calls, as whom, and how long it waits.
 #[derive(Clone)]
 pub struct ClientConfig {
-    /// `http://host:port` of one or more nodes; the first that accepts a connection is kept.
+    /// `https://host:port` or `http://host:port` of one or more nodes; the first that accepts a connection is kept.
     pub endpoints: Vec<String>,
     /// The region in the scope of every signature.
     pub region: String,
@@ -38,8 +37,8 @@ pub enum ConfigError {
     /// There is no endpoint to call.
     #[error("no endpoint was given")]
     NoEndpoint,
-    /// An endpoint is not of the form `http://host:port`.
-    #[error("endpoint {endpoint:?} is not of the form http://host:port: {why}")]
+    /// An endpoint is not of the form `https://host:port` or `http://host:port`, or its CA bundle cannot be used.
+    #[error("endpoint {endpoint:?} cannot be used: {why}")]
     Endpoint {
         /// What was given.
         endpoint: String,
@@ -54,6 +53,7 @@ pub enum ConfigError {
 impl ClientConfig {
     /// Reads the environment: `AWS_ENDPOINT_URL_ECS` (else `AWS_ENDPOINT_URL`; several are separated by commas),
     /// `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, `AWS_SESSION_TOKEN`, and `AWS_REGION` (else `AWS_DEFAULT_REGION`, else us-east-1).
+    /// What is not set is taken from the profile: see [`with_profile`](crate::with_profile).
     ///
     /// # Errors
     /// [`ConfigError::Missing`] names the first variable without which no call can be made.
@@ -66,7 +66,7 @@ impl ClientConfig {
     /// # Errors
     /// [`ConfigError::Missing`] names the first variable without which no call can be made.
     pub fn from_variables(variable: impl Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
-        let set = |name: &'static str| variable(name).filter(|value| !value.is_empty());
+        let set = crate::with_profile(variable)?;
         let needed = |name| set(name).ok_or(ConfigError::Missing(name));
         let endpoint = set("AWS_ENDPOINT_URL_ECS")
             .or_else(|| set("AWS_ENDPOINT_URL"))
@@ -123,14 +123,11 @@ impl Endpoint {
         let uri: Uri = text
             .parse()
             .map_err(|error: http::uri::InvalidUri| refuse(&error.to_string()))?;
-        if uri.scheme() == Some(&Scheme::HTTPS) {
-            return Err(refuse(
-                "nodes speak plain HTTP; put https:// only before a proxy that ends TLS, and call its HTTP side",
-            ));
-        }
-        if uri.scheme() != Some(&Scheme::HTTP) {
-            return Err(refuse("it does not begin with http://"));
-        }
+        let implied_port = match uri.scheme_str() {
+            Some("http") => 80,
+            Some("https") => 443,
+            _ => return Err(refuse("it does not begin with https:// or http://")),
+        };
         if uri.path() != "/" || uri.query().is_some() {
             return Err(refuse("there is something after the port"));
         }
@@ -140,8 +137,8 @@ impl Endpoint {
         }
         // The port that HTTP implies is left out, because hyper and every proxy leave it out of what they send.
         let host = match authority.port_u16() {
-            Some(80) | None => authority.host().to_owned(),
-            Some(port) => format!("{}:{port}", authority.host()),
+            Some(port) if port != implied_port => format!("{}:{port}", authority.host()),
+            _ => authority.host().to_owned(),
         };
         Ok(Self { uri, host })
     }
@@ -149,7 +146,12 @@ impl Endpoint {
 
 impl std::fmt::Display for Endpoint {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "http://{}", self.host)
+        write!(
+            f,
+            "{}://{}",
+            self.uri.scheme_str().unwrap_or_default(),
+            self.host
+        )
     }
 }
 
@@ -206,9 +208,13 @@ mod tests {
             Endpoint::parse("http://node:80").unwrap().to_string(),
             "http://node"
         );
+        assert_eq!(
+            Endpoint::parse("https://node:443").unwrap().to_string(),
+            "https://node"
+        );
         for bad in [
             "node:6570",
-            "https://node",
+            "ftp://node",
             "http://node/ecs",
             "http://u@node",
             "http://node?x",

@@ -1,4 +1,4 @@
-//! The public API of a Quorate cluster as a client: signed ECS calls over HTTP, one connection pool, several nodes.
+//! The public API of a Quorate cluster as a client: signed ECS calls over HTTP or HTTPS, one connection pool, several nodes.
 //!
 //! Everything that speaks to a cluster from outside (the operator commands, benchmarks, tests, fault injection) goes
 //! through [`Client`]. It knows the wire, not the meaning of operations: bodies go in and come out as JSON with the
@@ -17,7 +17,9 @@ mod events;
 mod identity;
 mod message;
 mod pages;
+mod profile;
 mod sign;
+mod tls;
 mod wait;
 
 pub use backup::Download;
@@ -27,6 +29,7 @@ pub use error::ClientError;
 pub use events::{EventQuery, Events, ToldEvent};
 pub use identity::Identity;
 pub use pages::DESCRIBED_AT_ONCE;
+pub use profile::with_profile;
 pub use wait::{TaskStatus, WaitError};
 
 /// A fresh `clientToken`: 128 random bits, so that a call that carries it can be repeated without running twice.

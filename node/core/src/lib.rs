@@ -23,6 +23,7 @@ pub mod run_request;
 pub mod samples;
 pub mod snapshot;
 pub mod state;
+pub mod superseded;
 pub mod table;
 pub mod time;
 pub mod upgrade;

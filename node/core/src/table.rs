@@ -12,7 +12,7 @@ use crate::documents::{Document, Tags};
 use crate::time::Millis;
 
 /// Identifies a row.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RowKey {
     /// The type of the row, such as `secretsmanager:secret`.
     pub kind: String,
@@ -122,6 +122,12 @@ impl Table {
     #[must_use]
     pub fn get(&self, key: &RowKey) -> Option<&Row> {
         self.rows.get(key).map(Arc::as_ref)
+    }
+
+    /// Rises with every transaction.
+    #[must_use]
+    pub fn revision(&self) -> u64 {
+        self.transactions
     }
 
     /// All rows, in key order.

@@ -22,8 +22,10 @@ impl StateVersion {
     pub const FIRST: Self = Self(1);
     /// Adds the generic table, sticky volumes, pinned image digests, runtime health and `healthy-after`.
     pub const WORKLOADS: Self = Self(2);
+    /// Adds IAM, join tokens and the security settings. Every node authorizes calls and speaks TLS.
+    pub const SECURITY: Self = Self(3);
     /// The newest that this program knows.
-    pub const NEWEST: Self = Self(if cfg!(feature = "next-version") { 3 } else { 2 });
+    pub const NEWEST: Self = Self(if cfg!(feature = "next-version") { 4 } else { 3 });
 }
 
 impl Default for StateVersion {

@@ -1,4 +1,4 @@
-//! Where the operator commands call and as whom: flags, else the variables of AWS tools, else a `quorate dev` here.
+//! Where the operator commands call and as whom: flags, else the variables and the profile of AWS tools, else a `quorate dev` here.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::failure::{Exit, Failure};
 /// The flags of every command that calls the API.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Access {
-    /// API address of a node, http://HOST:PORT; several are separated by commas [env: QUORATE_ENDPOINTS, AWS_ENDPOINT_URL_ECS; else `quorate dev`]
+    /// API address of a node, https://HOST:PORT; several are separated by commas [env: QUORATE_ENDPOINTS, AWS_ENDPOINT_URL_ECS; else `quorate dev`]
     #[arg(long, global = true, value_name = "URL", help_heading = "Access")]
     endpoint_url: Option<String>,
     /// Region in the signature [env: AWS_REGION; else us-east-1]
@@ -53,7 +53,7 @@ impl Access {
     }
 
     fn config(&self, variable: impl Fn(&str) -> Option<String>) -> Result<ClientConfig, Failure> {
-        let set = |name: &str| variable(name).filter(|value| !value.is_empty());
+        let set = quorate_client::with_profile(variable)?;
         let of_aws = set("AWS_ENDPOINT_URL_ECS").or_else(|| set("AWS_ENDPOINT_URL"));
         let endpoint = self
             .endpoint_url

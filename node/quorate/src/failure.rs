@@ -115,8 +115,8 @@ fn judge(error: &ClientError) -> (Exit, Option<&'static str>) {
             ),
         ),
         ClientError::Exception { code, message, .. } => match code.as_str() {
-            "AccessDeniedException"
-            | "UnrecognizedClientException"
+            "AccessDeniedException" => (Exit::NotAuthorised, None),
+            "UnrecognizedClientException"
             | "InvalidSignatureException"
             | "MissingAuthenticationTokenException" => (
                 Exit::NotAuthorised,
@@ -148,6 +148,16 @@ fn judge(error: &ClientError) -> (Exit, Option<&'static str>) {
             ),
             _ => (Exit::Failed, None),
         },
+        ClientError::Unreachable { source, .. }
+            if format!("{source:?}").contains("InvalidCertificate") =>
+        {
+            (
+                Exit::Unreachable,
+                Some(
+                    "set AWS_CA_BUNDLE to the cluster's CA (ca.pem in a node's data directory), use a name or address that the certificate has (see --tls-name), and check this machine's clock",
+                ),
+            )
+        }
         ClientError::Unreachable { .. } => (
             Exit::Unreachable,
             Some(

@@ -15,6 +15,7 @@ mod sample_app;
 mod settings;
 mod signals;
 mod supervisor;
+mod unit;
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -23,9 +24,10 @@ use clap::{Parser, Subcommand};
 use quorate_raft::Threads;
 use tokio::runtime::{Builder, Runtime};
 
+use crate::commands::setup::Joining;
 use crate::commands::{
     Asking, agent, backup, cluster, deploy, diff, env, events, instance, key, node, plan, recover,
-    secret, server, service, status, task, upgrade, volume, why,
+    secret, security, server, service, setup, status, task, token, upgrade, volume, why,
 };
 use crate::failure::{Exit, Failure};
 use crate::signals::die_with;
@@ -47,6 +49,7 @@ const EXAMPLES: &str = "\
 Examples:
   quorate dev                     a cluster of three nodes and two agents on this machine
   eval \"$(quorate env)\"           point AWS tools at it; then: aws ecs list-tasks
+  quorate init                    found a production cluster; it prints the lines that join other machines
   quorate status                  nodes and clusters at a glance
   quorate task run web --count 3 --wait
   quorate deploy web --image registry.example/web:2
@@ -61,6 +64,31 @@ enum Command {
     Dev(commands::dev::DevArgs),
     /// Print the variables that point AWS tools at `quorate dev`: eval "$(quorate env)"
     Env(env::EnvArgs),
+    /// Found a cluster with its own CA, run its first node, and print the lines that join other machines. Listens on all addresses by default
+    Init(Box<server::ServerArgs>),
+    /// Make this machine a node or an agent of the cluster that made the token, and run it
+    Join(setup::JoinArgs),
+    /// Create, list and revoke the tokens with which machines join
+    Token {
+        #[command(subcommand)]
+        command: token::TokenCommand,
+        #[command(flatten)]
+        asking: Asking,
+    },
+    /// Show or rotate the cluster's certificate authority
+    Ca {
+        #[command(subcommand)]
+        command: security::CaCommand,
+        #[command(flatten)]
+        asking: Asking,
+    },
+    /// Refuse plain HTTP and agents without a token from now on. Shows first who would be locked out
+    Secure {
+        #[command(flatten)]
+        args: security::SecureArgs,
+        #[command(flatten)]
+        asking: Asking,
+    },
     /// Show nodes and clusters at a glance
     Status {
         #[command(flatten)]
@@ -207,16 +235,17 @@ fn main() -> ExitCode {
 
 fn run(command: Command) -> Result<(), Failure> {
     match command {
-        Command::Server(args) => {
-            bind_to_parent(args.die_with)?;
-            let mut threads = Builder::new_multi_thread();
-            threads.worker_threads(Threads::beside_raft());
-            runtime(&mut threads)?.block_on(server::run(*args))
-        }
-        Command::Agent(args) => {
-            bind_to_parent(args.die_with)?;
-            runtime(&mut Builder::new_multi_thread())?.block_on(agent::run(*args))
-        }
+        Command::Server(args) => node_runtime(args.die_with)?.block_on(server::run(*args)),
+        Command::Agent(args) => agent_runtime(args.die_with)?.block_on(agent::run(*args)),
+        Command::Init(args) => node_runtime(args.die_with)?.block_on(setup::init(*args)),
+        Command::Join(args) => match args.parse()? {
+            Joining::Node(token, args) => {
+                node_runtime(args.die_with)?.block_on(setup::join_as_node(token, *args))
+            }
+            Joining::Agent(token, args) => {
+                agent_runtime(args.die_with)?.block_on(setup::join_as_agent(token, *args))
+            }
+        },
         Command::Env(args) => env::run(&args),
         small => runtime(&mut Builder::new_current_thread())?.block_on(run_small(small)),
     }
@@ -234,6 +263,9 @@ async fn run_small(command: Command) -> Result<(), Failure> {
         Command::Cluster { command, asking } => cluster::run(command, &asking).await,
         Command::Instance { command, asking } => instance::run(command, &asking).await,
         Command::Key { command, asking } => key::run(command, &asking).await,
+        Command::Token { command, asking } => token::run(command, &asking).await,
+        Command::Ca { command, asking } => security::run_ca(command, &asking).await,
+        Command::Secure { args, asking } => security::run_secure(&args, &asking).await,
         Command::Secret { command, asking } => secret::run(command, &asking).await,
         Command::Volume { command, asking } => volume::run(command, &asking).await,
         Command::Backup { command, asking } => backup::run(command, &asking).await,
@@ -245,14 +277,25 @@ async fn run_small(command: Command) -> Result<(), Failure> {
         Command::Why { args, asking } => why::run(&args, &asking).await,
         Command::Plan { command, asking } => plan::run(command, &asking).await,
         Command::SampleApp(args) => sample_app::run(&args).await,
-        Command::Server(_) | Command::Agent(_) | Command::Env(_) => {
+        Command::Server(_)
+        | Command::Agent(_)
+        | Command::Init(_)
+        | Command::Join(_)
+        | Command::Env(_) => {
             unreachable!("run() has its own arms for these")
         }
     }
 }
 
-fn bind_to_parent(parent: Option<i32>) -> Result<(), Failure> {
-    parent.map_or(Ok(()), die_with)
+/// The process ends with `parent`, if that is given.
+fn node_runtime(parent: Option<i32>) -> Result<Runtime, Failure> {
+    parent.map_or(Ok(()), die_with)?;
+    runtime(Builder::new_multi_thread().worker_threads(Threads::beside_raft()))
+}
+
+fn agent_runtime(parent: Option<i32>) -> Result<Runtime, Failure> {
+    parent.map_or(Ok(()), die_with)?;
+    runtime(&mut Builder::new_multi_thread())
 }
 
 fn runtime(builder: &mut Builder) -> Result<Runtime, Failure> {

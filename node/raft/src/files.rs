@@ -8,7 +8,7 @@
 use std::fmt::Debug;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt as _};
 use std::path::Path;
 use std::time::Duration;
 
@@ -211,7 +211,8 @@ impl Files for Fs {
                 options.write(true);
             }
             Open::Create => {
-                options.write(true).create(true).truncate(true);
+                // Logs, snapshots and backups hold the environments of tasks.
+                options.write(true).create(true).truncate(true).mode(0o600);
             }
         }
         Ok(Box::new(options.open(path)?))

@@ -66,5 +66,6 @@ pub use storage::log_store::{StoreError, StoreIdentity, identity};
 pub use storage::snapshot::LogLimits;
 pub use threads::Threads;
 pub use transport::{
-    Connect, Handshake, RaftService, Wire, WireVersions, arn_scope_mismatch, put_arn_scope,
+    Connect, Handshake, RaftService, Wire, WireVersions, arn_scope_mismatch, connect_tcp,
+    put_arn_scope,
 };

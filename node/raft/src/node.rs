@@ -263,6 +263,14 @@ impl Consensus {
         reason.ok().flatten().unwrap_or(StopReason::Shutdown)
     }
 
+    /// Stops this node, because it has met proof that its cluster was replaced.
+    pub fn stop_superseded(&self) {
+        let reason = StopReason::Removed(crate::membership::admission::SUPERSEDED.to_owned());
+        self.shared
+            .stopped
+            .send_if_modified(|stopped| stopped.is_none() && stopped.replace(reason).is_none());
+    }
+
     /// Leaves in order: hands leadership over, ends what runs, closes the log.
     pub async fn shutdown(&self) {
         let shared = &self.shared;

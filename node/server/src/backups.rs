@@ -5,18 +5,20 @@
 //! for its copy. A backup that fails is told by a log line and by metrics; it never stops the node.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
+use quorate_api::keychain::{Encryptor, Keychain};
 use quorate_core::snapshot::Digest;
 use quorate_raft::{Backup, Consensus};
 use tokio::time::sleep;
 
 use crate::clock;
-use crate::files::{Files, Fs};
+use crate::files::{Files, Fs, Open, Sequential};
 
 /// A backup that failed is tried again after this long, or sooner where they are made more often.
 const TRY_AGAIN: Duration = Duration::from_secs(300);
@@ -25,11 +27,13 @@ const TIME: &str = "%Y%m%dT%H%M%SZ";
 const SUFFIX: &str = ".backup";
 
 /// Where, how often, and how many are kept.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct Schedule {
     pub(crate) directory: PathBuf,
     pub(crate) every: Duration,
     pub(crate) keep: usize,
+    /// Backups are encrypted with it.
+    pub(crate) keychain: Option<Arc<Keychain>>,
 }
 
 /// A backup that is there, by its name.
@@ -106,7 +110,10 @@ impl Schedule {
             return Ok(Done::Unchanged);
         }
         let unfinished = directory.join(format!("{}unfinished", prefix(about.node)));
-        let digest = backup.write_file(files, &unfinished)?;
+        let digest = match &self.keychain {
+            Some(keychain) => write_encrypted(files, &unfinished, backup, keychain)?,
+            None => backup.write_file(files, &unfinished)?,
+        };
         let path = directory.join(name(about.node, now, about.index));
         files.rename(&unfinished, &path)?;
         files.sync_dir(directory)?;
@@ -132,6 +139,19 @@ impl Schedule {
     }
 }
 
+fn write_encrypted(
+    files: &dyn Files,
+    path: &Path,
+    backup: &Backup,
+    keychain: &Keychain,
+) -> io::Result<Digest> {
+    let mut file = Sequential::new(files.open(path, Open::Create)?);
+    let mut encryptor = Encryptor::new(keychain, &mut file)?;
+    let digest = backup.write(&mut encryptor)?;
+    encryptor.finish()?;
+    file.file().sync_data().map(|()| digest)
+}
+
 fn prefix(node: u64) -> String {
     format!("quorate-node-{node}-")
 }
@@ -155,7 +175,6 @@ fn parse(node: u64, name: &str) -> Option<Kept> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::files::Open;
 
     fn at(second: i64) -> Timestamp {
         Timestamp::from_second(second).unwrap()
@@ -166,6 +185,7 @@ mod tests {
             directory,
             every: Duration::from_secs(60),
             keep: 2,
+            keychain: None,
         }
     }
 

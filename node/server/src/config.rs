@@ -1,6 +1,6 @@
 //! What a node is told at its start. Read from flags, environment and file by the binary; checked here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -12,6 +12,8 @@ pub use quorate_aws::sigv4::AccessKey;
 use quorate_core::{ArnScope, Policy};
 use quorate_raft::EngineKind;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
+const TLS_NAMES_MAX: usize = 100;
 
 /// Settings of `quorate server`. Keys are kebab-case in files; every key is also a flag and an environment variable.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -45,6 +47,14 @@ pub struct Config {
     pub access_key: Vec<AccessKey>,
     /// The deployment's secret, the same at every node; `secret.key` in the data directory unless set.
     pub key_file: Option<PathBuf>,
+    /// PEM file with the API's certificate chain, in place of one from the cluster's CA. It is reloaded when it changes.
+    pub tls_cert: Option<PathBuf>,
+    /// PEM file with its private key.
+    pub tls_key: Option<PathBuf>,
+    /// More DNS names and IP addresses for the API's certificate from the cluster's CA.
+    pub tls_name: Vec<String>,
+    /// Disk space for the audit log, in MiB.
+    pub audit_mib: u64,
     /// A silent instance loses its tasks after this long.
     pub lost_after: Span,
     /// A service's task without a health check counts as healthy after running this long.
@@ -65,6 +75,8 @@ pub struct Config {
     pub backup_every: Span,
     /// How many of them it keeps.
     pub backup_keep: u64,
+    /// Encrypt them with the key file.
+    pub backup_encrypt: bool,
     /// How long stopped tasks can be described.
     pub stopped_kept: Span,
     /// How far back calls may look (`--at`, `quorate diff`), as far as `history-mib` reaches.
@@ -91,6 +103,10 @@ impl Default for Config {
             account: "000000000000".into(),
             access_key: Vec::new(),
             key_file: None,
+            tls_cert: None,
+            tls_key: None,
+            tls_name: Vec::new(),
+            audit_mib: 256,
             lost_after: Span::from_millis(Policy::default().lost_after_ms),
             healthy_after: Span::from_millis(Policy::default().healthy_after_ms),
             moves_per_minute: Policy::default().moves_per_minute,
@@ -104,6 +120,7 @@ impl Default for Config {
             backup_dir: None,
             backup_every: Span::from_millis(3_600_000),
             backup_keep: 24,
+            backup_encrypt: false,
             stopped_kept: Span::from_millis(Policy::default().stopped_kept_ms),
             history: Span::from_millis(24 * 60 * 60 * 1000),
             history_mib: 32,
@@ -169,7 +186,51 @@ impl Config {
         if self.backup_keep == 0 {
             return wrong("backup-keep", "must be at least one");
         }
+        self.check_security().or_else(|(key, why)| wrong(key, why))
+    }
+
+    fn check_security(&self) -> Result<(), (&'static str, &'static str)> {
+        if self.tls_cert.is_some() != self.tls_key.is_some() {
+            return Err(("tls-cert", "and tls-key must be set together"));
+        }
+        if self.tls_name.len() > TLS_NAMES_MAX || !self.tls_name.iter().all(|name| is_host(name)) {
+            return Err((
+                "tls-name",
+                "must be at most 100 DNS names or IP addresses, without a port",
+            ));
+        }
+        if self.audit_mib == 0 {
+            return Err(("audit-mib", "must be at least one"));
+        }
         Ok(())
+    }
+
+    /// The names and addresses in the API's certificate from the cluster's CA.
+    pub(crate) fn api_names(&self, node: u64) -> Vec<String> {
+        let api = self.address(node).api;
+        let advertised = api
+            .rsplit_once(':')
+            .map_or("", |(host, _)| host.trim_matches(['[', ']']));
+        let (listener, machine) = (
+            self.api.ip().to_string(),
+            rustix::system::uname()
+                .nodename()
+                .to_string_lossy()
+                .into_owned(),
+        );
+        let own = [
+            advertised,
+            &listener,
+            &machine,
+            "localhost",
+            "127.0.0.1",
+            "::1",
+        ]
+        .into_iter()
+        .filter(|name| is_host(name) && !matches!(*name, "0.0.0.0" | "::"));
+        BTreeSet::from_iter(own.map(str::to_owned).chain(self.tls_name.clone()))
+            .into_iter()
+            .collect()
     }
 
     /// Where ARNs say that things are.
@@ -230,6 +291,10 @@ impl Config {
         };
         self.nodes.0.get(&node).cloned().unwrap_or_else(here)
     }
+}
+
+fn is_host(name: &str) -> bool {
+    rustls::pki_types::ServerName::try_from(name).is_ok()
 }
 
 /// Where a node is reached.
@@ -294,6 +359,9 @@ impl FromStr for Token {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        if quorate_pki::JoinToken::resembles(text) {
+            return Err("this token is used with: quorate join TOKEN".to_owned());
+        }
         let parts = || {
             let (who, hosts) = text.trim().split_once('@')?;
             let mut who = who.split('.');

@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::entropy;
 
-/// Its name in the data directory.
-pub(crate) const FILE: &str = "first-access-key";
+/// The file in the data directory that holds a cluster's first access key.
+pub const FILE: &str = "first-access-key";
 /// Whose it is.
 const USER: &str = "root";
 
@@ -39,7 +39,13 @@ enum Standing {
 /// Makes the first key when this node leads and nobody has one, and ends when somebody has.
 ///
 /// The file is there before the key is, so that no crash leaves a key that nobody can use; a key that did not come to be takes its file with it.
-pub(crate) async fn make(consensus: Consensus, keychain: Arc<Keychain>, path: PathBuf) {
+/// `endpoint` is more lines for that file.
+pub(crate) async fn make(
+    consensus: Consensus,
+    keychain: Arc<Keychain>,
+    path: PathBuf,
+    endpoint: String,
+) {
     let (id, secret) = fresh_access_key();
     let item = Item {
         request: entropy::mint().request(),
@@ -48,6 +54,7 @@ pub(crate) async fn make(consensus: Consensus, keychain: Arc<Keychain>, path: Pa
             user: USER.to_owned(),
             by: String::new(),
             is_first: true,
+            is_limited: false,
             id: id.clone(),
         }),
         by: None,
@@ -66,7 +73,7 @@ pub(crate) async fn make(consensus: Consensus, keychain: Arc<Keychain>, path: Pa
             Standing::Open => {}
         }
         if !is_written {
-            if let Err(error) = write(&path, &id, &secret) {
+            if let Err(error) = write(&path, &id, &secret, &endpoint) {
                 tracing::error!(path = %path.display(), %error, "the first access key can not be written: nobody can call");
                 return;
             }
@@ -97,9 +104,40 @@ fn standing(state: &State, ours: &str) -> Standing {
     }
 }
 
+/// The lines that point AWS tools at `address`. `authority` is the path, fingerprint and PEM of the CA, unless the operator has an own certificate.
+/// A copy of the file on another machine writes the CA there.
+pub(crate) fn endpoint_lines(
+    address: &str,
+    region: &str,
+    authority: Option<(&Path, &str, &str)>,
+) -> String {
+    let quoted = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
+    let url = quoted(&format!("https://{address}"));
+    let services = ["ECS", "IAM", "SECRETS_MANAGER", "SSM", "STS"]
+        .map(|service| format!("export AWS_ENDPOINT_URL_{service}={url}\n"));
+    let bundle = authority.map(|(path, fingerprint, pem)| {
+        format!(
+            "export AWS_CA_BUNDLE={}\n\
+             if [ ! -r \"$AWS_CA_BUNDLE\" ] || [ ! -e \"${{AWS_CA_BUNDLE%/*}}/{FILE}\" ]; then\n    \
+                 AWS_CA_BUNDLE=\"$HOME/.quorate/ca-{fingerprint:.16}.pem\"\n    \
+                 mkdir -p \"$HOME/.quorate\"\n    \
+                 [ -e \"$AWS_CA_BUNDLE\" ] || echo {} >\"$AWS_CA_BUNDLE\"\n\
+             fi\n",
+            quoted(&path.to_string_lossy()),
+            quoted(pem.trim_end())
+        )
+    });
+    format!(
+        "export AWS_REGION={region} AWS_DEFAULT_REGION={region}\n{}{}",
+        services.concat(),
+        bundle.unwrap_or_default()
+    )
+}
+
 /// In the form that a shell reads.
-fn write(path: &Path, id: &str, secret: &str) -> io::Result<()> {
-    let text = format!("export AWS_ACCESS_KEY_ID={id}\nexport AWS_SECRET_ACCESS_KEY={secret}\n");
+fn write(path: &Path, id: &str, secret: &str, endpoint: &str) -> io::Result<()> {
+    let text =
+        format!("export AWS_ACCESS_KEY_ID={id}\nexport AWS_SECRET_ACCESS_KEY={secret}\n{endpoint}");
     write_secret(path, &text)
 }
 
@@ -120,7 +158,7 @@ mod tests {
     fn what_is_written_is_for_a_shell() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join(FILE);
-        write(&path, "AKIA1", "a/b+c").unwrap();
+        write(&path, "AKIA1", "a/b+c", "").unwrap();
         let text = String::from_utf8(Fs.read(&path).unwrap()).unwrap();
         let wanted = "export AWS_ACCESS_KEY_ID=AKIA1\nexport AWS_SECRET_ACCESS_KEY=a/b+c\n";
         assert_eq!(text, wanted);

@@ -8,12 +8,15 @@ use std::time::Duration;
 use quorate_api::keychain::{self, KeyFileError, Keychain};
 use quorate_core::ArnScope;
 use quorate_core::ids::NodeId;
+use quorate_pki::Trust;
 use quorate_proto::peer::relay_client::RelayClient;
 use quorate_proto::peer::{JoinReply, JoinRequest};
 use quorate_raft::{Arrival, Connect, ConsensusConfig, Member, StoreError, put_arn_scope};
 use tokio::time::{sleep, timeout};
 
 use crate::config::{Config, NodeAddress, Token};
+use crate::security;
+use crate::security::store::{self, Stored};
 
 /// A member passes the question on to the leader, which may have to be elected first.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(10);
@@ -36,6 +39,12 @@ pub enum JoinError {
     /// A member says no.
     #[error("the cluster does not let this node in: {0}")]
     Refused(String),
+    /// No member could be asked.
+    #[error("no node of the token could be used: {0}")]
+    Unreachable(String),
+    /// The security settings cannot be stored.
+    #[error("store the cluster's security settings")]
+    Security(#[source] std::io::Error),
     /// What came with the welcome does not open.
     #[error(
         "the deployment's secret cannot be opened with this token; make a new one at a member: quorate node join"
@@ -59,6 +68,7 @@ pub(crate) async fn join(
     config: &Config,
     token: &Token,
     directory: &Path,
+    trust: Trust,
 ) -> Result<(), JoinError> {
     let here = config.address(token.node);
     check_reach(&here, &token.hosts)?;
@@ -70,8 +80,21 @@ pub(crate) async fn join(
     let mut arriving = ConsensusConfig::new(me.node, vec![me], directory.to_owned());
     arriving.realm = config.realm();
     arriving.engine = config.log_engine;
-    let keep_key = |key: &str| keep_key(&config.key_file(), key);
-    arrive(&arriving, token, keep_key).await
+    arriving.connect = security::connect_as_stranger(trust, None);
+    let keep = |key: &str, settings: &str| {
+        keep_key(&config.key_file(), key)?;
+        // A member of the first release sends none.
+        let stored = if settings.is_empty() {
+            Ok(Stored::default())
+        } else {
+            serde_json::from_str(settings)
+        };
+        stored
+            .map_err(Into::into)
+            .and_then(|stored| store::save(&config.data_dir, &stored))
+            .map_err(JoinError::Security)
+    };
+    arrive_with(&arriving, token, keep).await
 }
 
 /// Has the node of `config` join with the disk and the network given there, however long that takes; `members` has it alone. `keep_key`
@@ -86,6 +109,15 @@ pub async fn arrive(
     config: &ConsensusConfig,
     token: &Token,
     keep_key: impl FnOnce(&str) -> Result<(), JoinError>,
+) -> Result<(), JoinError> {
+    arrive_with(config, token, |key, _| keep_key(key)).await
+}
+
+/// `keep` gets the deployment's secret and the security settings.
+async fn arrive_with(
+    config: &ConsensusConfig,
+    token: &Token,
+    keep: impl FnOnce(&str, &str) -> Result<(), JoinError>,
 ) -> Result<(), JoinError> {
     if quorate_raft::identity(&*config.files, &config.directory)?.is_some() {
         return Ok(());
@@ -103,7 +135,7 @@ pub async fn arrive(
     };
     let welcome = ask(&config.connect, &token.hosts, &request, &config.realm).await?;
     let key = token.secret.open(welcome.key.into())?;
-    keep_key(&key)?;
+    keep(&key, &welcome.security)?;
     arrival.settle(welcome.members.into_iter().map(Member::from).collect())?;
     tracing::info!(node = token.node, cluster = %token.cluster_id, "this node was let in");
     Ok(())
@@ -136,7 +168,7 @@ async fn ask(
 }
 
 /// An address that means this machine only is of use to members on this machine only.
-fn check_reach(here: &NodeAddress, hosts: &[String]) -> Result<(), JoinError> {
+pub(crate) fn check_reach(here: &NodeAddress, hosts: &[String]) -> Result<(), JoinError> {
     let ip = |address: &str| address.parse::<SocketAddr>().ok().map(|at| at.ip());
     let is_loopback = |address: &String| ip(address).is_some_and(|ip| ip.is_loopback());
     let is_local = hosts.iter().any(is_loopback);

@@ -16,13 +16,18 @@ pub mod telemetry;
 
 mod backups;
 mod first_key;
+mod founding;
 mod joining;
 mod listeners;
 mod node;
 mod released;
+mod security;
 mod services;
+mod setup;
 
 pub use config::{Config, ConfigError};
+pub use first_key::FILE as FIRST_ACCESS_KEY;
+pub use founding::FIRST_TOKENS;
 pub use joining::{JoinError, arrive};
 pub use listeners::BeginError;
 pub use node::{ServerError, run};
@@ -31,3 +36,4 @@ pub use quorate_raft::{entropy, files};
 #[doc(hidden)]
 pub use released::*;
 pub use services::NodeServices;
+pub use setup::{join_cluster, prepare_founding};

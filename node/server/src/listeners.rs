@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -110,11 +111,14 @@ fn bind(key: &'static str, address: SocketAddr) -> Result<TcpListener, BeginErro
     })
 }
 
-/// Makes the data directory and proves that it can be written.
+/// Makes the data directory, for its owner only, and proves that it can be written.
 pub(crate) fn prepare_directory(path: &Path) -> Result<(), BeginError> {
     let probe = path.join(".writable");
     let prove = || -> io::Result<()> {
-        std::fs::create_dir_all(path)?;
+        if !path.exists() {
+            std::fs::create_dir_all(path)?;
+            std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o700))?;
+        }
         std::fs::write(&probe, b"")?;
         std::fs::remove_file(&probe)
     };

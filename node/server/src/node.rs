@@ -11,15 +11,15 @@ use futures::FutureExt as _;
 use quorate_api::keychain::{KeyFileError, Keychain};
 use quorate_core::history::HistoryLimits;
 use quorate_core::ids::NodeId;
+use quorate_pki::Trust;
 use quorate_raft::{
     Consensus, ConsensusConfig, Member, StartError, StopReason, StoreError, StoreIdentity,
 };
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tonic::transport::Server;
-use tonic::transport::server::TcpIncoming;
 
 use crate::backups::{self, Schedule};
 use crate::config::{Config, ConfigError, Token};
@@ -30,14 +30,15 @@ use crate::http::health::{self, Check, Checks};
 use crate::http::{self, Handlers, HttpConfig};
 use crate::joining::{self, JoinError};
 use crate::listeners::{self, BeginError, Listeners};
+use crate::security::{self, ApiIdentity, AuditLog, Security, store};
 use crate::services::NodeServices;
 use crate::telemetry::{Metrics, TelemetryError};
-use crate::{entropy, first_key};
+use crate::{entropy, first_key, founding};
 
 /// A node that applies slower than it commits serves old reads late; beyond this many entries it says that it is not ready.
 const LAG_READY_MAX: u64 = 5_000;
 /// Where consensus has its files, below the data directory.
-const CONSENSUS: &str = "consensus";
+pub(crate) const CONSENSUS: &str = "consensus";
 /// How often a node asks itself whether it is alive: often enough for whoever ends what is silent for some seconds.
 const TURN: Duration = Duration::from_millis(500);
 /// How long the last listeners may take to finish what they are at.
@@ -71,8 +72,8 @@ pub enum ServerError {
     },
     /// Nothing is in the data directory, and no setting says what this node is to be. A member whose disk is gone would found another cluster.
     #[error(
-        "data-dir: no node has begun in {}, and nothing says what it is to be. A first node founds a cluster with --init, several found it together with \
-         --nodes, and one more joins with what `quorate node join` prints. If this machine was a member before, its disk is gone: `quorate node replace` at \
+        "data-dir: no node has begun in {}, and nothing says what it is to be. Found a cluster with `quorate init`, or join one with `quorate join` \
+         (the flags --init, --nodes and --join work too). If this machine was a member before, its disk is gone: `quorate node replace` at \
          another node prints how it comes back",
         directory.display()
     )]
@@ -100,7 +101,8 @@ impl ServerError {
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Config(_) | Self::KeyFile(_) | Self::Begun { .. } | Self::Unsaid { .. } => 64,
-            Self::Join(JoinError::Store(_)) => 73,
+            Self::Join(JoinError::Store(_) | JoinError::Security(_)) => 73,
+            Self::Join(JoinError::Unreachable(_)) => 7,
             Self::Join(_) | Self::Stopped(StopReason::OtherRealm(_)) => 64,
             Self::Begin(BeginError::PortTaken { .. }) => 98,
             Self::Begin(BeginError::Listen { .. }) => 64,
@@ -146,7 +148,7 @@ pub async fn run(
     else {
         return Ok(());
     };
-    let consensus_config = consensus_config(&config, begun.as_ref())?;
+    let mut consensus_config = consensus_config(&config, begun.as_ref())?;
     let node_id = consensus_config.node;
     let first = consensus_config.members.iter().map(|member| member.node);
     // Who was let in was given the key file.
@@ -156,7 +158,10 @@ pub async fn run(
     let is_first = is_founder && !has_begun && first.min() == Some(node_id);
     let keychain = Arc::new(keychain(&config, is_first)?);
     let metrics = Metrics::start()?;
+    let security = security(&config, node_id.0, &keychain)?;
+    consensus_config.connect = security.connect();
     let consensus = quorate_raft::start(consensus_config).await?;
+    security.follow(&consensus);
     tracing::info!(node = node_id.0, api = %config.api, peer = %config.peer, health = %config.health, "node started");
     let services = NodeServices::open(
         consensus,
@@ -164,7 +169,8 @@ pub async fn run(
         config.policy(),
         Arc::clone(&keychain),
     );
-    let node = Node::open(&config, services, listeners, metrics, &keychain);
+    services.gateway().attach(Arc::clone(&security));
+    let node = Node::open(&config, services, listeners, metrics, &keychain, security);
     let ended = tokio::select! {
         () = stop.cancelled() => None,
         reason = node.services.consensus().stopped() => Some(reason),
@@ -187,11 +193,21 @@ async fn identify(mut config: Config) -> Result<(Config, Option<StoreIdentity>),
             cluster_id: known.cluster_id.clone(),
         });
     }
+    let is_prepared = config.data_dir.join(founding::MARKER).exists();
+    if begun.is_none() {
+        config.init |= is_prepared;
+    }
     let founds = config.init || !config.nodes.0.is_empty();
     if begun.is_none() && !founds && config.join.is_none() {
         return Err(ServerError::Unsaid {
             directory: config.data_dir,
         });
+    }
+    if begun.is_none() && !is_prepared {
+        store::remove(&config.data_dir).map_err(|source| BeginError::DataDirectory {
+            path: config.data_dir.clone(),
+            source,
+        })?;
     }
     let hosts = match (&config.join, &begun) {
         (Some(token), _) => token.hosts.clone(),
@@ -202,17 +218,42 @@ async fn identify(mut config: Config) -> Result<(Config, Option<StoreIdentity>),
             .collect(),
         (None, None) => Vec::new(),
     };
+    default_advertise(&mut config, &hosts);
+    if let Some(token) = config.join.as_ref().filter(|_| begun.is_none()) {
+        joining::join(&config, token, &directory, Trust::Anyone).await?;
+        begun = identity()?;
+    }
+    Ok((config, begun))
+}
+
+/// A node that listens on all addresses advertises the one by which it reaches `hosts`.
+pub(crate) fn default_advertise(config: &mut Config, hosts: &[String]) {
     if config.advertise.is_none() && config.peer.ip().is_unspecified() {
-        config.advertise = listeners::address_toward(&hosts).map(|ip| match ip {
+        config.advertise = listeners::address_toward(hosts).map(|ip| match ip {
             IpAddr::V4(ip) => ip.to_string(),
             IpAddr::V6(ip) => format!("[{ip}]"),
         });
     }
-    if let Some(token) = config.join.as_ref().filter(|_| begun.is_none()) {
-        joining::join(&config, token, &directory).await?;
-        begun = identity()?;
-    }
-    Ok((config, begun))
+}
+
+fn security(
+    config: &Config,
+    node: u64,
+    keychain: &Arc<Keychain>,
+) -> Result<Arc<Security>, ConfigError> {
+    let api = match (&config.tls_cert, &config.tls_key) {
+        (Some(chain), Some(key)) => ApiIdentity::Files([chain.clone(), key.clone()]),
+        _ => ApiIdentity::Names(config.api_names(node)),
+    };
+    let audit = AuditLog::new(&config.data_dir, config.audit_mib);
+    Security::open(
+        config.data_dir.clone(),
+        node,
+        Arc::clone(keychain),
+        api,
+        audit,
+    )
+    .map_err(|(key, why)| ConfigError { key, why })
 }
 
 /// Whether the settings would make somebody else of a node that has begun. A token that it came by may stay in them.
@@ -239,6 +280,7 @@ struct Node {
     api_stop: CancellationToken,
     api: TaskTracker,
     services: NodeServices,
+    security: Arc<Security>,
     /// Ends the listener for nodes and agents, and that for health.
     last_stop: CancellationToken,
     last: TaskTracker,
@@ -251,34 +293,25 @@ impl Node {
         listeners: Listeners,
         metrics: Metrics,
         keychain: &Arc<Keychain>,
+        security: Arc<Security>,
     ) -> Self {
         let node = Self {
             api_stop: CancellationToken::new(),
             api: TaskTracker::new(),
             services,
+            security,
             last_stop: CancellationToken::new(),
             last: TaskTracker::new(),
         };
         node.serve_peers(listeners.peer);
         node.api.spawn(http::serve(
             listeners.api,
-            http_config(config),
+            http_config(config, &node.security),
             handlers(node.services.gateway()),
             node.api_stop.clone(),
         ));
-        if !keychain.has_keys_in_settings() {
-            let file = config.data_dir.join(first_key::FILE);
-            let made = first_key::make(
-                node.services.consensus().clone(),
-                Arc::clone(keychain),
-                file,
-            );
-            let stop = node.api_stop.clone();
-            node.api.spawn(async move {
-                stop.run_until_cancelled(made).await;
-            });
-        }
-        node.watch_over(config);
+        node.found(config, keychain);
+        node.watch_over(config, keychain);
         let checks = checks(
             node.services.consensus().clone(),
             config.data_dir.clone(),
@@ -293,46 +326,83 @@ impl Node {
         node
     }
 
-    /// What looks after the cluster's state as long as the node takes calls: backups, and the alarm when nobody leads.
-    fn watch_over(&self, config: &Config) {
+    /// Runs `work` as long as the node takes calls.
+    fn spawn(&self, work: impl Future<Output: Send> + Send + 'static) {
+        self.api
+            .spawn(self.api_stop.clone().run_until_cancelled_owned(work));
+    }
+
+    /// What a new cluster needs once: its first access key, and after `quorate init` its settings and tokens.
+    fn found(&self, config: &Config, keychain: &Arc<Keychain>) {
+        let (consensus, current) = (self.services.consensus(), self.security.current());
+        if config.data_dir.join(founding::MARKER).exists() {
+            self.spawn(founding::finish(
+                consensus.clone(),
+                self.services.gateway(),
+                config.data_dir.clone(),
+            ));
+        }
+        if !keychain.has_keys_in_settings() {
+            let (path, pem) = (
+                config.data_dir.join(store::BUNDLE),
+                current.authorities.bundle(),
+            );
+            let path = std::path::absolute(&path).unwrap_or(path);
+            let authority = config.tls_cert.is_none().then_some((
+                path.as_path(),
+                current.authorities.fingerprint(),
+                pem.as_str(),
+            ));
+            let endpoint = current.stored.settings.is_closed.then(|| {
+                first_key::endpoint_lines(
+                    &config.address(consensus.node().0).api,
+                    &config.region,
+                    authority,
+                )
+            });
+            self.spawn(first_key::make(
+                consensus.clone(),
+                Arc::clone(keychain),
+                config.data_dir.join(first_key::FILE),
+                endpoint.unwrap_or_default(),
+            ));
+        }
+    }
+
+    /// The background work: security, backups, and the alarm when nobody leads.
+    fn watch_over(&self, config: &Config, keychain: &Arc<Keychain>) {
         let (consensus, data_dir) = (self.services.consensus().clone(), config.data_dir.clone());
-        let stop = self.api_stop.clone();
-        self.api.spawn(async move {
-            stop.run_until_cancelled(alarm(consensus, &data_dir)).await;
-        });
+        self.spawn(Arc::clone(&self.security).monitor(consensus.clone()));
         if let Some(directory) = config.backup_dir.clone() {
             let schedule = Schedule {
                 directory,
                 every: config.backup_every.duration(),
                 keep: usize::try_from(config.backup_keep).unwrap_or(usize::MAX),
+                keychain: config.backup_encrypt.then(|| Arc::clone(keychain)),
             };
-            let (consensus, stop) = (self.services.consensus().clone(), self.api_stop.clone());
-            self.api.spawn(async move {
-                stop.run_until_cancelled(backups::keep(consensus, schedule))
-                    .await;
-            });
+            self.spawn(backups::keep(consensus.clone(), schedule));
         }
+        self.spawn(async move { alarm(consensus, &data_dir).await });
     }
 
     /// Nodes and agents share one listener. It is served where Raft runs, so that API load cannot hold up a heartbeat.
     fn serve_peers(&self, listener: TcpListener) {
-        let router = Server::builder().add_routes(self.services.routes());
-        // The builder's own setting does not reach connections that come from a listener of ours. Without it every answer in a
-        // conversation of small messages waits some 40 ms for the other side's delayed acknowledgement.
-        let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-        let stop = self.last_stop.clone().cancelled_owned();
-        let serving = async move {
-            if let Err(error) = router.serve_with_incoming_shutdown(incoming, stop).await {
-                tracing::error!(%error, "the listener for nodes and agents ended");
-            }
-        };
+        let serving = security::serve_peers(
+            listener,
+            self.services.routes(),
+            Arc::clone(&self.security),
+            Handle::current(),
+            self.last_stop.clone(),
+        );
         self.last
             .spawn_on(serving, &self.services.consensus().runtime());
     }
 
     async fn close(self) {
         close(&self.api_stop, &self.api).await;
+        let consensus = self.services.consensus().clone();
         self.services.close().await;
+        self.security.audit.flush(&consensus).await;
         // Other nodes keep their streams to this one open until it is gone, so waiting for them would be waiting for ever.
         let _ = timeout(LAST_PATIENCE, close(&self.last_stop, &self.last)).await;
     }
@@ -374,11 +444,12 @@ fn keychain(config: &Config, is_first: bool) -> Result<Keychain, KeyFileError> {
     Ok(keychain.with_keys_in_settings(!config.access_key.is_empty()))
 }
 
-fn http_config(config: &Config) -> HttpConfig {
+fn http_config(config: &Config, security: &Arc<Security>) -> HttpConfig {
     HttpConfig {
         region: config.region.clone(),
         account: config.account.clone(),
         access_keys: config.access_key.clone(),
+        security: Some(Arc::clone(security)),
     }
 }
 

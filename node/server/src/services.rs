@@ -72,6 +72,7 @@ impl NodeServices {
     pub fn routes(&self) -> Routes {
         Routes::new(self.consensus.raft_service())
             .add_service(self.gateway.relay_service())
+            .add_service(self.gateway.machine_service())
             .add_service(self.dispatch.service())
     }
 
@@ -176,6 +177,7 @@ mod tests {
                 account: "000000000000".into(),
                 access_key_id: "AK".into(),
                 user_id: "AIDADEV".into(),
+                context: quorate_aws::sigv4::CallContext::internal(),
             },
             at: None,
             deadline: Instant::now() + PATIENCE,

@@ -35,7 +35,11 @@ const COUNTS: [f64; 11] = [
 ];
 
 /// What people read beside the name, where they choose a figure.
-const GAUGES: [(&str, &str); 17] = [
+const GAUGES: [(&str, &str); 18] = [
+    (
+        "quorate_insecure_access_accepted",
+        "1 while this node accepts plain HTTP, agents without a token, or nodes without TLS.",
+    ),
     ("quorate_has_leader", "1 if this node knows a leader."),
     ("quorate_is_leader", "1 if this node leads."),
     (

@@ -57,8 +57,85 @@ resource "aws_secretsmanager_secret_version" "db" {
   secret_string = jsonencode({ password = "password-${var.stage}" })
 }
 
+data "aws_iam_policy_document" "tasks" {
+  statement {
+    actions = ["sts:AssumeRole"]
+    principals {
+      type        = "Service"
+      identifiers = ["ecs-tasks.amazonaws.com"]
+    }
+  }
+}
+
+resource "aws_iam_role" "web" {
+  for_each             = toset(["task", "execution"])
+  name                 = "web-${each.key}"
+  description          = "stage ${var.stage}"
+  max_session_duration = 3600 * var.stage
+  assume_role_policy   = data.aws_iam_policy_document.tasks.json
+  tags                 = { "stage-${var.stage}" = "yes" }
+}
+
+data "aws_iam_policy" "execution" {
+  arn = "arn:aws:iam::aws:policy/service-role/AmazonECSTaskExecutionRolePolicy"
+}
+
+resource "aws_iam_role_policy_attachment" "execution" {
+  role       = aws_iam_role.web["execution"].name
+  policy_arn = data.aws_iam_policy.execution.arn
+}
+
+resource "aws_iam_role_policy" "secrets" {
+  role = aws_iam_role.web["execution"].id
+  policy = jsonencode({
+    Version = "2012-10-17"
+    Statement = [{
+      Effect   = "Allow"
+      Action   = ["ssm:GetParameters", "secretsmanager:GetSecretValue"]
+      Resource = [aws_ssm_parameter.token.arn, aws_secretsmanager_secret.db.arn]
+    }]
+  })
+}
+
+resource "aws_iam_policy" "look" {
+  name = "look"
+  path = "/team/"
+  tags = { "stage-${var.stage}" = "yes" }
+  policy = jsonencode({
+    Version   = "2012-10-17"
+    Statement = [{ Sid = "Stage${var.stage}", Effect = "Allow", Action = "ecs:List*", Resource = "*" }]
+  })
+}
+
+resource "aws_iam_user" "ci" {
+  name = "ci"
+  tags = { "stage-${var.stage}" = "yes" }
+}
+
+resource "aws_iam_access_key" "ci" {
+  user   = aws_iam_user.ci.name
+  status = var.stage == 1 ? "Active" : "Inactive"
+}
+
+resource "aws_iam_group" "team" {
+  name = "team"
+}
+
+resource "aws_iam_user_group_membership" "ci" {
+  user   = aws_iam_user.ci.name
+  groups = [aws_iam_group.team.name]
+}
+
+resource "aws_iam_group_policy_attachment" "look" {
+  group      = aws_iam_group.team.name
+  policy_arn = aws_iam_policy.look.arn
+}
+
 resource "aws_ecs_task_definition" "web" {
+  depends_on               = [aws_iam_role_policy.secrets]
   family                   = "web"
+  task_role_arn            = aws_iam_role.web["task"].arn
+  execution_role_arn       = aws_iam_role.web["execution"].arn
   requires_compatibilities = ["FARGATE"]
   network_mode             = "awsvpc"
   cpu                      = 256

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::harness::eventually;
@@ -21,6 +21,9 @@ use api::StatusRequest;
 use api::maintenance_client::MaintenanceClient;
 
 const MEMBERS: usize = 3;
+/// A P-256 key, as Quorate has. The certificate is its own CA.
+const CERTIFICATE: &str = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=etcd -addext subjectAltName=IP:127.0.0.1 -keyout key.pem -out cert.pem";
+const TLS_FLAGS: &str = "--cert-file cert.pem --key-file key.pem --peer-cert-file cert.pem --peer-key-file key.pem --peer-trusted-ca-file cert.pem --peer-client-cert-auth";
 const READY_LIMIT: Duration = Duration::from_secs(30);
 const ASK_LIMIT: Duration = Duration::from_secs(2);
 
@@ -30,12 +33,23 @@ pub(super) struct Etcd {
     folder: PathBuf,
     ports: Vec<(u16, u16)>,
     children: Vec<Option<Child>>,
+    is_tls: bool,
 }
 
 impl Etcd {
     /// Starts all members and waits until they have a leader.
-    pub(super) async fn start(folder: &Path) -> Result<Self> {
+    pub(super) async fn start(folder: &Path, is_tls: bool) -> Result<Self> {
         std::fs::create_dir_all(folder).context("make etcd's folder")?;
+        if is_tls {
+            let made = Command::new("openssl")
+                .args(CERTIFICATE.split(' '))
+                .current_dir(folder)
+                .output();
+            ensure!(
+                made.context("run openssl")?.status.success(),
+                "openssl made no certificate"
+            );
+        }
         let ports = (0..MEMBERS)
             .map(|_| Ok((free_port()?, free_port()?)))
             .collect::<Result<_>>()?;
@@ -43,6 +57,7 @@ impl Etcd {
             folder: folder.to_owned(),
             ports,
             children: (0..MEMBERS).map(|_| None).collect(),
+            is_tls,
         };
         for member in 0..MEMBERS {
             etcd.start_member(member)?;
@@ -53,8 +68,8 @@ impl Etcd {
 
     /// Starts a member that is down.
     pub(super) fn start_member(&mut self, member: usize) -> Result<()> {
-        let peer = |at: usize| format!("http://127.0.0.1:{}", self.ports[at].1);
-        let client = self.url(member);
+        let peer = |at: usize| self.url(self.ports[at].1);
+        let client = self.url(self.ports[member].0);
         let initial = (0..MEMBERS)
             .map(|at| format!("m{at}={}", peer(at)))
             .collect::<Vec<_>>()
@@ -90,6 +105,9 @@ impl Etcd {
             &peer(member),
         ]);
         command.args(["--initial-cluster", &initial]);
+        if self.is_tls {
+            command.args(TLS_FLAGS.split(' ')).current_dir(&self.folder);
+        }
         command
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
@@ -154,11 +172,19 @@ impl Etcd {
 
     /// A connection to a member.
     pub(super) fn channel(&self, member: usize) -> Result<Channel> {
-        channel(self.url(member))
+        let port = self.ports[member].0;
+        if self.is_tls {
+            Ok(crate::tls::channel(&format!("127.0.0.1:{port}"), None))
+        } else {
+            channel(self.url(port))
+        }
     }
 
-    fn url(&self, member: usize) -> String {
-        format!("http://127.0.0.1:{}", self.ports[member].0)
+    fn url(&self, port: u16) -> String {
+        format!(
+            "{}://127.0.0.1:{port}",
+            if self.is_tls { "https" } else { "http" }
+        )
     }
 
     /// A member's own id, its leader's id (0 if it knows none) and its version.
@@ -203,7 +229,7 @@ mod tests {
     #[tokio::test]
     async fn both_generators_drive_the_peer_through_the_death_of_its_leader() {
         let folder = tempfile::tempdir().unwrap();
-        let mut etcd = Etcd::start(folder.path()).await.unwrap();
+        let mut etcd = Etcd::start(folder.path(), true).await.unwrap();
         let target = |members: Vec<usize>| {
             Target::Etcd(
                 members

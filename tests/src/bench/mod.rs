@@ -10,6 +10,7 @@ mod etcd;
 pub mod failover;
 mod load;
 mod pairs;
+pub mod policy;
 mod report;
 pub mod steady;
 mod target;
@@ -31,6 +32,8 @@ pub struct Options {
     pub binary: PathBuf,
     /// What keeps the nodes' logs, if not their default.
     pub log_engine: Option<String>,
+    /// Both sides use TLS, and Quorate's clients are a user with a policy.
+    pub tls: bool,
     /// The one operation to measure, if not all.
     pub only: Option<String>,
 }

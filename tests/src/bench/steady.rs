@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use quorate_chaos::cluster::{Cluster, Member};
+use quorate_chaos::cluster::{Cluster, Member, REGION};
+use quorate_client::{Client, ClientConfig};
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::Options;
@@ -29,6 +31,8 @@ pub(super) struct Arena {
     pub(super) quorate: Cluster,
     pub(super) etcd: Etcd,
     pub(super) fdatasync: Duration,
+    /// With `--tls`: the answer of CreateAccessKey for a user who may deploy.
+    deployer: Option<Value>,
     // After the clusters, which must have ended before their folder goes.
     _folder: TempDir,
 }
@@ -40,12 +44,18 @@ impl Arena {
         let fdatasync = fdatasync_p50(folder.path()).context("measure fdatasync")?;
         let cluster = options.cluster(folder.path().join("quorate"));
         let mut quorate = Cluster::launch(&cluster).context("start quorate")?;
-        let etcd = Etcd::start(&folder.path().join("etcd")).await?;
+        let etcd = Etcd::start(&folder.path().join("etcd"), options.tls).await?;
         quorate
             .serving(SERVING_LIMIT)
             .await
             .context("quorate does not serve")?;
+        let deployer = if options.tls {
+            Some(deployer(&quorate).await?)
+        } else {
+            None
+        };
         Ok(Self {
+            deployer,
             quorate,
             etcd,
             fdatasync,
@@ -60,7 +70,34 @@ impl Arena {
         connections: usize,
         patience: Duration,
     ) -> Result<Target> {
-        let api = Api::of(&self.quorate, nodes, connections, patience)?;
+        let mut api = Api::of(&self.quorate, nodes, connections, patience)?;
+        if let Some(key) = &self.deployer {
+            for (client, node) in api.clients.iter_mut().zip(nodes.iter().cycle()) {
+                let member = self.quorate.member(node)?;
+                let text = |name: &str| {
+                    key["accessKey"][name]
+                        .as_str()
+                        .map(str::to_owned)
+                        .context("a key has an id and a secret")
+                };
+                let config = ClientConfig {
+                    endpoints: member
+                        .addresses
+                        .iter()
+                        .map(|at| format!("https://{}", at.api))
+                        .collect(),
+                    region: REGION.to_owned(),
+                    access_key_id: text("accessKeyId")?,
+                    secret_access_key: text("secretAccessKey")?,
+                    session_token: None,
+                    timeout: patience,
+                };
+                *client = Client::with_ca_bundle(
+                    config,
+                    Some(&member.data_dir(self.quorate.directory()).join("ca.pem")),
+                )?;
+            }
+        }
         Ok(Target::Quorate(api))
     }
 
@@ -101,12 +138,40 @@ impl Arena {
     /// What both figures rest on.
     pub(super) async fn describe(&self) -> Result<String> {
         Ok(format!(
-            "quorate {} and etcd {}, three processes each on loopback, data on disk; fdatasync of 2 KiB: p50 {:.2} ms",
+            "quorate {} and etcd {}, three processes each on loopback{}, data on disk; fdatasync of 2 KiB: p50 {:.2} ms",
             env!("CARGO_PKG_VERSION"),
             self.etcd.version().await?,
+            if self.deployer.is_some() {
+                " with TLS"
+            } else {
+                ""
+            },
             self.fdatasync.as_secs_f64() * 1e3
         ))
     }
+}
+
+/// Waits until nodes require TLS of each other, and makes a key whose every call is decided by a policy.
+async fn deployer(cluster: &Cluster) -> Result<Value> {
+    let client = cluster.client(&["n1"], CALL_LIMIT)?;
+    crate::harness::eventually("nodes require TLS", SERVING_LIMIT, || async {
+        let listed = client.call_quorate("ListNodes", json!({})).await.ok()?;
+        listed["nodes"]
+            .as_array()?
+            .iter()
+            .all(|node| node["requiresNodeTls"] == true)
+            .then_some(())
+    })
+    .await;
+    client
+        .call_quorate(
+            "CreateLimitedUser",
+            json!({"userName": "bench", "access": "deployer"}),
+        )
+        .await?;
+    Ok(client
+        .call_quorate("CreateAccessKey", json!({"userName": "bench"}))
+        .await?)
 }
 
 /// Makes every object.

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
-use quorate_tests::bench::{Options, api, containers, cost, failover, steady};
+use quorate_tests::bench::{Options, api, containers, cost, failover, policy, steady};
 use quorate_tests::harness::quorate_binary;
 
 /// As in the product, whose agents run in here: what they and the callers cost is taken from the nodes.
@@ -46,6 +46,8 @@ enum Benchmark {
     Containers(How),
     /// Calls of the API at 16 clients, beside moto's server, and linearizable DescribeTasks beside etcd's reads
     Api(How),
+    /// The time of one decision over 20 policies
+    Policy,
 }
 
 #[derive(Args, Debug)]
@@ -62,6 +64,9 @@ struct How {
     /// What keeps the nodes' logs, sled or segments, if not their default (writes, reads, failover, cost)
     #[arg(long, value_name = "ENGINE")]
     log_engine: Option<String>,
+    /// TLS for clients and between members of both, and a policy for each call to Quorate (writes, reads, failover)
+    #[arg(long)]
+    tls: bool,
 }
 
 impl How {
@@ -72,6 +77,7 @@ impl How {
             rounds: self.rounds,
             binary: quorate_binary(),
             log_engine: self.log_engine.clone(),
+            tls: self.tls,
             only: None,
         }
     }
@@ -80,6 +86,13 @@ impl How {
 #[tokio::main]
 async fn main() -> ExitCode {
     let outcome = match Arguments::parse().benchmark {
+        Benchmark::Cost { how, .. } | Benchmark::Containers(how) | Benchmark::Api(how)
+            if how.tls =>
+        {
+            Err(anyhow::anyhow!(
+                "--tls applies to writes, reads and failover only"
+            ))
+        }
         Benchmark::Writes(how) => steady::writes(&how.options()).await,
         Benchmark::Reads(how) => steady::reads(&how.options()).await,
         Benchmark::Failover(how) => failover::failover(&how.options()).await,
@@ -91,6 +104,7 @@ async fn main() -> ExitCode {
             .await
         }
         Benchmark::Containers(how) => containers::containers(&how.options()).await,
+        Benchmark::Policy => policy::policy(),
         Benchmark::Api(how) => api::api(&how.options()).await,
     };
     match outcome {

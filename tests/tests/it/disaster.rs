@@ -191,30 +191,68 @@ async fn two_of_three_nodes_are_destroyed_and_the_printed_command_brings_the_clu
 }
 
 #[tokio::test]
-async fn a_node_that_a_recovery_left_behind_does_not_list_the_new_leader_as_its_own() {
-    let mut cluster = TestCluster::start(|options| options.agents = 0).await;
-    let operator = Operator::of(&cluster);
-    for node in ["n1", "n2"] {
+async fn nodes_that_return_after_a_recovery_stop_and_take_no_agent() {
+    let mut cluster = TestCluster::start(|_| {}).await;
+    let (story, operator) = (Story::begin(&cluster).await, Operator::of(&cluster));
+    for node in ["n1", "n2", "n3"] {
         cluster.settled(node).await;
     }
     for node in ["n3", "n2", "n1"] {
-        cluster.stop(node).expect("a node can be stopped");
+        cluster.kill(node).expect("a node can be killed");
     }
-    let survivor = text(&data_dir(&cluster, "n1"));
-    let recovered = operator.ok(&["recover", "--data-dir", &survivor, "--confirm"]);
-    println!("{recovered}");
+    let _ = operator.ok(&[
+        "recover",
+        "--data-dir",
+        &text(&data_dir(&cluster, "n1")),
+        "--confirm",
+    ]);
     cluster.start("n1").expect("the node starts on its data");
     cluster.serve().await;
-
-    cluster.start("n2").expect("the node starts on its data");
-    let client = cluster.client(&["n2"], CALL_LIMIT).expect("it is a node");
-    let first = eventually("it lists the nodes", ALARM_LIMIT, || async {
-        client.call_quorate("ListNodes", json!({})).await.ok()
-    })
+    eventually(
+        "the agents have seen the new cluster",
+        ALARM_LIMIT,
+        || async {
+            let has_seen = |agent| {
+                fs::read_to_string(data_dir(&cluster, agent).join("identity.json"))
+                    .is_ok_and(|stored| stored.contains("superseded"))
+            };
+            (has_seen("a1") && has_seen("a2")).then_some(())
+        },
+    )
     .await;
-    let nodes = first["nodes"].as_array().expect("nodes are a list");
-    let reached = nodes.iter().map(|node| node["reachable"] == true);
-    assert!(reached.eq([false, true, false]), "{first}");
+    let later = cluster.ecs(&["n1"]).run(&story.definition, 2).await;
+    cluster.ecs(&["n1"]).running(&later).await;
+    let processes = cluster.task_processes();
+
+    // First only the agents can tell the old nodes, and then only the survivor.
+    for (down, up) in [
+        (&["n1"][..], &["n2", "n3"][..]),
+        (&["a1", "a2"], &["n1", "n2", "n3"]),
+    ] {
+        down.iter()
+            .for_each(|name| cluster.stop(name).expect("it runs"));
+        up.iter()
+            .for_each(|name| cluster.start(name).expect("it starts on its data"));
+        for node in ["n2", "n3"] {
+            eventually("the old node stops", ALARM_LIMIT, || async {
+                (!cluster.member(node).ok()?.is_alive()).then_some(())
+            })
+            .await;
+            assert_ne!(cluster.exit_code(node).expect("it was our child"), Some(0));
+            assert!(
+                cluster.log_tail(node).contains("replaced by a recovery"),
+                "{}",
+                cluster.log_tail(node)
+            );
+        }
+        assert_eq!(cluster.task_processes(), processes);
+    }
+    ["a1", "a2"]
+        .iter()
+        .for_each(|name| cluster.start(name).expect("it starts on its data"));
+    cluster.serve().await;
+    cluster.ecs(&["n1"]).running(&later).await;
+    story.goes_on(&cluster, "n1").await;
 }
 
 #[tokio::test]

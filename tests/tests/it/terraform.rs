@@ -41,7 +41,7 @@ fn tofu(judge: &Judge, folder: &Path, stage: u8, arguments: &[&str]) {
 
 #[tokio::test]
 async fn a_stack_is_applied_updated_imported_and_destroyed() {
-    let cluster = TestCluster::start(|options| {
+    let cluster = TestCluster::start_enrolled(|options| {
         options.node_arguments = vec!["--healthy-after=2s".to_owned()];
     })
     .await;

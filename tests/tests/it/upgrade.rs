@@ -2,19 +2,17 @@
 //! all nodes know it and not before, and from then on the old program is refused.
 
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use quorate_chaos::cluster::ask;
 use quorate_client::ClientError;
 use quorate_tests::ecs::Ecs;
 use quorate_tests::harness::{TestCluster, built, eventually, next_binary, quorate_binary};
+use quorate_tests::tools::Operator;
 use serde_json::{Value, json};
-use tokio::task::JoinSet;
-use tokio::time::Instant;
 
-/// A planned restart moves leadership in a fraction of a second; the machine is busy with three nodes that start and stop.
-const ANSWER_LIMIT: Duration = Duration::from_secs(15);
+use crate::load::Load;
+
 /// Nodes record what they know as they start, and the leader looks about every second.
 const RISE_LIMIT: Duration = Duration::from_secs(30);
 /// The exit code of a node whose disk is not for its program.
@@ -44,7 +42,7 @@ async fn a_cluster_is_upgraded_under_load_and_can_go_back_until_its_state_has_th
     let plan = upgrade_plan(&cluster).await;
     assert_eq!(
         (&plan["stateVersion"], &plan["possibleStateVersion"]),
-        (&json!(2), &json!(3)),
+        (&json!(3), &json!(4)),
         "{plan}"
     );
     let mut behind = vec![order[1].clone(), order[2].clone()];
@@ -69,7 +67,7 @@ async fn a_cluster_is_upgraded_under_load_and_can_go_back_until_its_state_has_th
     cluster.serve().await;
 
     eventually("the state has the new version", RISE_LIMIT, || async {
-        (upgrade_plan(&cluster).await["stateVersion"] == 3).then_some(())
+        (upgrade_plan(&cluster).await["stateVersion"] == 4).then_some(())
     })
     .await;
     rehearse(&cluster, last)
@@ -84,8 +82,8 @@ async fn a_cluster_is_upgraded_under_load_and_can_go_back_until_its_state_has_th
     cluster.settled(&cluster.followers().await[0]).await;
 }
 
-#[tokio::test]
-async fn the_first_release_is_upgraded_node_by_node_and_its_agents_keep_working() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_first_release_is_upgraded_and_secured_under_load_and_no_task_restarts() {
     let (released, new) = (
         built("QUORATE_RELEASED_BIN", "a1446a1/quorate"),
         quorate_binary(),
@@ -118,7 +116,7 @@ async fn the_first_release_is_upgraded_node_by_node_and_its_agents_keep_working(
     ecs.stop(&ecs.run(&plain, 2).await).await;
     run(&mut cluster, "n3", &new).await;
     eventually("the state has the new version", RISE_LIMIT, || async {
-        (upgrade_plan(&cluster).await["stateVersion"] == 2).then_some(())
+        (upgrade_plan(&cluster).await["stateVersion"] == 3).then_some(())
     })
     .await;
     load.end().await;
@@ -142,17 +140,115 @@ async fn the_first_release_is_upgraded_node_by_node_and_its_agents_keep_working(
         .await;
     assert_eq!(refused["failures"][0]["reason"], "ATTRIBUTE", "{refused}");
     run(&mut cluster, "a1", &new).await;
+    let refused = ecs
+        .call("RunTask", json!({"taskDefinition": "secret"}))
+        .await;
+    assert_eq!(
+        refused["failures"][0]["reason"], "ATTRIBUTE",
+        "an agent without a token gets no secrets: {refused}"
+    );
+    enroll(&mut cluster, "a1").await;
     for task in ecs.stopped(&ecs.run("secret", 2).await).await {
         assert_eq!(task["containers"][0]["exitCode"], "value".len(), "{task}");
     }
     let more = ecs.run(&plain, 4).await;
     ecs.running(&more).await;
     ecs.stop(&more).await;
+    let ecs = secure(&mut cluster, &new).await;
     ecs.running(&tasks).await;
+    ecs.stop(&ecs.run(&plain, 2).await).await;
     assert_eq!(
         (cluster.task_processes(), ecs.instances().await.len()),
         (processes, 2)
     );
+}
+
+/// Restarts an agent with a token, and waits until its instance can get secrets.
+async fn enroll(cluster: &mut TestCluster, agent: &str) {
+    let ecs = cluster.any();
+    let enrolled = async || {
+        ecs.instances()
+            .await
+            .iter()
+            .filter(|one| one["attributes"].to_string().contains("task-iam-role"))
+            .count()
+    };
+    let before = enrolled().await;
+    cluster
+        .stop(agent)
+        .expect("an agent stops when it is told to");
+    cluster.start_with_token(agent).await;
+    eventually("the agent has joined", RISE_LIMIT, || async {
+        (enrolled().await > before).then_some(())
+    })
+    .await;
+}
+
+/// Closes the cluster while clients call over HTTPS, once a2 has a token too. Gives such a client.
+async fn secure(cluster: &mut TestCluster, program: &Path) -> Ecs {
+    let (plain, bundle) = (Operator::of(cluster), cluster.directory().join("ca.pem"));
+    std::fs::write(&bundle, plain.ok(&["ca", "show"])).expect("a file can be written");
+    let endpoints: Vec<String> = cluster
+        .living_nodes()
+        .map(|(_, at)| format!("https://{}", at.api))
+        .collect();
+    let operator = plain.with(vec![
+        ("AWS_ENDPOINT_URL_ECS", endpoints.join(",")),
+        ("AWS_CA_BUNDLE", bundle.display().to_string()),
+    ]);
+    let key = cluster.identity().key_pair.clone();
+    let https = || crate::security::https(endpoints.clone(), (&key.id, &key.secret), &bundle);
+    let load = Load::of(https);
+    eventually("nodes authenticate each other", RISE_LIMIT, || async {
+        (!operator.ok(&["status"]).contains("without TLS")).then_some(())
+    })
+    .await;
+    assert!(
+        operator
+            .ok(&["status"])
+            .contains("agents without a token (1 now)")
+    );
+    let health = cluster
+        .living_nodes()
+        .next()
+        .expect("a node")
+        .1
+        .health
+        .clone();
+    let metrics = ask(&health, "/metrics")
+        .await
+        .expect("a node has metrics")
+        .body;
+    assert!(
+        metrics.contains("quorate_insecure_access_accepted{kind=\"plain_http\"} 1"),
+        "{metrics}"
+    );
+    let shown = operator.ok(&["secure"]);
+    assert!(
+        shown.contains(":container-instance/")
+            && shown.contains("127.0.0.1")
+            && shown.contains("Nothing was changed"),
+        "{shown}"
+    );
+    let (code, _, said) = operator.run(&["secure", "--confirm"]);
+    assert!(
+        code != 0 && said.contains("would lose their tasks"),
+        "{said}"
+    );
+    cluster.install("a2", program).expect("it is a member");
+    enroll(cluster, "a2").await;
+    let _ = operator.ok(&["secure", "--confirm"]);
+    eventually("plain HTTP is refused", RISE_LIMIT, || async {
+        plain
+            .run(&["cluster", "ls"])
+            .2
+            .contains("only HTTPS")
+            .then_some(())
+    })
+    .await;
+    assert!(!operator.ok(&["status"]).contains("warning"));
+    load.end().await;
+    https()
 }
 
 /// Restarts a node in order, with this program, and waits until it serves.
@@ -194,77 +290,7 @@ async fn an_old_program_is_refused(cluster: &mut TestCluster, node: &str, old: &
     let log = cluster.log_tail(node);
     assert_eq!(code, Some(DISK), "{log}");
     assert!(
-        log.contains("the cluster's state has version 3") && log.contains("start this node with"),
+        log.contains("the cluster's state has version 4") && log.contains("start this node with"),
         "{log}"
     );
-}
-
-/// Clients that write and read all the time. Each call has to be answered.
-struct Load {
-    stop: Arc<AtomicBool>,
-    answered: Arc<AtomicUsize>,
-    clients: JoinSet<Duration>,
-}
-
-impl Load {
-    fn start(cluster: &TestCluster) -> Self {
-        let mut load = Self {
-            stop: Arc::default(),
-            answered: Arc::default(),
-            clients: JoinSet::new(),
-        };
-        for client in 0..2 {
-            let (ecs, stop, answered) = (
-                cluster.any(),
-                Arc::clone(&load.stop),
-                Arc::clone(&load.answered),
-            );
-            load.clients
-                .spawn(call_on(ecs, format!("load-{client}"), stop, answered));
-        }
-        load
-    }
-
-    async fn end(mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-        let mut longest = Duration::ZERO;
-        while let Some(ended) = self.clients.join_next().await {
-            longest = longest.max(ended.expect("every call was answered"));
-        }
-        let answered = self.answered.load(Ordering::Relaxed);
-        println!(
-            "{answered} calls, every one answered; the longest took {} ms",
-            longest.as_millis()
-        );
-        assert!(answered > 100, "{answered} calls are no load");
-    }
-}
-
-/// Registers one revision after the other and reads it back; gives the longest time that an answer took.
-async fn call_on(
-    ecs: Ecs,
-    family: String,
-    stop: Arc<AtomicBool>,
-    answered: Arc<AtomicUsize>,
-) -> Duration {
-    let mut longest = Duration::ZERO;
-    let container = json!({"name": "main", "image": "app", "memory": 16});
-    let register = json!({"family": family, "containerDefinitions": [container]});
-    let describe = json!({"taskDefinition": family});
-    while !stop.load(Ordering::Relaxed) {
-        for (operation, body) in [
-            ("RegisterTaskDefinition", &register),
-            ("DescribeTaskDefinition", &describe),
-        ] {
-            let issued = Instant::now();
-            let answer = ecs
-                .client()
-                .call_until(operation, body.clone(), issued + ANSWER_LIMIT)
-                .await;
-            answer.unwrap_or_else(|error| panic!("{operation} was not answered: {error:?}"));
-            longest = longest.max(issued.elapsed());
-            answered.fetch_add(1, Ordering::Relaxed);
-        }
-    }
-    longest
 }

@@ -126,6 +126,7 @@ pub(crate) async fn run_with<R: Runtime>(
         for route in runtime.metadata_routes().await {
             opened.listen(&route);
         }
+        opened.resume_credentials();
         let server = metadata::Server {
             endpoint: Arc::clone(opened),
             runtime: Arc::clone(&runtime),

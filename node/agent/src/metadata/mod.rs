@@ -1,8 +1,9 @@
-//! The task metadata endpoint (version 4) and the task protection endpoint.
+//! The task metadata endpoint (version 4), the task protection endpoint and the container credentials endpoint.
 //!
 //! A container's URL holds its key and a MAC of it, so it cannot read another task's metadata. Port and MAC key are kept in the data directory,
 //! so the URL stays valid when the agent restarts.
 
+mod credentials;
 mod documents;
 mod server;
 
@@ -47,6 +48,9 @@ pub(crate) type Listening = (TcpListener, CancellationToken);
 /// The addresses at which containers reach the endpoint.
 pub(crate) struct Endpoint {
     stored: Stored,
+    /// Only an agent with a key gets credentials.
+    has_key: bool,
+    credentials: credentials::Cache,
     open: Mutex<BTreeMap<MetadataRoute, DropGuard>>,
     listeners: mpsc::UnboundedSender<Listening>,
 }
@@ -56,6 +60,7 @@ impl Endpoint {
     pub(crate) fn open(
         data_dir: &Path,
         port: Option<u16>,
+        has_key: bool,
     ) -> Result<(Self, mpsc::UnboundedReceiver<Listening>), AgentError> {
         let path = data_dir.join("metadata.json");
         let known: Option<Stored> = fs::read(&path)
@@ -78,6 +83,8 @@ impl Endpoint {
         Ok((
             Self {
                 stored,
+                has_key,
+                credentials: credentials::Cache::default(),
                 open: Mutex::default(),
                 listeners,
             },
@@ -90,17 +97,48 @@ impl Endpoint {
         let Some(address) = self.listen(route) else {
             return Vec::new();
         };
-        let mac = hex::encode(&self.mac(key).finalize().into_bytes()[..MAC_BYTES]);
-        let url = |prefix| {
-            format!(
-                "http://{address}:{}/{prefix}/{}.{}.{mac}",
-                self.stored.port, key.task, key.container
-            )
-        };
+        let url = |prefix| self.url(address, prefix, key);
         vec![
             ("ECS_CONTAINER_METADATA_URI_V4".to_owned(), url("v4")),
             ("ECS_AGENT_URI".to_owned(), url("api")),
         ]
+    }
+
+    /// The variable by which an SDK finds the credentials of its task role; `None` on an agent without a key.
+    pub(crate) fn credentials_variable(
+        &self,
+        route: &MetadataRoute,
+        key: &Key,
+    ) -> Result<Option<(String, String)>, String> {
+        if !self.has_key {
+            return Ok(None);
+        }
+        let route = credentials::route(route);
+        if route == credentials::link_local_route() && !credentials::has_link_local_address() {
+            credentials::add_link_local_address()?;
+        }
+        let address = self
+            .listen(&route)
+            .ok_or_else(|| format!("port {} is taken", self.stored.port))?;
+        Ok(Some((
+            "AWS_CONTAINER_CREDENTIALS_FULL_URI".to_owned(),
+            self.url(address, "credentials", key),
+        )))
+    }
+
+    /// Serves the containers that an earlier agent has sent to the link-local address.
+    pub(crate) fn resume_credentials(&self) {
+        if self.has_key && credentials::has_link_local_address() {
+            self.listen(&credentials::link_local_route());
+        }
+    }
+
+    fn url(&self, address: IpAddr, prefix: &str, key: &Key) -> String {
+        let mac = hex::encode(&self.mac(key).finalize().into_bytes()[..MAC_BYTES]);
+        format!(
+            "http://{address}:{}/{prefix}/{}.{}.{mac}",
+            self.stored.port, key.task, key.container
+        )
     }
 
     /// Listens on a route unless it does already, and returns the address that containers connect to.
@@ -126,8 +164,9 @@ impl Endpoint {
         Some(address)
     }
 
-    /// Closes the listener inside a task's network namespace, which would keep that namespace alive.
+    /// Closes the listener inside a task's network namespace, which would keep that namespace alive, and drops its credentials.
     pub(crate) fn close(&self, ended: TaskId) {
+        self.credentials.remove(ended);
         self.open.lock().retain(
             |route, _| !matches!(route, MetadataRoute::Namespace { task, .. } if *task == ended),
         );
@@ -186,7 +225,7 @@ mod tests {
         let key = crate::gpus::tests::asking("a", 0).tag.key;
         let route = MetadataRoute::Address(Ipv4Addr::LOCALHOST.into());
         let url = || {
-            let (endpoint, _listeners) = Endpoint::open(directory.path(), None).unwrap();
+            let (endpoint, _listeners) = Endpoint::open(directory.path(), None, false).unwrap();
             (endpoint.variables(&route, &key).remove(0).1, endpoint)
         };
         let (first, _) = url();

@@ -32,6 +32,8 @@ const CONNECTIONS_MAX: usize = 256;
 const CONNECTION_WAIT: Duration = Duration::from_secs(15);
 /// How long a request that needs the control plane waits for it.
 const NODE_WAIT: Duration = Duration::from_secs(5);
+/// SDKs give up after one or two seconds.
+const REFRESH_WAIT: Duration = Duration::from_millis(500);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const BODY_MAX_BYTES: usize = 1024;
 
@@ -149,6 +151,7 @@ impl<R: Runtime> Server<R> {
                 self.ask_node(&key, Kind::Protection(protection(body).await?))
                     .await?
             }
+            (&Method::GET, Some("credentials"), "") => self.credentials(&key).await?,
             _ => return Err(not_found()),
         };
         Ok((
@@ -159,6 +162,22 @@ impl<R: Runtime> Server<R> {
             },
             document,
         ))
+    }
+
+    /// While the control plane does not answer, cached credentials are served until they expire.
+    async fn credentials(&self, key: &Key) -> Result<Value, Failure> {
+        let cache = &self.endpoint.credentials;
+        let fetch = self.ask_node(key, Kind::Credentials(true));
+        let fetched = match cache.get(key.task) {
+            Some((cached, false)) => return Ok(cached),
+            Some((cached, true)) => match timeout(REFRESH_WAIT, fetch).await {
+                Ok(fetched) => fetched?,
+                Err(_) => return Ok(cached),
+            },
+            None => fetch.await?,
+        };
+        cache.put(key.task, fetched.clone());
+        Ok(fetched)
     }
 
     async fn view(&self, task: TaskId) -> Option<TaskView> {

@@ -74,7 +74,7 @@ ecs_structs! {
     VolumesFrom { source_container: String, read_only: bool, }
 
     /// Members of a task definition.
-    TaskOptions { ipc_mode: String, pid_mode: String, volumes: Vec<Volume>, }
+    TaskOptions { has_task_role: bool, ipc_mode: String, pid_mode: String, volumes: Vec<Volume>, }
     Volume {
         name: String,
         host: HostVolume,

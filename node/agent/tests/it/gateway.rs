@@ -156,6 +156,8 @@ impl Conversation {
             cluster_arn: "arn:aws:ecs:us-east-1:000000000000:cluster/default".to_owned(),
             incarnation: 1,
             heartbeat_ms: 200,
+            raft_cluster_id: Default::default(),
+            superseded: Vec::new(),
             silence_ms: 1000,
             nodes: Some(wire::Nodes {
                 addresses: nodes.iter().map(SocketAddr::to_string).collect(),

@@ -1,6 +1,6 @@
 //! Access keys, Quorate's own calls in IAM's words: CreateAccessKey, ListAccessKeys, UpdateAccessKey, DeleteAccessKey.
 //!
-//! Whoever may call may do everything, this too. The secret is told once, to whoever made the key.
+//! A key for a user that IAM does not know is an administrator's. The secret is returned once, to whoever made the key.
 
 use std::ops::RangeInclusive;
 
@@ -16,6 +16,7 @@ use sha2::{Digest as _, Sha256};
 use crate::context::{Context, Intent, Outcome};
 use crate::ecs::render;
 use crate::entropy;
+use crate::iam::EntityKind;
 
 /// IAM: 1 to 64 characters.
 const USER_MAX: usize = 64;
@@ -35,6 +36,8 @@ struct AccessKeyRequest {
     access_key_id: String,
     user_name: Option<String>,
     status: String,
+    /// Refuse to make an administrator.
+    requires_user: bool,
 }
 
 #[derive(Serialize)]
@@ -94,19 +97,47 @@ pub(crate) fn create(cx: &Context<'_>, input: Input) -> Result<Intent, Exception
     let asked: AccessKeyRequest = input.read()?;
     let user = asked.user_name.unwrap_or_default();
     check_user(&user)?;
+    if asked.requires_user && !has_row(cx, &user) {
+        return Err(Exception::new(
+            Kind::ResourceNotFound,
+            format!("The user {user} does not exist."),
+        ));
+    }
+    Ok(creation(cx, user))
+}
+
+fn has_row(cx: &Context<'_>, user: &str) -> bool {
+    cx.state.table().get(&EntityKind::User.key(user)).is_some()
+}
+
+pub(crate) fn creation(cx: &Context<'_>, user: String) -> Intent {
     let (id, secret) = fresh();
     let secret = cx.keychain.seal(&id, &secret, entropy::bytes());
-    Ok(Intent::Change(Command::CreateAccessKey(NewAccessKey {
+    Intent::Change(Command::CreateAccessKey(NewAccessKey {
         id,
+        is_limited: has_row(cx, &user),
         user,
         secret,
         by: cx.caller.arn.clone(),
         is_first: false,
-    })))
+    }))
 }
 
-/// The key with its secret. Who tries again under the same request id hears the same.
+/// The key with its secret. A retry under the same request id gets the same.
 pub(crate) fn created(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
+    let (key, secret) = with_secret(cx, outcome)?;
+    Ok(render::body(&One {
+        access_key: AccessKeyJson {
+            secret_access_key: Some(secret),
+            ..shown(key)
+        },
+    }))
+}
+
+pub(crate) fn with_secret<'a>(
+    cx: &Context<'_>,
+    outcome: &'a Outcome,
+) -> Result<(&'a AccessKey, String), Exception> {
     let key = of(outcome)?;
     let secret = cx.keychain.open(&key.id, &key.secret);
     let secret = secret.map_err(|error| {
@@ -115,12 +146,7 @@ pub(crate) fn created(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exce
             key.id
         ))
     })?;
-    Ok(render::body(&One {
-        access_key: AccessKeyJson {
-            secret_access_key: Some(secret),
-            ..shown(key)
-        },
-    }))
+    Ok((key, secret))
 }
 
 /// ListAccessKeys, of one user with `{"userName": ...}`. Keys in the settings of nodes are not among them.
@@ -141,12 +167,20 @@ pub(crate) fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
 /// UpdateAccessKey `{"accessKeyId": ..., "status": "Active" | "Inactive"}`.
 pub(crate) fn update(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let asked: AccessKeyRequest = input.read()?;
+    status_change(cx, asked.access_key_id, &asked.status)
+}
+
+pub(crate) fn status_change(
+    cx: &Context<'_>,
+    id: String,
+    wanted: &str,
+) -> Result<Intent, Exception> {
     let status = [KeyStatus::Active, KeyStatus::Inactive]
         .into_iter()
-        .find(|status| status.as_str() == asked.status)
+        .find(|status| status.as_str() == wanted)
         .ok_or_else(|| Exception::invalid_parameter("status must be Active or Inactive."))?;
     Ok(Intent::Change(Command::UpdateAccessKey(AccessKeyUpdate {
-        id: asked.access_key_id,
+        id,
         status,
         by: cx.caller.arn.clone(),
         keeps_one: !cx.keychain.has_keys_in_settings(),
@@ -156,12 +190,14 @@ pub(crate) fn update(cx: &Context<'_>, input: Input) -> Result<Intent, Exception
 /// DeleteAccessKey `{"accessKeyId": ...}`.
 pub(crate) fn delete(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let asked: AccessKeyRequest = input.read()?;
-    Ok(Intent::Change(Command::DeleteAccessKey(
-        AccessKeyDeletion {
-            id: asked.access_key_id,
-            keeps_one: !cx.keychain.has_keys_in_settings(),
-        },
-    )))
+    Ok(deletion(cx, asked.access_key_id))
+}
+
+pub(crate) fn deletion(cx: &Context<'_>, id: String) -> Intent {
+    Intent::Change(Command::DeleteAccessKey(AccessKeyDeletion {
+        id,
+        keeps_one: !cx.keychain.has_keys_in_settings(),
+    }))
 }
 
 /// The key as it is, or was.

@@ -1,4 +1,4 @@
-//! Quorate's own operations: nodes, access keys, sticky volumes, and explanations of the past and of plans.
+//! Quorate's own operations: nodes, access keys, security, sticky volumes, and explanations of the past and of plans.
 
 pub(crate) mod access_keys;
 mod causes;
@@ -13,17 +13,24 @@ mod rehearsal;
 mod settings;
 mod volumes;
 
+use bytes::Bytes;
 use quorate_aws::codec::Protocol;
+use quorate_aws::exception::Exception;
+use quorate_aws::input::Input;
 use quorate_core::StateVersion;
 
 pub use self::access_keys::{fresh as fresh_access_key, user_id};
 pub use self::members::Welcome;
 pub use self::past::{gone, moment};
+use crate::context::Context;
 use crate::ecs::unsupported;
+use crate::iam::presets;
 use crate::operation::Handler::{
     self, ExpensiveRead, Local, Membership, Nodes, Read, Upgrade, Write,
 };
 use crate::operation::{Operation, ServiceDefinition};
+use crate::security::{machines, operations, tokens};
+use crate::typed::{self, handler};
 
 const NAME: &str = "quorate";
 pub(crate) const TARGET_PREFIX: &str = "Quorate_20261122";
@@ -35,6 +42,7 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
         target_prefix: TARGET_PREFIX,
     },
     model: None,
+    needs: crate::ecs::needs::of,
     operations: OPERATIONS,
 };
 
@@ -53,6 +61,17 @@ const OPERATIONS: &[Operation] = &[
     row("ListAccessKeys", "*", Read(access_keys::list)),
     row("UpdateAccessKey", "*", Write(access_keys::update, access_keys::changed)),
     row("DeleteAccessKey", "*", Write(access_keys::delete, access_keys::changed)),
+    row("CreateLimitedUser", "*", handler!(write, presets::create_user)).since(StateVersion::SECURITY),
+    row("CreateJoinToken", "*", Write(|cx, input| typed::write(cx, input, tokens::create), tokens::created)).since(StateVersion::SECURITY),
+    row("ListJoinTokens", "*", handler!(read, tokens::list)),
+    row("RevokeJoinToken", "*", handler!(write, tokens::revoke)).since(StateVersion::SECURITY),
+    row("UseJoinToken", "*", handler!(write, machines::use_token)).since(StateVersion::SECURITY),
+    row("DescribeSecurity", "*", handler!(read, operations::describe)),
+    row("SecureCluster", "*", handler!(write, operations::secure)).since(StateVersion::SECURITY),
+    row("RotateCertificateAuthority", "*", Membership(operations::rotate, typed::respond)).since(StateVersion::SECURITY),
+    row("WatchEvents", "cluster/{cluster}", Local(permission_only)),
+    row("SaveBackup", "*", Read(permission_only)),
+    row("ReadPastState", "*", Local(permission_only)),
     row("DescribeTaskOutput", "task/{cluster}/{tasks}", Read(output::describe)),
     row("ListVolumes", "cluster/{cluster}", Read(volumes::list)),
     row("ReleaseVolume", "cluster/{cluster}", Write(volumes::release, volumes::released)).since(StateVersion::WORKLOADS),
@@ -62,6 +81,11 @@ const OPERATIONS: &[Operation] = &[
     row("DescribePlacement", "cluster/{cluster}", ExpensiveRead(explain::describe)),
     row("DescribePlan", "cluster/{cluster}", ExpensiveRead(forecast::describe)),
 ];
+
+/// These operations only check a permission: that of `GET /events`, of `GET /backup`, and of the header `X-Quorate-At`.
+fn permission_only(_: &Context<'_>, _: Input) -> Result<Bytes, Exception> {
+    Ok(Bytes::from_static(b"{}"))
+}
 
 const fn row(name: &'static str, resource: &'static str, handler: Handler) -> Operation {
     Operation::new(NAME, name, resource, handler)

@@ -73,7 +73,7 @@ fn told<'a>(cx: &Context<'a>, task: &'a Task) -> TaskOutputJson<'a> {
     let definition = cx.state.definition(&task.definition);
     TaskOutputJson {
         not_applied: definition
-            .map(|one| one.features().not_applied(has_attribute))
+            .map(|one| one.not_applied(cx.state.table(), has_attribute))
             .unwrap_or_default(),
         task_arn: cx.arn_scope.task(&task.cluster, task.id),
         containers: task.containers.iter().map(printed).collect(),

@@ -17,6 +17,7 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
     signing_name: NAME,
     protocol: Protocol::Ec2Query,
     model: embedded_model!(Kind::InvalidParameter),
+    needs: crate::access::by_template,
     operations: &[
         operation!(NAME, list, "DescribeInstances", "*", instances::describe),
         operation!(NAME, read, "DescribeNetworkInterfaces", "*", instances::describe_network_interfaces),

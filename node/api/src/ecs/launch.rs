@@ -285,6 +285,8 @@ impl LaunchRequest {
         launch: Launch,
     ) -> Result<RunTaskRequest, Exception> {
         unsupported::check_runnable(cx, definition)?;
+        cx.task_roles()
+            .check(&definition.features().roles.overridden(&self.overrides))?;
         network::check(definition, self.network_configuration.as_ref())?;
         launch_volumes::check(definition, self.volume_configurations.as_ref())?;
         let overrides = TaskOverrides::parse(&self.overrides, &definition.spec)?;

@@ -13,6 +13,7 @@ pub(crate) mod instances;
 pub(crate) mod launch;
 mod launch_volumes;
 pub mod model;
+pub(crate) mod needs;
 mod network;
 mod overrides;
 mod placement;
@@ -49,6 +50,7 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
         source: model::SOURCE,
         get: model::ecs,
     }),
+    needs: needs::of,
     operations: OPERATIONS,
 };
 

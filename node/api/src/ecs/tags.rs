@@ -123,7 +123,7 @@ fn changeable(cx: &Context<'_>, arn: &str) -> Result<Tagged, Exception> {
 }
 
 /// What an ARN names, whether it exists or not. A name alone could be of anything.
-fn named(cx: &Context<'_>, arn: &str) -> Result<Tagged, Exception> {
+pub(super) fn named(cx: &Context<'_>, arn: &str) -> Result<Tagged, Exception> {
     let arn_scope = cx.arn_scope;
     let wrong = || {
         Exception::invalid_parameter(format!(

@@ -24,7 +24,7 @@ struct Group {
 }
 
 impl Resource for Group {
-    const KIND: &'static str = "scheduler:group";
+    const KIND: &'static str = "scheduler:schedule-group";
 }
 
 pub(super) fn create(

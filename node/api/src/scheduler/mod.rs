@@ -17,6 +17,7 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
     signing_name: NAME,
     protocol: Protocol::RestJson,
     model: embedded_model!(Kind::VALIDATION),
+    needs: crate::access::by_template,
     operations: &[
         operation!(NAME, write, "CreateScheduleGroup", "schedule-group/{Name}", groups::create),
         operation!(NAME, write, "DeleteScheduleGroup", "schedule-group/{Name}", groups::delete),

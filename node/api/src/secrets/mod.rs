@@ -15,7 +15,8 @@ use quorate_aws::exception::Kind;
 use crate::operation::{ServiceDefinition, embedded_model};
 use crate::typed::operation;
 
-pub(crate) use self::versions::{exists, resolve};
+pub(crate) use self::rows::need;
+pub(crate) use self::versions::{exists, resolve, split_reference};
 
 const NAME: &str = "secretsmanager";
 
@@ -27,6 +28,7 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
         target_prefix: NAME,
     },
     model: embedded_model!(Kind::VALIDATION),
+    needs: rows::needs,
     operations: &[
         operation!(NAME, write, "CreateSecret", "secret:{Name}", secret::create),
         operation!(NAME, write, "DeleteSecret", "secret:{SecretId}", secret::delete),

@@ -5,8 +5,12 @@ use std::collections::BTreeMap;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::{ArnScope, Millis, State};
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use super::types::Tag;
+use crate::access::{Need, each_named};
+use crate::context::Context;
+use crate::operation::Operation;
 use crate::records::{Encrypted, Record, Resource};
 
 pub(super) const CURRENT: &str = "AWSCURRENT";
@@ -128,6 +132,33 @@ impl Secret {
             self.stages.insert(PREVIOUS.to_owned(), before);
         }
     }
+}
+
+pub(super) fn needs(
+    cx: &Context<'_>,
+    operation: &Operation,
+    input: &Map<String, Value>,
+) -> Vec<Need> {
+    each_named(operation, input, "*", |action, id| match operation.name {
+        "CreateSecret" => missing(cx.arn_scope, action, id),
+        _ => need(cx.state, cx.arn_scope, action, id),
+    })
+}
+
+/// `action` on the secret with this name or ARN.
+pub(crate) fn need(state: &State, arn_scope: &ArnScope, action: String, id: &str) -> Need {
+    match Record::<Secret>::find(state, arn_scope, id) {
+        Ok(secret) => {
+            Need::new(action, secret.arn(arn_scope).unwrap_or_default()).tagged(Some(&secret.tags))
+        }
+        Err(_) if id.starts_with("arn:") => Need::new(action, id),
+        Err(_) => missing(arn_scope, action, id),
+    }
+}
+
+/// A secret that does not exist has no suffix yet. Policies match one with `-*` or `-??????`.
+fn missing(arn_scope: &ArnScope, action: String, name: &str) -> Need {
+    Need::new(action, format!("{}{name}-XXXXXX", arn_prefix(arn_scope)))
 }
 
 fn arn_prefix(arn_scope: &ArnScope) -> String {

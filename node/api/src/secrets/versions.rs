@@ -257,6 +257,15 @@ pub(crate) fn exists(state: &State, reference: &str) -> bool {
     Record::<Secret>::get(state, reference.split(':').next().unwrap_or_default()).is_some()
 }
 
+/// The name or ARN in a task's reference, and the fields after it.
+pub(crate) fn split_reference(reference: &str) -> (&str, Vec<&str>) {
+    let colons_of_id = if reference.starts_with("arn:") { 6 } else { 0 };
+    match reference.match_indices(':').nth(colons_of_id) {
+        Some((at, _)) => (&reference[..at], reference[at + 1..].split(':').collect()),
+        None => (reference, Vec::new()),
+    }
+}
+
 /// The value for a task: a name or ARN, then optionally `:json-key:version-stage:version-id`, each of which may be empty.
 pub(crate) fn resolve(
     state: &State,
@@ -264,20 +273,14 @@ pub(crate) fn resolve(
     keychain: &Keychain,
     reference: &str,
 ) -> Result<(String, quorate_core::Millis), Exception> {
-    let fields: Vec<&str> = reference.split(':').collect();
-    let (id, options) =
-        fields.split_at(
-            fields
-                .len()
-                .min(if reference.starts_with("arn:") { 7 } else { 1 }),
-        );
+    let (id, options) = split_reference(reference);
     if options.len() > 3 {
         return Err(Exception::invalid_parameter(
             "Expected at most :json-key:version-stage:version-id after the secret.",
         ));
     }
     let option = |place: usize| options.get(place).copied().filter(|text| !text.is_empty());
-    let secret = Record::find_active(state, arn_scope, &id.join(":"))?;
+    let secret = Record::find_active(state, arn_scope, id)?;
     let value = read_selected(
         state,
         keychain,

@@ -15,6 +15,7 @@ use crate::operation::{ServiceDefinition, embedded_model};
 use crate::typed::operation;
 
 pub(crate) use self::parameters::resolve;
+pub(crate) use self::rows::{exists, need};
 
 const NAME: &str = "ssm";
 
@@ -26,6 +27,7 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
         target_prefix: "AmazonSSM",
     },
     model: embedded_model!(Kind::VALIDATION),
+    needs: rows::needs,
     operations: &[
         operation!(NAME, tag, "AddTagsToResource", "parameter/{ResourceId}", parameters::find_tagged),
         operation!(NAME, write, "DeleteParameter", "parameter/{Name}", parameters::delete),

@@ -4,12 +4,16 @@
 use std::collections::BTreeMap;
 
 use quorate_aws::exception::{Exception, Kind};
+use quorate_core::table::RowKey;
 use quorate_core::{ArnScope, Millis, State};
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use super::types::Parameter;
+use crate::access::{Need, each_named};
 use crate::context::Context;
 use crate::keychain::Keychain;
+use crate::operation::Operation;
 use crate::records::{Encrypted, Record, Resource};
 
 pub(super) const SECURE: &str = "SecureString";
@@ -55,9 +59,7 @@ pub(super) fn id_of(name: &str) -> &str {
 impl Record<StoredParameter> {
     /// The parameter with this name or ARN.
     pub(super) fn find(state: &State, arn_scope: &ArnScope, name: &str) -> Result<Self, Exception> {
-        let id = name
-            .strip_prefix(&arn_prefix(arn_scope))
-            .unwrap_or(id_of(name.trim()));
+        let id = id_in(arn_scope, name);
         Self::get(state, id)
             .ok_or_else(|| error("ParameterNotFound", format!("Parameter {name} not found.")))
     }
@@ -68,15 +70,7 @@ impl Record<StoredParameter> {
         arn_scope: &ArnScope,
         text: &'a str,
     ) -> Result<(Self, i64, Option<&'a str>), Exception> {
-        let start = if text.starts_with("arn:") {
-            text.find('/').unwrap_or(text.len())
-        } else {
-            0
-        };
-        let (name, selector) = match text[start..].find(':') {
-            Some(at) => (&text[..start + at], Some(&text[start + at + 1..])),
-            None => (text, None),
-        };
+        let (name, selector) = split_selector(text);
         let found = Self::find(state, arn_scope, name)?;
         let number = match selector {
             None => Some(found.data.version),
@@ -143,6 +137,46 @@ impl Record<StoredParameter> {
             .iter()
             .filter(|(_, version)| **version == number);
         labels.map(|(label, _)| label.clone()).collect()
+    }
+}
+
+pub(super) fn needs(
+    cx: &Context<'_>,
+    operation: &Operation,
+    input: &Map<String, Value>,
+) -> Vec<Need> {
+    each_named(operation, input, "*", |action, text| {
+        need(cx.state, cx.arn_scope, action, text)
+    })
+}
+
+/// `action` on the parameter or path with this name or ARN, with or without a selector.
+pub(crate) fn need(state: &State, arn_scope: &ArnScope, action: String, text: &str) -> Need {
+    let id = id_in(arn_scope, split_selector(text).0);
+    let row = state.table().get(&RowKey::new(StoredParameter::KIND, id));
+    Need::new(action, arn_prefix(arn_scope) + id).tagged(row.map(|row| &row.value.tags))
+}
+
+/// Whether the parameter that a task's reference names exists.
+pub(crate) fn exists(state: &State, arn_scope: &ArnScope, reference: &str) -> bool {
+    Record::<StoredParameter>::find(state, arn_scope, split_selector(reference).0).is_ok()
+}
+
+fn id_in<'a>(arn_scope: &ArnScope, name: &'a str) -> &'a str {
+    name.strip_prefix(&arn_prefix(arn_scope))
+        .unwrap_or(id_of(name.trim()))
+}
+
+/// A name or ARN, and the version or label after it.
+fn split_selector(text: &str) -> (&str, Option<&str>) {
+    let start = if text.starts_with("arn:") {
+        text.find('/').unwrap_or(text.len())
+    } else {
+        0
+    };
+    match text[start..].find(':') {
+        Some(at) => (&text[..start + at], Some(&text[start + at + 1..])),
+        None => (text, None),
     }
 }
 

@@ -1,24 +1,55 @@
-//! STS AssumeRole: temporary credentials under a role's name. There are no roles and no policies: whoever may call may do everything, under this name
-//! too, so that tools that insist on a role work, and the log says which one it was.
+//! STS AssumeRole. The role's trust policy is checked with the caller's permissions, before the handler runs.
 
 use quorate_aws::arn;
-use quorate_aws::exception::Exception;
+use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::policy::PolicyKind;
+use quorate_aws::sigv4::SessionScope;
+use quorate_core::{StateVersion, version};
+use serde_json::{Map, Value};
 
-use super::session::{self, Session};
+use super::session::Session;
 use super::types::{AssumeRoleRequest, AssumeRoleResponse, AssumedRoleUser, Credentials};
+use crate::access::{Need, each_named, texts};
 use crate::admin::access_keys;
 use crate::context::Context;
+use crate::iam::{EntityKind, default_document, parse_policy};
+use crate::operation::Operation;
+use crate::security::Settings;
 
-/// STS: the default length of a session. The model has its limits.
+/// The default length of a session. The model has its limits.
 const SECONDS_DEFAULT: u64 = 3_600;
+/// Session policies travel in the token, and the token in a header.
+const SESSION_POLICY_BYTES_MAX: usize = 2048;
 
-/// AssumeRole, of a role of this account. ExternalId, policies and tags of the session are not looked at: there is nothing that they could narrow.
+pub(super) fn needs(
+    cx: &Context<'_>,
+    operation: &Operation,
+    input: &Map<String, Value>,
+) -> Vec<Need> {
+    each_named(operation, input, "*", |action, arn| {
+        let mut need = match role_name(cx, arn)
+            .ok()
+            .and_then(|name| EntityKind::Role.get(cx.state, name))
+        {
+            Some(role) => Need {
+                trust: role.trust(),
+                ..Need::new(action, role.arn(cx.arn_scope)).tagged(Some(&role.tags))
+            },
+            None => Need::new(action, arn),
+        };
+        for member in ["ExternalId", "RoleSessionName"] {
+            texts(input, member).for_each(|value| need.keys.add(format!("sts:{member}"), value));
+        }
+        need
+    })
+}
+
 pub(super) fn assume_role(
     cx: &Context<'_>,
     request: AssumeRoleRequest,
 ) -> Result<AssumeRoleResponse, Exception> {
-    let (role, name) = (role(cx, &request.role_arn)?, request.role_session_name);
-    if !access_keys::is_iam_name(&name, 2..=64) {
+    let name = role_name(cx, &request.role_arn)?;
+    if !access_keys::is_iam_name(&request.role_session_name, 2..=64) {
         return Err(Exception::invalid_parameter(
             "roleSessionName must have 2 to 64 letters, digits and characters of +=,.@_-",
         ));
@@ -26,20 +57,44 @@ pub(super) fn assume_role(
     let seconds = request
         .duration_seconds
         .map_or(SECONDS_DEFAULT, i64::unsigned_abs);
-    let (id, _) = access_keys::fresh();
-    let session = Session {
-        access_key_id: id.replacen("AKIA", "ASIA", 1),
-        arn: arn::global(cx.arn_scope, "sts", &format!("assumed-role/{role}/{name}")),
-        user_id: format!("{}:{name}", role_id(&role)),
-        begun_by: cx.caller.access_key_id.clone(),
-        expires_at: cx.now.plus_ms(seconds * 1000),
+    let mut scope = session_policies(cx, &request)?;
+    let (name, id) = match EntityKind::Role.get(cx.state, name).map(|role| role.data) {
+        Some(role) if role.max_session_s.is_some_and(|max| seconds > max) => {
+            return Err(Exception::invalid_parameter(
+                "The requested DurationSeconds exceeds the MaxSessionDuration set for this role.",
+            ));
+        }
+        Some(role) => {
+            if let Some(tag) = request.tags.first() {
+                return Err(Exception::unsupported(&format!(
+                    "A session tag ({}={})",
+                    tag.key, tag.value
+                )));
+            }
+            scope.role_id = Some(role.id.clone());
+            (role.name, role.id)
+        }
+        None => (
+            name.to_owned(),
+            id_of_missing_role(cx, &request.role_arn, name)?,
+        ),
     };
-    let token = session.token(cx.keychain);
+    let session = Session {
+        scope,
+        ..Session::new(
+            cx.arn_scope,
+            (&name, &id),
+            &request.role_session_name,
+            cx.caller.access_key_id.clone(),
+            cx.now.plus_ms(seconds * 1000),
+        )
+    };
+    let (session_token, secret_access_key) = session.seal(cx.keychain);
     Ok(AssumeRoleResponse {
         credentials: Some(Credentials {
             access_key_id: session.access_key_id,
-            secret_access_key: session::secret(cx.keychain, &token),
-            session_token: token,
+            secret_access_key,
+            session_token,
             expiration: session.expires_at.as_epoch_seconds().floor(),
         }),
         assumed_role_user: Some(AssumedRoleUser {
@@ -49,21 +104,81 @@ pub(super) fn assume_role(
     })
 }
 
-/// The role's name: what stands last in its ARN, behind a path.
-fn role(cx: &Context<'_>, arn: &str) -> Result<String, Exception> {
+/// Unless the cluster requires roles, a role that does not exist gives a session with the rights of the caller's key.
+/// A caller that has less than those rights cannot get one.
+fn id_of_missing_role(cx: &Context<'_>, arn: &str, name: &str) -> Result<String, Exception> {
+    if Settings::of(cx.state).requires_roles || cx.caller.context.session != SessionScope::default()
+    {
+        let text = format!(
+            "User: {} is not authorized to perform: sts:AssumeRole on resource: {arn} because the role does not exist",
+            cx.caller.arn
+        );
+        return Err(Exception::new(Kind::AccessDenied, text));
+    }
+    Ok(access_keys::user_id(name).replacen("AIDA", "AROA", 1))
+}
+
+fn session_policies(
+    cx: &Context<'_>,
+    request: &AssumeRoleRequest,
+) -> Result<SessionScope, Exception> {
+    let policy_arns = request
+        .policy_arns
+        .iter()
+        .filter_map(|one| one.arn.clone())
+        .collect();
+    let scope = SessionScope {
+        role_id: None,
+        policy: request.policy.clone(),
+        policy_arns,
+    };
+    if scope.has_policies() {
+        version::admit(cx.state, StateVersion::SECURITY)
+            .map_err(|why| Exception::new(Kind::UnsupportedFeature, why.to_string()))?;
+    }
+    if scope
+        .policy
+        .iter()
+        .chain(&scope.policy_arns)
+        .map(String::len)
+        .sum::<usize>()
+        > SESSION_POLICY_BYTES_MAX
+    {
+        let text = format!(
+            "Policy and PolicyArns can have at most {SESSION_POLICY_BYTES_MAX} bytes together."
+        );
+        return Err(Exception::new(
+            Kind::Modeled("PackedPolicyTooLargeException"),
+            text,
+        ));
+    }
+    scope
+        .policy
+        .as_ref()
+        .map(|text| parse_policy(text, PolicyKind::Identity))
+        .transpose()?;
+    match scope
+        .policy_arns
+        .iter()
+        .find(|arn| default_document(cx.state, cx.arn_scope, arn).is_none())
+    {
+        Some(arn) => Err(Exception::invalid_parameter(format!(
+            "The policy {arn} does not exist."
+        ))),
+        None => Ok(scope),
+    }
+}
+
+/// The last part of the ARN of a role of this account.
+fn role_name<'a>(cx: &Context<'_>, arn: &'a str) -> Result<&'a str, Exception> {
     let ours = arn::global(cx.arn_scope, "iam", "role/");
     let name = arn
         .strip_prefix(&ours)
         .and_then(|path| path.rsplit('/').next());
     let name = name.filter(|name| access_keys::is_iam_name(name, 1..=64));
-    name.map(str::to_owned).ok_or_else(|| {
+    name.ok_or_else(|| {
         Exception::invalid_parameter(format!(
             "roleArn must be a role of this account: {ours}NAME"
         ))
     })
-}
-
-/// Always the same for a role.
-fn role_id(role: &str) -> String {
-    access_keys::user_id(role).replacen("AIDA", "AROA", 1)
 }

@@ -20,6 +20,7 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
     signing_name: NAME,
     protocol: Protocol::Query,
     model: embedded_model!(Kind::InvalidParameter),
+    needs: assume_role::needs,
     operations: &[
         operation!(NAME, read, "AssumeRole", "{RoleArn}", assume_role::assume_role),
         operation!(NAME, local, "GetCallerIdentity", "*", identity::get),

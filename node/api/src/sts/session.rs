@@ -4,11 +4,14 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use hmac::{Hmac, KeyInit as _, Mac as _};
-use quorate_core::Millis;
+use quorate_aws::arn;
+use quorate_aws::sigv4::SessionScope;
 use quorate_core::state::Sealed;
+use quorate_core::{ArnScope, Millis};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 
+use crate::admin::access_keys;
 use crate::entropy;
 use crate::keychain::Keychain;
 
@@ -34,14 +37,36 @@ pub struct Session {
     /// It is good before this.
     #[serde(rename = "e")]
     pub expires_at: Millis,
+    /// Its rights.
+    #[serde(rename = "s", default)]
+    pub scope: SessionScope,
 }
 
 impl Session {
-    /// The token, which its holder sends with each request.
-    pub(super) fn token(&self, keychain: &Keychain) -> String {
+    /// A session with a new key id, of the role with this name and unique id.
+    pub(crate) fn new(
+        arn_scope: &ArnScope,
+        (role, role_id): (&str, &str),
+        name: &str,
+        begun_by: String,
+        expires_at: Millis,
+    ) -> Self {
+        Self {
+            access_key_id: access_keys::fresh().0.replacen("AKIA", "ASIA", 1),
+            arn: arn::global(arn_scope, "sts", &format!("assumed-role/{role}/{name}")),
+            user_id: format!("{role_id}:{name}"),
+            begun_by,
+            expires_at,
+            scope: SessionScope::default(),
+        }
+    }
+
+    /// The token, which its holder sends with each request, and the secret.
+    pub(crate) fn seal(&self, keychain: &Keychain) -> (String, String) {
         let text = serde_json::to_string(self).expect("a session is plain");
-        let sealed = keychain.seal(NAME, &text, entropy::bytes());
-        URL_SAFE_NO_PAD.encode(sealed.bytes)
+        let token = URL_SAFE_NO_PAD.encode(keychain.seal(NAME, &text, entropy::bytes()).bytes);
+        let secret = secret(keychain, &token);
+        (token, secret)
     }
 
     /// What the token says, if this deployment made it.

@@ -6,8 +6,12 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct AssumeRoleRequest {
     pub(super) duration_seconds: Option<i64>,
+    pub(super) external_id: Option<String>,
+    pub(super) policy: Option<String>,
+    pub(super) policy_arns: Vec<PolicyDescriptorType>,
     pub(super) role_arn: String,
     pub(super) role_session_name: String,
+    pub(super) tags: Vec<Tag>,
 }
 
 #[derive(Default, Serialize)]
@@ -43,4 +47,18 @@ pub(super) struct GetCallerIdentityResponse {
     pub(super) account: Option<String>,
     pub(super) arn: Option<String>,
     pub(super) user_id: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(super) struct PolicyDescriptorType {
+    #[serde(rename = "arn")]
+    pub(super) arn: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(super) struct Tag {
+    pub(super) key: String,
+    pub(super) value: String,
 }

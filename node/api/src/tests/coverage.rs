@@ -42,7 +42,7 @@ fn page() -> String {
     let mut page = format!(
         "# API coverage\n\n\
          A test generates this page from the models and the registry: `UPDATE_OPERATIONS=1 tests/run -E 'test(coverage)'`.\n\n\
-         An IAM resource is the end of an ARN, with request members in braces. No policy is enforced yet.\n\n\
+         An IAM resource is the end of an ARN, with request members in braces. See [IAM](iam.md).\n\n\
          ## ECS\n\n\
          Of the {} operations of the public model, {works} work and {} are refused by name.\n\n\
          | Operation | Status | Note | IAM resource |\n| --- | --- | --- | --- |\n",

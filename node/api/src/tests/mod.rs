@@ -54,18 +54,19 @@ use crate::*;
 
 /// A control plane without nodes: the state, and operations on it.
 pub(crate) struct TestApi {
-    state: State,
-    arn_scope: ArnScope,
-    caller: Caller,
+    pub(crate) state: State,
+    pub(crate) arn_scope: ArnScope,
+    pub(crate) caller: Caller,
+    rights: access::RightsCache,
     mint: Mint,
     /// Of the call that is under way.
     request: RequestId,
     /// Time that passed in which nothing happened.
     idle_ms: u64,
-    keychain: Keychain,
+    pub(crate) keychain: Keychain,
     history: History,
     policy: Policy,
-    members: Members,
+    pub(crate) members: Members,
 }
 
 impl TestApi {
@@ -82,7 +83,9 @@ impl TestApi {
                 account: "000000000000".into(),
                 user_id: "AIDADEV".into(),
                 access_key_id: "AKIADEV".into(),
+                context: quorate_aws::sigv4::CallContext::internal(),
             },
+            rights: access::RightsCache::default(),
             mint: Mint::new([7; 32]),
             request: RequestId::from_u128(0),
             idle_ms: 0,
@@ -99,7 +102,7 @@ impl TestApi {
             },
         };
         let raise = Raise {
-            to: StateVersion::WORKLOADS,
+            to: StateVersion::SECURITY,
             members: Vec::new(),
         };
         let create = Command::CreateCluster {
@@ -114,14 +117,14 @@ impl TestApi {
     }
 
     /// With an instance too, and a definition of one container that maps one port.
-    fn with_room() -> Self {
+    pub(crate) fn with_room() -> Self {
         let mut api = Self::new();
         api.instance(1, "default");
         api.register(&web());
         api
     }
 
-    fn apply(&mut self, command: Command) -> Result<Reply, Rejection> {
+    pub(crate) fn apply(&mut self, command: Command) -> Result<Reply, Rejection> {
         self.apply_all(vec![command])
     }
 
@@ -146,7 +149,7 @@ impl TestApi {
         outcome
     }
 
-    fn call(&mut self, operation: &str, input: Value) -> Result<Value, Exception> {
+    pub(crate) fn call(&mut self, operation: &str, input: Value) -> Result<Value, Exception> {
         let body = input.to_string();
         let checked = model::parse_input(operation, body.as_bytes()).map(drop);
         assert_eq!(model::check_input(operation, body.as_bytes()), checked);
@@ -194,21 +197,27 @@ impl TestApi {
     }
 
     /// An operation of our own, which the model does not know.
-    fn own(&mut self, operation: &str, input: Value) -> Result<Value, Exception> {
+    pub(crate) fn own(&mut self, operation: &str, input: Value) -> Result<Value, Exception> {
         let input = find("quorate", operation)?.input(input.to_string().as_bytes())?;
         self.answer(find("quorate", operation)?, input)
     }
 
-    fn own_ok(&mut self, operation: &str, input: Value) -> Value {
+    pub(crate) fn own_ok(&mut self, operation: &str, input: Value) -> Value {
         self.own(operation, input).unwrap()
     }
 
-    fn answer(&mut self, row: &Operation, input: Input) -> Result<Value, Exception> {
+    pub(crate) fn answer(&mut self, row: &Operation, input: Input) -> Result<Value, Exception> {
         self.request = self.mint.request();
+        access::authorize(&self.context(row), row, &input)
+            .denial
+            .map_or(Ok(()), Err)?;
         let answer = match row.handler {
             Read(read) | ExpensiveRead(read) | Local(read) => read(&self.context(row), input),
             Write(ask, show) => {
                 let intent = ask(&self.context(row), input)?;
+                if access::may_remove_administrator(&self.context(row), row) {
+                    access::check_administrator_remains(&self.context(row), &intent)?;
+                }
                 let outcome = self.execute(intent)?;
                 show(&self.context(row), &outcome)
             }
@@ -222,7 +231,7 @@ impl TestApi {
         Ok(serde_json::from_slice(&answer).unwrap())
     }
 
-    fn ok(&mut self, operation: &str, input: Value) -> Value {
+    pub(crate) fn ok(&mut self, operation: &str, input: Value) -> Value {
         self.call(operation, input).unwrap()
     }
 
@@ -268,7 +277,7 @@ impl TestApi {
         }
     }
 
-    fn context(&self, row: &Operation) -> Context<'_> {
+    pub(crate) fn context(&self, row: &Operation) -> Context<'_> {
         Context {
             state: &self.state,
             arn_scope: &self.arn_scope,
@@ -277,6 +286,7 @@ impl TestApi {
             operation: row.name,
             request: self.request,
             keychain: &self.keychain,
+            rights: &self.rights,
             history: &self.history,
             now: self.state.now(),
             policy: &self.policy,
@@ -316,7 +326,7 @@ impl TestApi {
     }
 
     /// A connected instance with one core, 1 GiB and port 22 taken.
-    fn instance(&mut self, number: u128, cluster: &str) -> InstanceId {
+    pub(crate) fn instance(&mut self, number: u128, cluster: &str) -> InstanceId {
         let id = InstanceId::from_u128(number);
         let mut resources = Resources {
             cpu_units: 1024,

@@ -17,7 +17,7 @@ use serde_json::Value;
 use self::check::Direction;
 
 pub use self::json::{DEPTH, parse};
-use self::shape::{ShapeId, Shapes};
+use self::shape::{Shape, ShapeId, Shapes};
 use self::wire::{ErrorCode, Route};
 use crate::exception::{Exception, Kind};
 
@@ -135,6 +135,26 @@ impl Model {
     pub fn unknown_member(&self, operation: &str, input: &Value) -> Option<(String, Vec<&str>)> {
         self.shapes
             .unknown_member(self.operations.get(operation)?.input, input)
+    }
+
+    /// Whether the model marks a member of the operation's input as sensitive, or it holds bytes.
+    pub fn is_sensitive(&self, operation: &str, member: &str) -> bool {
+        let input = self
+            .operations
+            .get(operation)
+            .map(|known| self.shapes.get(known.input));
+        let Some(Shape::Structure(input)) = input else {
+            return false;
+        };
+        matches!(
+            input.members.get(member).map(|id| self.shapes.get(*id)),
+            Some(
+                Shape::String {
+                    is_sensitive: true,
+                    ..
+                } | Shape::Blob { .. }
+            )
+        )
     }
 
     /// Checks a value as the operation's output, strictly: an unknown member, a `null` and a broken limit are all errors.

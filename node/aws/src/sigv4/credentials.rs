@@ -1,10 +1,12 @@
 //! Access keys, and the principals that they identify.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::str::FromStr;
 use std::sync::Arc;
 
 use quorate_core::Millis;
+use serde::{Deserialize, Serialize};
 
 /// A key pair that may call. Its secret is never printed.
 #[derive(Clone, PartialEq, Eq)]
@@ -54,7 +56,60 @@ pub struct Principal {
     pub access_key_id: String,
     /// The unique id that `GetCallerIdentity` returns beside the ARN.
     pub user_id: String,
+    /// What else authorization needs.
+    pub context: CallContext,
 }
+
+/// How a call was made. It travels with a forwarded write.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CallContext {
+    /// The key is in a node's settings, or the node itself calls. Both are administrators.
+    pub is_static: bool,
+    /// The client's address.
+    pub source_ip: Option<IpAddr>,
+    /// It came over TLS.
+    pub is_tls: bool,
+    /// Empty unless temporary credentials signed it.
+    pub session: SessionScope,
+}
+
+impl CallContext {
+    /// Of a call that a node makes itself.
+    #[must_use]
+    pub fn internal() -> Self {
+        Self {
+            is_static: true,
+            ..Self::default()
+        }
+    }
+}
+
+/// The rights of a session. When empty, they are those of the key that began it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SessionScope {
+    /// The unique id of its role.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub role_id: Option<String>,
+    /// An inline policy that narrows it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub policy: Option<String>,
+    /// Managed policies that narrow it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub policy_arns: Vec<String>,
+}
+
+impl SessionScope {
+    /// Whether policies narrow it.
+    #[must_use]
+    pub fn has_policies(&self) -> bool {
+        self.policy.is_some() || !self.policy_arns.is_empty()
+    }
+}
+
+/// In place of a key, the session of a task role is begun by this and the task's id. No key id has a slash.
+pub const TASK_PREFIX: &str = "task/";
 
 /// An access key that may sign, and whose it is.
 #[derive(Clone, PartialEq, Eq)]
@@ -69,6 +124,8 @@ pub struct KnownKey {
     pub user_id: String,
     /// Temporary credentials are good before this.
     pub expires_at: Option<Millis>,
+    /// The rights of temporary credentials.
+    pub session: SessionScope,
 }
 
 impl fmt::Debug for KnownKey {
@@ -80,13 +137,13 @@ impl fmt::Debug for KnownKey {
 /// Finds an access key that may sign and does not stand in the settings, by its id and by the session token that came with it.
 pub type KeyFinder = Arc<dyn Fn(&str, Option<&str>) -> Option<KnownKey> + Send + Sync>;
 
-impl serde::Serialize for AccessKey {
+impl Serialize for AccessKey {
     fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         to.collect_str(self)
     }
 }
 
-impl<'de> serde::Deserialize<'de> for AccessKey {
+impl<'de> Deserialize<'de> for AccessKey {
     fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         String::deserialize(from)?
             .parse()

@@ -11,7 +11,7 @@ use parking_lot::RwLock;
 use quorate_core::Millis;
 use sha2::Sha256;
 
-use super::{AccessKey, KeyFinder, Principal};
+use super::{AccessKey, CallContext, KeyFinder, Principal, TASK_PREFIX};
 
 /// Derived keys kept per access key: two services, on the two days that a time window can touch.
 const DERIVED_KEPT: usize = 4;
@@ -43,6 +43,7 @@ impl KeyRing {
                 account: account.clone(),
                 access_key_id: id.to_owned(),
                 user_id: id.to_owned(),
+                context: CallContext::internal(),
             };
             Arc::new(Signer::new(secret.to_owned(), principal))
         };
@@ -82,6 +83,11 @@ impl KeyRing {
         let principal = Principal {
             arn: key.arn,
             account: self.account.clone(),
+            context: CallContext {
+                is_static: self.known.contains_key(&key.begun_by),
+                session: key.session,
+                ..CallContext::default()
+            },
             access_key_id: key.begun_by,
             user_id: key.user_id,
         };
@@ -97,9 +103,11 @@ impl KeyRing {
         Some(signer)
     }
 
-    /// Whether somebody has the key now. A session ends with the key that it was begun by.
+    /// Whether somebody has the key now. A session ends with the key that it was begun by; the finder checks the session of a task.
     fn is_good(&self, key_id: &str) -> bool {
-        self.known.contains_key(key_id) || (self.finder)(key_id, None).is_some()
+        key_id.starts_with(TASK_PREFIX)
+            || self.known.contains_key(key_id)
+            || (self.finder)(key_id, None).is_some()
     }
 
     pub(super) fn region(&self) -> &str {
@@ -222,6 +230,7 @@ mod tests {
                 arn: "arn:aws:iam::000000000000:user/ci".into(),
                 user_id: "AIDACI".into(),
                 expires_at: None,
+                session: Default::default(),
             })
         });
         let ring = KeyRing::new("us-east-1".into(), "000000000000".into(), &[], finder);
@@ -250,6 +259,7 @@ mod tests {
                 arn: "arn:aws:sts::000000000000:assumed-role/deploy/ci".into(),
                 user_id: "AROA:ci".into(),
                 expires_at: None,
+                session: Default::default(),
             })
         });
         let ring = KeyRing::new("us-east-1".into(), "000000000000".into(), &[], finder);

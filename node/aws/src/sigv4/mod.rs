@@ -26,7 +26,9 @@ use subtle::ConstantTimeEq;
 pub use self::canonical::{Head, canonical_path};
 pub use self::claim::single;
 use self::claim::{ALGORITHM, BODY_HASH, Claim, SECURITY_TOKEN, invalid};
-pub use self::credentials::{AccessKey, KeyFinder, KnownKey, Principal};
+pub use self::credentials::{
+    AccessKey, CallContext, KeyFinder, KnownKey, Principal, SessionScope, TASK_PREFIX,
+};
 use self::keys::KeyRing;
 use crate::exception::{Exception, Kind};
 

@@ -22,6 +22,7 @@ impl Applier<'_> {
             created_at: self.now,
             created_by: new.by.clone(),
             changed: None,
+            is_limited: new.is_limited,
         }))
     }
 

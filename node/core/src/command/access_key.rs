@@ -17,6 +17,9 @@ pub struct NewAccessKey {
     pub by: String,
     /// Only where there is no other key: the first of a deployment.
     pub is_first: bool,
+    /// It has only the rights of its user's IAM row. Otherwise it is an administrator's as long as there is no such row.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_limited: bool,
 }
 
 /// UpdateAccessKey.

@@ -14,6 +14,7 @@ impl Command {
             Command::RegisterDefinition { spec, .. } if !spec.sticky_volumes.is_empty() => {
                 StateVersion::WORKLOADS
             }
+            Command::CreateAccessKey(new) if new.is_limited => StateVersion::SECURITY,
             Command::StepService(step) if step.healthy_after_ms.is_some() => {
                 StateVersion::WORKLOADS
             }

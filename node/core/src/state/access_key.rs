@@ -59,6 +59,9 @@ pub struct AccessKey {
     pub created_by: String,
     /// When its status changed last, and by whom (ARN).
     pub changed: Option<(Millis, String)>,
+    /// It has only the rights of its user's IAM row. Otherwise it is an administrator's as long as there is no such row.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_limited: bool,
 }
 
 impl State {

@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::documents::definition::privileges::{TASK_ROLE_CAPABILITY, role_key};
 use crate::documents::{
     DefinitionSpec, Document, FeatureCache, Features, Launch, NetworkMode, Overrides, Tags,
 };
 use crate::ids::DefinitionId;
+use crate::table::Table;
 use crate::time::Millis;
 
 /// Where a revision is in its life.
@@ -69,6 +71,22 @@ impl TaskDefinition {
     pub fn features(&self) -> &Features {
         self.feature_cache
             .get_or_derive(|| Features::of(&self.document.object()))
+    }
+
+    /// The members that are accepted and not applied on an instance. `has_attribute` looks up that instance's attributes.
+    pub fn not_applied(&self, table: &Table, has_attribute: impl Fn(&str) -> bool) -> Vec<&str> {
+        let features = self.features();
+        let exists = |role: &Option<String>| {
+            role.as_ref()
+                .is_some_and(|role| table.get(&role_key(role)).is_some())
+        };
+        let mut members = features.not_applied(&has_attribute);
+        members.retain(|member| match *member {
+            "executionRoleArn" => !exists(&features.roles.execution),
+            "taskRoleArn" => !(exists(&features.roles.task) && has_attribute(TASK_ROLE_CAPABILITY)),
+            _ => true,
+        });
+        members
     }
 
     /// The definition with `overrides` applied and its port ranges expanded.

@@ -238,6 +238,12 @@ impl State {
         self.instances.get(id).map(Arc::as_ref)
     }
 
+    /// The instance that first registered with this token.
+    #[must_use]
+    pub fn instance_with_token(&self, token: &str) -> Option<InstanceId> {
+        self.index.instances_by_token.get(token).copied()
+    }
+
     /// All instances by id.
     pub fn instances(&self) -> impl Iterator<Item = &Instance> {
         self.instances.values().map(Arc::as_ref)

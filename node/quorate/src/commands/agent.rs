@@ -7,7 +7,7 @@ use quorate_agent::Config;
 use serde::Serialize;
 
 use crate::failure::Failure;
-use crate::logging::LogArgs;
+use crate::logging::{LogArgs, LogSettings};
 use crate::settings::{Given, Key, Role, Shape, load};
 use crate::supervisor::supervised;
 
@@ -34,7 +34,7 @@ pub(crate) struct AgentArgs {
     /// TOML file with any of these settings [env: QUORATE_AGENT_CONFIG]
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
-    config: Option<PathBuf>,
+    pub(crate) config: Option<PathBuf>,
     /// Peer addresses of one or more nodes, separated by commas [default: 127.0.0.1:6571]
     #[arg(long, value_name = "ADDRS")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -43,6 +43,10 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "NAME")]
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster: Option<String>,
+    /// Join token, used if the cluster does not know this agent yet; it gives --nodes and --cluster (better in the file or a variable, where `ps` does not show it)
+    #[arg(long, value_name = "TOKEN")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    join: Option<String>,
     /// Directory of the agent's identity and, with the process runtime, of its containers [default: /var/lib/quorate/agent]
     #[arg(long, value_name = "DIR")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -127,6 +131,10 @@ pub(crate) async fn run(args: AgentArgs) -> Result<(), Failure> {
         Given::here(&args, args.config.clone()),
         |_: &Config| Ok(()),
     )?;
+    serve(config, &log).await
+}
+
+pub(crate) async fn serve(config: Config, log: &LogSettings) -> Result<(), Failure> {
     log.start()?;
     let result = supervised(async move |told, mut turns| {
         quorate_agent::run(config, told, || turns.turn()).await

@@ -1,15 +1,18 @@
 //! `quorate backup`: the state of a cluster in a file, and a new cluster from it.
 
 use std::fs::{self, File};
-use std::io::{BufReader, Write as _};
+use std::io::{self, BufReader, Read, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use quorate_api::keychain::{Encryptor, Keychain, decrypted, remove_secret};
 use quorate_raft::{About, EngineKind, check_backup, read_backup};
 use quorate_server::disaster::{KeyFile, RestoreError, Restored, Target, restore};
 use serde_json::{Value, json};
 
 use super::Asking;
+use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::outline::outline;
 use crate::render::show;
@@ -24,11 +27,17 @@ pub(crate) enum BackupCommand {
     Save {
         /// Where to [default: quorate-TIME.backup]
         file: Option<PathBuf>,
+        /// Encrypt the backup with this key file, which must be the cluster's
+        #[arg(long, value_name = "FILE")]
+        key_file: Option<PathBuf>,
     },
     /// Say what is in a backup, and whether it is whole. Asks no node
     Inspect {
         /// The backup
         file: PathBuf,
+        /// The key file, for an encrypted backup
+        #[arg(long, value_name = "FILE")]
+        key_file: Option<PathBuf>,
     },
     /// Make a data directory that begins a new cluster with the backup. Asks no node
     Restore(RestoreArgs),
@@ -60,8 +69,15 @@ pub(crate) struct RestoreArgs {
 
 pub(crate) async fn run(command: BackupCommand, asking: &Asking) -> Result<(), Failure> {
     let told = match command {
-        BackupCommand::Save { file } => save(file.unwrap_or_else(default_name), asking).await?,
-        BackupCommand::Inspect { file } => inspect(&file)?,
+        BackupCommand::Save { file, key_file } => {
+            save(
+                file.unwrap_or_else(default_name),
+                key_file.as_deref(),
+                asking,
+            )
+            .await?
+        }
+        BackupCommand::Inspect { file, key_file } => inspect(&file, key_file.as_deref())?,
         BackupCommand::Restore(args) => {
             let restored = begin(&args)?;
             return show(asking.output, &restored_shown(&restored), |value| {
@@ -78,41 +94,97 @@ fn default_name() -> PathBuf {
 }
 
 /// Receives a backup under another name, and gives it its own once it is whole and on disk.
-async fn save(path: PathBuf, asking: &Asking) -> Result<Value, Failure> {
+async fn save(path: PathBuf, key_file: Option<&Path>, asking: &Asking) -> Result<Value, Failure> {
+    let keychain = key_file
+        .map(Keychain::load)
+        .transpose()
+        .map_err(|error| Failure::new(Exit::Config, "nothing was saved").because(error))?;
     let mut download = asking.access.client()?.backup().await?;
     let unfinished = path.with_added_extension("unfinished");
     let doing = |what: &str| format!("{what} {}", unfinished.display());
     let failed = |what: &str| {
         let what = doing(what);
-        move |error: std::io::Error| Failure::new(Exit::Failed, what).because(error)
+        move |error: io::Error| Failure::new(Exit::Failed, what).because(error)
     };
-    let mut file = File::create(&unfinished).map_err(failed("create"))?;
-    let mut bytes = 0;
+    remove_secret(&unfinished).map_err(failed("remove"))?;
+    let file = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&unfinished)
+        .map_err(failed("create"))?;
+    let mut encryptor = keychain
+        .as_ref()
+        .map(|keychain| Encryptor::new(keychain, &file))
+        .transpose()
+        .map_err(failed("write"))?;
     while let Some(piece) = download.next().await? {
-        file.write_all(&piece).map_err(failed("write"))?;
-        bytes += piece.len();
+        encryptor
+            .as_mut()
+            .map_or_else(|| (&file).write_all(&piece), |to| to.write_all(&piece))
+            .map_err(failed("write"))?;
     }
-    file.sync_all().map_err(failed("sync"))?;
-    let received = File::open(&unfinished).map_err(failed("read"))?;
-    let checked = check_backup(BufReader::with_capacity(READ_BYTES, received));
+    encryptor
+        .map(Encryptor::finish)
+        .transpose()
+        .map_err(failed("write"))?;
+    let bytes = file
+        .sync_all()
+        .and_then(|()| file.metadata())
+        .map_err(failed("sync"))?
+        .len();
+    let checked = check_backup(open(&unfinished, key_file).map_err(failed("read"))?);
     let (about, digest) = checked.map_err(|error| {
         Failure::new(Exit::Unreachable, "the node did not send the whole backup")
             .because(error)
             .next("run the command again; another node is asked if that one is gone")
     })?;
+    // A restore takes one key file, for both the file and the secrets in it.
+    if keychain.is_some_and(|keychain| {
+        !about.key_file.is_empty() && keychain.fingerprint() != about.key_file
+    }) {
+        remove_secret(&unfinished).map_err(failed("remove"))?;
+        return Err(Failure::new(
+            Exit::Config,
+            format!(
+                "nothing was saved: --key-file is not the cluster's key file, {}",
+                about.key_file
+            ),
+        ));
+    }
+    if path.exists() {
+        let _ = writeln!(
+            io::stderr(),
+            "quorate: warning: replacing {}",
+            escape::lines(&path.display().to_string())
+        );
+    }
     fs::rename(&unfinished, &path).map_err(failed("rename"))?;
     let mut told = shown(&about, &digest.to_string());
     told["file"] = path.display().to_string().into();
     told["bytes"] = bytes.into();
+    told["encrypted"] = key_file.is_some().into();
     Ok(told)
 }
 
-fn inspect(path: &Path) -> Result<Value, Failure> {
+/// Reads a backup, encrypted or not.
+fn open(path: &Path, key_file: Option<&Path>) -> io::Result<Box<dyn Read>> {
+    let keychain = || {
+        Keychain::load(key_file.ok_or("name it with --key-file")?)
+            .map_err(|error| error.to_string())
+    };
+    decrypted(
+        BufReader::with_capacity(READ_BYTES, File::open(path)?),
+        keychain,
+    )
+}
+
+fn inspect(path: &Path, key_file: Option<&Path>) -> Result<Value, Failure> {
     let failed = || format!("{} cannot be restored", path.display());
-    let file = File::open(path).map_err(|error| {
+    let file = open(path, key_file).map_err(|error| {
         Failure::new(Exit::NotFound, format!("open {}", path.display())).because(error)
     })?;
-    let read = read_backup(BufReader::with_capacity(READ_BYTES, file));
+    let read = read_backup(file);
     let (about, state, digest) =
         read.map_err(|error| Failure::new(Exit::Failed, failed()).because(error))?;
     let mut told = shown(&about, &digest.to_string());

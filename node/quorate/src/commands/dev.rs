@@ -89,6 +89,20 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
         &program,
         layout.nodes.iter().map(|node| node.member.clone()),
     );
+    let token = tokio::select! {
+        token = timeout(READY_LIMIT, cluster::agent_token(&client, &layout)) => token.map_err(|_| not_ready(&home.described())).flatten().map(Some),
+        failure = nodes.given_up() => Err(failure),
+        () = endings.next() => Ok(None),
+    };
+    let Ok(Some(token)) = token else {
+        nodes.end().await;
+        return home.close(token.is_ok()).and(token.map(drop));
+    };
+    for agent in &mut layout.agents {
+        agent
+            .variables
+            .push(("QUORATE_AGENT_JOIN".to_owned(), token.clone()));
+    }
     let mut agents = Group::start(&program, layout.agents.iter().cloned());
     let scene = Scene {
         args: &args,
@@ -109,6 +123,14 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
     let ended = end(&client, &layout, &chosen, nodes, agents, &mut endings).await;
     home.close(result.is_ok())?;
     result.and(ended)
+}
+
+fn not_ready(data: &str) -> Failure {
+    Failure::new(
+        Exit::WaitTimedOut,
+        format!("the cluster is not ready after {READY_LIMIT:?}"),
+    )
+    .next(format!("look at the logs in {data}"))
 }
 
 /// What is there while the cluster serves.
@@ -134,13 +156,7 @@ impl Scene<'_> {
 
     async fn present(&self) -> Result<(), Failure> {
         let ready = timeout(READY_LIMIT, cluster::until_ready(self.client, self.layout)).await;
-        let members = ready.map_err(|_| {
-            Failure::new(
-                Exit::WaitTimedOut,
-                format!("the cluster is not ready after {READY_LIMIT:?}"),
-            )
-            .next(format!("look at the logs in {}", self.data))
-        })??;
+        let members = ready.map_err(|_| not_ready(&self.data))??;
         let report = Report {
             layout: self.layout,
             nodes: &self.nodes,

@@ -10,10 +10,19 @@ use crate::render::{list, show, table, text, time};
 /// What can be done with access keys.
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyCommand {
-    /// Make a key for a user, and print its secret, which nobody is told again; two for each user
+    /// Make a key and print its secret, once. A new user is an administrator unless a flag limits it; a user can have two keys
     Create {
         /// 1 to 64 letters, digits and characters of +=,.@_-
         user: String,
+        /// It can look at clusters, and cannot change anything or read secrets
+        #[arg(long, conflicts_with = "deployer")]
+        read_only: bool,
+        /// It can also register task definitions and run services and tasks, without access to their hosts
+        #[arg(long)]
+        deployer: bool,
+        /// It can act in this cluster only; alone, it can do everything there
+        #[arg(long, value_name = "NAME")]
+        cluster: Option<String>,
     },
     /// List the keys: status, user, when and by whom they were made
     Ls {
@@ -42,9 +51,33 @@ pub(crate) async fn run(command: KeyCommand, asking: &Asking) -> Result<(), Fail
     let client = asking.access.client()?;
     let status = |key: String, status: &str| json!({"accessKeyId": key, "status": status});
     let (operation, input) = match command {
-        KeyCommand::Create { user } => {
+        KeyCommand::Create {
+            user,
+            read_only,
+            deployer,
+            cluster,
+        } => {
+            let levels = [
+                ("read-only", read_only),
+                ("deployer", deployer),
+                ("cluster", cluster.is_some()),
+            ];
+            let access = levels
+                .into_iter()
+                .find_map(|(access, is_asked)| is_asked.then_some(access));
+            if access.is_some() {
+                client
+                    .call_quorate(
+                        "CreateLimitedUser",
+                        json!({"userName": user, "access": access, "cluster": cluster}),
+                    )
+                    .await?;
+            }
             let made = client
-                .call_quorate("CreateAccessKey", json!({ "userName": user }))
+                .call_quorate(
+                    "CreateAccessKey",
+                    json!({"userName": user, "requiresUser": access.is_some()}),
+                )
                 .await?;
             return show(asking.output, &made, variables);
         }

@@ -7,7 +7,7 @@ use quorate_server::Config;
 use serde::Serialize;
 
 use crate::failure::Failure;
-use crate::logging::LogArgs;
+use crate::logging::{LogArgs, LogSettings};
 use crate::settings::{Given, Key, Role, Shape, load};
 use crate::supervisor::supervised;
 
@@ -17,6 +17,9 @@ pub(crate) const ROLE: Role = Role {
         Key::new("node-id", Shape::Number),
         Key::new("init", Shape::Truth),
         Key::new("access-key", Shape::Texts),
+        Key::new("tls-name", Shape::Texts),
+        Key::new("audit-mib", Shape::Number),
+        Key::new("backup-encrypt", Shape::Truth),
         Key::new("moves-per-minute", Shape::Number),
         Key::new("snapshot-every", Shape::Number),
         Key::new("backup-keep", Shape::Number),
@@ -32,8 +35,8 @@ pub(crate) struct ServerArgs {
     /// TOML file with any of these settings [env: QUORATE_SERVER_CONFIG]
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
-    config: Option<PathBuf>,
-    /// Found a cluster of this node alone; others join it: quorate node join
+    pub(crate) config: Option<PathBuf>,
+    /// Found a cluster that accepts plain HTTP and agents without a token; prefer `quorate init`
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     init: bool,
@@ -90,6 +93,22 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "FILE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     key_file: Option<String>,
+    /// PEM file with the API's certificate chain, reloaded when it changes [default: a certificate from the cluster's CA]
+    #[arg(long, value_name = "FILE")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tls_cert: Option<String>,
+    /// PEM file with the private key of --tls-cert
+    #[arg(long, value_name = "FILE")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tls_key: Option<String>,
+    /// Another DNS name or IP address for the API's certificate from the cluster's CA, such as a load balancer's (repeatable)
+    #[arg(long, value_name = "NAME")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    tls_name: Vec<String>,
+    /// Disk space for the audit log, in MiB [default: 256]
+    #[arg(long, value_name = "N")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    audit_mib: Option<String>,
     /// Silence after which an instance's tasks are given up [default: 60s]
     #[arg(long, value_name = "SPAN")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -130,6 +149,10 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
     backup_keep: Option<String>,
+    /// Encrypt those backups with the key file
+    #[arg(long)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    backup_encrypt: bool,
     /// How long stopped tasks can be described, an hour at least [default: 1h]
     #[arg(long, value_name = "SPAN")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -157,9 +180,13 @@ pub(crate) async fn run(args: ServerArgs) -> Result<(), Failure> {
     let (config, log) = load(&ROLE, given, |config: &Config| {
         config.check().map_err(|wrong| (wrong.key, wrong.why))
     })?;
+    Box::pin(serve(config, &log)).await
+}
+
+pub(crate) async fn serve(config: Config, log: &LogSettings) -> Result<(), Failure> {
     log.start()?;
     let result = supervised(async move |told, mut turns| {
-        quorate_server::run(config, told, || turns.turn()).await
+        Box::pin(quorate_server::run(config, told, || turns.turn())).await
     })
     .await?;
     result.map_err(|error| Failure::with_code(error.exit_code(), "the node ends").because(error))

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Asking, cluster, node};
+use super::{Asking, cluster, node, security};
 use crate::failure::{Exit, Failure};
 use crate::render::{list, show};
 
@@ -20,11 +20,14 @@ pub(crate) async fn run(asking: &Asking) -> Result<(), Failure> {
              quorate recover --data-dir ITS_DATA_DIR"));
     }
     whole["clusters"] = cluster::describe_all(&client).await?["clusters"].take();
+    // Nodes of the first release lack the operation, and a key may lack the right.
+    whole["security"] = security::describe(&client).await.unwrap_or_default();
     show(asking.output, &whole, |whole| {
         format!(
-            "{}\n{}",
+            "{}\n{}{}",
             node::nodes_table(whole),
-            cluster::clusters_table(whole)
+            cluster::clusters_table(whole),
+            security::warnings(&whole["security"], whole)
         )
     })
 }

@@ -24,6 +24,9 @@ const CALL_LIMIT: Duration = Duration::from_secs(5);
 /// Longer than the 30 seconds that a task has by default to heed SIGTERM.
 const STOP_LIMIT: Duration = Duration::from_secs(35);
 
+const TOKEN_USES: u32 = 1000;
+const TOKEN_TTL_S: u64 = 7 * 86_400;
+
 /// A client of all nodes of a layout.
 pub(crate) fn client(layout: &Layout) -> Result<Client, Failure> {
     let config = ClientConfig {
@@ -41,17 +44,37 @@ pub(crate) fn client(layout: &Layout) -> Result<Client, Failure> {
     Ok(Client::new(config)?)
 }
 
-/// Waits until there is a leader and every node and agent is there; gives the nodes.
-pub(crate) async fn until_ready(client: &Client, layout: &Layout) -> Result<Value, Failure> {
-    let nodes = until(async || {
+/// Waits until there is a leader and every node is there, and returns a token for the agents.
+pub(crate) async fn agent_token(client: &Client, layout: &Layout) -> Result<String, Failure> {
+    until_nodes(client, layout).await?;
+    make_default(client).await?;
+    // An agent uses it again when its instance is deregistered.
+    let input = json!({"role": "agent", "uses": TOKEN_USES, "ttlSeconds": TOKEN_TTL_S});
+    // It is refused until the nodes have agreed on their version.
+    let made = until(async || {
+        Ok(client
+            .call_quorate("CreateJoinToken", input.clone())
+            .await
+            .ok())
+    })
+    .await?;
+    Ok(text(&made, "/token"))
+}
+
+async fn until_nodes(client: &Client, layout: &Layout) -> Result<Value, Failure> {
+    until(async || {
         Ok(client
             .call_quorate("ListNodes", json!({}))
             .await
             .ok()
             .filter(|nodes| all_there(nodes, layout)))
     })
-    .await?;
-    make_default(client).await?;
+    .await
+}
+
+/// Waits until every node and agent is there, and returns the nodes.
+pub(crate) async fn until_ready(client: &Client, layout: &Layout) -> Result<Value, Failure> {
+    let nodes = until_nodes(client, layout).await?;
     until(async || {
         let instances = instance::describe_all(client, CLUSTER).await?;
         let connected = list(&instances, "/containerInstances")

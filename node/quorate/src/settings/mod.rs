@@ -136,9 +136,7 @@ pub(crate) fn load<C: DeserializeOwned>(
     given: Given,
     check: impl FnOnce(&C) -> Result<(), Objection>,
 ) -> Result<(C, LogSettings), SettingsError> {
-    let file = given
-        .file
-        .or_else(|| role.config_variable(&given.variables));
+    let file = role.file(&given);
     let mut layers = Vec::new();
     if let Some(path) = &file {
         layers.push(role.file_layer(path)?);
@@ -169,6 +167,26 @@ pub(crate) fn load<C: DeserializeOwned>(
 }
 
 impl Role {
+    /// The settings file, by flag or variable.
+    pub(crate) fn file(&self, given: &Given) -> Option<PathBuf> {
+        given
+            .file
+            .clone()
+            .or_else(|| self.config_variable(&given.variables))
+    }
+
+    /// What variables and flags set, as a file would say it.
+    pub(crate) fn as_toml(&self, given: &Given) -> toml::Table {
+        let layers = [
+            self.variables_layer(&given.variables),
+            self.layer(FLAGS.to_owned(), given.flags.clone()),
+        ];
+        let values = layers.into_iter().flat_map(|layer| layer.dict);
+        values
+            .filter_map(|(key, value)| Some((key, toml::Value::try_from(value).ok()?)))
+            .collect()
+    }
+
     fn config_variable(&self, variables: &[(String, String)]) -> Option<PathBuf> {
         let name = format!("{}CONFIG", self.prefix);
         variables

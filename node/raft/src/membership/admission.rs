@@ -263,6 +263,22 @@ pub(crate) fn farewell(state: &State, members: &[Member], node: NodeId) -> Optio
     is_gone.then(|| NodeRejection::Removed(node).to_string())
 }
 
+/// What a node of a replaced cluster is told, and says when it stops.
+pub(crate) const SUPERSEDED: &str = "this node's cluster was replaced by a recovery or a restore, and must not run beside the new one. Set this data directory \
+     aside, and let the machine join the new cluster with a token: quorate token create --role node";
+
+/// The answer to a node of a cluster that this one has replaced.
+pub(crate) fn superseded(shared: &Shared, cluster_id: &str) -> Option<peer::AdmitReply> {
+    let is_superseded =
+        quorate_core::superseded::clusters(&shared.view.state()).any(|id| id == cluster_id);
+    is_superseded.then(|| peer::AdmitReply {
+        node: shared.address.node,
+        removed: true,
+        why: SUPERSEDED.to_owned(),
+        ..peer::AdmitReply::default()
+    })
+}
+
 /// Why nobody may be `asker` at the address it names: the node runs at another one, on the disk of which this is a copy.
 pub(crate) async fn twin(shared: &Shared, asker: &Asker, peer_address: &str) -> Option<String> {
     let node = asker.node;

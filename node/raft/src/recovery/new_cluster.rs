@@ -73,6 +73,8 @@ pub enum NewClusterError {
 pub struct Beginning<'a> {
     /// What it knows.
     pub state: &'a State,
+    /// The id of the old one, whose nodes are told to stop if they return.
+    pub replaces: &'a str,
     /// The last term that is known of the old one.
     pub term: u64,
     /// Its only node.
@@ -154,9 +156,12 @@ pub fn force_new_cluster(
 fn parting(beginning: &Beginning<'_>, last: LogId) -> Entry {
     let (state, me) = (beginning.state, beginning.node.node);
     let others = state.present_nodes().filter(|other| other.node != me);
-    let items = others.map(|other| Item {
+    let removals =
+        others.map(|other| Command::ChangeNode(Box::new(NodeChange::Remove { node: other.node })));
+    let commands = removals.chain(quorate_core::superseded::record(state, beginning.replaces));
+    let items = commands.map(|command| Item {
         request: RequestId::from_u128(entropy::number()),
-        command: Command::ChangeNode(Box::new(NodeChange::Remove { node: other.node })),
+        command,
         by: None,
     });
     let entry = quorate_core::Entry {

@@ -110,6 +110,7 @@ impl OfflineStore {
     pub fn force_new_cluster(&self, directory: &Path) -> Result<String, NewClusterError> {
         let beginning = Beginning {
             state: &self.holds.state,
+            replaces: &self.cluster_id,
             term: self.holds.voted.max(self.holds.term),
             node: self.node.clone(),
             store: self.store,

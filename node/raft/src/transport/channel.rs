@@ -1,11 +1,17 @@
-//! Connections between nodes, all built in one function: the place where mutual TLS will come in.
+//! Connections between nodes. The server decides what they run over, and adds TLS there.
 
 use std::collections::BTreeMap;
 use std::future::ready;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::TryFutureExt as _;
+use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::transport::Endpoint;
@@ -26,7 +32,7 @@ const STREAM_WINDOW: u32 = 16 << 20;
 /// `grpc-timeout` has passed.
 pub type Wire = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Status>;
 
-/// How to reach a peer address. Real nodes use [`Connect::tcp`]; a simulation brings its own network.
+/// How to reach a peer address. Real nodes use [`Connect::over`]; a simulation brings its own network.
 #[derive(Clone)]
 pub struct Connect(Arc<dyn Fn(&str) -> Wire + Send + Sync>);
 
@@ -40,7 +46,27 @@ impl Connect {
     /// By TCP; connects when first used, and again after a loss.
     #[must_use]
     pub fn tcp() -> Self {
-        Self::new(tcp)
+        Self::over(connect_tcp)
+    }
+
+    /// Over the streams that `dial` opens to an address. It must time out by itself.
+    pub fn over<S, F>(dial: impl Fn(String) -> F + Clone + Send + Sync + 'static) -> Self
+    where
+        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        F: Future<Output = io::Result<S>> + Send + 'static,
+    {
+        Self::new(move |address| {
+            let (dial, target) = (dial.clone(), address.to_owned());
+            let connector = service_fn(move |_| dial(target.clone()).map_ok(TokioIo::new));
+            match endpoint(address) {
+                Ok(endpoint) => BoxCloneSyncService::new(
+                    endpoint
+                        .connect_with_connector_lazy(connector)
+                        .map_err(|error| Status::from_error(error.into())),
+                ),
+                Err(error) => unusable(format!("{address:?} is no address: {error}")),
+            }
+        })
     }
 
     /// The way to one address.
@@ -55,20 +81,23 @@ impl Connect {
     }
 }
 
-fn tcp(peer_address: &str) -> Wire {
-    let channel = match Endpoint::from_shared(format!("http://{peer_address}")) {
-        Ok(endpoint) => endpoint
-            .connect_timeout(CONNECT_PATIENCE)
-            .tcp_nodelay(true)
-            .http2_keep_alive_interval(PROBE_EVERY)
-            .keep_alive_timeout(PROBE_EVERY)
-            .keep_alive_while_idle(true)
-            .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(2 * STREAM_WINDOW)
-            .connect_lazy(),
-        Err(error) => return unusable(format!("{peer_address:?} is no address: {error}")),
-    };
-    BoxCloneSyncService::new(channel.map_err(|error| Status::from_error(error.into())))
+/// A connection without TLS.
+///
+/// # Errors
+/// If the address does not accept it within a second.
+pub async fn connect_tcp(address: String) -> io::Result<TcpStream> {
+    let stream = timeout(CONNECT_PATIENCE, TcpStream::connect(address)).await??;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+fn endpoint(peer_address: &str) -> Result<Endpoint, tonic::transport::Error> {
+    Ok(Endpoint::from_shared(format!("http://{peer_address}"))?
+        .http2_keep_alive_interval(PROBE_EVERY)
+        .keep_alive_timeout(PROBE_EVERY)
+        .keep_alive_while_idle(true)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(2 * STREAM_WINDOW))
 }
 
 /// A wire on which every call fails with the reason: a wrong address is found out where it is used, as a dead one is.

@@ -20,7 +20,7 @@ pub(crate) use arn_scope::difference;
 pub use arn_scope::{arn_scope_mismatch, put_arn_scope};
 pub(crate) use calls::Calls;
 pub(crate) use channel::{Channels, Lane};
-pub use channel::{Connect, Wire};
+pub use channel::{Connect, Wire, connect_tcp};
 pub(crate) use commit_notice::Awaited;
 pub(crate) use greeting::Greeting;
 pub use greeting::{Handshake, WireVersions};
@@ -73,7 +73,10 @@ type RpcError = openraft::errors::RPCError<Types>;
 fn rpc_error(status: &Status) -> RpcError {
     let text = format!("{:?}: {}", status.code(), status.message());
     match status.code() {
-        Code::Unavailable | Code::FailedPrecondition | Code::Unimplemented => {
+        Code::Unavailable
+        | Code::FailedPrecondition
+        | Code::Unimplemented
+        | Code::Unauthenticated => {
             RpcError::Unreachable(openraft::errors::Unreachable::from_string(text))
         }
         _ => RpcError::Network(openraft::errors::NetworkError::from_string(text)),

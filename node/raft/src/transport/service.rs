@@ -295,6 +295,9 @@ impl RaftRpc for RaftService {
         request: Request<peer::AdmitRequest>,
     ) -> Result<Response<peer::AdmitReply>, Status> {
         let request = request.into_inner();
+        if let Some(reply) = admission::superseded(&self.shared, &request.cluster_id) {
+            return Ok(Response::new(reply));
+        }
         self.shared
             .address
             .check(&request.cluster_id, self.shared.address.node)?;

@@ -4,7 +4,7 @@ use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_api::keychain::Keychain;
+use quorate_api::keychain::{Keychain, decrypted};
 use quorate_core::State;
 use quorate_core::ids::{NodeId, StoreId};
 use quorate_core::snapshot::Digest;
@@ -131,7 +131,7 @@ pub fn restore(backup: &Path, target: &Target) -> Result<Restored, RestoreError>
             found: found.join(", "),
         });
     }
-    let (about, state, digest) = read(backup)?;
+    let (about, state, digest) = read(backup, &target.key_file)?;
     let node = node(&about, target)?;
     // The state knows its nodes with their disks, and refuses another under the same id. The old disk is no part of this cluster: its id is free.
     let known = state.node(node.node).and_then(|record| record.store);
@@ -140,6 +140,7 @@ pub fn restore(backup: &Path, target: &Target) -> Result<Restored, RestoreError>
     let made = directory::unfinished(data_dir).map_err(unusable)?;
     let beginning = Beginning {
         state: &state,
+        replaces: &about.cluster_id,
         term: about.term,
         node: node.clone(),
         store,
@@ -158,13 +159,18 @@ pub fn restore(backup: &Path, target: &Target) -> Result<Restored, RestoreError>
     })
 }
 
-fn read(path: &Path) -> Result<(About, State, Digest), RestoreError> {
+fn read(path: &Path, key_file: &Path) -> Result<(About, State, Digest), RestoreError> {
     let file = Fs.open(path, Open::Read);
     let file = file.map_err(|source| RestoreError::Open {
         path: path.to_owned(),
         source,
     })?;
     let file = BufReader::with_capacity(READ_BYTES, Sequential::new(file));
+    let keychain = || Keychain::load(key_file).map_err(|error| error.to_string());
+    let file = decrypted(file, keychain).map_err(|source| RestoreError::Open {
+        path: path.to_owned(),
+        source,
+    })?;
     read_backup(file).map_err(|source| RestoreError::Backup {
         path: path.to_owned(),
         source,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use prost::Message as _;
+use quorate_api::TaskRoles;
 use quorate_core::documents::definition::features::ContainerFeatures;
 use quorate_core::documents::{ContainerSpec, HealthCheck, Overrides};
 use quorate_core::ids::TaskId;
@@ -151,7 +152,7 @@ fn assignment(state: &State, arn_scope: &ArnScope, task: &Task) -> wire::Assignm
         incarnation: task.incarnation,
         known_status: task.last.as_str().to_owned(),
         repeats_previous: false,
-        options_json: features.task_json.clone(),
+        options_json: task_options(&features.task_json, TaskRoles::has_task_role(state, task)),
         existing_volumes: existing.map(|(name, _)| name.clone()).collect(),
         service_name: task
             .service
@@ -160,6 +161,15 @@ fn assignment(state: &State, arn_scope: &ArnScope, task: &Task) -> wire::Assignm
             .unwrap_or_default(),
         launch_type: task.launch_type.clone(),
     }
+}
+
+fn task_options(of_definition: &str, has_task_role: bool) -> String {
+    if !has_task_role {
+        return of_definition.to_owned();
+    }
+    let mut options: Map<String, Value> = serde_json::from_str(of_definition).unwrap_or_default();
+    options.insert("hasTaskRole".into(), true.into());
+    Value::Object(options).to_string()
 }
 
 /// The container's options, with the environment files of its override if there are any.

@@ -24,6 +24,8 @@ const FAREWELL_PATIENCE: Duration = Duration::from_secs(30);
 /// A stream that was opened.
 pub(super) struct Conversation {
     dispatcher: Arc<Dispatcher>,
+    /// The fingerprint of the agent's certified key; `None` without TLS.
+    key: Option<String>,
     hear: Streaming<FromAgent>,
     say: Say,
     seat: OwnedSemaphorePermit,
@@ -32,12 +34,14 @@ pub(super) struct Conversation {
 impl Conversation {
     pub(super) fn new(
         dispatcher: Arc<Dispatcher>,
+        key: Option<String>,
         hear: Streaming<FromAgent>,
         say: Say,
         seat: OwnedSemaphorePermit,
     ) -> Self {
         Self {
             dispatcher,
+            key,
             hear,
             say,
             seat,
@@ -49,7 +53,7 @@ impl Conversation {
         let begun = tokio::select! {
             () = self.dispatcher.stop.cancelled() => return,
             () = self.say.closed() => return,
-            begun = begin(&self.dispatcher, &mut self.hear) => begun,
+            begun = begin(&self.dispatcher, self.key.as_deref(), &mut self.hear) => begun,
         };
         let enrolled = match begun {
             Ok(enrolled) => enrolled,
@@ -76,6 +80,7 @@ impl Conversation {
             hear,
             say,
             seat,
+            ..
         } = self;
         drop((hear, say, seat));
         if is_gone(&ending) {
@@ -86,6 +91,7 @@ impl Conversation {
 
 async fn begin(
     dispatcher: &Dispatcher,
+    key: Option<&str>,
     hear: &mut Streaming<FromAgent>,
 ) -> Result<Enrolled, Refused> {
     let first = timeout(FIRST_WORD_PATIENCE, hear.message()).await;
@@ -98,7 +104,7 @@ async fn begin(
             return Err(refused(Code::Retry, "the stream did not begin in time"));
         }
     };
-    enrol(dispatcher, register).await
+    enrol(dispatcher, register, key).await
 }
 
 /// What is said before the stream is closed, if anything.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_api::security::has_key;
 use quorate_core::command::NewInstance;
 use quorate_core::documents::{Capacity, Document};
 use quorate_core::ids::{ClusterName, InstanceId, SessionId};
@@ -13,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::submit::{Settled, item, submit};
 use super::words::refused;
-use super::{Dispatcher, registration};
+use super::{Dispatcher, identity, registration};
 use crate::entropy;
 
 /// How long a registration may take. Agents wait five seconds for a welcome; an election fits in, and the answer has to come before they leave.
@@ -27,17 +28,22 @@ pub(super) struct Enrolled {
     pub(super) cluster: ClusterName,
     pub(super) incarnation: u64,
     pub(super) accepts_pieces: bool,
+    /// Only an agent with a certificate gets secrets and credentials.
+    pub(super) is_certified: bool,
 }
 
 /// Registers an agent. On return this node's state has the registration.
 pub(super) async fn enrol(
     dispatcher: &Dispatcher,
     register: Register,
+    key: Option<&str>,
 ) -> Result<Enrolled, Refused> {
+    identity::check_not_superseded(dispatcher, &register.superseded)?;
     let accepts_pieces = register.accepts_pieces;
     let fresh = entropy::mint().instance();
-    let new = registration::parse(register, fresh, dispatcher.node, &dispatcher.arn_scope)
+    let mut new = registration::parse(register, fresh, dispatcher.node, &dispatcher.arn_scope)
         .map_err(|invalid| refused(Code::Invalid, invalid.to_string()))?;
+    identity::bind(&mut new, key, &dispatcher.consensus.state())?;
     let deadline = Instant::now() + ENROL_PATIENCE;
     let mut settled = register_once(dispatcher, &new, deadline).await?;
     if is_missing_default(&settled) {
@@ -50,7 +56,19 @@ pub(super) async fn enrol(
         Err(rejection) => return Err(refusal(&rejection)),
     };
     catch_up(dispatcher, settled.index, deadline).await?;
+    // This node may have been behind when it checked first.
+    let is_own = match key {
+        Some(_) => id == new.id,
+        None => !has_key(&dispatcher.consensus.state(), id),
+    };
+    if !is_own {
+        return Err(refused(
+            Code::Invalid,
+            format!("the instance {id} belongs to another agent"),
+        ));
+    }
     Ok(Enrolled {
+        is_certified: key.is_some(),
         instance: id,
         session: new.session,
         cluster: new.cluster,

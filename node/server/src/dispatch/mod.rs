@@ -7,6 +7,7 @@ mod assignment;
 mod conversation;
 mod delta;
 mod enrol;
+mod identity;
 mod redaction;
 mod registration;
 mod report;
@@ -35,6 +36,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::{Request, Response, Status, Streaming};
+
+use crate::security::Connection;
 
 /// Streams open at once: as many instances as a node is made for, in case it is the last one standing.
 const STREAMS_MAX: usize = 20_000;
@@ -121,6 +124,7 @@ impl AgentGateway for Dispatch {
         let (say, outbox) = mpsc::channel(OUTBOX_WORDS);
         let conversation = Conversation::new(
             Arc::clone(&self.dispatcher),
+            Connection::key(&request).map(|key| key.fingerprint()),
             request.into_inner(),
             say,
             seat,

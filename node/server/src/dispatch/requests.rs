@@ -1,13 +1,12 @@
-//! Answers to what an agent asks on behalf of one of its tasks: secrets, the deployment's image digest, tags and task protection.
+//! Answers to what an agent asks on behalf of one of its tasks: secrets, credentials, the deployment's image digest, tags and task protection.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::ecs::protect_task;
-use quorate_api::resolve_secret;
+use quorate_api::{TaskRoles, resolve_secret};
 use quorate_core::documents::Tags;
-use quorate_core::ids::InstanceId;
 use quorate_core::state::Task;
 use quorate_core::{Command, State};
 use quorate_proto::agent::request::Kind;
@@ -16,6 +15,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::Dispatcher;
+use super::enrol::Enrolled;
 use super::submit::{item, submit};
 use crate::clock;
 
@@ -31,14 +31,14 @@ enum Failure {
     Permanent(String),
 }
 
-/// Answers one request of the agent of `instance`. An agent can ask only about the live tasks of its own instance.
+/// Answers one request of an agent. An agent can ask only about the live tasks of its own instance.
 pub(super) async fn respond(
     dispatcher: Arc<Dispatcher>,
-    instance: InstanceId,
+    agent: Enrolled,
     request: Request,
 ) -> Response {
     let id = request.id;
-    let (values, error, retry) = match values(&dispatcher, instance, request).await {
+    let (values, error, retry) = match values(&dispatcher, &agent, request).await {
         Ok(values) => (values, String::new(), false),
         Err(Failure::Transient(error)) => (BTreeMap::new(), error, true),
         Err(Failure::Permanent(error)) => (BTreeMap::new(), error, false),
@@ -53,18 +53,31 @@ pub(super) async fn respond(
 
 async fn values(
     dispatcher: &Dispatcher,
-    instance: InstanceId,
+    agent: &Enrolled,
     request: Request,
 ) -> Result<BTreeMap<String, String>, Failure> {
     let state = dispatcher.consensus.state();
     let task = request.task_id.parse().ok().and_then(|id| state.task(&id));
-    let task = task.filter(|task| task.instance == instance && task.holds_resources());
+    let task = task.filter(|task| task.instance == agent.instance && task.holds_resources());
     // This node may not have applied the task's assignment yet.
     let task = task.ok_or_else(|| {
         Failure::Transient("the task does not run on this container instance".into())
     })?;
     let (name, value) = match request.kind {
+        Some(Kind::Secrets(_) | Kind::Credentials(_)) if !agent.is_certified => {
+            return Err(Failure::Permanent("an agent without a token gets no secrets and no credentials; run `quorate join` on its machine".into()));
+        }
         Some(Kind::Secrets(container)) => return secrets(dispatcher, &state, task, &container),
+        Some(Kind::Credentials(_)) => {
+            let credentials =
+                task_roles(dispatcher, &state).credentials(&dispatcher.keychain, task);
+            (
+                "json",
+                credentials
+                    .map_err(|error| Failure::Permanent(error.message().to_owned()))?
+                    .to_string(),
+            )
+        }
         Some(Kind::PinImage(pin)) => ("digest", pin_image(dispatcher, task, pin).await?),
         Some(Kind::Tags(_)) => ("json", tags(&state, task).to_string()),
         Some(Kind::Protection(wanted)) => (
@@ -80,6 +93,14 @@ async fn values(
         }
     };
     Ok(BTreeMap::from([(name.to_owned(), value)]))
+}
+
+fn task_roles<'a>(dispatcher: &'a Dispatcher, state: &'a State) -> TaskRoles<'a> {
+    TaskRoles {
+        state,
+        arn_scope: &dispatcher.arn_scope,
+        now: dispatcher.consensus.clock().wall(),
+    }
 }
 
 /// The values of the secrets that the container's definition names, by reference.
@@ -99,6 +120,8 @@ fn secrets(
     });
     let features =
         features.ok_or_else(|| Failure::Permanent("the task has no such container".into()))?;
+    let allowed = task_roles(dispatcher, state).check_secrets(task, &features.secrets);
+    allowed.map_err(|error| Failure::Permanent(error.to_string()))?;
     let resolve = |reference: &String| match resolve_secret(
         state,
         &dispatcher.arn_scope,

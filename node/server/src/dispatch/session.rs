@@ -149,6 +149,8 @@ impl Session {
             heartbeat_ms: as_ms(HEARTBEAT),
             silence_ms: as_ms(SILENCE),
             nodes: Some(self.nodes.clone()),
+            raft_cluster_id: self.dispatcher.consensus.cluster_id().to_owned(),
+            superseded: super::identity::proofs(&self.dispatcher),
         };
         tracing::info!(instance = %me.instance, cluster = %me.cluster, incarnation = me.incarnation, "agent registered");
         self.say(welcome).await
@@ -264,7 +266,7 @@ impl Session {
             };
             return self.say(busy).await;
         }
-        let response = requests::respond(Arc::clone(&self.dispatcher), self.me.instance, request);
+        let response = requests::respond(Arc::clone(&self.dispatcher), self.me.clone(), request);
         self.responses.push(response.boxed());
         Ok(())
     }

@@ -4,13 +4,15 @@
 //! and after that nothing is acknowledged before it is applied here. A request that is refused without a proposal is confirmed by a barrier too,
 //! so that a deposed leader does not refuse what its successor would allow.
 
+mod authorize;
 pub(crate) mod nodes;
 mod upgrade;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use quorate_api::access::{self, RightsCache};
 use quorate_api::keychain::Keychain;
 use quorate_api::{Caller, Context, Handler, Intent, Operation, Outcome, ReadFn, admin, ecs};
 use quorate_aws::exception::{Exception, Kind};
@@ -20,10 +22,12 @@ use quorate_core::ids::RequestId;
 use quorate_core::table::TransactionError;
 use quorate_core::{ArnScope, Command, Item, Policy, Rejection, Reply, State};
 use quorate_raft::Consensus;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, MutexGuard, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
+use crate::entropy;
 use crate::planner::{PlanError, Planner};
+use crate::security::Security;
 
 /// How often a change is built on the newest state before its caller is told that the state moves too fast. Several who change one service all the
 /// time each lose to the others now and then, and on a busy machine more often.
@@ -101,6 +105,10 @@ pub struct Executor {
     turns: Arc<Semaphore>,
     /// The last term in which this node led and was sure to hold all that was acknowledged before.
     caught_up_term: Arc<AtomicU64>,
+    rights: Arc<RightsCache>,
+    security: Arc<OnceLock<Arc<Security>>>,
+    /// Held by a write that could remove the last administrator. True if the outcome of the previous one is unknown.
+    rights_change: Arc<Mutex<bool>>,
 }
 
 impl Executor {
@@ -121,7 +129,18 @@ impl Executor {
             policy,
             turns: Arc::new(Semaphore::new(EXPENSIVE_READS_MAX)),
             caught_up_term: Arc::default(),
+            rights: Arc::default(),
+            security: Arc::default(),
+            rights_change: Arc::default(),
         }
+    }
+
+    pub(crate) fn attach(&self, security: Arc<Security>) {
+        self.security.get_or_init(|| security);
+    }
+
+    pub(crate) fn security(&self) -> Option<&Arc<Security>> {
+        self.security.get()
     }
 
     /// Where and whose this control plane is.
@@ -140,33 +159,26 @@ impl Executor {
         operation: &'static Operation,
         request: &Request,
     ) -> Result<Response, Exception> {
+        let (state, input) = (self.consensus.state(), operation.input(&request.body)?);
+        self.authorize_read(&state, operation, request, &input)?;
         match operation.handler {
             Handler::Read(read) if request.at.is_none() => {
-                let input = operation.input(&request.body)?;
-                let state = self.consensus.state();
                 let body = read(&self.context(&state, operation, request), input)?;
                 Ok(Response::of(&state, body))
             }
             // A state of the past has to be made again.
             Handler::Read(read) | Handler::ExpensiveRead(read) => {
-                self.expensive_read(operation, read, request).await
+                self.expensive_read(operation, read, request, input).await
             }
             Handler::Local(read) => {
-                let state = self.consensus.state();
-                read(
-                    &self.context(&state, operation, request),
-                    operation.input(&request.body)?,
-                )
-                .map(Response::without_state)
+                read(&self.context(&state, operation, request), input).map(Response::without_state)
             }
-            Handler::Nodes => {
-                let nodes = nodes::list(&self.consensus, request.deadline).await;
-                Ok(Response::without_state(nodes))
-            }
-            Handler::Upgrade => {
-                let upgrade = upgrade::describe(&self.consensus, request.deadline).await;
-                Ok(Response::without_state(upgrade))
-            }
+            Handler::Nodes => Ok(Response::without_state(
+                nodes::list(self, request.deadline).await,
+            )),
+            Handler::Upgrade => Ok(Response::without_state(
+                upgrade::describe(self, request.deadline).await,
+            )),
             Handler::Write(..) | Handler::Membership(..) => {
                 unreachable!("the gateway takes writes to change()")
             }
@@ -179,6 +191,7 @@ impl Executor {
         operation: &'static Operation,
         read: ReadFn,
         request: &Request,
+        input: Input,
     ) -> Result<Response, Exception> {
         let waited = timeout_at(request.deadline, Arc::clone(&self.turns).acquire_owned()).await;
         let Ok(Ok(turn)) = waited else {
@@ -190,7 +203,6 @@ impl Executor {
         let (this, request) = (self.clone(), request.clone());
         let result = self.consensus.spawn_blocking(move || {
             let _turn = turn;
-            let input = operation.input(&request.body)?;
             let state = state_at(&this.consensus, request.at)?;
             let body = read(&this.context(&state, operation, &request), input)?;
             Ok(Response::of(&state, body))
@@ -210,14 +222,19 @@ impl Executor {
             unreachable!("the gateway takes reads to answer()")
         };
         let term = self.catch_up(request.deadline).await?;
+        let mut exclusive = self
+            .exclude_other_rights_changes(operation, request)
+            .await?;
         let mut tries = 0;
         let done = loop {
             tries += 1;
             let wanted = match operation.handler {
-                Handler::Write(ask, _) => self.intent(operation, request, ask),
+                Handler::Write(ask, _) => self.intent(operation, request, tries, ask),
                 Handler::Membership(ask, _) => {
                     let members = self.consensus.roll_call().await;
-                    self.intent(operation, request, |cx, input| ask(cx, &members, input))
+                    self.intent(operation, request, tries, |cx, input| {
+                        ask(cx, &members, input)
+                    })
                 }
                 _ => unreachable!("the gateway takes reads to answer()"),
             };
@@ -230,7 +247,14 @@ impl Executor {
                         .map(|()| Err(refusal));
                 }
             };
-            match self.execute(intent, request).await {
+            exclusive
+                .iter_mut()
+                .for_each(|is_unknown| **is_unknown = true);
+            let executed = self.execute(intent, request).await;
+            exclusive.iter_mut().for_each(|is_unknown| {
+                **is_unknown = !matches!(executed, Ok(_) | Err(PlanError::Rejected(_)));
+            });
+            match executed {
                 // What it was built on has moved: it is built anew.
                 Err(PlanError::Rejected(
                     Rejection::ServiceMoved(_)
@@ -252,6 +276,35 @@ impl Executor {
         }
     }
 
+    /// Two writes that each leave an administrator could together leave none, so they are decided one after the other.
+    async fn exclude_other_rights_changes(
+        &self,
+        operation: &Operation,
+        request: &Request,
+    ) -> Result<Option<MutexGuard<'_, bool>>, Unsettled> {
+        if !access::may_remove_administrator(
+            &self.context(&self.consensus.state(), operation, request),
+            operation,
+        ) {
+            return Ok(None);
+        }
+        let mut is_unknown = self.rights_change.lock().await;
+        if *is_unknown {
+            // Once an empty change is applied, so is every earlier one.
+            let item = Item {
+                request: entropy::mint().request(),
+                command: Command::Transact(Box::default()),
+                by: None,
+            };
+            self.planner
+                .change(item, request.deadline)
+                .await
+                .map_err(|_| Unsettled::NotLeader)?;
+            *is_unknown = false;
+        }
+        Ok(Some(is_unknown))
+    }
+
     fn context<'a>(
         &'a self,
         state: &'a State,
@@ -266,6 +319,7 @@ impl Executor {
             model: operation.model(),
             operation: operation.name,
             request: request.id,
+            rights: &self.rights,
             history: self.consensus.history(),
             now: match request.at {
                 Some(_) => state.now(),
@@ -304,6 +358,7 @@ impl Executor {
         &self,
         operation: &Operation,
         request: &Request,
+        tries: usize,
         ask: impl FnOnce(&Context<'_>, Input) -> Result<Intent, Exception>,
     ) -> Result<Intent, Exception> {
         let state = self.consensus.state();
@@ -318,7 +373,12 @@ impl Executor {
             };
             return Ok(Intent::Already(Outcome { reply, failures }));
         }
-        ask(&cx, input)
+        self.authorize(&cx, operation, &input, tries == 1)?;
+        let intent = ask(&cx, input)?;
+        if access::may_remove_administrator(&cx, operation) {
+            access::check_administrator_remains(&cx, &intent)?;
+        }
+        Ok(intent)
     }
 
     async fn execute(

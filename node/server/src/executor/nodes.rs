@@ -12,7 +12,10 @@ use quorate_proto::peer::relay_client::RelayClient;
 use quorate_proto::peer::{StatusReply, StatusRequest};
 use quorate_raft::{Consensus, Member};
 use serde::Serialize;
+use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
+
+use super::Executor;
 
 /// A node that takes longer to say how it is counts as unreachable: people are waiting.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -54,11 +57,15 @@ struct SaidJson {
     version: String,
     /// What makes it a bad leader.
     ailments: Vec<String>,
+    /// The revision of the security settings on its disk.
+    security_revision: u64,
+    requires_node_tls: bool,
+    plain_http_callers: Vec<Value>,
 }
 
 /// ListNodes: all members by id.
-pub(crate) async fn list(consensus: &Consensus, deadline: Instant) -> Bytes {
-    let nodes = ask_all(consensus, deadline).await;
+pub(crate) async fn list(executor: &Executor, deadline: Instant) -> Bytes {
+    let (consensus, nodes) = (&executor.consensus, ask_all(executor, deadline).await);
     // All were asked at one moment.
     let vitals: Vec<NodeHealth> = nodes.iter().filter_map(|(_, said)| vitals(said)).collect();
     let voters = consensus.status().voters;
@@ -82,14 +89,15 @@ pub(crate) async fn list(consensus: &Consensus, deadline: Instant) -> Bytes {
 
 /// All members by id, with what each says of itself.
 pub(crate) async fn ask_all(
-    consensus: &Consensus,
+    executor: &Executor,
     deadline: Instant,
 ) -> Vec<(Member, Option<StatusReply>)> {
     let deadline = deadline.min(Instant::now() + PATIENCE);
+    let consensus = &executor.consensus;
     let status = consensus.status();
     let asked = status.members.into_iter().map(async |member| {
         let said = if member.node == status.node {
-            Some(here(consensus).await)
+            Some(here(executor).await)
         } else {
             ask(consensus, &member, deadline).await
         };
@@ -101,7 +109,8 @@ pub(crate) async fn ask_all(
 }
 
 /// What this node says of itself.
-pub(crate) async fn here(consensus: &Consensus) -> StatusReply {
+pub(crate) async fn here(executor: &Executor) -> StatusReply {
+    let (consensus, security) = (&executor.consensus, executor.security());
     let (status, state) = (consensus.status(), consensus.state());
     let applied_index = state.applied_index();
     let disk = consensus.clone();
@@ -118,6 +127,12 @@ pub(crate) async fn here(consensus: &Consensus) -> StatusReply {
     let (has_slow_disk, wall) = consensus.fitness();
     let (version, knows) = consensus.program();
     StatusReply {
+        security_revision: security.map_or(0, |security| security.saved_revision()),
+        requires_node_tls: security
+            .is_some_and(|security| security.current().stored.requires_node_tls()),
+        plain_callers: security
+            .map(|security| security.plain_callers())
+            .unwrap_or_default(),
         has_slow_disk,
         wall_ms: wall.0,
         cluster_id: consensus.cluster_id().to_owned(),
@@ -172,6 +187,9 @@ fn node(member: Member, votes: bool, said: Option<StatusReply>, ailments: Vec<St
             digest: reply.digest,
             version: reply.version,
             ailments,
+            security_revision: reply.security_revision,
+            requires_node_tls: reply.requires_node_tls,
+            plain_http_callers: reply.plain_callers.iter().map(|one| json!({"principal": one.principal, "source": one.source, "lastCallAt": one.at_ms as f64 / 1000.0})).collect(),
         }),
     }
 }

@@ -6,7 +6,6 @@ use quorate_api::json_body;
 use quorate_core::StateVersion;
 use quorate_core::ids::NodeId;
 use quorate_core::upgrade::{Runs, plan};
-use quorate_raft::Consensus;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -40,9 +39,10 @@ struct NodeJson {
 }
 
 /// DescribeUpgrade.
-pub(crate) async fn describe(consensus: &Consensus, deadline: Instant) -> Bytes {
+pub(crate) async fn describe(executor: &super::Executor, deadline: Instant) -> Bytes {
+    let consensus = &executor.consensus;
     let state = consensus.state();
-    let asked = nodes::ask_all(consensus, deadline).await.into_iter();
+    let asked = nodes::ask_all(executor, deadline).await.into_iter();
     let members: Vec<Runs> = asked
         .map(|(member, said)| {
             let record = state.node(member.node);

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-pub use quorate_aws::sigv4::{KnownKey, Principal};
+pub use quorate_aws::sigv4::{CallContext, KnownKey, Principal};
 use tokio::time::Instant;
 
 use crate::executor::Response;

@@ -42,6 +42,11 @@ pub(super) async fn pass_on(gateway: &Gateway, message: Request<JoinRequest>) ->
         (200, Ok(welcome)) => JoinReply {
             members: welcome.members.into_iter().map(member).collect(),
             key: welcome.key.into(),
+            security: gateway
+                .executor
+                .security()
+                .map(|security| security.current().stored.encode())
+                .unwrap_or_default(),
             ..JoinReply::default()
         },
         (400..500, _) => refused(said("message")),
@@ -88,6 +93,7 @@ fn call(gateway: &Gateway, come: &JoinRequest) -> Call {
             account: account.clone(),
             access_key_id: String::new(),
             user_id: String::new(),
+            context: quorate_aws::sigv4::CallContext::internal(),
         },
         at: None,
         deadline: Instant::now() + PATIENCE,

@@ -9,6 +9,7 @@ mod call;
 mod events;
 mod forward;
 mod join;
+mod machines;
 mod relay;
 mod route;
 #[cfg(test)]
@@ -21,7 +22,8 @@ use quorate_api::keychain::Keychain;
 use quorate_api::sts::Session;
 use quorate_api::{Caller, Kind, Operation};
 use quorate_aws::exception::{self, Exception};
-use quorate_core::state::KeyStatus;
+use quorate_aws::sigv4::{SessionScope, TASK_PREFIX};
+use quorate_core::state::{KeyStatus, Task};
 use quorate_core::{ArnScope, Policy, StateVersion, version};
 use quorate_proto::peer::relay_server::RelayServer;
 use quorate_raft::{Consensus, Handshake, Leaderless};
@@ -35,9 +37,10 @@ use self::relay::RelayService;
 use self::route::{Route, TRY_PAUSE, Tried, other_leader};
 use crate::executor::{Executor, Request};
 use crate::planner::Planner;
+use crate::security::Security;
 
 pub use self::backup::Saving;
-pub use self::call::{Answer, Call, KnownKey, Principal, Service};
+pub use self::call::{Answer, Call, CallContext, KnownKey, Principal, Service};
 pub use self::events::{From, Seen, WatchAsk};
 
 /// Writes that this node answers at once: half of the calls that the listener lets in, so that there is always room for reads, which do not wait for a disk.
@@ -84,6 +87,11 @@ impl Gateway {
         }
     }
 
+    /// Gives the gateway the node's certificates and audit log. The simulation runs without them.
+    pub(crate) fn attach(&self, security: Arc<Security>) {
+        self.executor.attach(security);
+    }
+
     /// The way in for calls that other nodes pass on.
     #[must_use]
     pub fn relay_service(&self) -> InterceptedService<RelayServer<RelayService>, Handshake> {
@@ -103,12 +111,22 @@ impl Gateway {
     fn session(&self, id: &str, token: &str) -> Option<KnownKey> {
         let keychain = self.executor.keychain();
         let session = Session::open(keychain, token)?;
-        (session.access_key_id == id).then(|| KnownKey {
+        let task = session.begun_by.strip_prefix(TASK_PREFIX);
+        let is_live = |task: &str| {
+            task.parse().is_ok_and(|id| {
+                self.consensus
+                    .state()
+                    .task(&id)
+                    .is_some_and(Task::holds_resources)
+            })
+        };
+        (session.access_key_id == id && task.is_none_or(is_live)).then(|| KnownKey {
             secret: quorate_api::sts::session_secret(keychain, token),
             begun_by: session.begun_by,
             arn: session.arn,
             user_id: session.user_id,
             expires_at: Some(session.expires_at),
+            session: session.scope,
         })
     }
 
@@ -133,6 +151,7 @@ impl Gateway {
             ),
             user_id: quorate_api::admin::user_id(&key.user),
             expires_at: None,
+            session: SessionScope::default(),
         })
     }
 
@@ -325,6 +344,7 @@ fn request(call: &Call) -> Request {
         account,
         user_id,
         access_key_id,
+        context,
     } = call.principal.clone();
     Request {
         id: route::request_id(&call.request_id),
@@ -334,6 +354,7 @@ fn request(call: &Call) -> Request {
             account,
             user_id,
             access_key_id,
+            context,
         },
         at: call.at,
         deadline: call.deadline,

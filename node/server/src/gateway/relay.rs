@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request as Message, Response, Status, Streaming};
 
-use super::{Answer, Gateway, forward, join, route};
+use super::{Answer, CallContext, Gateway, forward, join, route};
 use crate::executor::{Request, Unsettled};
 
 /// Nobody waits longer for a call; a longer wish is a mistake, and this keeps it within what a clock can add.
@@ -64,7 +64,7 @@ impl Relay for RelayService {
     }
 
     async fn status(&self, _: Message<StatusRequest>) -> Result<Response<StatusReply>, Status> {
-        let here = crate::executor::nodes::here(&self.gateway.consensus).await;
+        let here = crate::executor::nodes::here(&self.gateway.executor).await;
         Ok(Response::new(here))
     }
 
@@ -151,7 +151,7 @@ fn no_room() -> SubmitReply {
     }
 }
 
-/// The call as operations see it. The account is the one in the ARN; what else is known of a caller, writes do not show.
+/// The call as operations see it. A node that sends no context predates IAM, and every key is an administrator there.
 fn request(submitted: SubmitRequest) -> Request {
     let account = submitted.principal.split(':').nth(4).unwrap_or_default();
     let patience = Duration::from_millis(submitted.deadline_ms).min(PATIENCE_MAX);
@@ -161,7 +161,12 @@ fn request(submitted: SubmitRequest) -> Request {
         caller: Caller {
             account: account.to_owned(),
             arn: submitted.principal,
-            user_id: submitted.access_key_id.clone(),
+            user_id: submitted.user_id,
+            context: if submitted.context.is_empty() {
+                CallContext::internal()
+            } else {
+                serde_json::from_str(&submitted.context).unwrap_or_default()
+            },
             access_key_id: submitted.access_key_id,
         },
         at: None,

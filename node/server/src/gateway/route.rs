@@ -95,6 +95,9 @@ impl Route {
             access_key_id: call.principal.access_key_id.clone(),
             deadline_ms: u64::try_from(patience.as_millis()).unwrap_or(u64::MAX),
             leader_term: term,
+            user_id: call.principal.user_id.clone(),
+            context: serde_json::to_string(&call.principal.context)
+                .expect("a context is plain data"),
             ..SubmitRequest::default()
         };
         let connect = || self.consensus.channel(leader);
@@ -118,7 +121,9 @@ impl Route {
                 tracing::debug!(%leader, code = ?status.code(), message = status.message(), "hop failed");
                 match status.code() {
                     // What the leader could not read it did not carry out.
-                    Code::InvalidArgument | Code::Unimplemented => Tried::NotThere,
+                    Code::InvalidArgument | Code::Unimplemented | Code::Unauthenticated => {
+                        Tried::NotThere
+                    }
                     _ => Tried::Unknown,
                 }
             }

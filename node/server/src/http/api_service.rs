@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -10,22 +11,26 @@ use http::{HeaderName, Method, Request, Response};
 use hyper::body::Incoming;
 use jiff::Timestamp;
 use quorate_aws::exception::Exception;
-use quorate_aws::sigv4::{Head, Verifier, canonical_path, single};
+use quorate_aws::sigv4::{Head, Verified, Verifier, canonical_path, single};
 use quorate_core::history::At;
+use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 use tracing::{Instrument, debug, debug_span, error, info};
 
 use super::backup::{self, Backups};
 use super::body::{Bodies, busy};
+use super::connection::Origin;
 use super::events::{self, Events};
 use super::outgoing::Outgoing;
 use super::protocol::{
-    HEADERS, Refusal, WireFormat, claimed_service, decode, foreign, put_request_id, wrong_port,
+    HEADERS, Refusal, WireFormat, claimed_call, claimed_service, decode, foreign, put_request_id,
+    wrong_port,
 };
 use super::tally::Tally;
 use super::{Handler, HttpConfig, KeyFinder};
 use crate::gateway::{Answer, Call, Service};
+use crate::security::{AuditRecord, Security};
 use crate::{clock, entropy};
 
 /// Calls at once. Far above what the log can take in a call's time; the rest is told to come back.
@@ -47,6 +52,7 @@ pub(super) struct ApiService {
     calls: Semaphore,
     bodies: Bodies,
     tally: Tally,
+    pub(super) security: Option<Arc<Security>>,
 }
 
 /// What is known of a request by the time that it is answered.
@@ -81,6 +87,7 @@ impl ApiService {
             calls: Semaphore::new(CALLS),
             bodies: Bodies::default(),
             tally: Tally::default(),
+            security: config.security,
         }
     }
 
@@ -128,29 +135,49 @@ impl ApiService {
         started: Instant,
     ) -> Response<Outgoing> {
         let (deadline, is_backup) = (started + self.call_time, backup::is_asked(parts));
+        let operation = if is_backup {
+            "SaveBackup"
+        } else {
+            "WatchEvents"
+        };
         let told = async {
             check_size(parts)?;
             let body = self.bodies.read(body, deadline).await?;
-            self.verifier.verify(&Head::of(parts), &body.bytes, now())?;
+            let verified = self.authenticate(parts, &body.bytes, request_id)?;
+            let cluster = if is_backup {
+                None
+            } else {
+                events::read(parts, deadline)
+                    .map_err(Refusal::from)?
+                    .cluster
+            };
+            let input = cluster.map_or_else(|| json!({}), |cluster| json!({"cluster": cluster}));
+            let call = Call {
+                service: Service::Quorate,
+                operation: operation.to_owned(),
+                body: input.to_string().into(),
+                request_id: request_id.to_owned(),
+                principal: verified.principal,
+                at: None,
+                deadline,
+            };
+            let permission = self.handle(call, request_id).await;
+            if permission.status != 200 {
+                return Err(permission);
+            }
             let told = if is_backup {
                 self.backups.send(deadline).await
             } else {
                 self.events.stream(parts, deadline).await
             };
-            told.map_err(Refusal::from)
+            told.map_err(Answer::from)
         };
         match told.await {
             Ok(mut response) => {
                 put_request_id(response.headers_mut(), request_id);
                 response
             }
-            Err(refusal) => {
-                let answer = Answer::from(refusal);
-                let operation = if is_backup {
-                    "SaveBackup"
-                } else {
-                    "WatchEvents"
-                };
+            Err(answer) => {
                 self.record(operation, &answer, request_id, started);
                 WireFormat::Json.render(None, None, answer, request_id, now())
             }
@@ -177,7 +204,7 @@ impl ApiService {
         if let Some(service) = foreign {
             return Err(foreign::refusal(service, parts, &body.bytes).into());
         }
-        let verified = self.verifier.verify(&Head::of(parts), &body.bytes, now())?;
+        let verified = self.authenticate(parts, &body.bytes, request_id)?;
         let service = Service::named(verified.service)
             .expect("the verifier accepts only the registry's names");
         (seen.wire_format, seen.service) = (WireFormat::of(service), Some(service));
@@ -196,6 +223,45 @@ impl ApiService {
             deadline,
         };
         Ok(self.handle(call, request_id).await)
+    }
+
+    /// Checks the transport and the signature. A refusal goes into the audit log.
+    fn authenticate(
+        &self,
+        parts: &Parts,
+        body: &[u8],
+        request_id: &str,
+    ) -> Result<Verified, Exception> {
+        let origin = *parts
+            .extensions
+            .get::<Origin>()
+            .expect("the connection adds it");
+        let plain = self.security.as_ref().filter(|_| !origin.is_tls);
+        let verified = plain
+            .map_or(Ok(()), |security| security.check_plain_http())
+            .and_then(|()| self.verifier.verify(&Head::of(parts), body, now()));
+        let mut verified = verified.inspect_err(|error| {
+            if let Some(security) = &self.security {
+                let (access_key_id, action) = claimed_call(parts, body);
+                let record = AuditRecord {
+                    request_id,
+                    access_key_id,
+                    source: Some(origin.address),
+                    action: &action,
+                    reason: Some(error.message()),
+                    ..AuditRecord::default()
+                };
+                security.audit.record(record);
+            }
+        })?;
+        if let Some(security) = plain {
+            security.note_plain_caller(&verified.principal.arn, origin.address);
+        }
+        (
+            verified.principal.context.source_ip,
+            verified.principal.context.is_tls,
+        ) = (Some(origin.address), origin.is_tls);
+        Ok(verified)
     }
 
     /// The handler's answer, or ours if it panics or forgets the time.

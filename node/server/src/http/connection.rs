@@ -21,10 +21,13 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_rustls::server::TlsStream;
+use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::outgoing::Outgoing;
+use crate::security::{Security, TLS_HANDSHAKE};
 
 /// Answers one request; never fails, for a failure is an answer too.
 pub(super) type Responder =
@@ -71,6 +74,15 @@ pub(super) struct Service {
     pub(super) name: &'static str,
     pub(super) responder: Responder,
     pub(super) patience: Patience,
+    /// With it, clients may also speak TLS.
+    pub(super) security: Option<Arc<Security>>,
+}
+
+/// Where a request comes from. Every request has it as an extension.
+#[derive(Clone, Copy)]
+pub(super) struct Origin {
+    pub(super) address: IpAddr,
+    pub(super) is_tls: bool,
 }
 
 /// Accepts until `stop`, then waits for open connections to finish.
@@ -110,13 +122,27 @@ pub(super) async fn accept(listener: TcpListener, service: Service, stop: Cancel
 }
 
 /// One connection from its first byte to its last.
-async fn serve(stream: TcpStream, service: Service, stop: CancellationToken, _place: Place) {
+async fn serve(stream: TcpStream, service: Service, stop: CancellationToken, place: Place) {
     // Answers are small and complete: waiting to fill a packet would only delay them.
     if let Err(error) = stream.set_nodelay(true) {
         debug!(%error, "connection without nodelay");
     }
     let pulse = Arc::new(Pulse::default());
-    let respond = service_fn(|request: Request<Incoming>| {
+    let opened = stop
+        .run_until_cancelled(timeout(
+            service.patience.head,
+            Box::pin(handshake(stream, &service)),
+        ))
+        .await;
+    let Some(Ok(Ok(stream))) = opened else {
+        return debug!("connection closed before its handshake was done");
+    };
+    let origin = Origin {
+        address: place.address,
+        is_tls: matches!(stream, Either::Left(_)),
+    };
+    let respond = service_fn(|mut request: Request<Incoming>| {
+        request.extensions_mut().insert(origin);
         let busy = Busy::begin(&pulse, request.version());
         let response = (service.responder)(request);
         async move {
@@ -157,6 +183,22 @@ async fn serve(stream: TcpStream, service: Service, stop: CancellationToken, _pl
             },
         }
     }
+}
+
+type Stream = Either<Box<TlsStream<TcpStream>>, TcpStream>;
+
+/// TLS and plain HTTP share the port, and the first byte tells them apart.
+async fn handshake(stream: TcpStream, service: &Service) -> io::Result<Stream> {
+    let mut first = [0];
+    if let Some(security) = &service.security {
+        stream.peek(&mut first).await?;
+        if first == [TLS_HANDSHAKE] {
+            return Ok(Either::Left(Box::new(
+                security.api.acceptor().accept(stream).await?,
+            )));
+        }
+    }
+    Ok(Either::Right(stream))
 }
 
 fn builder() -> auto::Builder<TokioExecutor> {
@@ -335,7 +377,7 @@ impl Drop for Busy {
 
 /// A stream that tells the periodic tick when bytes arrive.
 struct Felt {
-    stream: TcpStream,
+    stream: Stream,
     pulse: Arc<Pulse>,
 }
 

@@ -137,7 +137,7 @@ fn end(point: Point) -> Bytes {
 }
 
 /// What the query and the header ask for.
-fn read(parts: &Parts, deadline: Instant) -> Result<WatchAsk, Exception> {
+pub(super) fn read(parts: &Parts, deadline: Instant) -> Result<WatchAsk, Exception> {
     let mut ask = WatchAsk {
         from: From::Now,
         cluster: None,

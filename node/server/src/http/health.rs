@@ -56,6 +56,7 @@ pub async fn serve(
         async move { response }.boxed()
     });
     let service = Service {
+        security: None,
         name: "health",
         responder,
         patience: Patience::default(),

@@ -33,12 +33,13 @@ use self::events::Events;
 pub use self::events::Watcher;
 use crate::config::AccessKey;
 use crate::gateway::{Answer, Call};
+pub use crate::security::Security;
 
 /// Who answers calls; in a node that is the gateway.
 pub type Handler = Arc<dyn Fn(Call) -> BoxFuture<'static, Answer> + Send + Sync>;
 
 /// What the API listener is told at its start.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct HttpConfig {
     /// The region that signatures must name.
     pub region: String,
@@ -46,6 +47,8 @@ pub struct HttpConfig {
     pub account: String,
     /// Who may call, beside those that are found.
     pub access_keys: Vec<AccessKey>,
+    /// Without it, the listener speaks only plain HTTP.
+    pub security: Option<Arc<Security>>,
 }
 
 /// Who stands behind the API listener.
@@ -81,6 +84,7 @@ pub async fn serve(
 }
 
 fn service(api_service: ApiService, patience: Patience) -> Service {
+    let security = api_service.security.clone();
     let api_service = Arc::new(api_service);
     let responder = Arc::new(move |request| {
         let api_service = Arc::clone(&api_service);
@@ -90,6 +94,7 @@ fn service(api_service: ApiService, patience: Patience) -> Service {
         name: "api",
         responder,
         patience,
+        security,
     }
 }
 

@@ -73,6 +73,7 @@ fn gateway_call(call: &Call) -> gateway::Call {
             account: "000000000000".to_owned(),
             access_key_id: "AKIASIMULATED0000000".to_owned(),
             user_id: "AIDASIMULATED".to_owned(),
+            context: gateway::CallContext::internal(),
         },
         at: None,
         deadline: Instant::now() + call.patience,

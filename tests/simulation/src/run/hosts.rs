@@ -123,6 +123,13 @@ impl Host {
         &self.shared.machine
     }
 
+    /// Whether its agent has stored that a cluster was replaced.
+    pub(super) fn has_seen_a_recovery(&self) -> bool {
+        let stored = self.shared.store.bytes.lock().clone().unwrap_or_default();
+        serde_json::from_slice::<serde_json::Value>(&stored)
+            .is_ok_and(|record| record.get("superseded").is_some())
+    }
+
     /// Its agent is killed; another starts after `down`.
     pub(super) fn kill(&self, down: Duration) {
         let mut now = self.shared.now.lock();

@@ -13,9 +13,11 @@ use tokio::time::sleep;
 
 use super::cluster::Cluster;
 use super::gate::Gate;
+use super::hosts::Host;
 use super::nodes::Node;
 use crate::api::{Api as _, Call, Outcome};
 use crate::plan::Damage;
+use crate::world::Place;
 use crate::world::files::Image;
 
 /// Operators are no clients of the run, and their way to the nodes is open.
@@ -118,13 +120,35 @@ pub(super) async fn recover(cluster: &Cluster) {
             Ok(directory) => {
                 cluster.count_lost(find.survivor.holds.last);
                 let others = nodes.values().filter(|node| !node.is(&find.node));
-                others.for_each(Node::abandon);
+                let lost: Vec<Node> = others.cloned().collect();
+                lost.iter().for_each(Node::abandon);
+                tokio::spawn(bring_back(cluster.clone(), lost));
                 find.node.move_to(directory);
             }
             Err(error) => cluster.trace().note(format_args!("no recovery: {error}")),
         }
     }
     nodes.values().for_each(Node::release);
+}
+
+/// Once every agent has seen the recovered cluster, the lost nodes start again, and so do the agents. With an even seed the lost nodes
+/// cannot reach the survivor, so that only an agent can tell them.
+async fn bring_back(cluster: Cluster, lost: Vec<Node>) {
+    let scenario = async {
+        while !cluster.hosts().iter().all(Host::has_seen_a_recovery) {
+            sleep(ASK_AGAIN).await;
+        }
+        for node in lost.into_iter().filter(Node::is_founder) {
+            let survivors = cluster.nodes().into_keys().map(|id| Place::Node(id.0));
+            for survivor in survivors.filter(|_| cluster.plan().seed.is_multiple_of(2)) {
+                cluster.network().cut(node.place(), survivor);
+            }
+            tokio::spawn(node.return_from_the_old_cluster(cluster.clone()));
+        }
+        sleep(AFTERMATH).await;
+        cluster.hosts().iter().for_each(|host| host.kill(RESTART));
+    };
+    cluster.faults_over().run_until_cancelled(scenario).await;
 }
 
 /// Something becomes of a node's disk while it is down and the others are well: all that they need they have. The node goes on with that disk, or finds out

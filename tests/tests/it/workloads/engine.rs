@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_tests::ecs::{Ecs, IMAGE, TASK_LIMIT};
 use quorate_tests::harness::{TestCluster, eventually};
-use quorate_tests::tools::{Operator, run};
+use quorate_tests::tools::{Operator, client, run, tool};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -16,15 +16,22 @@ use super::{IDLE, container, docker_cluster, running, settled, text, words};
 struct Engine {
     folder: TempDir,
     has_live_restore: bool,
+    /// It runs in the network namespace of the test, which must be a new one.
+    has_bridge: bool,
     process: Option<Child>,
 }
 
 impl Engine {
     async fn new(has_live_restore: bool) -> Self {
+        Self::with(has_live_restore, false).await
+    }
+
+    async fn with(has_live_restore: bool, has_bridge: bool) -> Self {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let mut engine = Self {
             folder,
             has_live_restore,
+            has_bridge,
             process: None,
         };
         engine.start().await;
@@ -47,8 +54,8 @@ impl Engine {
 
     async fn start(&mut self) {
         let script = "PATH=$PATH:/usr/sbin:/sbin; echo {} >daemon.json
-            exec unshare --net dockerd --host $0 --live-restore=$1 --config-file daemon.json --data-root $PWD/data --exec-root $PWD/run \
-            --pidfile $PWD/pid --storage-driver vfs --bridge none --iptables=false --containerd-namespace quorate-test";
+            exec $2 dockerd --host $0 --live-restore=$1 --config-file daemon.json --data-root $PWD/data --exec-root $PWD/run \
+            --pidfile $PWD/pid --storage-driver vfs $3 --iptables=false --containerd-namespace quorate-test";
         let log = File::create(self.folder.path().join("log")).expect("a file can be written");
         let mut command = Command::new("sh");
         command.args([
@@ -57,6 +64,9 @@ impl Engine {
             &self.host(),
             &self.has_live_restore.to_string(),
         ]);
+        if !self.has_bridge {
+            command.args(["unshare --net", "--bridge none"]);
+        }
         self.process = Some(
             command
                 .current_dir(self.folder.path())
@@ -184,4 +194,72 @@ async fn without_live_restore_the_tasks_of_a_stopped_engine_are_given_up_and_rep
         &["--host", &engine.host(), "ps", "--quiet", "--no-trunc"],
     );
     assert_eq!(listed.trim(), replacement["containers"][0]["runtimeId"]);
+}
+
+#[tokio::test]
+async fn slow_a_bridged_container_gets_its_task_role_at_the_address_that_sdks_accept() {
+    let links = run("ip", &["-brief", "link"]);
+    assert!(
+        !links.contains("docker0") && !links.contains("eth0"),
+        "run it with tests/isolate: {links}"
+    );
+    let engine = Engine::with(false, true).await;
+    let mut cluster = engine.cluster(Duration::from_secs(60)).await;
+    let _ = Operator::of(&cluster).python("task_role.py", &[]);
+    let task = running(
+        &cluster.any(),
+        json!({"taskRoleArn": "app", "containerDefinitions": [container("app", IDLE, json!({}))]}),
+    )
+    .await;
+    let inspected = run(
+        "docker",
+        &[
+            "--host",
+            &engine.host(),
+            "inspect",
+            &text(&task["containers"][0]["runtimeId"]),
+        ],
+    );
+    let inspected: Value = serde_json::from_str(&inspected).unwrap();
+    let variables: Vec<String> = inspected[0]["Config"]["Env"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(text)
+        .collect();
+    assert!(
+        variables
+            .concat()
+            .contains("AWS_CONTAINER_CREDENTIALS_FULL_URI=http://169.254.170.2:"),
+        "{variables:?}"
+    );
+    // The image has no SDK, so boto3 runs in the container's network namespace, with its variables.
+    let finds_credentials = || {
+        let mut command = Command::new("nsenter");
+        command
+            .args([
+                "--net",
+                "--target",
+                &inspected[0]["State"]["Pid"].to_string(),
+                "env",
+                "-i",
+                "AWS_EC2_METADATA_DISABLED=true",
+            ])
+            .args(&variables);
+        command
+            .arg(tool("QUORATE_PYTHON", "python3"))
+            .arg(client("task_role.py"))
+            .arg("find")
+            .status()
+            .unwrap()
+            .success()
+    };
+    assert!(finds_credentials());
+    cluster.restart("a1").unwrap();
+    eventually("a new agent serves the container", TASK_LIMIT, || async {
+        finds_credentials().then_some(())
+    })
+    .await;
+    cluster.kill("n1").unwrap();
+    assert!(finds_credentials(), "they outlast the control plane");
 }

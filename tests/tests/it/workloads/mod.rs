@@ -26,7 +26,7 @@ fn words(words: &[&str]) -> Vec<String> {
 
 /// One node and one Docker agent, unless `adjust` says otherwise.
 async fn docker_cluster(adjust: impl FnOnce(&mut ClusterOptions)) -> TestCluster {
-    TestCluster::start(|options| {
+    TestCluster::start_enrolled(|options| {
         options.nodes = 1;
         options.agents = 1;
         options.runtime = Runtime::Docker;

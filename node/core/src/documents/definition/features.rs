@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use serde_json::{Map, Value, json};
 
+use super::privileges::{self, Roles};
 use super::{PORTS_MAX, PortSpec, Protocol};
 
 /// The label that makes a shared Docker volume sticky.
@@ -21,6 +22,9 @@ const VOLUMES: &str = "quorate.capability.volumes";
 const NAMESPACES: &str = "ecs.capability.pid-ipc-namespace-sharing";
 const SECRETS: &str = "quorate.capability.secrets";
 const SECRET_FILES: &str = "quorate.capability.secret-files";
+const REGISTRY_CREDENTIALS: &str = "quorate.capability.registry-credentials";
+/// The attributes that bring an instance tasks with secrets.
+pub const SECRET_CAPABILITIES: [&str; 3] = [SECRETS, SECRET_FILES, REGISTRY_CREDENTIALS];
 const LOG_DRIVERS: &str = "quorate.capability.log-drivers";
 const TASK_CGROUP: &str = "quorate.capability.task-cgroup";
 /// Every Docker agent has this attribute, including those of the first release.
@@ -44,10 +48,7 @@ const CONTAINER_MEMBERS: &[(&str, &str)] = &[
     ("linuxParameters", DOCKER_OPTIONS),
     ("mountPoints", VOLUMES),
     ("pseudoTerminal", DOCKER_OPTIONS),
-    (
-        "repositoryCredentials",
-        "quorate.capability.registry-credentials",
-    ),
+    ("repositoryCredentials", REGISTRY_CREDENTIALS),
     ("restartPolicy", "ecs.capability.container-restart-policy"),
     ("secrets", SECRETS),
     ("systemControls", DOCKER_OPTIONS),
@@ -65,7 +66,7 @@ pub const UNSUPPORTED_TASK_MEMBERS: &[&str] = &[
 pub const UNSUPPORTED_CONTAINER_MEMBERS: &[&str] = &["credentialSpecs"];
 /// Members of a mounted volume that have no meaning on these machines.
 pub const UNSUPPORTED_VOLUME_MEMBERS: &[&str] = &["fsxWindowsFileServerVolumeConfiguration"];
-/// Members of a task that are accepted and that no agent applies.
+/// Members of a task that are accepted and that no agent applies, or only if they name a role that exists.
 const UNAPPLIED_TASK_MEMBERS: &[&str] = &[
     "enableFaultInjection",
     "ephemeralStorage",
@@ -86,6 +87,10 @@ pub struct Features {
     pub task_json: String,
     /// In the order of the definition's containers.
     pub containers: Vec<ContainerFeatures>,
+    /// Its task role and execution role.
+    pub roles: Roles,
+    /// See [`privileges::host_access`].
+    pub host_access: Vec<&'static str>,
     /// Members that a task runs without, each with the attribute of an agent that applies it, if there is one.
     best_effort: BTreeMap<String, Option<&'static str>>,
 }
@@ -109,7 +114,11 @@ impl Features {
     /// Reads the document of a registered definition. Members of the wrong type count as absent.
     #[must_use]
     pub fn of(document: &Map<String, Value>) -> Self {
-        let mut features = Self::default();
+        let mut features = Self {
+            roles: Roles::of(document),
+            host_access: privileges::host_access(document),
+            ..Self::default()
+        };
         let containers = items(document.get("containerDefinitions"));
         features.refuse_first(document, UNSUPPORTED_TASK_MEMBERS);
         for container in containers.iter().filter_map(Value::as_object) {

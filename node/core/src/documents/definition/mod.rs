@@ -4,6 +4,7 @@
 
 pub mod features;
 mod health;
+pub mod privileges;
 mod raw;
 mod references;
 mod runnable;

@@ -220,9 +220,9 @@ fn not_applied(service_view: &ServiceView<'_>, plan: &mut Plan) {
     let messages = plan.start.iter().filter_map(|start| {
         let definition = service_view.state.definition(&start.task.definition)?;
         let instance = service_view.state.instance(&start.task.instance)?;
-        let members = definition
-            .features()
-            .not_applied(|name| instance.attribute(name).is_some());
+        let members = definition.not_applied(service_view.state.table(), |name| {
+            instance.attribute(name).is_some()
+        });
         let text = || {
             format!(
                 "(task definition {}) runs without: {}.",

@@ -175,6 +175,7 @@ pub(super) fn call(operation: &str, input: &Value) -> Call {
             account: "000000000000".into(),
             access_key_id: "AK".into(),
             user_id: "AIDADEV".into(),
+            context: quorate_aws::sigv4::CallContext::internal(),
         },
         at: None,
         deadline: Instant::now() + PATIENCE,

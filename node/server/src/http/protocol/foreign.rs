@@ -68,7 +68,7 @@ pub(in super::super) fn refusal(service: &str, parts: &Parts, body: &[u8]) -> Ex
     )
 }
 
-fn operation(parts: &Parts, body: &[u8]) -> String {
+pub(super) fn operation(parts: &Parts, body: &[u8]) -> String {
     let path = parts.uri.path();
     let target = parts
         .headers

@@ -31,6 +31,9 @@ const PROTOCOL: HeaderName = HeaderName::from_static("smithy-protocol");
 /// lower index is the older.
 const INDEX: HeaderName = HeaderName::from_static("x-quorate-index");
 
+/// A longer key id is not logged: it may be a secret in the wrong place.
+const KEY_ID_MAX: usize = 32;
+
 const FORM: &str = "application/x-www-form-urlencoded";
 
 /// The wire format of a request and its response.
@@ -224,11 +227,32 @@ pub(super) fn put_request_id(headers: &mut HeaderMap, request_id: &str) {
     headers.insert(REQUEST_ID, value);
 }
 
+/// The access key and the action that an unverified request names.
+pub(super) fn claimed_call<'a>(parts: &'a Parts, body: &[u8]) -> (Option<&'a str>, String) {
+    let operation = foreign::operation(parts, body);
+    let action = format!(
+        "{}:{}",
+        claimed_service(&parts.headers).unwrap_or_default(),
+        operation.rsplit('.').next().unwrap_or_default()
+    );
+    (
+        claimed_scope(&parts.headers)
+            .and_then(|mut scope| scope.next())
+            .filter(|key| key.len() <= KEY_ID_MAX),
+        action,
+    )
+}
+
 /// The service in the scope that a request says it was signed for.
 pub(super) fn claimed_service(headers: &HeaderMap) -> Option<&str> {
+    claimed_scope(headers)?.nth(3)
+}
+
+/// The key id, the date, the region and the service.
+fn claimed_scope(headers: &HeaderMap) -> Option<impl Iterator<Item = &str>> {
     let authorization = headers.get(AUTHORIZATION)?.to_str().ok()?;
     // Nearly all begin so, and a search costs many times as much.
     let scope = authorization.strip_prefix("AWS4-HMAC-SHA256 Credential=");
     let scope = scope.or_else(|| Some(authorization.split_once("Credential=")?.1))?;
-    scope.split(',').next()?.split('/').nth(3)
+    Some(scope.split(',').next()?.split('/'))
 }

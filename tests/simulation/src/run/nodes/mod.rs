@@ -1,5 +1,7 @@
 //! Keeps one node alive: starts it with what its disk holds, notices its end, however it comes, and starts it again.
 
+mod lost;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -145,7 +147,7 @@ impl Node {
             network: network.clone(),
             trace: trace.clone(),
             now: Mutex::new(Now {
-                program: StateVersion::WORKLOADS,
+                program: StateVersion::SECURITY,
                 ..Now::default()
             }),
             recovered: CancellationToken::new(),
@@ -452,6 +454,16 @@ impl Node {
     }
 
     fn open(&self, life: &Life, consensus: Consensus) -> NodeServices {
+        let services = self.serve(life, &consensus);
+        self.shared.now.lock().running = Some(Running {
+            consensus,
+            gateway: services.gateway(),
+            stop: CancellationToken::new(),
+        });
+        services
+    }
+
+    fn serve(&self, life: &Life, consensus: &Consensus) -> NodeServices {
         let shared = &self.shared;
         let realm = ArnScope {
             region: "us-east-1".into(),
@@ -464,11 +476,6 @@ impl Node {
             Arc::new(Keychain::new([7; 32])),
         );
         shared.network.serve(&self.address(), life, rooms.routes());
-        shared.now.lock().running = Some(Running {
-            consensus,
-            gateway: rooms.gateway(),
-            stop: CancellationToken::new(),
-        });
         rooms
     }
 

@@ -1,0 +1,244 @@
+//! An agent's key, and the certificate that it gets for it before each session. `machine.json` in the data directory holds the key and the
+//! fingerprints of the cluster's CA.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_pki::{Credential, JoinToken, MachineRole, PrivateKey, Trust};
+use quorate_proto::machine::machines_client::MachinesClient;
+use quorate_proto::machine::{CertifyReply, CertifyRequest};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Code, Status};
+
+use crate::config::{AgentError, Config};
+use crate::connect::{self, Connect, Wire};
+use crate::durable;
+use crate::identity::{self, Identity};
+
+const FILE: &str = "machine.json";
+/// Two handshakes, and at the first time a replicated write.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long `quorate join` tries nodes that do not answer.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
+const RETRY: Duration = Duration::from_secs(1);
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct Record {
+    /// The seed of the private key, in hexadecimal.
+    key: String,
+    /// Absent until a node has certified the key.
+    joined: Option<Joined>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct Joined {
+    token_id: String,
+    /// The addresses in that token.
+    nodes: Vec<String>,
+    cluster: String,
+    authorities: Vec<String>,
+}
+
+/// An agent that has joined with a token, or is about to.
+pub(crate) struct Enrollment {
+    path: PathBuf,
+    key: PrivateKey,
+    record: Mutex<Record>,
+    token: Option<JoinToken>,
+    request: CertifyRequest,
+}
+
+/// Has a node certify this machine's key, so that an agent with these settings starts without a token.
+pub async fn join(config: &Config, token: &JoinToken) -> Result<(), AgentError> {
+    let directory = identity::DataDir::open(&config.data_dir)?;
+    let enrollment = Enrollment::open(
+        directory.path(),
+        Some(token.clone()),
+        &Identity::load(directory.identity())?,
+    )?;
+    let (enrollment, deadline) = (
+        enrollment.expect("there is a token"),
+        Instant::now() + JOIN_TIMEOUT,
+    );
+    loop {
+        let mut failures = Vec::new();
+        for address in &token.addresses {
+            match timeout(OPEN_TIMEOUT, enrollment.certify(address)).await {
+                Ok(Ok(_)) => return Ok(()),
+                Ok(Err(status)) if status.code() == Code::PermissionDenied => {
+                    return Err(AgentError::Refused(status.message().to_owned()));
+                }
+                Ok(Err(status)) => failures.push(format!("{address}: {}", status.message())),
+                Err(_) => failures.push(format!("{address}: no answer")),
+            }
+        }
+        if Instant::now() >= deadline || failures.iter().all(|why| quorate_pki::is_untrusted(why)) {
+            return Err(AgentError::Unreachable(failures.join("; ")));
+        }
+        sleep(RETRY).await;
+    }
+}
+
+impl Enrollment {
+    /// `None` for an agent that has no token and has never joined with one.
+    pub(crate) fn open(
+        data_dir: &Path,
+        token: Option<JoinToken>,
+        identity: &Identity,
+    ) -> Result<Option<Self>, AgentError> {
+        if token
+            .as_ref()
+            .is_some_and(|token| token.role == MachineRole::Node)
+        {
+            return Err(AgentError::Config("the token is for a node, not for an agent; make one with: quorate token create --role agent".to_owned()));
+        }
+        let path = data_dir.join(FILE);
+        let failed = |doing, source| AgentError::DataDir {
+            doing,
+            path: path.clone(),
+            source,
+        };
+        let record = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            bytes => Some(
+                bytes
+                    .and_then(|bytes| Ok(serde_json::from_slice::<Record>(&bytes)?))
+                    .map_err(|error| failed("read", error))?,
+            ),
+        };
+        if token.is_none() && record.as_ref().is_none_or(|record| record.joined.is_none()) {
+            return Ok(None);
+        }
+        // The key is on disk before a token is used for it.
+        let record = match record {
+            Some(record) => record,
+            None => save(
+                &path,
+                Record {
+                    key: hex::encode(PrivateKey::random_seed()),
+                    joined: None,
+                },
+            )
+            .map_err(|error| failed("write", error))?,
+        };
+        let seed = hex::FromHex::from_hex(&record.key)
+            .map_err(|error| failed("read", io::Error::other(error)))?;
+        let request = CertifyRequest {
+            token: token.as_ref().map(ToString::to_string).unwrap_or_default(),
+            instance_id: identity.instance_id().to_owned(),
+            registration_token: identity.registration_token().to_owned(),
+        };
+        Ok(Some(Self {
+            path,
+            key: PrivateKey::from_seed(&seed),
+            record: Mutex::new(record),
+            token,
+            request,
+        }))
+    }
+
+    /// Replaces the default `nodes` and `cluster` with those of the token.
+    pub(crate) fn complete(&self, config: &mut Config) {
+        let (known, defaults) = (self.known(), Config::default());
+        if config.nodes == defaults.nodes {
+            config.nodes = known.nodes;
+        }
+        if config.cluster == defaults.cluster {
+            config.cluster = known.cluster;
+        }
+    }
+
+    pub(crate) fn connect(self) -> Connect {
+        let this = Arc::new(self);
+        let open = move |address: &str| {
+            let (this, address) = (Arc::clone(&this), address.to_owned());
+            async move { this.open_wire(&address).await }
+        };
+        Connect::new(open).with_timeout(OPEN_TIMEOUT)
+    }
+
+    /// What the cluster said last, unless there is a token that has not been used yet.
+    fn known(&self) -> Joined {
+        match (self.record.lock().joined.clone(), &self.token) {
+            (Some(joined), token)
+                if token
+                    .as_ref()
+                    .is_none_or(|token| token.id == joined.token_id) =>
+            {
+                joined
+            }
+            (
+                _,
+                Some(JoinToken {
+                    role: MachineRole::Agent(cluster),
+                    id,
+                    addresses,
+                    authority,
+                    ..
+                }),
+            ) => Joined {
+                token_id: id.clone(),
+                nodes: addresses.clone(),
+                cluster: cluster.clone(),
+                authorities: vec![authority.clone()],
+            },
+            _ => unreachable!(
+                "`open` returns an enrollment only with an agent's token or an earlier join"
+            ),
+        }
+    }
+
+    async fn open_wire(&self, address: &str) -> Result<Wire, Status> {
+        let reply = self.certify(address).await?;
+        let credential =
+            Credential::new(reply.chain.into_iter().map(Into::into).collect(), &self.key);
+        connect::tls(address, Trust::Authorities(reply.authorities), credential).await
+    }
+
+    async fn certify(&self, address: &str) -> Result<CertifyReply, Status> {
+        let known = self.known();
+        let wire = connect::tls(
+            address,
+            Trust::Authorities(known.authorities.clone()),
+            Credential::new(self.key.self_signed(), &self.key),
+        )
+        .await?;
+        let reply = MachinesClient::new(wire)
+            .certify_agent(self.request.clone())
+            .await?
+            .into_inner();
+        let joined = Some(Joined {
+            cluster: reply.cluster.clone(),
+            authorities: reply.authorities.clone(),
+            ..known
+        });
+        let mut record = self.record.lock();
+        if record.joined != joined {
+            let saved = save(
+                &self.path,
+                Record {
+                    key: record.key.clone(),
+                    joined,
+                },
+            );
+            *record = saved.map_err(|error| {
+                Status::internal(format!(
+                    "{} cannot be written: {error}",
+                    self.path.display()
+                ))
+            })?;
+        }
+        Ok(reply)
+    }
+}
+
+fn save(path: &Path, record: Record) -> io::Result<Record> {
+    durable::write(path, &serde_json::to_vec(&record)?).map(|()| record)
+}

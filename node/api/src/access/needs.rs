@@ -1,0 +1,105 @@
+//! The permissions that a call needs, and how an operation's resource template becomes ARNs.
+
+use quorate_aws::arn;
+use quorate_aws::policy::{Keys, Policy};
+use quorate_core::documents::Tags;
+use serde_json::{Map, Value};
+
+use crate::context::Context;
+use crate::operation::Operation;
+
+/// One action on one resource.
+pub(crate) struct Need {
+    pub(crate) action: String,
+    /// The ARN as the handler will resolve it, or `*`.
+    pub(crate) resource: String,
+    /// The condition keys of this resource.
+    pub(crate) keys: Keys,
+    /// The resource's own policy, which has to allow the caller too.
+    pub(crate) trust: Option<Policy>,
+}
+
+impl Need {
+    pub(crate) fn new(action: impl Into<String>, resource: impl Into<String>) -> Self {
+        Self {
+            action: action.into(),
+            resource: resource.into(),
+            keys: Keys::default(),
+            trust: None,
+        }
+    }
+
+    /// Adds the resource's tags, as `aws:ResourceTag/KEY` and under the service's own prefix.
+    pub(crate) fn tagged(mut self, tags: Option<&Tags>) -> Self {
+        let service = self.action.split(':').next().unwrap_or_default();
+        for tag in tags.into_iter().flatten() {
+            for prefix in ["aws", service] {
+                self.keys
+                    .add(format!("{prefix}:ResourceTag/{}", tag.key), &tag.value);
+            }
+        }
+        self
+    }
+}
+
+/// A member that is a string or a list of strings.
+pub(crate) fn texts<'a>(
+    input: &'a Map<String, Value>,
+    member: &str,
+) -> impl Iterator<Item = &'a str> + use<'a> {
+    let items = input.get(member).map_or(&[][..], |value| {
+        value
+            .as_array()
+            .map_or(std::slice::from_ref(value), Vec::as_slice)
+    });
+    items.iter().take(super::LIST_MAX).filter_map(Value::as_str)
+}
+
+/// One need for each value of the template's last member. Without a value, `resolve` gets `absent`.
+pub(crate) fn each_named(
+    operation: &Operation,
+    input: &Map<String, Value>,
+    absent: &str,
+    resolve: impl Fn(String, &str) -> Need,
+) -> Vec<Need> {
+    let member = operation
+        .resource
+        .rsplit_once('{')
+        .and_then(|(_, rest)| rest.split_once('}'));
+    let Some((member, _)) = member else {
+        return vec![Need::new(operation.action(), "*")];
+    };
+    let mut values: Vec<&str> = texts(input, member).collect();
+    if values.is_empty() {
+        values.push(absent);
+    }
+    values
+        .into_iter()
+        .map(|text| resolve(operation.action(), text))
+        .collect()
+}
+
+/// For a service whose names need no resolving and whose row kinds are `SERVICE:TYPE`, as in the template `TYPE/{Name}`.
+pub(crate) fn by_template(
+    cx: &Context<'_>,
+    operation: &Operation,
+    input: &Map<String, Value>,
+) -> Vec<Need> {
+    let (service, prefix) = (
+        operation.service,
+        operation.resource.split('{').next().unwrap_or_default(),
+    );
+    let start = arn::regional(cx.arn_scope, service, "");
+    each_named(operation, input, "*", |action, text| {
+        let resource = if prefix.is_empty() {
+            text.strip_prefix(&start).unwrap_or(text).to_owned()
+        } else {
+            format!("{prefix}{text}")
+        };
+        let key = resource
+            .split_once('/')
+            .map(|(kind, id)| quorate_core::table::RowKey::new(&format!("{service}:{kind}"), id));
+        let row = key.and_then(|key| cx.state.table().get(&key));
+        Need::new(action, format!("{start}{resource}")).tagged(row.map(|row| &row.value.tags))
+    })
+}

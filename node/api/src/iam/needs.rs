@@ -1,0 +1,48 @@
+//! The resources of IAM's own operations.
+
+use quorate_aws::arn;
+use serde_json::{Map, Value};
+
+use super::request::calling_user;
+use super::rows::{EntityKind, ManagedPolicy, last_name};
+use crate::access::{Need, each_named, texts};
+use crate::context::Context;
+use crate::operation::Operation;
+use crate::records::Record;
+
+pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Value>) -> Vec<Need> {
+    let mut needs = each_named(operation, input, calling_user(cx), |action, text| {
+        let (kind, name) = match operation.resource.split_once('/') {
+            Some((word, _)) => (word, text),
+            None => (kind_in(text), last_name(text)),
+        };
+        let entity = EntityKind::ALL
+            .into_iter()
+            .find(|one| one.word() == kind)
+            .and_then(|kind| kind.get(cx.state, name));
+        if let Some(entity) = entity {
+            return Need::new(action, entity.arn(cx.arn_scope)).tagged(Some(&entity.tags));
+        }
+        if operation.resource.starts_with('{') {
+            let policy = Record::<ManagedPolicy>::find(cx.state, cx.arn_scope, text).ok();
+            return Need::new(action, text).tagged(policy.as_ref().map(|policy| &policy.tags));
+        }
+        let path = texts(input, "Path").next().unwrap_or("/");
+        Need::new(
+            action,
+            arn::global(cx.arn_scope, "iam", &format!("{kind}{path}{name}")),
+        )
+    });
+    for need in &mut needs {
+        texts(input, "PolicyArn").for_each(|arn| need.keys.add("iam:PolicyARN", arn));
+    }
+    needs
+}
+
+/// `user` in `arn:aws:iam::ACCOUNT:user/NAME`.
+pub(super) fn kind_in(arn: &str) -> &str {
+    arn.split('/')
+        .next()
+        .and_then(|start| start.rsplit(':').next())
+        .unwrap_or_default()
+}

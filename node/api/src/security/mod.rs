@@ -1,0 +1,94 @@
+//! The cluster's security settings, its CA, join tokens and the keys of agents, as rows of the generic table.
+
+pub(crate) mod machines;
+pub(crate) mod operations;
+#[cfg(test)]
+mod tests;
+pub(crate) mod tokens;
+
+use quorate_aws::exception::Exception;
+use quorate_core::documents::Document;
+use quorate_core::table::RowKey;
+use quorate_core::{Command, State};
+use quorate_pki::{Authorities, Seed};
+use serde::{Deserialize, Serialize};
+
+pub use self::machines::{Machine, has_key};
+pub use self::tokens::is_authentic;
+use crate::keychain::Keychain;
+use crate::records::{Changes, Encrypted, Record, Resource};
+
+const ID: &str = "cluster";
+
+/// A cluster without this row is open and has its first CA.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Settings {
+    /// Rises with every change.
+    pub revision: u64,
+    /// Plain HTTP and agents without a token are refused.
+    pub is_closed: bool,
+    /// A role that does not exist is an error.
+    pub requires_roles: bool,
+    /// The oldest generation of the CA that is trusted.
+    pub first_trusted: usize,
+    /// The seed of each generation after the first, which derives from the key file.
+    rotated: Vec<Encrypted>,
+}
+
+impl Resource for Settings {
+    const KIND: &'static str = "quorate:security";
+}
+
+impl Settings {
+    /// Those in force.
+    #[must_use]
+    pub fn of(state: &State) -> Self {
+        Self::record(state).data
+    }
+
+    /// Those of a cluster that `quorate init` founds.
+    #[must_use]
+    pub fn founded() -> Self {
+        Self {
+            revision: 1,
+            is_closed: true,
+            requires_roles: true,
+            ..Self::default()
+        }
+    }
+
+    /// The command that stores them in a cluster that has none.
+    #[must_use]
+    pub fn into_command(self) -> Command {
+        let mut changes = Changes::default();
+        changes.put(&Record::new(ID, self));
+        Command::Transact(Box::new(changes.into_transaction(Document::default())))
+    }
+
+    /// The CA. Fails if the key file is another cluster's.
+    pub fn authorities(&self, keychain: &Keychain) -> Result<Authorities, Exception> {
+        let seed = |encrypted: &Encrypted| {
+            let seed = hex::FromHex::from_hex(encrypted.decrypt(keychain, &Self::key())?);
+            seed.map_err(|_| Exception::server("The key of the CA is damaged."))
+        };
+        let rotated: Vec<Seed> = self.rotated.iter().map(seed).collect::<Result<_, _>>()?;
+        Ok(Authorities::new(
+            &keychain.derive("certificate authority"),
+            &rotated,
+            self.first_trusted,
+        ))
+    }
+
+    fn key() -> RowKey {
+        RowKey::new(Self::KIND, ID)
+    }
+
+    fn record(state: &State) -> Record<Self> {
+        Record::get(state, ID).unwrap_or_else(|| Record::new(ID, Self::default()))
+    }
+
+    fn is_rotating(&self) -> bool {
+        self.first_trusted < self.rotated.len()
+    }
+}

@@ -1,0 +1,120 @@
+//! DescribeSecurity, SecureCluster and RotateCertificateAuthority.
+
+use quorate_aws::exception::Exception;
+use quorate_aws::input::Input;
+use quorate_core::members::Members;
+use quorate_core::state::{Instance, InstanceStatus};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+
+use super::{Settings, has_key};
+use crate::context::{Context, Intent};
+use crate::records::{Changes, Encrypted};
+use crate::{entropy, typed};
+
+/// Every node derives all generations when it starts.
+const ROTATIONS_MAX: usize = 1000;
+
+pub(crate) fn describe(cx: &Context<'_>, _: IgnoredAny) -> Result<Value, Exception> {
+    let settings = Settings::of(cx.state);
+    let authorities = settings.authorities(cx.keychain)?;
+    let instance = |one: &Instance| json!({"containerInstanceArn": cx.arn_scope.instance(&one.cluster, one.id), "hostname": &*one.hostname, "agentConnected": one.connected});
+    Ok(json!({
+        "revision": settings.revision,
+        "isClosed": settings.is_closed,
+        "requiresRoles": settings.requires_roles,
+        "certificateAuthority": {"fingerprint": authorities.fingerprint(), "bundle": authorities.bundle(), "isRotating": settings.is_rotating()},
+        "instancesWithoutToken": without_token(cx).map(instance).collect::<Value>(),
+    }))
+}
+
+fn without_token<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = &'a Instance> {
+    cx.state
+        .instances()
+        .filter(|one| one.status != InstanceStatus::Inactive && !has_key(cx.state, one.id))
+}
+
+#[derive(Deserialize)]
+pub(crate) struct SecureRequest {
+    confirm: bool,
+    #[serde(default)]
+    force: bool,
+}
+
+/// Refuses plain HTTP and agents without a token from now on.
+pub(crate) fn secure(
+    cx: &Context<'_>,
+    request: SecureRequest,
+    changes: &mut Changes,
+) -> Result<Value, Exception> {
+    if !request.confirm {
+        return Err(Exception::invalid_parameter("confirm must be true."));
+    }
+    let in_use = without_token(cx)
+        .filter(|one| one.connected || cx.state.live_tasks_on(&one.id).next().is_some())
+        .count();
+    if in_use > 0 && !request.force {
+        return Err(Exception::invalid_parameter(format!(
+            "{in_use} container instances have an agent without a token, and would lose their tasks. Run `quorate join` on them first, or use --force."
+        )));
+    }
+    Ok(change(cx, changes, |settings| settings.is_closed = true))
+}
+
+#[derive(Deserialize)]
+struct RotateRequest {
+    step: Step,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Step {
+    /// Adds a generation, which signs from now on. Idempotent until the rotation is finished.
+    Begin,
+    /// Stops trusting older generations.
+    Finish,
+}
+
+/// A node that missed `begin` could not return after `finish`, so both need every member.
+pub(crate) fn rotate(
+    cx: &Context<'_>,
+    members: &Members,
+    input: Input,
+) -> Result<Intent, Exception> {
+    typed::write(cx, input, |cx, request: RotateRequest, changes| {
+        let mut all = members.voters.iter().chain(&members.learners);
+        if let Some(node) =
+            all.find(|node| !members.reachable.contains(node) || !members.caught_up.contains(node))
+        {
+            return Err(Exception::invalid_parameter(format!(
+                "Node {node} is down or behind, and a rotation needs every node. Bring it back or remove it."
+            )));
+        }
+        if Settings::of(cx.state).rotated.len() >= ROTATIONS_MAX
+            && matches!(request.step, Step::Begin)
+        {
+            return Err(Exception::invalid_parameter(format!(
+                "The CA can be rotated at most {ROTATIONS_MAX} times."
+            )));
+        }
+        Ok(change(cx, changes, |settings| match request.step {
+            Step::Begin if settings.is_rotating() => {}
+            Step::Begin => settings.rotated.push(Encrypted::new(
+                cx.keychain,
+                &Settings::key(),
+                &hex::encode(entropy::bytes::<32>()),
+            )),
+            Step::Finish => settings.first_trusted = settings.rotated.len(),
+        }))
+    })
+}
+
+/// Returns the revision that nodes report once they have stored the change.
+fn change(cx: &Context<'_>, changes: &mut Changes, change: impl FnOnce(&mut Settings)) -> Value {
+    let mut record = Settings::record(cx.state);
+    change(&mut record.data);
+    record.data.revision += 1;
+    changes.put(&record);
+    json!({"revision": record.data.revision})
+}

@@ -1,0 +1,250 @@
+//! Join tokens: creating, listing, revoking and using them. A token's secret derives from the key file and its id, and is stored nowhere.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::time::timestamp;
+use quorate_core::ids::ClusterName;
+use quorate_core::{Millis, State};
+use quorate_pki::{JoinToken, MachineRole};
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use subtle::ConstantTimeEq as _;
+
+use super::Settings;
+use crate::context::{Context, Outcome, json_body};
+use crate::ecs::clusters;
+use crate::keychain::Keychain;
+use crate::records::{Changes, Record, Resource};
+use crate::{entropy, typed};
+
+const TTL_DEFAULT_S: u64 = 3600;
+const TTL_MAX_S: u64 = 366 * 86_400;
+const AGENT_USES_MAX: u32 = 100_000;
+const NODE_USES_MAX: u32 = 16;
+const TOKENS_MAX: usize = 1000;
+/// A token stays listed this long after it expires, so that its holder is told why it is refused.
+const KEPT_MS: u64 = 7 * 86_400_000;
+const ADVICE: &str = "make a new one: quorate token create";
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Token {
+    /// The cluster of an agent's token; `None` in a node's.
+    pub(super) cluster: Option<ClusterName>,
+    /// The node that leaves when the new one can vote.
+    pub(super) replaces: Option<u64>,
+    expires_at: Millis,
+    uses: u32,
+    used: u32,
+    /// When each node's key used it, so that a repeated request uses it once.
+    #[serde(default)]
+    pub(super) node_keys: BTreeMap<String, Millis>,
+    pub(super) is_revoked: bool,
+    created_by: String,
+}
+
+impl Resource for Token {
+    const KIND: &'static str = "quorate:token";
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct CreateRequest {
+    role: String,
+    cluster: Option<String>,
+    replaces: Option<u64>,
+    ttl_seconds: Option<u64>,
+    uses: Option<u32>,
+}
+
+pub(crate) fn create(
+    cx: &Context<'_>,
+    request: CreateRequest,
+    changes: &mut Changes,
+) -> Result<Value, Exception> {
+    let (cluster, uses_max) = match (request.role.as_str(), &request.cluster, request.replaces) {
+        ("agent", named, None) => (Some(joinable(cx, named.as_deref())?), AGENT_USES_MAX),
+        ("node", None, None) => (None, NODE_USES_MAX),
+        ("node", None, Some(old))
+            if cx.state.present_nodes().any(|record| record.node.0 == old) =>
+        {
+            (None, 1)
+        }
+        ("node", None, Some(old)) => {
+            return Err(Exception::invalid_parameter(format!(
+                "Node {old} is not a member."
+            )));
+        }
+        _ => {
+            return Err(Exception::invalid_parameter(
+                "role must be agent, optionally with cluster, or node, optionally with replaces.",
+            ));
+        }
+    };
+    let (uses, ttl_s) = (
+        request.uses.unwrap_or(1),
+        request.ttl_seconds.unwrap_or(TTL_DEFAULT_S),
+    );
+    if !(1..=uses_max).contains(&uses) || !(1..=TTL_MAX_S).contains(&ttl_s) {
+        return Err(Exception::invalid_parameter(format!(
+            "This token can have 1 to {uses_max} uses, and live from one second to 366 days."
+        )));
+    }
+    if Record::<Token>::list(cx.state, "")
+        .filter(|token| token.data.status(cx.now) == "active")
+        .count()
+        >= TOKENS_MAX
+    {
+        return Err(Exception::new(
+            Kind::LimitExceeded,
+            format!("A cluster can have at most {TOKENS_MAX} active tokens. Revoke one."),
+        ));
+    }
+    let expires_at = cx.now.plus_ms(ttl_s * 1000);
+    let data = Token {
+        cluster,
+        replaces: request.replaces,
+        expires_at,
+        uses,
+        used: 0,
+        node_keys: BTreeMap::new(),
+        is_revoked: false,
+        created_by: cx.caller.arn.clone(),
+    };
+    let mut token = Record::new(&hex::encode(entropy::bytes::<8>()), data);
+    token.expires_at = Some(expires_at.plus_ms(KEPT_MS));
+    changes.put(&token);
+    Ok(shown(cx, &token))
+}
+
+/// Agents create the default cluster. Any other has to exist.
+fn joinable(cx: &Context<'_>, text: Option<&str>) -> Result<ClusterName, Exception> {
+    let name = clusters::named(cx, text)?;
+    if name != ClusterName::default_cluster() {
+        clusters::active(cx, &name)?;
+    }
+    Ok(name)
+}
+
+/// Adds the token's text, which must not enter the log.
+pub(crate) fn created(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
+    let mut response: Value =
+        serde_json::from_slice(&typed::respond(cx, outcome)?).unwrap_or_default();
+    let token = find(cx.state, response["tokenId"].as_str().unwrap_or_default())?;
+    let addresses = cx
+        .state
+        .present_nodes()
+        .map(|record| record.peer_address.clone());
+    let text = JoinToken {
+        role: token
+            .data
+            .cluster
+            .as_ref()
+            .map_or(MachineRole::Node, |name| {
+                MachineRole::Agent(name.to_string())
+            }),
+        id: token.id().to_owned(),
+        secret: secret(cx.keychain, token.id()),
+        authority: Settings::of(cx.state)
+            .authorities(cx.keychain)?
+            .fingerprint()
+            .to_owned(),
+        expires_at_s: token.data.expires_at.0 / 1000,
+        uses: token.data.uses,
+        addresses: addresses.collect(),
+    };
+    response["token"] = text.to_string().into();
+    Ok(json_body(&response))
+}
+
+pub(crate) fn list(cx: &Context<'_>, _: IgnoredAny) -> Result<Value, Exception> {
+    Ok(
+        json!({"tokens": Record::list(cx.state, "").map(|token| shown(cx, &token)).collect::<Value>()}),
+    )
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RevokeRequest {
+    token_id: String,
+}
+
+/// Machines that have joined with it stay.
+pub(crate) fn revoke(
+    cx: &Context<'_>,
+    request: RevokeRequest,
+    changes: &mut Changes,
+) -> Result<Value, Exception> {
+    let mut token = find(cx.state, &request.token_id)?;
+    token.data.is_revoked = true;
+    changes.put(&token);
+    Ok(shown(cx, &token))
+}
+
+/// Whether this cluster made the token. It needs no state, so any node can turn strangers away.
+#[must_use]
+pub fn is_authentic(keychain: &Keychain, token: &JoinToken) -> bool {
+    secret(keychain, &token.id)
+        .as_bytes()
+        .ct_eq(token.secret.as_bytes())
+        .into()
+}
+
+fn secret(keychain: &Keychain, id: &str) -> String {
+    hex::encode(&keychain.derive(&format!("join token {id}"))[..16])
+}
+
+pub(super) fn find(state: &State, id: &str) -> Result<Record<Token>, Exception> {
+    Record::get(state, id).ok_or_else(|| {
+        Exception::new(
+            Kind::ResourceNotFound,
+            format!("The token {id:.64} was not found, or expired more than a week ago; {ADVICE}"),
+        )
+    })
+}
+
+impl Token {
+    fn status(&self, now: Millis) -> &'static str {
+        match () {
+            () if self.is_revoked => "revoked",
+            () if self.used >= self.uses => "used",
+            () if self.expires_at <= now => "expired",
+            () => "active",
+        }
+    }
+
+    /// Counts one use, or says why there is none left.
+    pub(super) fn consume(&mut self, now: Millis) -> Result<(), Exception> {
+        let why = match self.status(now) {
+            "revoked" => "was revoked".to_owned(),
+            "used" => format!("has been used as often as it allows ({})", self.uses),
+            "expired" => format!(
+                "expired at {:.0}, and the cluster's clock shows {:.0}",
+                timestamp(self.expires_at),
+                timestamp(now)
+            ),
+            _ => {
+                self.used += 1;
+                return Ok(());
+            }
+        };
+        Err(Exception::client(format!("The token {why}; {ADVICE}")))
+    }
+}
+
+fn shown(cx: &Context<'_>, token: &Record<Token>) -> Value {
+    let data = &token.data;
+    json!({
+        "tokenId": token.id(),
+        "role": if data.cluster.is_some() { "agent" } else { "node" },
+        "cluster": data.cluster,
+        "replaces": data.replaces,
+        "status": data.status(cx.now),
+        "uses": data.uses,
+        "used": data.used,
+        "expiresAt": data.expires_at.as_epoch_seconds(),
+        "createdBy": data.created_by,
+    })
+}

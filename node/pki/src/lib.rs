@@ -1,0 +1,23 @@
+//! Machine identity: keys, the cluster's certificate authority, mutual TLS on the peer port, and join tokens.
+//!
+//! A CA is identified by the fingerprint of its public key. Every chain carries its CA's certificate, so a machine stores only fingerprints.
+
+mod authority;
+mod key;
+#[cfg(test)]
+mod tests;
+mod tls;
+mod token;
+mod verify;
+
+pub use self::authority::{Authorities, Subject};
+pub use self::key::{PrivateKey, PublicKey, Seed};
+pub use self::tls::{Credential, Trust, connect, is_untrusted, peer_server_config, provider};
+pub use self::token::{JoinToken, MachineRole, TokenError};
+pub use self::verify::{VerifyError, node_id, verify_client};
+
+/// A certificate, followed by those of its CAs.
+pub type Chain = Vec<rustls::pki_types::CertificateDer<'static>>;
+
+/// The DNS name in every node's certificate. Node N also has `nN.` in front of it.
+const NODE_NAME: &str = "node.quorate";

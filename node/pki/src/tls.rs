@@ -1,0 +1,217 @@
+//! Both ends of a TLS connection to the peer port.
+
+use std::io;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
+use rustls::server::NoServerSessionStorage;
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{
+    ClientConfig, DigitallySignedStruct, DistinguishedName, Error, OtherError, ServerConfig,
+    SignatureScheme,
+};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+use crate::key::PrivateKey;
+use crate::verify::verify_node;
+use crate::{Chain, NODE_NAME};
+
+/// A node that does not accept a connection within this is down.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+const UNTRUSTED: &str = "is not trusted";
+
+/// The cryptography of every TLS connection.
+#[must_use]
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but aws-lc-rs adds a long C build to the gate"
+)]
+pub fn provider() -> Arc<CryptoProvider> {
+    static PROVIDER: LazyLock<Arc<CryptoProvider>> =
+        LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
+    Arc::clone(&PROVIDER)
+}
+
+/// A chain with its private key.
+#[derive(Clone, Debug)]
+pub struct Credential(Arc<CertifiedKey>);
+
+impl Credential {
+    /// `chain` starts with a certificate of `key`.
+    #[must_use]
+    pub fn new(chain: Chain, key: &PrivateKey) -> Self {
+        let der = PrivatePkcs8KeyDer::from(key.pair.serialize_der());
+        let signer = provider()
+            .key_provider
+            .load_private_key(der.into())
+            .expect("it is a P-256 key");
+        Self(Arc::new(CertifiedKey::new(chain, signer)))
+    }
+
+    /// As rustls takes it.
+    #[must_use]
+    pub fn resolver(&self) -> Arc<SingleCertAndKey> {
+        Arc::new(Arc::clone(&self.0).into())
+    }
+}
+
+/// Which servers a client accepts.
+#[derive(Clone, Debug)]
+pub enum Trust {
+    /// Nodes certified by a CA with one of these fingerprints.
+    Authorities(Vec<String>),
+    /// Any server. Only for an exchange that authenticates itself.
+    Anyone,
+}
+
+/// Connects to the peer port at `address`. A failed handshake has the kind `InvalidData`, unless it timed out.
+pub async fn connect(
+    address: &str,
+    trust: Trust,
+    credential: Option<&Credential>,
+) -> io::Result<TlsStream<TcpStream>> {
+    let builder =
+        ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+    let builder = builder
+        .expect("the provider has the default versions")
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(trust));
+    let mut config = match credential {
+        Some(credential) => builder.with_client_cert_resolver(credential.resolver()),
+        None => builder.with_no_client_auth(),
+    };
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
+    stream.set_nodelay(true)?;
+    let name = ServerName::try_from(NODE_NAME).expect("it is a DNS name");
+    let handshake = timeout(
+        HANDSHAKE_TIMEOUT,
+        TlsConnector::from(Arc::new(config)).connect(name, stream),
+    )
+    .await;
+    let handshake = handshake.map_err(|_| {
+        io::Error::new(
+            io::ErrorKind::TimedOut,
+            format!("the TLS handshake with {address} timed out"),
+        )
+    })?;
+    handshake.map_err(|error| {
+        let text = match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+            Some(Error::Other(why)) => format!("{address} {UNTRUSTED}: {why}"),
+            _ => format!("the TLS handshake with {address} failed ({error}); check that it is the peer port of a current node"),
+        };
+        io::Error::new(io::ErrorKind::InvalidData, text)
+    })
+}
+
+/// Whether an error of [`connect`], as gRPC passes it on in text, means that the server's certificate was refused. Retrying does not help then.
+#[must_use]
+pub fn is_untrusted(message: &str) -> bool {
+    message.contains(UNTRUSTED)
+}
+
+/// The server side. It takes any client certificate whose key the client holds, so that a refusal can name its cause:
+/// the caller must pass the chain to [`verify_client`](crate::verify_client).
+#[must_use]
+pub fn peer_server_config(credential: &Credential) -> Arc<ServerConfig> {
+    let builder = ServerConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&rustls::version::TLS13]);
+    let builder = builder
+        .expect("the provider has TLS 1.3")
+        .with_client_cert_verifier(Arc::new(ProofOfPossession));
+    let mut config = builder.with_cert_resolver(credential.resolver());
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Arc::new(config)
+}
+
+/// The methods that check a handshake's signature, which both verifier traits have.
+macro_rules! signature_checks {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_tls12_signature(
+                message,
+                certificate,
+                signature,
+                &provider().signature_verification_algorithms,
+            )
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_tls13_signature(
+                message,
+                certificate,
+                signature,
+                &provider().signature_verification_algorithms,
+            )
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            provider()
+                .signature_verification_algorithms
+                .supported_schemes()
+        }
+    };
+}
+
+impl ServerCertVerifier for Trust {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        rest: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        if let Self::Authorities(trusted) = self {
+            verify_node(certificate, rest, trusted, now)
+                .map_err(|why| OtherError(Arc::new(why)))?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    signature_checks!();
+}
+
+#[derive(Debug)]
+struct ProofOfPossession;
+
+impl ClientCertVerifier for ProofOfPossession {
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        Ok(ClientCertVerified::assertion())
+    }
+
+    signature_checks!();
+}

@@ -1,0 +1,182 @@
+//! `quorate ca` and `quorate secure`.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use quorate_client::Client;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::Asking;
+use crate::failure::{Exit, Failure};
+use crate::render::{list, show, table, text, time};
+
+const NODES_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(200);
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum CaCommand {
+    /// Print the CA's certificate, for AWS_CA_BUNDLE
+    Show,
+    /// Replace the CA's key. Every node has to be up; calls and tasks go on
+    Rotate,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct SecureArgs {
+    /// Do it; without this, only show who would be locked out
+    #[arg(long)]
+    confirm: bool,
+    /// Also lock out agents that are connected or have tasks
+    #[arg(long, requires = "confirm")]
+    force: bool,
+}
+
+pub(crate) async fn run_ca(command: CaCommand, asking: &Asking) -> Result<(), Failure> {
+    let client = asking.access.client()?;
+    if matches!(command, CaCommand::Show) {
+        return show(
+            asking.output,
+            &describe(&client).await?["certificateAuthority"],
+            |ca| ca["bundle"].as_str().unwrap_or_default().to_owned(),
+        );
+    }
+    for step in ["begin", "finish"] {
+        change(&client, "RotateCertificateAuthority", json!({"step": step})).await?;
+    }
+    show(
+        asking.output,
+        &describe(&client).await?["certificateAuthority"],
+        |ca| {
+            format!(
+                "The CA is now {}, and nodes refuse certificates of the old one.\n\
+             next: give clients the new certificate (quorate ca show), and save a backup (quorate backup save)\n",
+                text(ca, "/fingerprint")
+            )
+        },
+    )
+}
+
+pub(crate) async fn run_secure(args: &SecureArgs, asking: &Asking) -> Result<(), Failure> {
+    let client = asking.access.client()?;
+    let mut security = describe(&client).await?;
+    security["nodes"] = client.call_quorate("ListNodes", json!({})).await?["nodes"].take();
+    if security["isClosed"] == true {
+        return show(asking.output, &security, |_| {
+            "The cluster already refuses plain HTTP and agents without a token.\n".to_owned()
+        });
+    }
+    if !args.confirm {
+        return show(asking.output, &security, |security| {
+            locked_out(security)
+                + "Nothing was changed. To close the cluster: quorate secure --confirm\n"
+        });
+    }
+    if let Some(node) = list(&security, "/nodes")
+        .iter()
+        .find(|node| node["requiresNodeTls"] != true)
+    {
+        let what = format!(
+            "node {} is down, or does not authenticate the other nodes yet",
+            node["nodeId"]
+        );
+        return Err(Failure::new(Exit::Failed, what)
+            .next("start and upgrade every node, and give all the same key file"));
+    }
+    client
+        .call_quorate(
+            "SecureCluster",
+            json!({"confirm": true, "force": args.force}),
+        )
+        .await?;
+    security["isClosed"] = true.into();
+    show(asking.output, &security, |security| {
+        locked_out(security) + "The cluster now refuses plain HTTP and agents without a token.\n"
+    })
+}
+
+/// What `quorate status` says of a cluster that is not closed. `nodes` is the answer of ListNodes.
+pub(crate) fn warnings(security: &Value, nodes: &Value) -> String {
+    let mut lines = String::new();
+    if security["isClosed"] == false {
+        let count = list(security, "/instancesWithoutToken").len();
+        lines += &format!(
+            "\nwarning: this cluster accepts plain HTTP, and agents without a token ({count} now); see `quorate secure`\n"
+        );
+    }
+    if list(nodes, "/nodes")
+        .iter()
+        .any(|node| node["requiresNodeTls"] == false)
+    {
+        lines += "warning: nodes are accepted without TLS until all of them are upgraded and have the same key file\n";
+    }
+    lines
+}
+
+pub(crate) async fn describe(client: &Client) -> Result<Value, Failure> {
+    Ok(client.call_quorate("DescribeSecurity", json!({})).await?)
+}
+
+/// Makes a change, and waits until every node has it on disk.
+async fn change(client: &Client, operation: &str, input: Value) -> Result<(), Failure> {
+    let revision = client.call_quorate(operation, input).await?["revision"].as_u64();
+    let deadline = Instant::now() + NODES_TIMEOUT;
+    loop {
+        let nodes = client.call_quorate("ListNodes", json!({})).await?;
+        match list(&nodes, "/nodes")
+            .iter()
+            .find(|node| node["securityRevision"].as_u64() < revision)
+        {
+            None => return Ok(()),
+            Some(node) if Instant::now() > deadline => {
+                return Err(Failure::new(
+                    Exit::WaitTimedOut,
+                    format!("node {} has not stored the new CA", node["nodeId"]),
+                )
+                .next("bring it back or remove it, and run the command again"));
+            }
+            Some(_) => sleep(POLL).await,
+        }
+    }
+}
+
+fn locked_out(security: &Value) -> String {
+    let section = |title: &str, heads: &[&str], rows: Vec<Vec<String>>| {
+        if rows.is_empty() {
+            format!("{title}: none.\n\n")
+        } else {
+            format!("{title}:\n{}\n", table(heads, rows.into_iter()))
+        }
+    };
+    let agent = |one: &Value| {
+        ["/containerInstanceArn", "/hostname", "/agentConnected"]
+            .map(|pointer| text(one, pointer))
+            .to_vec()
+    };
+    let callers = list(security, "/nodes").iter().flat_map(|node| {
+        let row = |one: &Value| {
+            vec![
+                text(one, "/principal"),
+                text(one, "/source"),
+                text(node, "/nodeId"),
+                time(&one["lastCallAt"]),
+            ]
+        };
+        list(node, "/plainHttpCallers")
+            .iter()
+            .map(row)
+            .collect::<Vec<_>>()
+    });
+    section(
+        "Agents without a token (run `quorate join` on each; it keeps its tasks)",
+        &["INSTANCE", "HOST", "CONNECTED"],
+        list(security, "/instancesWithoutToken")
+            .iter()
+            .map(agent)
+            .collect(),
+    ) + &section(
+        "Callers over plain HTTP in the last day (they need https:// and `quorate ca show`)",
+        &["PRINCIPAL", "SOURCE", "NODE", "LAST CALL"],
+        callers.collect(),
+    )
+}

@@ -1,0 +1,319 @@
+//! `quorate init` and `quorate join`: make this machine a node or an agent, write its settings, and run it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, FromArgMatches};
+use quorate_pki::{JoinToken, MachineRole};
+use quorate_server::{Config, FIRST_ACCESS_KEY, FIRST_TOKENS, ServerError};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::time::{sleep, timeout};
+use toml::Table;
+
+use super::agent::{self, AgentArgs};
+use super::server::{self, ServerArgs};
+use super::token::join_line;
+use crate::failure::{Exit, Failure};
+use crate::logging::LogSettings;
+use crate::render::print;
+use crate::settings::{Given, Role, load};
+use crate::unit::{self, Unit};
+
+/// A node that is alone elects itself in about a second.
+const FOUNDING_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(100);
+
+#[derive(Args, Debug)]
+pub(crate) struct JoinArgs {
+    /// What `quorate init` or `quorate token create` printed
+    token: String,
+    /// Flags of `quorate server` or `quorate agent`, by the token's role
+    #[arg(
+        trailing_var_arg = true,
+        allow_hyphen_values = true,
+        value_name = "FLAGS"
+    )]
+    flags: Vec<String>,
+}
+
+/// `quorate join` with its flags parsed.
+pub(crate) enum Joining {
+    Node(JoinToken, Box<ServerArgs>),
+    Agent(JoinToken, Box<AgentArgs>),
+}
+
+impl JoinArgs {
+    /// Exits like any command if the flags are wrong.
+    pub(crate) fn parse(self) -> Result<Joining, Failure> {
+        let token: JoinToken = self
+            .token
+            .parse()
+            .map_err(|error| Failure::new(Exit::Usage, "TOKEN").because(error))?;
+        Ok(match token.role {
+            MachineRole::Node => {
+                Joining::Node(token, parse_flags("quorate join NODE-TOKEN", &self.flags))
+            }
+            MachineRole::Agent(_) => {
+                Joining::Agent(token, parse_flags("quorate join AGENT-TOKEN", &self.flags))
+            }
+        })
+    }
+}
+
+fn parse_flags<T: Args + FromArgMatches>(name: &'static str, flags: &[String]) -> T {
+    let matches =
+        T::augment_args(clap::Command::new(name).no_binary_name(true)).get_matches_from(flags);
+    T::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+}
+
+/// The settings of this machine, and where they are kept.
+struct Setup<C> {
+    config: C,
+    log: LogSettings,
+    /// What flags and variables say, to be written to the file.
+    given: Table,
+    file: Option<PathBuf>,
+    /// systemd runs it, with the package's settings file.
+    is_packaged: bool,
+}
+
+impl<C: DeserializeOwned> Setup<C> {
+    /// The unit cannot write to another data directory or read another file, so with `--data-dir` or `--config` it is not used.
+    fn load(
+        role: &Role,
+        unit: &Unit,
+        flags: &impl Serialize,
+        file: Option<PathBuf>,
+    ) -> Result<Self, Failure> {
+        let mut given = Given::here(flags, file);
+        let table = role.as_toml(&given);
+        given.file = role.file(&given);
+        let packaged = unit.packaged_file().filter(|packaged| {
+            !table.contains_key("data-dir")
+                && given.file.as_ref().is_none_or(|file| file == packaged)
+        });
+        let (is_packaged, file) = (packaged.is_some(), packaged.or(given.file.take()));
+        let (config, log) = load(
+            role,
+            Given {
+                file: file.clone(),
+                ..given
+            },
+            |_: &C| Ok(()),
+        )?;
+        Ok(Self {
+            config,
+            log,
+            given: table,
+            file,
+            is_packaged,
+        })
+    }
+
+    fn save(&mut self, unit: &Unit, data_dir: &Path) -> Result<PathBuf, Failure> {
+        let file = self.file.clone().unwrap_or_else(|| unit.file_in(data_dir));
+        unit::write_settings(&file, self.given.clone())?;
+        Ok(file)
+    }
+
+    fn running(&self, unit: &Unit, file: &Path) -> String {
+        if self.is_packaged {
+            format!(
+                "It runs as the systemd unit {}, with the settings in {}.",
+                unit.name(),
+                file.display()
+            )
+        } else {
+            format!(
+                "It runs in the foreground. To start it again: {}",
+                unit.command_line(file)
+            )
+        }
+    }
+}
+
+impl Setup<Config> {
+    /// Unlike `quorate server`, it listens on all addresses by default.
+    fn of_node(args: &ServerArgs) -> Result<Self, Failure> {
+        let mut setup = Self::load(&server::ROLE, &Unit::SERVER, args, args.config.clone())?;
+        let defaults = Config::default();
+        for (key, address, default) in [
+            ("api", &mut setup.config.api, defaults.api),
+            ("peer", &mut setup.config.peer, defaults.peer),
+        ] {
+            if *address == default && !setup.given.contains_key(key) {
+                address.set_ip([0, 0, 0, 0].into());
+            }
+        }
+        Ok(setup)
+    }
+
+    /// Writes the settings with what was found out, and starts the unit. Returns how it runs.
+    fn install(&mut self) -> Result<String, Failure> {
+        let config = self.config.clone();
+        let found = [
+            ("api", config.api.to_string()),
+            ("peer", config.peer.to_string()),
+            ("region", config.region.clone()),
+            ("account", config.account.clone()),
+        ];
+        self.given.extend(
+            found
+                .into_iter()
+                .chain(config.advertise.clone().map(|host| ("advertise", host)))
+                .map(|(key, value)| (key.to_owned(), value.into())),
+        );
+        let file = self.save(&Unit::SERVER, &config.data_dir)?;
+        if self.is_packaged {
+            unit::give_to_node(&[&config.data_dir, &config.key_file()])?;
+            unit::show_to_node(&file)?;
+            Unit::SERVER.systemctl("enable")?;
+            Unit::SERVER.systemctl("restart")?;
+        }
+        Ok(self.running(&Unit::SERVER, &file))
+    }
+
+    fn refused(&self, error: ServerError) -> Failure {
+        let file = self
+            .file
+            .clone()
+            .unwrap_or_else(|| Unit::SERVER.file_in(&self.config.data_dir));
+        let ServerError::Begun {
+            directory, node, ..
+        } = &error
+        else {
+            return Failure::with_code(error.exit_code(), "no node was set up").because(error);
+        };
+        let start = if self.is_packaged {
+            format!("systemctl start {}", Unit::SERVER.name())
+        } else {
+            Unit::SERVER.command_line(&file)
+        };
+        Failure::new(
+            Exit::Config,
+            format!(
+                "{} already belongs to node {node} of a cluster",
+                directory.display()
+            ),
+        )
+        .next(format!(
+            "start that node ({start}), or use an empty data directory"
+        ))
+    }
+}
+
+pub(crate) async fn init(args: ServerArgs) -> Result<(), Failure> {
+    let mut setup = Setup::of_node(&args)?;
+    quorate_server::prepare_founding(&mut setup.config).map_err(|error| setup.refused(error))?;
+    let running = setup.install()?;
+    let announced = announce(setup.config.clone(), running);
+    if setup.is_packaged {
+        return announced.await;
+    }
+    let served = server::serve(setup.config, &setup.log);
+    tokio::pin!(served);
+    tokio::select! {
+        ended = &mut served => return ended,
+        announced = announced => announced?,
+    }
+    served.await
+}
+
+/// Waits until the new node has made its first key and tokens, and prints how to go on.
+async fn announce(config: Config, running: String) -> Result<(), Failure> {
+    let (tokens_file, key_file) = (
+        config.data_dir.join(FIRST_TOKENS),
+        config.data_dir.join(FIRST_ACCESS_KEY),
+    );
+    let founded = async {
+        loop {
+            let tokens = fs::read(&tokens_file)
+                .ok()
+                .and_then(|bytes| serde_json::from_slice::<Value>(&bytes).ok());
+            match tokens.filter(|_| key_file.exists() || !config.access_key.is_empty()) {
+                Some(tokens) => return tokens,
+                None => sleep(POLL).await,
+            }
+        }
+    };
+    let late = |_| {
+        Failure::new(
+            Exit::WaitTimedOut,
+            "the node has not founded its cluster within a minute",
+        )
+        .next("its log says why")
+    };
+    let tokens = timeout(FOUNDING_TIMEOUT, founded).await.map_err(late)?;
+    let access = match config.access_key.is_empty() {
+        true => format!(
+            "To call the cluster as its administrator, here or with a copy of the file:\n\n    . {}\n",
+            key_file.display()
+        ),
+        false => format!(
+            "Call https://{} with a key of the settings and AWS_CA_BUNDLE={}.\n",
+            config.address(1).api,
+            config.data_dir.join("ca.pem").display()
+        ),
+    };
+    print(&format!(
+        "This machine is node 1 of a new cluster.\n{running}\n\n{}\n{}\n{access}",
+        join_line(&tokens["node"]),
+        join_line(&tokens["agent"])
+    ))?;
+    Ok(fs::remove_file(tokens_file)?)
+}
+
+pub(crate) async fn join_as_node(token: JoinToken, args: ServerArgs) -> Result<(), Failure> {
+    let mut setup = Setup::of_node(&args)?;
+    let id = quorate_server::join_cluster(&mut setup.config, &token)
+        .await
+        .map_err(|error| setup.refused(error))?;
+    print(&format!(
+        "This machine is node {id}.\n{}\n",
+        setup.install()?
+    ))?;
+    if setup.is_packaged {
+        Ok(())
+    } else {
+        Box::pin(server::serve(setup.config, &setup.log)).await
+    }
+}
+
+/// An agent that runs here already is restarted. It keeps its instance and its tasks.
+pub(crate) async fn join_as_agent(token: JoinToken, args: AgentArgs) -> Result<(), Failure> {
+    let mut setup = Setup::<quorate_agent::Config>::load(
+        &agent::ROLE,
+        &Unit::AGENT,
+        &args,
+        args.config.clone(),
+    )?;
+    let was_running = setup.is_packaged && Unit::AGENT.is_active();
+    if was_running {
+        Unit::AGENT.systemctl("stop")?;
+    }
+    if let Err(error) = quorate_agent::join(&setup.config, &token).await {
+        if was_running {
+            Unit::AGENT.systemctl("start")?;
+        }
+        return Err(
+            Failure::with_code(error.exit_code(), "this machine has not joined").because(error),
+        );
+    }
+    let file = setup.save(&Unit::AGENT, &setup.config.data_dir.clone())?;
+    if setup.is_packaged {
+        Unit::AGENT.systemctl("enable")?;
+        Unit::AGENT.systemctl("restart")?;
+    }
+    print(&format!(
+        "This machine has joined as an agent.\n{}\n",
+        setup.running(&Unit::AGENT, &file)
+    ))?;
+    if setup.is_packaged {
+        Ok(())
+    } else {
+        agent::serve(setup.config, &setup.log).await
+    }
+}

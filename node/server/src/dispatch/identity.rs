@@ -1,0 +1,103 @@
+//! Binds a registration to the agent's key, and handles the proofs that a cluster was replaced by a recovery.
+
+use quorate_api::keychain::Keychain;
+use quorate_api::security::{Machine, has_key};
+use quorate_core::command::NewInstance;
+use quorate_core::documents::definition::features::SECRET_CAPABILITIES;
+use quorate_core::documents::definition::privileges::TASK_ROLE_CAPABILITY;
+use quorate_core::{State, superseded};
+use quorate_proto::agent::refused::Code;
+use quorate_proto::agent::{Refused, Superseded};
+use subtle::ConstantTimeEq as _;
+
+use super::Dispatcher;
+use super::words::refused;
+
+/// The registration token of an instance that a key created starts with this.
+const KEY_TOKEN: &str = "key of ";
+
+/// Makes `new` a registration of the key's own instance, whatever the agent claims. An agent without a key cannot claim such an instance,
+/// and loses the attributes that would bring it tasks with secrets.
+pub(super) fn bind(new: &mut NewInstance, key: Option<&str>, state: &State) -> Result<(), Refused> {
+    let Some(key) = key else {
+        let claimed = if new.returning {
+            Some(new.id)
+        } else {
+            state.instance_with_token(&new.token)
+        };
+        if claimed.is_some_and(|id| has_key(state, id)) || new.token.starts_with(KEY_TOKEN) {
+            return Err(refused(
+                Code::Invalid,
+                "this instance has joined with a token, and the agent does not have its key",
+            ));
+        }
+        new.attributes.retain(|name, _| {
+            name != TASK_ROLE_CAPABILITY && !SECRET_CAPABILITIES.contains(&name.as_str())
+        });
+        return Ok(());
+    };
+    let machine = Machine::find(state, key)
+        .ok_or_else(|| refused(Code::Retry, "this node does not know the agent's key yet"))?;
+    if machine.is_revoked(state) {
+        return Err(refused(
+            Code::Inactive,
+            format!(
+                "the instance {} was removed from the cluster",
+                machine.instance
+            ),
+        ));
+    }
+    if machine.cluster != new.cluster {
+        return Err(refused(
+            Code::Invalid,
+            format!(
+                "its token was for the cluster {}, not {}",
+                machine.cluster, new.cluster
+            ),
+        ));
+    }
+    (new.id, new.returning) = (
+        machine.instance,
+        state.instance(&machine.instance).is_some(),
+    );
+    new.token = format!("{KEY_TOKEN}{}", machine.instance);
+    Ok(())
+}
+
+/// What an agent keeps, to show to nodes of the clusters that this one replaced.
+pub(super) fn proofs(dispatcher: &Dispatcher) -> Vec<Superseded> {
+    let state = dispatcher.consensus.state();
+    superseded::clusters(&state)
+        .map(|id| Superseded {
+            cluster_id: id.to_owned(),
+            proof: proof(&dispatcher.keychain, id),
+        })
+        .collect()
+}
+
+/// Stops this node if an agent proves that its cluster was replaced.
+pub(super) fn check_not_superseded(
+    dispatcher: &Dispatcher,
+    shown: &[Superseded],
+) -> Result<(), Refused> {
+    let id = dispatcher.consensus.cluster_id();
+    let mut ours = shown.iter().filter(|one| one.cluster_id == id);
+    if ours.any(|one| {
+        one.proof
+            .as_bytes()
+            .ct_eq(proof(&dispatcher.keychain, id).as_bytes())
+            .into()
+    }) {
+        dispatcher.consensus.stop_superseded();
+        return Err(refused(
+            Code::Retry,
+            "this node's cluster was replaced by a recovery",
+        ));
+    }
+    Ok(())
+}
+
+/// Only a node with the same key file can make it, so an agent cannot stop a cluster by itself.
+fn proof(keychain: &Keychain, cluster_id: &str) -> String {
+    hex::encode(keychain.derive(&format!("superseded cluster {cluster_id}")))
+}

@@ -1,0 +1,66 @@
+//! Authorizes a call, and records the decision in the audit log.
+
+use quorate_api::access::{self, Verdict};
+use quorate_api::{Context, Operation};
+use quorate_aws::exception::Exception;
+use quorate_aws::input::Input;
+use quorate_core::State;
+
+use super::{Executor, Request};
+use crate::security::AuditRecord;
+
+impl Executor {
+    /// A read is decided on the present state and time, whichever moment it looks at.
+    pub(super) fn authorize_read(
+        &self,
+        state: &State,
+        operation: &Operation,
+        request: &Request,
+        input: &Input,
+    ) -> Result<(), Exception> {
+        let cx = Context {
+            now: self.consensus.clock().wall(),
+            ..self.context(state, operation, request)
+        };
+        self.authorize(&cx, operation, input, true)?;
+        if request.at.is_some() {
+            self.authorize(
+                &cx,
+                quorate_api::find("quorate", "ReadPastState")?,
+                input,
+                true,
+            )?;
+        }
+        Ok(())
+    }
+
+    /// An allowed call is recorded only on its first try.
+    pub(super) fn authorize(
+        &self,
+        cx: &Context<'_>,
+        operation: &Operation,
+        input: &Input,
+        is_first_try: bool,
+    ) -> Result<(), Exception> {
+        let Verdict { resources, denial } = access::authorize(cx, operation, input);
+        if denial.is_some() {
+            metrics::counter!("quorate_access_denied_total").increment(1);
+        }
+        if let Some(security) = self
+            .security()
+            .filter(|_| denial.is_some() || is_first_try && operation.is_audited())
+        {
+            security.audit.record(AuditRecord {
+                request_id: &uuid::Uuid::from_u128(cx.request.as_u128()).to_string(),
+                principal: Some(&cx.caller.arn),
+                access_key_id: Some(&cx.caller.access_key_id),
+                source: cx.caller.context.source_ip,
+                action: &operation.action(),
+                resources: resources.iter().map(String::as_str).collect(),
+                reason: denial.as_ref().map(Exception::message),
+                parameters: AuditRecord::masked(cx.model, operation.name, input.object()),
+            });
+        }
+        denial.map_or(Ok(()), Err)
+    }
+}

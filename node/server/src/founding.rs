@@ -1,0 +1,66 @@
+//! The first start of a cluster that `quorate init` founds: stores its security settings, and makes its first join tokens.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use quorate_api::keychain::{remove_secret, write_secret};
+use quorate_api::security::Settings;
+use quorate_core::{Item, StateVersion};
+use quorate_raft::Consensus;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use crate::entropy;
+use crate::gateway::Gateway;
+
+/// While this file is in the data directory, founding is not finished.
+pub(crate) const MARKER: &str = "founding";
+/// The tokens as JSON, for `quorate init` to print and remove.
+pub const FIRST_TOKENS: &str = "first-join-tokens";
+
+const TOKEN_TTL_S: u64 = 24 * 3600;
+/// Enough for five nodes.
+const NODE_USES: u32 = 4;
+const AGENT_USES: u32 = 100;
+const PATIENCE: Duration = Duration::from_secs(5);
+const RETRY: Duration = Duration::from_millis(100);
+
+/// Tries until it is done. A crash in between repeats it, which leaves at most unused tokens.
+pub(crate) async fn finish(consensus: Consensus, gateway: Gateway, data_dir: PathBuf) {
+    while consensus.state().version() < StateVersion::SECURITY {
+        sleep(RETRY).await;
+    }
+    while let Err(why) = attempt(&consensus, &gateway, &data_dir).await {
+        tracing::warn!(why, "the cluster is not founded yet");
+        sleep(PATIENCE).await;
+    }
+}
+
+async fn attempt(consensus: &Consensus, gateway: &Gateway, data_dir: &Path) -> Result<(), String> {
+    // Rejected as a conflict if an earlier attempt has stored them.
+    let item = Item {
+        request: entropy::mint().request(),
+        command: Settings::founded().into_command(),
+        by: None,
+    };
+    consensus
+        .submit(vec![item], Instant::now() + PATIENCE)
+        .await
+        .map_err(|error| error.to_string())?;
+    let mut tokens = json!({});
+    for (role, uses) in [("node", NODE_USES), ("agent", AGENT_USES)] {
+        let made = gateway
+            .call_internally(
+                "node/init",
+                "CreateJoinToken",
+                json!({"role": role, "uses": uses, "ttlSeconds": TOKEN_TTL_S}),
+                None,
+            )
+            .await;
+        tokens[role] = made.map_err(|status| status.message().to_owned())?;
+    }
+    let written = write_secret(&data_dir.join(FIRST_TOKENS), &tokens.to_string());
+    written
+        .and_then(|()| remove_secret(&data_dir.join(MARKER)))
+        .map_err(|error| error.to_string())
+}

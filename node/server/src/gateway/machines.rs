@@ -1,0 +1,217 @@
+//! The RPCs by which a machine gets in: a certificate for an agent's key, and an invitation for a node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_api::security::{self, Machine};
+use quorate_aws::sigv4::CallContext;
+use quorate_pki::{JoinToken, PublicKey, Subject};
+use quorate_proto::machine::machines_server::{Machines, MachinesServer};
+use quorate_proto::machine::{CertifyReply, CertifyRequest, InviteReply, InviteRequest};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+use tonic::{Request, Response, Status};
+
+use super::{Call, Gateway, Principal, Service};
+use crate::security::{AuditRecord, Connection, Security, since_epoch};
+use crate::{clock, entropy};
+
+/// An election fits in, and agents wait a little longer.
+const PATIENCE: Duration = Duration::from_secs(4);
+const REQUEST_BYTES_MAX: usize = 8 << 10;
+
+/// Serves machines that have no certificate yet.
+#[derive(Clone)]
+pub struct MachineService(Gateway);
+
+impl Gateway {
+    /// Mount it on the peer listener.
+    #[must_use]
+    pub fn machine_service(&self) -> MachinesServer<MachineService> {
+        MachinesServer::new(MachineService(self.clone()))
+            .max_decoding_message_size(REQUEST_BYTES_MAX)
+    }
+
+    /// Calls one of Quorate's own operations with the node's rights, for `caller`. Equal request ids are executed once.
+    pub(crate) async fn call_internally(
+        &self,
+        caller: &str,
+        operation: &str,
+        input: Value,
+        request_id: Option<String>,
+    ) -> Result<Value, Status> {
+        let account = self.executor.arn_scope().account.clone();
+        let call = Call {
+            service: Service::Quorate,
+            operation: operation.to_owned(),
+            body: input.to_string().into(),
+            request_id: request_id.unwrap_or_else(|| format!("{:032x}", entropy::number())),
+            principal: Principal {
+                arn: format!("arn:aws:iam::{account}:{caller}"),
+                account,
+                access_key_id: String::new(),
+                user_id: String::new(),
+                context: CallContext::internal(),
+            },
+            at: None,
+            deadline: Instant::now() + PATIENCE,
+        };
+        let answer = self.call(call).await;
+        let output: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+        let message = output["message"].as_str().unwrap_or_default();
+        match (answer.status, output["__type"].as_str()) {
+            (200, _) => Ok(output),
+            (500.., _) | (_, Some("ThrottlingException" | "UnsupportedFeatureException")) => {
+                Err(Status::unavailable(message))
+            }
+            _ => Err(Status::permission_denied(message)),
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Machines for MachineService {
+    async fn certify_agent(
+        &self,
+        request: Request<CertifyRequest>,
+    ) -> Result<Response<CertifyReply>, Status> {
+        let (key, this) = (key_of(&request)?, self.clone());
+        self.outside_raft(async move { this.certify(&key, request.into_inner()).await })
+            .await
+    }
+
+    async fn invite_node(
+        &self,
+        request: Request<InviteRequest>,
+    ) -> Result<Response<InviteReply>, Status> {
+        let (key, this) = (key_of(&request)?, self.clone());
+        self.outside_raft(async move {
+            this.invite(&key.fingerprint(), &request.into_inner().token)
+                .await
+        })
+        .await
+    }
+}
+
+fn key_of<T>(request: &Request<T>) -> Result<PublicKey, Status> {
+    Connection::key(request).ok_or_else(|| {
+        Status::unauthenticated("this call needs TLS and a client certificate with a P-256 key")
+    })
+}
+
+impl MachineService {
+    async fn outside_raft<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T, Status>> + Send + 'static,
+    ) -> Result<Response<T>, Status> {
+        let done = AbortOnDropHandle::new(self.0.runtime.spawn(work)).await;
+        done.map_err(|error| Status::internal(error.to_string()))?
+            .map(Response::new)
+    }
+
+    fn security(&self) -> Result<&Arc<Security>, Status> {
+        self.0
+            .executor
+            .security()
+            .ok_or_else(|| Status::unavailable("this node has no CA"))
+    }
+
+    async fn certify(
+        &self,
+        key: &PublicKey,
+        request: CertifyRequest,
+    ) -> Result<CertifyReply, Status> {
+        let fingerprint = key.fingerprint();
+        let find = || {
+            let state = self.0.consensus.state();
+            Machine::find(&state, &fingerprint).map(|machine| (machine.is_revoked(&state), machine))
+        };
+        if find().is_none_or(|(is_revoked, _)| is_revoked) && !request.token.is_empty() {
+            let more = json!({"instanceId": request.instance_id, "registrationToken": request.registration_token});
+            self.use_token(&fingerprint, &request.token, "agent", more)
+                .await?;
+            let caught_up = self.0.barrier(Instant::now() + PATIENCE).await;
+            caught_up.map_err(|error| Status::unavailable(error.message()))?;
+        }
+        let machine = match find() {
+            Some((false, machine)) => machine,
+            Some((true, machine)) => {
+                return Err(Status::permission_denied(format!(
+                    "the instance {} was removed from the cluster; it needs a new token to join again",
+                    machine.instance
+                )));
+            }
+            None => {
+                return Err(Status::not_found(
+                    "this node does not know the agent's key; if the cluster was restored or founded again, join with a new token",
+                ));
+            }
+        };
+        let authorities = Arc::clone(&self.security()?.current().authorities);
+        let chain = authorities.issue(key, Subject::Agent, since_epoch(clock::wall()));
+        Ok(CertifyReply {
+            chain: chain.iter().map(|one| one.to_vec()).collect(),
+            authorities: authorities.trusted_fingerprints(),
+            cluster: machine.cluster.to_string(),
+        })
+    }
+
+    /// The node's id is allocated only here.
+    async fn invite(&self, fingerprint: &str, token: &str) -> Result<InviteReply, Status> {
+        let used = self
+            .use_token(fingerprint, token, "node", json!({}))
+            .await?;
+        let (caller, request_id) = (
+            format!("machine/{fingerprint:.16}"),
+            used["invitationId"].as_str().map(str::to_owned),
+        );
+        let invited = self
+            .0
+            .call_internally(
+                &caller,
+                "InviteNode",
+                json!({"replaces": used["replaces"]}),
+                request_id,
+            )
+            .await?;
+        let text = |member: &str| invited[member].as_str().unwrap_or_default().to_owned();
+        Ok(InviteReply {
+            invitation: text("token"),
+            region: text("region"),
+            account: text("account"),
+        })
+    }
+
+    /// A forged token is refused here, and costs the leader nothing.
+    async fn use_token(
+        &self,
+        fingerprint: &str,
+        token: &str,
+        role: &str,
+        mut input: Value,
+    ) -> Result<Value, Status> {
+        if !token
+            .parse::<JoinToken>()
+            .is_ok_and(|token| security::is_authentic(self.0.executor.keychain(), &token))
+        {
+            let reason = "The token is not one of this cluster.";
+            self.security()?.audit.record(AuditRecord {
+                action: "quorate:UseJoinToken",
+                reason: Some(reason),
+                ..AuditRecord::default()
+            });
+            return Err(Status::permission_denied(reason));
+        }
+        (input["token"], input["role"], input["key"]) =
+            (token.into(), role.into(), fingerprint.into());
+        self.0
+            .call_internally(
+                &format!("machine/{fingerprint:.16}"),
+                "UseJoinToken",
+                input,
+                None,
+            )
+            .await
+    }
+}

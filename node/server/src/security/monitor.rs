@@ -1,0 +1,141 @@
+//! Keeps a node's security state current: follows the replicated settings, renews certificates, and ends plain connections between nodes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_api::security::Settings;
+use quorate_core::StateVersion;
+use quorate_raft::Consensus;
+use tokio::time::sleep;
+
+use super::{Current, Security, listener, store};
+use crate::clock;
+
+/// A removal or a new setting takes effect within this.
+const FOLLOW_EVERY: Duration = Duration::from_millis(100);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+const WARN_EVERY: Duration = Duration::from_secs(3600);
+/// Half the life of a certificate.
+const RENEW_AFTER_MS: u64 = 30 * 60_000;
+
+impl Security {
+    /// Runs until dropped.
+    pub(crate) async fn monitor(self: Arc<Self>, consensus: Consensus) {
+        let follow = async {
+            loop {
+                self.follow(&consensus);
+                self.save(&consensus).await;
+                self.audit.flush(&consensus).await;
+                sleep(FOLLOW_EVERY).await;
+            }
+        };
+        let reload = async {
+            loop {
+                sleep(CHECK_EVERY).await;
+                self.api.reload();
+            }
+        };
+        tokio::join!(
+            follow,
+            reload,
+            self.verify_nodes(&consensus),
+            self.warn_while_open()
+        );
+    }
+
+    /// Takes over what the state says, unless the file is newer.
+    pub(crate) fn follow(&self, consensus: &Consensus) {
+        let (state, mut next) = (consensus.state(), Current::clone(&self.current()));
+        let settings = Settings::of(&state);
+        let is_newer = settings.revision > next.stored.settings.revision;
+        let is_reissued = is_newer || clock::wall().0.abs_diff(next.issued_at.0) > RENEW_AFTER_MS;
+        if is_newer {
+            next.stored.settings = settings;
+        }
+        if is_reissued {
+            next = match Current::new(next.stored, &self.keychain, &self.key, self.node) {
+                Ok(next) => next,
+                Err(error) => return listener::warn_rarely(error.message()),
+            };
+            self.api.reissue(&next.authorities);
+        }
+        // A node that is being removed votes until the membership has changed.
+        let removed = state.nodes().filter(|record| record.removed_at.is_some());
+        let removed = removed.filter(|record| {
+            consensus
+                .status()
+                .members
+                .iter()
+                .all(|member| member.node != record.node)
+        });
+        next.removed = removed.map(|record| record.node.0).collect();
+        for (kind, is_accepted) in [
+            ("plain_http", !next.stored.settings.is_closed),
+            ("agents_without_token", !next.stored.settings.is_closed),
+            ("plain_nodes", !next.stored.requires_node_tls()),
+        ] {
+            metrics::gauge!("quorate_insecure_access_accepted", "kind" => kind)
+                .set(f64::from(u8::from(is_accepted)));
+        }
+        if is_reissued || next.removed != self.current().removed {
+            self.current.send_replace(Arc::new(next));
+        }
+    }
+
+    async fn save(&self, consensus: &Consensus) {
+        let (current, data_dir) = (self.current(), self.data_dir.clone());
+        if *self.saved.lock() == current.stored {
+            return;
+        }
+        let written = consensus.spawn_blocking(move || {
+            store::save_bundle(&data_dir, &current.authorities);
+            store::save(&data_dir, &current.stored).map(|()| current.stored.clone())
+        });
+        match written.await.flatten() {
+            Ok(stored) => *self.saved.lock() = stored,
+            Err(error) => {
+                listener::warn_rarely(&format!("{} cannot be written: {error}", store::FILE));
+            }
+        }
+    }
+
+    /// Requires TLS of nodes once none can go back to an older release, and each has shown that it has the same CA.
+    async fn verify_nodes(&self, consensus: &Consensus) {
+        let mut verified = BTreeSet::from([consensus.node()]);
+        while !self.current().stored.requires_node_tls() {
+            sleep(CHECK_EVERY).await;
+            let members = consensus.status().members;
+            if consensus.state().version() < StateVersion::SECURITY || members.is_empty() {
+                continue;
+            }
+            for member in &members {
+                if verified.contains(&member.node) {
+                    continue;
+                }
+                match quorate_pki::connect(&member.peer_address, self.current().trust(), None).await
+                {
+                    Ok(_) => drop(verified.insert(member.node)),
+                    Err(error) => listener::warn_rarely(&format!(
+                        "nodes are still accepted without TLS, because of node {}: {error}",
+                        member.node
+                    )),
+                }
+            }
+            if members.iter().all(|member| verified.contains(&member.node)) {
+                self.current
+                    .send_modify(|current| Arc::make_mut(current).stored.has_verified_nodes = true);
+                tracing::info!("nodes now have to authenticate with mutual TLS");
+            }
+        }
+    }
+
+    async fn warn_while_open(&self) {
+        while !self.current().stored.settings.is_closed {
+            tracing::warn!(
+                "this cluster accepts plain HTTP and agents without a token; `quorate secure` closes both"
+            );
+            sleep(WARN_EVERY).await;
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Prepares a data directory for `quorate init` and `quorate join`. Afterwards the node starts without `init` or `join` in its settings.
+
+use std::time::Duration;
+
+use quorate_api::keychain::write_secret;
+use quorate_api::security::Settings;
+use quorate_pki::{Credential, JoinToken, PrivateKey, Trust};
+use quorate_proto::machine::machines_client::MachinesClient;
+use quorate_proto::machine::{InviteReply, InviteRequest};
+use quorate_raft::StartError;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::Code;
+
+use crate::config::{Config, ConfigError, Token};
+use crate::files::Fs;
+use crate::founding;
+use crate::joining::{self, JoinError};
+use crate::listeners::{self, BeginError, Listeners};
+use crate::node::{CONSENSUS, ServerError, default_advertise};
+use crate::security::connect_as_stranger;
+use crate::security::store::{self, Stored};
+
+/// Reserved for documentation, so the way to it is the default route. Nothing is sent to it.
+const ANY_OTHER_HOST: &str = "192.0.2.1:9";
+/// How long a joining machine tries nodes that do not answer.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Makes the next start found a closed cluster. Sets `advertise` if the node listens on all addresses.
+pub fn prepare_founding(config: &mut Config) -> Result<(), ServerError> {
+    prepare(config, &[ANY_OTHER_HOST.to_owned()])?;
+    let stored = Stored {
+        settings: Settings::founded(),
+        has_verified_nodes: true,
+    };
+    let written = store::save(&config.data_dir, &stored)
+        .and_then(|()| write_secret(&config.data_dir.join(founding::MARKER), ""));
+    Ok(written.map_err(|source| BeginError::DataDirectory {
+        path: config.data_dir.clone(),
+        source,
+    })?)
+}
+
+/// Makes the data directory that of a new member, and returns its id. Sets `advertise`, `region` and `account` unless they are set.
+pub async fn join_cluster(config: &mut Config, token: &JoinToken) -> Result<u64, ServerError> {
+    prepare(config, &token.addresses)?;
+    joining::check_reach(&config.address(0), &token.addresses)?;
+    let trust = Trust::Authorities(vec![token.authority.clone()]);
+    let reply = invitation(token, &trust).await?;
+    let defaults = Config::default();
+    for (setting, default, ours) in [
+        (&mut config.region, defaults.region, reply.region),
+        (&mut config.account, defaults.account, reply.account),
+    ] {
+        if *setting == default {
+            *setting = ours;
+        }
+    }
+    let invitation: Token = reply.invitation.parse().map_err(JoinError::Refused)?;
+    joining::join(config, &invitation, &config.data_dir.join(CONSENSUS), trust).await?;
+    Ok(invitation.node)
+}
+
+/// Refuses what would keep the node from starting, before a token is used.
+fn prepare(config: &mut Config, hosts: &[String]) -> Result<(), ServerError> {
+    config.check()?;
+    let older_ways = [
+        ("init", config.init),
+        ("join", config.join.is_some()),
+        ("nodes", !config.nodes.0.is_empty()),
+        ("node-id", config.node_id.is_some_and(|id| id != 1)),
+    ];
+    if let Some((key, _)) = older_ways.into_iter().find(|(_, is_set)| *is_set) {
+        return Err(ConfigError {
+            key,
+            why: "does not apply to `quorate init` and `quorate join`; remove it".to_owned(),
+        }
+        .into());
+    }
+    listeners::prepare_directory(&config.data_dir)?;
+    if let Some(known) =
+        quorate_raft::identity(&Fs, &config.data_dir.join(CONSENSUS)).map_err(StartError::from)?
+    {
+        return Err(ServerError::Begun {
+            directory: config.data_dir.clone(),
+            node: known.node,
+            cluster_id: known.cluster_id,
+        });
+    }
+    Listeners::bind(config)?;
+    default_advertise(config, hosts);
+    if config.advertise.is_none() && config.peer.ip().is_unspecified() {
+        return Err(ConfigError {
+            key: "advertise",
+            why:
+                "this machine's address cannot be found out; give the one by which others reach it"
+                    .to_owned(),
+        }
+        .into());
+    }
+    Ok(())
+}
+
+async fn invitation(token: &JoinToken, trust: &Trust) -> Result<InviteReply, JoinError> {
+    let key = PrivateKey::from_seed(&PrivateKey::random_seed());
+    let (connect, deadline) = (
+        connect_as_stranger(
+            trust.clone(),
+            Some(Credential::new(key.self_signed(), &key)),
+        ),
+        Instant::now() + JOIN_TIMEOUT,
+    );
+    loop {
+        let mut failures = Vec::new();
+        for address in &token.addresses {
+            let mut client = MachinesClient::new(connect.to(address));
+            match timeout(
+                JOIN_TIMEOUT,
+                client.invite_node(InviteRequest {
+                    token: token.to_string(),
+                }),
+            )
+            .await
+            {
+                Ok(Ok(reply)) => return Ok(reply.into_inner()),
+                Ok(Err(status)) if status.code() == Code::PermissionDenied => {
+                    return Err(JoinError::Refused(status.message().to_owned()));
+                }
+                Ok(Err(status)) => failures.push(format!("{address}: {}", status.message())),
+                Err(_) => failures.push(format!("{address}: no answer")),
+            }
+        }
+        if Instant::now() >= deadline || failures.iter().all(|why| quorate_pki::is_untrusted(why)) {
+            return Err(JoinError::Unreachable(failures.join("; ")));
+        }
+        sleep(RETRY).await;
+    }
+}

@@ -1,0 +1,149 @@
+//! Rotation of the CA, the operator's own certificate, and handshakes that stall.
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+
+use quorate_tests::ecs::TASK_LIMIT;
+use quorate_tests::harness::eventually;
+use quorate_tests::tools::run;
+use serde_json::json;
+
+use super::Site;
+use crate::load::Load;
+
+#[tokio::test]
+async fn the_ca_is_rotated_under_load_and_an_agent_that_was_off_gets_back_in() {
+    let mut site = Site::start(3, 2).await;
+    let ecs = site.ecs();
+    let definition = ecs.register_sleeper("steady").await;
+    let tasks = ecs.run(&definition, 2).await;
+    ecs.running(&tasks).await;
+    let ca_key = |site: &Site, node| {
+        run(
+            "openssl",
+            &[
+                "x509",
+                "-noout",
+                "-pubkey",
+                "-in",
+                &site.file(node, "ca.pem").to_string_lossy(),
+            ],
+        )
+    };
+    let (processes, old) = (site.cluster.task_processes(), ca_key(&site, "n1"));
+    site.cluster.stop("a2").unwrap();
+    let load = Load::of(|| site.ecs());
+    for _ in 0..2 {
+        let mut rotate = tokio::process::Command::from(site.operator.command(&["ca", "rotate"]));
+        let rotated = rotate.output().await.unwrap();
+        assert!(rotated.status.success(), "{rotated:?}");
+    }
+    load.end().await;
+    let new = ca_key(&site, "n1");
+    assert_ne!(new, old);
+
+    site.cluster.kill("n2").unwrap();
+    for name in ["n2", "a2"] {
+        site.start_again(name).await;
+    }
+    site.serving(5).await;
+    ecs.stop(&ecs.run(&definition, 4).await).await;
+    assert_eq!(site.cluster.task_processes(), processes);
+    assert_eq!(ca_key(&site, "n2"), new);
+}
+
+#[tokio::test]
+async fn the_operators_certificate_is_reloaded_and_a_profile_names_its_ca() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    let issue = |ca: &str| {
+        let script = "cd $0; new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
+            $new -subj /CN=$1 -keyout ca.key -out $1.pem &&
+            $new -subj /CN=api -CA $1.pem -CAkey ca.key -addext subjectAltName=IP:198.18.0.1 -addext basicConstraints=CA:FALSE -keyout api.key -out api.pem";
+        run("sh", &["-c", script, &path(""), ca])
+    };
+    let _ = issue("first");
+    let site = Site::init(
+        1,
+        0,
+        &[
+            "--tls-cert",
+            &path("api.pem"),
+            "--tls-key",
+            &path("api.key"),
+        ],
+    )
+    .await;
+    let variable = |name| &site.variables[name];
+    let credentials = format!(
+        "[work]\naws_access_key_id = {}\naws_secret_access_key = {}\n",
+        variable("AWS_ACCESS_KEY_ID"),
+        variable("AWS_SECRET_ACCESS_KEY")
+    );
+    fs::write(path("credentials"), credentials).unwrap();
+    let is_trusted = |ca: &str| {
+        fs::write(
+            path("config"),
+            format!("[profile work]\nca_bundle = {}.pem\n", path(ca)),
+        )
+        .unwrap();
+        let mut command = site.operator.command(&["cluster", "ls"]);
+        command
+            .env_remove("AWS_ACCESS_KEY_ID")
+            .env_remove("AWS_SECRET_ACCESS_KEY")
+            .env_remove("AWS_CA_BUNDLE");
+        command
+            .env("AWS_PROFILE", "work")
+            .env("AWS_CONFIG_FILE", path("config"))
+            .env("AWS_SHARED_CREDENTIALS_FILE", path("credentials"));
+        command.output().unwrap().status.success()
+    };
+    assert!(is_trusted("first"));
+    fs::write(path("api.key"), "half written").unwrap();
+    eventually("the node warns", TASK_LIMIT, || async {
+        site.log("n1").contains("stays in use").then_some(())
+    })
+    .await;
+    assert!(is_trusted("first"));
+    let _ = issue("second");
+    eventually("the new certificate is served", TASK_LIMIT, || async {
+        is_trusted("second").then_some(())
+    })
+    .await;
+    assert!(!is_trusted("first"));
+}
+
+#[tokio::test]
+async fn stalled_handshakes_time_out_and_keep_no_node_out() {
+    let mut site = Site::start(3, 0).await;
+    let stall = |address: &String| {
+        let mut stream = TcpStream::connect(address).unwrap();
+        stream.write_all(&[0x16, 3, 1]).unwrap();
+        stream.set_read_timeout(Some(TASK_LIMIT)).unwrap();
+        stream
+    };
+    let addresses = [
+        site.address("n1", 6571),
+        site.address("n2", 6571),
+        site.address("n1", 6570),
+    ];
+    let stalled: Vec<TcpStream> = addresses.iter().cycle().take(600).map(stall).collect();
+    site.cluster.kill("n2").unwrap();
+    site.start_again("n2").await;
+    site.cluster.kill("n3").unwrap();
+    let ecs = site.ecs();
+    eventually("n1 and n2 commit a write", TASK_LIMIT, || async {
+        ecs.client().call("CreateCluster", json!({})).await.ok()
+    })
+    .await;
+    for mut stream in stalled {
+        let ended = stream
+            .read_to_end(&mut Vec::new())
+            .map_err(|error| error.kind());
+        assert!(
+            matches!(ended, Ok(_) | Err(std::io::ErrorKind::ConnectionReset)),
+            "{ended:?}"
+        );
+    }
+}
