@@ -8,7 +8,6 @@ import json
 import os
 import ssl
 import sys
-import time
 
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
@@ -40,7 +39,7 @@ ROUTES = {
     "read-own": ecs("ListTasks", {"cluster": "own"}),
     "write": ecs("TagResource", {"resourceArn": task, "tags": [{"key": "a", "value": "b"}]}),
     "write-own": ecs("UpdateCluster", {"cluster": "own"}),
-    "past": ecs("ListTasks", {}, **{"X-Quorate-At": f"{time.time():.3f}"}),
+    "past": ecs("ListTasks", {}, **{"X-Quorate-At": "0s"}),
     "output": own("DescribeTaskOutput", {"tasks": [task]}),
     "events": ("ecs", "GET", "/events", {}, ""),
     "events-own": ("ecs", "GET", "/events?cluster=own", {}, ""),

@@ -12,6 +12,7 @@ use crate::failure::{Exit, Failure};
 
 const UNIT_FOLDERS: [&str; 2] = ["/etc/systemd/system", "/usr/lib/systemd/system"];
 const PACKAGED_SETTINGS: &str = "/etc/quorate";
+const PACKAGED_STATE: &str = "/var/lib/quorate";
 /// The user and group of a packaged node.
 const USER: &str = "quorate";
 /// Settings that are paths. The next start may be in another directory.
@@ -70,6 +71,8 @@ impl Unit {
 
 /// Gives files to the user of a packaged node.
 pub(crate) fn give_to_node(paths: &[&Path]) -> Result<(), Failure> {
+    // Root's umask may have closed it.
+    run(Command::new("install").args(["-d", "-m", "755", PACKAGED_STATE]))?;
     run(Command::new("chown")
         .args(["-R", &format!("{USER}:{USER}"), "--"])
         .args(paths.iter().filter(|path| path.exists())))

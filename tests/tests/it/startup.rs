@@ -99,7 +99,7 @@ async fn an_empty_directory_and_nothing_that_says_what_the_node_is_to_be() {
     assert_ends(
         &unsaid_server(folder.path(), &[]).await,
         CONFIG,
-        &["--init", "quorate node join", "quorate node replace"],
+        &["--init", "quorate join", "quorate node replace"],
     );
 }
 

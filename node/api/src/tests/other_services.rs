@@ -171,7 +171,11 @@ fn assume(api: &mut TestApi, more: Value) -> Result<Value, Exception> {
 #[test]
 fn a_session_is_known_by_its_token_alone_and_ends() {
     let mut api = TestApi::new();
-    let assumed = assume(&mut api, json!({"DurationSeconds": 900, "ExternalId": "x"})).unwrap();
+    let assumed = assume(
+        &mut api,
+        json!({"DurationSeconds": 900, "ExternalId": "xy"}),
+    )
+    .unwrap();
     let credentials = &assumed["Credentials"];
     let token = credentials["SessionToken"].as_str().unwrap();
     let session = Session::open(&api.keychain, token).unwrap();
