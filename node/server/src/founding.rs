@@ -52,6 +52,7 @@ async fn attempt(consensus: &Consensus, gateway: &Gateway, data_dir: &Path) -> R
         let made = gateway
             .call_internally(
                 "node/init",
+                None,
                 "CreateJoinToken",
                 json!({"role": role, "uses": uses, "ttlSeconds": TOKEN_TTL_S}),
                 None,

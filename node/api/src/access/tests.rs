@@ -310,3 +310,26 @@ fn a_trust_policy_decides_who_assumes_a_role() {
     );
     assert_eq!(assumable(&mut api, "agreed"), [false, true, false]);
 }
+
+#[test]
+fn a_key_for_one_cluster_cannot_take_a_definition_away_from_the_others() {
+    let mut api = TestApi::with_room();
+    api.ok("CreateCluster", json!({"clusterName": "own"}));
+    api.own_ok(
+        "CreateLimitedUser",
+        json!({"userName": "team", "access": "cluster", "cluster": "own"}),
+    );
+    api.sign_in("team");
+    api.ok(
+        "RegisterTaskDefinition",
+        definition(json!({"tags": [{"key": "a", "value": "b"}]}), json!({})),
+    );
+    denial(api.call(
+        "DeregisterTaskDefinition",
+        json!({"taskDefinition": "web:1"}),
+    ));
+    denial(api.call(
+        "UntagResource",
+        json!({"resourceArn": format!("{ECS}:task-definition/web:1"), "tagKeys": ["a"]}),
+    ));
+}

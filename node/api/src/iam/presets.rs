@@ -114,14 +114,20 @@ fn policy(access: Access, cluster_arn: Option<String>) -> Value {
             "ecs:UpdateTaskProtection",
             "ecs:*agResource",
         ]);
-        global.extend(["ecs:RegisterTaskDefinition", "ecs:DeregisterTaskDefinition"]);
+        global.push("ecs:RegisterTaskDefinition");
         statements.push(statement(
             "PassRoles",
             "Allow",
             json!("iam:PassRole"),
             json!({"StringEquals": {"iam:PassedToService": "ecs-tasks.amazonaws.com"}}),
         ));
-        statements.push(json!({"Sid": "TagDefinitions", "Effect": "Allow", "Action": ["ecs:*agResource", "ecs:ListTagsForResource"], "Resource": "arn:aws:ecs:*:*:task-definition/*"}));
+        // Other clusters may run the same definitions.
+        let mut on_definitions = vec!["ecs:ListTagsForResource"];
+        if cluster_arn.is_none() {
+            global.push("ecs:DeregisterTaskDefinition");
+            on_definitions.push("ecs:*agResource");
+        }
+        statements.push(json!({"Sid": "Definitions", "Effect": "Allow", "Action": on_definitions, "Resource": "arn:aws:ecs:*:*:task-definition/*"}));
     }
     match access {
         Access::ReadOnly => {}

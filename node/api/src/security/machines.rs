@@ -5,7 +5,7 @@ use quorate_core::ids::{ClusterName, InstanceId};
 use quorate_core::state::InstanceStatus;
 use quorate_core::table::RowKey;
 use quorate_core::{Mint, State};
-use quorate_pki::JoinToken;
+use quorate_pki::{JoinToken, MachineRole};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -88,6 +88,15 @@ pub(crate) fn use_token(
         .ok()
         .filter(|text| is_authentic(cx.keychain, text) && request.key.len() == 64);
     let text = text.ok_or_else(|| Exception::client("The token is not one of this cluster."))?;
+    // An agent keeps its token in its settings after the cluster has forgotten it.
+    if let (MachineRole::Agent(cluster), Some(machine)) =
+        (&text.role, Machine::find(cx.state, &request.key))
+        && request.role == "agent"
+        && machine.cluster.as_str() == cluster
+        && !machine.is_revoked(cx.state)
+    {
+        return Ok(json!({}));
+    }
     let mut token = tokens::find(cx.state, &text.id)?;
     match (request.role.as_str(), token.data.cluster.clone()) {
         ("agent", Some(cluster)) => enroll_agent(cx, &request, cluster, token, changes),

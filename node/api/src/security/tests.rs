@@ -24,6 +24,16 @@ fn a_token_counts_each_key_once_and_is_not_stored() {
         assert_eq!(admitted, [true, true, true, true, false], "{role}");
         let secret = token.parse::<quorate_pki::JoinToken>().unwrap().secret;
         assert!(!String::from_utf8_lossy(&api.snapshot()).contains(&secret));
+        api.skip_ms(30 * 86_400_000);
+        let again = api.own(
+            "UseJoinToken",
+            json!({"token": token, "role": role, "key": "a".repeat(64)}),
+        );
+        assert_eq!(
+            again.is_ok(),
+            role == "agent",
+            "an agent that has joined outlives its token"
+        );
     }
 }
 

@@ -23,7 +23,7 @@ impl Executor {
             ..self.context(state, operation, request)
         };
         self.authorize(&cx, operation, input, true)?;
-        if request.at.is_some() {
+        if request.at.is_some() || operation.name == "DescribeChanges" {
             self.authorize(
                 &cx,
                 quorate_api::find("quorate", "ReadPastState")?,

@@ -1,5 +1,6 @@
 //! The RPCs by which a machine gets in: a certificate for an agent's key, and an invitation for a node.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use quorate_proto::machine::{CertifyReply, CertifyRequest, InviteReply, InviteRe
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use super::{Call, Gateway, Principal, Service};
 use crate::security::{AuditRecord, Connection, Security, since_epoch};
@@ -21,15 +22,15 @@ use crate::{clock, entropy};
 const PATIENCE: Duration = Duration::from_secs(4);
 const REQUEST_BYTES_MAX: usize = 8 << 10;
 
-/// Serves machines that have no certificate yet.
+/// Serves machines that have no certificate yet. The copy that handles a request has its client's address.
 #[derive(Clone)]
-pub struct MachineService(Gateway);
+pub struct MachineService(Gateway, Option<IpAddr>);
 
 impl Gateway {
     /// Mount it on the peer listener.
     #[must_use]
     pub fn machine_service(&self) -> MachinesServer<MachineService> {
-        MachinesServer::new(MachineService(self.clone()))
+        MachinesServer::new(MachineService(self.clone(), None))
             .max_decoding_message_size(REQUEST_BYTES_MAX)
     }
 
@@ -37,6 +38,7 @@ impl Gateway {
     pub(crate) async fn call_internally(
         &self,
         caller: &str,
+        source_ip: Option<IpAddr>,
         operation: &str,
         input: Value,
         request_id: Option<String>,
@@ -52,7 +54,10 @@ impl Gateway {
                 account,
                 access_key_id: String::new(),
                 user_id: String::new(),
-                context: CallContext::internal(),
+                context: CallContext {
+                    source_ip,
+                    ..CallContext::internal()
+                },
             },
             at: None,
             deadline: Instant::now() + PATIENCE,
@@ -76,7 +81,10 @@ impl Machines for MachineService {
         &self,
         request: Request<CertifyRequest>,
     ) -> Result<Response<CertifyReply>, Status> {
-        let (key, this) = (key_of(&request)?, self.clone());
+        let (key, this) = (
+            key_of(&request)?,
+            Self(self.0.clone(), Connection::source(&request)),
+        );
         self.outside_raft(async move { this.certify(&key, request.into_inner()).await })
             .await
     }
@@ -85,7 +93,10 @@ impl Machines for MachineService {
         &self,
         request: Request<InviteRequest>,
     ) -> Result<Response<InviteReply>, Status> {
-        let (key, this) = (key_of(&request)?, self.clone());
+        let (key, this) = (
+            key_of(&request)?,
+            Self(self.0.clone(), Connection::source(&request)),
+        );
         self.outside_raft(async move {
             this.invite(&key.fingerprint(), &request.into_inner().token)
                 .await
@@ -170,6 +181,7 @@ impl MachineService {
             .0
             .call_internally(
                 &caller,
+                self.1,
                 "InviteNode",
                 json!({"replaces": used["replaces"]}),
                 request_id,
@@ -191,27 +203,44 @@ impl MachineService {
         role: &str,
         mut input: Value,
     ) -> Result<Value, Status> {
-        if !token
+        let (caller, request_id) = (
+            format!("machine/{fingerprint:.16}"),
+            format!("{:032x}", entropy::number()),
+        );
+        let is_authentic = token
             .parse::<JoinToken>()
-            .is_ok_and(|token| security::is_authentic(self.0.executor.keychain(), &token))
+            .is_ok_and(|token| security::is_authentic(self.0.executor.keychain(), &token));
+        let used = if is_authentic {
+            (input["token"], input["role"], input["key"]) =
+                (token.into(), role.into(), fingerprint.into());
+            self.0
+                .call_internally(
+                    &caller,
+                    self.1,
+                    "UseJoinToken",
+                    input,
+                    Some(request_id.clone()),
+                )
+                .await
+        } else {
+            Err(Status::permission_denied(
+                "The token is not one of this cluster.",
+            ))
+        };
+        if let Some(refusal) = used
+            .as_ref()
+            .err()
+            .filter(|status| status.code() == Code::PermissionDenied)
         {
-            let reason = "The token is not one of this cluster.";
             self.security()?.audit.record(AuditRecord {
+                request_id: &request_id,
+                principal: is_authentic.then_some(&caller),
+                source: self.1,
                 action: "quorate:UseJoinToken",
-                reason: Some(reason),
+                reason: Some(refusal.message()),
                 ..AuditRecord::default()
             });
-            return Err(Status::permission_denied(reason));
         }
-        (input["token"], input["role"], input["key"]) =
-            (token.into(), role.into(), fingerprint.into());
-        self.0
-            .call_internally(
-                &format!("machine/{fingerprint:.16}"),
-                "UseJoinToken",
-                input,
-                None,
-            )
-            .await
+        used
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::io;
+use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
@@ -47,6 +48,7 @@ const WARN_EVERY: Duration = Duration::from_secs(10);
 /// One connection. Every request has it as an extension.
 #[derive(Default)]
 pub(crate) struct Connection {
+    source: Option<IpAddr>,
     /// The peer and the key that it showed, once the handshake is done.
     peer: OnceLock<(Peer, Option<PublicKey>)>,
     /// The kinds of RPC that it has been allowed, other than joining.
@@ -64,6 +66,11 @@ impl Connection {
             .get()?
             .1
             .clone()
+    }
+
+    /// The address of the client of a request.
+    pub(crate) fn source<T>(request: &tonic::Request<T>) -> Option<IpAddr> {
+        request.extensions().get::<Arc<Self>>()?.source
     }
 
     fn may_call(&self, rpc: Rpc, security: &Security) -> Result<(), String> {
@@ -154,7 +161,7 @@ async fn accept(
     let (mut handshakes, mut unproven) = (JoinSet::new(), VecDeque::<Arc<Connection>>::new());
     loop {
         while handshakes.try_join_next().is_some() {}
-        let Ok((stream, _)) = listener
+        let Ok((stream, source)) = listener
             .accept()
             .await
             .inspect_err(|error| warn_rarely(&format!("cannot accept connections: {error}")))
@@ -172,7 +179,10 @@ async fn accept(
                 .inspect(|oldest| oldest.evicted.cancel());
         }
         let (connection, security, accepted) = (
-            Arc::<Connection>::default(),
+            Arc::new(Connection {
+                source: Some(source.ip()),
+                ..Connection::default()
+            }),
             Arc::clone(&security),
             accepted.clone(),
         );

@@ -186,6 +186,18 @@ async fn a_token_that_is_refused_names_the_cause() {
         let said = attempt(&[], &["join", &token]);
         assert!(said.contains(cause), "{cause:?} is not in: {said}");
     }
+    eventually("the audit log has the refusal", TASK_LIMIT, || async {
+        let audit = fs::read_to_string(site.file("n1", "audit.log")).ok()?;
+        audit
+            .lines()
+            .any(|line| {
+                ["\"deny\"", "was revoked", "198.18.0.2"]
+                    .iter()
+                    .all(|part| line.contains(part))
+            })
+            .then_some(())
+    })
+    .await;
     for offset in ["+3d", "-3d"] {
         let said = attempt(
             &[

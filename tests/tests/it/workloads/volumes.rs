@@ -162,3 +162,22 @@ async fn a_service_waits_for_the_instance_of_its_sticky_volume_until_that_is_rel
     );
     assert_ne!(settled(&ecs, "db").await["containerInstanceArn"], holder);
 }
+
+#[tokio::test]
+async fn the_volume_of_one_task_cannot_be_named_as_a_shared_one() {
+    let cluster = docker_cluster(|_| {}).await;
+    let ecs = cluster.any();
+    let definition = |name: &str, scope: &str| {
+        json!({
+            "volumes": [{"name": name, "dockerVolumeConfiguration": {"scope": scope}}],
+            "containerDefinitions": [container("app", IDLE, json!({"mountPoints": [{"sourceVolume": name, "containerPath": "/data"}]}))],
+        })
+    };
+    let owner = running(&ecs, definition("data", "task")).await;
+    let name = text(&inspect(&owner, "app")["Mounts"][0]["Name"]);
+    let refused = stopped(&ecs, definition(&name, "shared")).await;
+    assert!(
+        refused.to_string().contains("belongs to another task"),
+        "{refused}"
+    );
+}

@@ -99,6 +99,9 @@ impl Docker {
         docker: DockerVolume,
     ) -> Result<(), String> {
         match self.engine.inspect_volume(name).await {
+            Ok(found) if found.labels.contains_key(labels::TASK) => {
+                Err("it belongs to another task, and cannot be shared".to_owned())
+            }
             Ok(_) => Ok(()),
             Err(error) if !is_status(&error, 404) => Err(text(&error)),
             Err(_)
