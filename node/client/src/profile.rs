@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use ini::{Ini, ParseOption};
+use ini::{Ini, ParseOption, Properties};
 
 use crate::config::ConfigError;
 
@@ -64,9 +64,9 @@ pub fn with_profile(
         )
         .collect();
     let values = sections.iter().flat_map(|section| {
-        SETTINGS
-            .iter()
-            .filter_map(|(setting, variable)| Some((*variable, section.get(setting)?.to_owned())))
+        SETTINGS.iter().filter_map(|(setting, variable)| {
+            Some((*variable, value_of(section, setting)?.to_owned()))
+        })
     });
     let mut values: BTreeMap<&str, String> = values.collect();
     let has_own_keys = CREDENTIALS[..2].iter().any(|name| set(name).is_some());
@@ -75,7 +75,7 @@ pub fn with_profile(
         && (!values.contains_key(CREDENTIALS[0])
             || sections
                 .iter()
-                .any(|section| section.contains_key("role_arn")))
+                .any(|section| value_of(section, "role_arn").is_some()))
     {
         return Err(ConfigError::Missing(
             "aws_access_key_id, in the profile that AWS_PROFILE names and without role_arn,",
@@ -83,6 +83,13 @@ pub fn with_profile(
     }
     values.retain(|name, _| !(has_own_keys && CREDENTIALS.contains(name)));
     Ok(move |name: &str| set(name).or_else(|| values.get(name).cloned()))
+}
+
+/// The aws CLI ignores the case of keys, but not of profile names.
+fn value_of<'a>(section: &'a Properties, key: &str) -> Option<&'a str> {
+    section
+        .iter()
+        .find_map(|(name, value)| name.eq_ignore_ascii_case(key).then_some(value))
 }
 
 #[cfg(test)]
@@ -96,7 +103,7 @@ mod tests {
         std::fs::create_dir(&folder).unwrap();
         let config = "[default]\nregion = a\n[profile prod]\nregion=b\ns3 =\n  max_queue_size = 1\nca_bundle = ca.pem\n";
         std::fs::write(folder.join("config"), config).unwrap();
-        std::fs::write(folder.join("credentials"), "# keys\n[prod]\naws_access_key_id = AK\naws_secret_access_key = s/+=\naws_session_token = t\n").unwrap();
+        std::fs::write(folder.join("credentials"), "# keys\n[prod]\naws_access_key_id = AK\naws_secret_access_key = s/+=\nAWS_SESSION_TOKEN = t\n").unwrap();
         let look = |set: &[(&str, &str)]| {
             let variables: BTreeMap<&str, &str> = set
                 .iter()
