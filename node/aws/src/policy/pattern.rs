@@ -118,6 +118,16 @@ impl Pattern {
         let Some(symbols) = self.resolve(keys) else {
             return false;
         };
+        // Most patterns are literal, or end in their only wildcard, or differ from the ARN before one.
+        let same = symbols.iter().zip(arn.bytes());
+        let same = same.take_while(|(symbol, byte)| **symbol == Symbol::from(*byte));
+        let same = same.count();
+        match symbols[same..] {
+            [] => return same == arn.len(),
+            [STAR] => return true,
+            [STAR | ANY, ..] => {}
+            _ => return false,
+        }
         let mut parts = arn.splitn(ARN_PARTS, ':');
         let mut expected = symbols.splitn(ARN_PARTS, |symbol| *symbol == Symbol::from(b':'));
         expected.all(|pattern| parts.next().is_some_and(|part| glob(pattern, part)))
@@ -131,6 +141,7 @@ fn glob(pattern: &[Symbol], text: &str) -> bool {
     let (mut symbol, mut at, mut retry) = (0, 0, None);
     while at < text.len() {
         match (pattern.get(symbol), retry) {
+            (Some(&STAR), _) if symbol + 1 == pattern.len() => return true,
             (Some(&STAR), _) => (symbol, retry) = (symbol + 1, Some((symbol + 1, at))),
             (Some(&ANY), _) => (symbol, at) = (symbol + 1, after_char(at)),
             (Some(byte), _) if *byte == Symbol::from(text.as_bytes()[at]) => {
