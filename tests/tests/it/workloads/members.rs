@@ -52,7 +52,11 @@ async fn linux_members_reach_the_container() {
             "grep -c -e 127.0.0.53 -e example.test /etc/resolv.conf",
             "2",
         ),
-        ("echo $(ulimit -Sn) $(ulimit -Hn)", "111 222"),
+        // Not `ulimit`: `runc exec` sometimes raises the soft limit of its own process (opencontainers/runc#4195).
+        (
+            "awk '/open files/ {print $4, $5}' /proc/1/limits",
+            "111 222",
+        ),
         ("cat /proc/sys/net/core/somaxconn", "333"),
         ("awk '/NoNewPrivs/ {print $2}' /proc/1/status", "1"),
         (
