@@ -5,6 +5,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         [
             "proto/agent.proto",
             "proto/machine.proto",
+            "proto/network.proto",
             "proto/peer.proto",
         ],
         ["proto"],

@@ -53,6 +53,9 @@ def reduced(name: str, shape: Shape) -> Shape:
     if "members" in shape:
         members = {member: value["shape"] for member, value in shape["members"].items()}
         out["members"] = dict(sorted({**members, **EXTRA_MEMBERS.get(name, {})}.items()))
+    # The regex crate has no lookahead. Handlers check these members themselves.
+    if re.search(r"\(\?[=!]", shape.get("pattern", "")):
+        del out["pattern"]
     if name in EXTRA_VALUES:
         out["enum"] = out["enum"] + EXTRA_VALUES[name]
     for reference in ("member", "key", "value"):

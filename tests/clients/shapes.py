@@ -38,7 +38,7 @@ SCALARS = {
 
 session = botocore.session.get_session()
 # Whose answers are judged.
-SERVICES = {"ecs", "sts", "ec2", "ssm", "secretsmanager"}
+SERVICES = {"ecs", "sts", "ec2", "ssm", "secretsmanager", "servicediscovery"}
 
 
 @functools.cache

@@ -3,8 +3,10 @@
 
 pub mod bench;
 pub mod ecs;
+pub mod engine;
 mod fleet;
 pub mod harness;
+pub mod hosts;
 pub mod raw;
 pub mod soak;
 pub mod tls;

@@ -419,6 +419,7 @@ fn environment_at(cluster: &Cluster, endpoint: &str) -> Environment {
         ("AWS_ENDPOINT_URL_STS", endpoint.to_owned()),
         ("AWS_ENDPOINT_URL_EC2", endpoint.to_owned()),
         ("AWS_ENDPOINT_URL_SSM", endpoint.to_owned()),
+        ("AWS_DISABLE_HOST_PREFIX_INJECTION", "true".to_owned()),
         ("AWS_ENDPOINT_URL_SECRETS_MANAGER", endpoint.to_owned()),
         ("AWS_ACCESS_KEY_ID", keys.id.clone()),
         ("AWS_SECRET_ACCESS_KEY", keys.secret.clone()),

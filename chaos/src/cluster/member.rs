@@ -188,7 +188,17 @@ pub(super) fn draw_up(
             let zone = format!("ecs.availability-zone={}", machine.zone);
             arguments.extend(["--attribute".to_owned(), zone]);
         }
-        member(options, name, Role::Agent, None, arguments, BTreeMap::new())
+        // These agents share the engine's network namespace, which is not the cluster's to change. A flag overrides the variable.
+        let variables = (options.runtime == super::Runtime::Docker)
+            .then(|| ("QUORATE_AGENT_TASK_NETWORK".to_owned(), "off".to_owned()));
+        member(
+            options,
+            name,
+            Role::Agent,
+            None,
+            arguments,
+            variables.into_iter().collect(),
+        )
     });
     servers.chain(agents).collect()
 }

@@ -57,6 +57,12 @@ pub struct Config {
     pub s3_region: String,
     /// Port of the task metadata endpoint; a free one, chosen once, if not given.
     pub metadata_port: Option<NonZeroU16>,
+    /// Whether the instance joins the task network.
+    pub task_network: TaskNetworkChoice,
+    /// The MTU of the task network; 50 less than that of the machine's interface if not given.
+    pub task_mtu: Option<u16>,
+    /// Names the servers to which DNS forwards the names that are not the cluster's.
+    pub resolv_conf: PathBuf,
 }
 
 impl Default for Config {
@@ -82,6 +88,9 @@ impl Default for Config {
             s3_endpoint: None,
             s3_region: "us-east-1".to_owned(),
             metadata_port: None,
+            task_network: TaskNetworkChoice::Auto,
+            task_mtu: None,
+            resolv_conf: PathBuf::from("/etc/resolv.conf"),
         }
     }
 }
@@ -199,6 +208,19 @@ pub enum PullBehavior {
     Once,
     /// Only if it is not there. No image is removed.
     PreferCached,
+}
+
+/// Whether an instance joins the task network.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum TaskNetworkChoice {
+    /// If it can. Otherwise an attribute says why not.
+    #[default]
+    Auto,
+    /// The agent does not start without it.
+    Required,
+    /// No, and what an earlier agent set up is removed.
+    Off,
 }
 
 /// Which runtime an agent is to use.

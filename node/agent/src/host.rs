@@ -14,7 +14,7 @@ use crate::runtime::{Port, Protocol};
 /// CPU units a core has in ECS.
 const UNITS_PER_CORE: usize = 1024;
 /// How other machines reach this one: what discovery (EC2 and SSM on the API) shows of it.
-const ADDRESS: &str = "quorate.address";
+pub(crate) const ADDRESS: &str = "quorate.address";
 const MIB: u64 = 1024 * 1024;
 /// Versions of Docker's remote API that task definitions ask for by name; each engine of today speaks them all.
 const DOCKER_API_MINORS: std::ops::RangeInclusive<u32> = 17..=44;

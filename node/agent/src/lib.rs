@@ -20,6 +20,7 @@ mod host;
 mod identity;
 mod launch;
 mod metadata;
+mod network;
 mod node_client;
 mod observe;
 mod plan;
@@ -33,11 +34,14 @@ mod start;
 pub use addresses::Addresses;
 pub use agent::{Environment, run_in};
 pub use clock::Clock;
-pub use config::{AgentError, Config, PortRange, PullBehavior, RuntimeChoice, Span};
+pub use config::{
+    AgentError, Config, PortRange, PullBehavior, RuntimeChoice, Span, TaskNetworkChoice,
+};
 pub use connect::{Connect, Wire};
 pub use enrollment::join;
 pub use host::Host;
 pub use identity::{Identity, IdentityStore};
+pub use network::{DATAPLANE_COMMAND, NetworkMember};
 pub use runtime::choice::{Detected, detect, import_image, remove_image};
 pub use runtime::process::{PROCESS_SHIM, shim_main};
 pub use start::{clean, run};

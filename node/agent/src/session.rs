@@ -2,6 +2,7 @@
 //! silent, go to another. It carries words; what they mean for tasks is the agent's affair.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_proto::agent as wire;
@@ -21,6 +22,7 @@ use crate::config::AgentError;
 use crate::connect::Connect;
 use crate::host::Host;
 use crate::identity::Identity;
+use crate::network::NetworkMember;
 use crate::node_client::Pending;
 use crate::runtime::{Port, TaskId};
 
@@ -80,6 +82,7 @@ pub(crate) struct Session {
     /// Set while the runtime does not answer. Every heartbeat carries it.
     pub(crate) runtime_error: watch::Receiver<Option<String>>,
     pub(crate) requests: mpsc::Receiver<Pending>,
+    pub(crate) network: Option<Arc<dyn NetworkMember>>,
 }
 
 /// What one stream has carried that is not complete yet.
@@ -88,6 +91,8 @@ struct InFlight {
     owed: Owed,
     /// The pieces of a full set.
     assignments: Vec<wire::Assignment>,
+    /// The pieces of an update of the endpoint table.
+    table: wire::TableUpdate,
     /// The last assignment that carried its definition.
     previous: wire::Assignment,
     last_request: u64,
@@ -215,6 +220,15 @@ impl Session {
         };
         info!(node = %address, instance = %welcome.instance_id, incarnation = welcome.incarnation, "registered");
         self.learn(welcome.nodes.as_ref());
+        if let Some(network) = &self.network {
+            if !welcome.network_problem.is_empty() {
+                warn!(
+                    problem = welcome.network_problem,
+                    "new tasks get no addresses on this instance"
+                );
+            }
+            network.registered(&welcome.instance_id, welcome.has_network);
+        }
         let instance_id = welcome.instance_id.clone();
         let first = Heard::Welcome {
             session,
@@ -298,6 +312,7 @@ impl Session {
             dynamic_port_last: ports.map_or(0, |range| range.last().into()),
             accepts_pieces: true,
             superseded: self.identity.superseded(),
+            network: self.network.as_ref().map(|network| network.offer()),
         }
     }
 
@@ -339,7 +354,8 @@ impl Session {
                 _ = beat.tick() => {
                     let sent_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
                     let runtime_error = self.runtime_error.borrow().clone().unwrap_or_default();
-                    let _ = say.try_send(from_agent(Say::Heartbeat(wire::Heartbeat { sent_ms, runtime_error })));
+                    let check = self.network.as_ref().and_then(|network| network.check());
+                    let _ = say.try_send(from_agent(Say::Heartbeat(wire::Heartbeat { sent_ms, runtime_error, check })));
                     if heard_at.elapsed() > silence {
                         return End::Parted("it fell silent".to_owned());
                     }
@@ -370,6 +386,17 @@ impl Session {
             Some(Hear::Delta(mut delta)) => {
                 stream.receive(&mut delta.assignments);
                 Heard::Delta(delta)
+            }
+            Some(Hear::Network(mut update)) => {
+                // Acknowledgements may be queued after it, as after assignments.
+                stream.owed.since = Some(Instant::now());
+                stream.table.replaces |= update.replaces;
+                stream.table.entries.append(&mut update.entries);
+                if !update.more {
+                    let whole = std::mem::take(&mut stream.table);
+                    self.network.as_ref()?.receive(whole);
+                }
+                return None;
             }
             Some(Hear::Response(response)) => {
                 let _ = stream.responses.remove(&response.id)?.send(response);

@@ -32,6 +32,8 @@ pub(crate) fn parse(
         existing_volumes: assignment.existing_volumes.clone(),
         shared_network: shared_network(assignment, &containers),
         firelens,
+        address: (assignment.address != 0).then(|| assignment.address.into()),
+        is_address_exclusive: assignment.is_address_exclusive,
         is_ordered: containers
             .iter()
             .any(|one| !one.depends_on.is_empty() || one.restart_policy.is_some()),

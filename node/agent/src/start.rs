@@ -9,19 +9,26 @@ use tracing::{info, warn};
 use crate::addresses::Addresses;
 use crate::agent::{Environment, Services, run_with};
 use crate::clock::Clock;
-use crate::config::{AgentError, Config, RuntimeChoice};
+use crate::config::{AgentError, Config, RuntimeChoice, TaskNetworkChoice};
 use crate::connect::Connect;
 use crate::enrollment::Enrollment;
-use crate::host::Host;
+use crate::host::{self, Host};
 use crate::identity::{DataDir, Identity};
 use crate::metadata::Endpoint;
+use crate::network::{self, TaskNetwork};
 use crate::runtime::choice::{self, Selected};
-use crate::runtime::{Process, Release, Runtime, RuntimeError, Seen, StopSignal, with_causes};
+use crate::runtime::{
+    Docker, Process, Release, Runtime, RuntimeError, Seen, StopSignal, with_causes,
+};
 use crate::s3::S3;
 
 /// A killed container is gone in far less than this many times the pause below.
 const CLEAN_TRIES: u32 = 100;
 const CLEAN_AGAIN: Duration = Duration::from_millis(50);
+
+/// The attribute that says why an instance is not on the task network.
+const NETWORK_PROBLEM: &str = "quorate.task-network.problem";
+const ATTRIBUTE_MAX_CHARS: usize = 255;
 
 /// Pause between attempts to reach an engine that is down when the agent starts.
 const ENGINE_RETRY: Duration = Duration::from_secs(1);
@@ -68,22 +75,26 @@ pub async fn run(
         return Ok(());
     };
     let selected = selected?;
-    let metadata = Some(Endpoint::open(
+    let metadata = Endpoint::open(
         directory.path(),
         config.metadata_port.map(u16::from),
         has_key,
-    )?);
-    let services = Services { metadata, s3 };
+    )?;
+    let metadata_port = metadata.0.port();
+    let services = Services {
+        metadata: Some(metadata),
+        s3,
+    };
     match selected {
         Selected::Docker(docker) => {
             identity.record_runtime(RuntimeChoice::Docker)?;
-            Box::pin(run_with(
-                here(*docker, &config, nodes, identity),
-                services,
-                shutdown,
-                turn,
-            ))
-            .await
+            let mut environment = here(*docker, &config, nodes, identity);
+            if let Err(why) =
+                Box::pin(join_network(&mut environment, &config, metadata_port)).await?
+            {
+                without_network(&config, &mut environment.host, why)?;
+            }
+            Box::pin(run_with(environment, services, shutdown, turn)).await
         }
         Selected::Process { why } => {
             identity.record_runtime(RuntimeChoice::Process)?;
@@ -92,18 +103,73 @@ pub async fn run(
             if !process.has_limits() {
                 warn!("no cgroup can be made here: processes run without limits of memory and CPU");
             }
-            Box::pin(run_with(
-                here(process, &config, nodes, identity),
-                services,
-                shutdown,
-                turn,
-            ))
-            .await
+            let mut environment = here(process, &config, nodes, identity);
+            without_network(
+                &config,
+                &mut environment.host,
+                "the agent runs tasks as processes, not with Docker".to_owned(),
+            )?;
+            Box::pin(run_with(environment, services, shutdown, turn)).await
         }
     }
 }
 
+/// The inner error says why the instance stays off the task network.
+async fn join_network(
+    environment: &mut Environment<Docker>,
+    config: &Config,
+    metadata_port: u16,
+) -> Result<Result<(), String>, AgentError> {
+    if config.task_network == TaskNetworkChoice::Off {
+        remove_network(&config.data_dir).await?;
+        return Ok(Err("task-network is off".to_owned()));
+    }
+    let (address, bridge) = (
+        environment.host.attributes.get(host::ADDRESS),
+        environment.runtime.bridge(),
+    );
+    let opened = TaskNetwork::open(config, address, bridge, metadata_port).await;
+    Ok(opened
+        .map(|network| environment.runtime.use_network(network))
+        .map_err(|error| error.to_string()))
+}
+
+fn without_network(config: &Config, host: &mut Host, why: String) -> Result<(), AgentError> {
+    if config.task_network == TaskNetworkChoice::Required {
+        return Err(AgentError::Config(format!(
+            "task-network is required, but {why}"
+        )));
+    }
+    info!(
+        why,
+        "tasks get no addresses, security groups or DNS names on this instance"
+    );
+    host.attributes.insert(
+        NETWORK_PROBLEM.to_owned(),
+        why.chars().take(ATTRIBUTE_MAX_CHARS).collect(),
+    );
+    Ok(())
+}
+
+async fn remove_network(data_dir: &Path) -> Result<(), AgentError> {
+    network::remove(data_dir)
+        .await
+        .map_err(|source| AgentError::DataDir {
+            doing: "remove the task network of",
+            path: data_dir.to_owned(),
+            source,
+        })
+}
+
 fn check(config: &Config) -> Result<(), AgentError> {
+    if config
+        .task_mtu
+        .is_some_and(|mtu| !(576..=65_000).contains(&mtu))
+    {
+        return Err(AgentError::Config(
+            "task-mtu must be between 576 and 65000".to_owned(),
+        ));
+    }
     if config.image_cleanup_disk_percent > 100 {
         return Err(AgentError::Config(
             "image-cleanup-disk-percent must be between 0 and 100".to_owned(),
@@ -257,6 +323,7 @@ pub async fn clean(config: &Config) -> Result<usize, AgentError> {
                 source,
             })?;
     }
+    remove_network(directory.path()).await?;
     if is_empty {
         identity.forget_runtime()?;
     }

@@ -10,6 +10,7 @@ pub mod keychain;
 pub mod security;
 pub mod sts;
 
+mod cloudmap;
 mod context;
 mod ec2;
 mod entropy;
@@ -22,10 +23,12 @@ mod scheduler;
 mod secrets;
 mod ssm;
 mod tags;
+mod task_interface;
 mod task_secrets;
 #[cfg(test)]
 mod tests;
 mod typed;
+mod untyped;
 
 pub use self::context::{Caller, Context, Failure, Intent, Outcome, json_body};
 pub use self::iam::task_roles::TaskRoles;

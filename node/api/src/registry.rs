@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 use crate::access::Need;
 use crate::context::Context;
 use crate::operation::{Operation, ServiceDefinition};
-use crate::{admin, ec2, ecs, iam, scheduler, secrets, ssm, sts};
+use crate::{admin, cloudmap, ec2, ecs, iam, scheduler, secrets, ssm, sts};
 
 /// Every service.
 const SERVICES: &[&ServiceDefinition] = &[
@@ -22,6 +22,7 @@ const SERVICES: &[&ServiceDefinition] = &[
     &admin::SERVICE,
     &scheduler::SERVICE,
     &secrets::SERVICE,
+    &cloudmap::SERVICE,
     &ssm::SERVICE,
     &sts::SERVICE,
 ];

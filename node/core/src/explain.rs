@@ -11,6 +11,7 @@ use crate::documents::Overrides;
 use crate::ids::{
     ClusterName, DefinitionId, InstanceId, ProviderName, RequestId, ServiceKey, TaskId,
 };
+use crate::network::{NetworkRequest, TaskNetwork};
 use crate::placement::{Need, Pool, Problem, Rules, Why, why_after};
 use crate::reconcile::services::explain::{Earlier, why_next};
 use crate::state::{Membership, State, Task, TaskStatus, WaitingTask};
@@ -226,6 +227,7 @@ struct Lone<'a> {
     group: &'a str,
     launch_type: &'a str,
     provider: Option<&'a ProviderName>,
+    network: NetworkRequest,
 }
 
 impl<'a> Lone<'a> {
@@ -238,6 +240,7 @@ impl<'a> Lone<'a> {
             group: &wish.group,
             launch_type: wish.provider.launch_type(),
             provider: Some(&wish.provider),
+            network: wish.network.clone(),
         }
     }
 
@@ -249,6 +252,11 @@ impl<'a> Lone<'a> {
             group: &new.group,
             launch_type: &new.launch_type,
             provider: new.provider.as_ref(),
+            network: new
+                .network
+                .as_deref()
+                .map(TaskNetwork::request)
+                .unwrap_or_default(),
         }
     }
 
@@ -260,6 +268,11 @@ impl<'a> Lone<'a> {
             group: &task.group,
             launch_type: &task.launch_type,
             provider: task.provider.as_ref(),
+            network: task
+                .network
+                .as_deref()
+                .map(TaskNetwork::request)
+                .unwrap_or_default(),
         }
     }
 }
@@ -277,7 +290,13 @@ fn alone(
         cpu_units: task.reserved.cpu_units,
         memory_mib: task.reserved.memory_mib,
         gpus: task.reserved.gpus,
-        ..Need::of(state, task.cluster, definition, &Overrides::default())
+        ..Need::of(
+            state,
+            task.cluster,
+            definition,
+            &Overrides::default(),
+            &task.network,
+        )
     };
     let rules = match asked {
         Some(asked) => Rules::read(spec, &asked.constraints, &asked.strategies),

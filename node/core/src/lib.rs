@@ -15,6 +15,7 @@ pub mod history;
 pub mod ids;
 pub mod members;
 pub mod mint;
+pub mod network;
 pub mod node_health;
 pub mod placement;
 pub mod reconcile;

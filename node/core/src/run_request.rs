@@ -3,6 +3,7 @@
 use crate::command::{Asked, ClientToken, Missed, NewTask, NewWaiting, Wish};
 use crate::documents::{Document, Overrides, StrategyItem, Tags};
 use crate::ids::{ClusterName, DefinitionId, InstanceId, RequestId};
+use crate::network::NetworkRequest;
 use crate::placement::{Need, Order, Refused, Rules, Tender, place_beside};
 use crate::{Command, Mint, Plan, Problem, State, place};
 
@@ -39,6 +40,8 @@ pub struct RunTaskRequest {
     pub strategy: Vec<StrategyItem>,
     /// The call's own constraints and strategies as it says them; what lots are drawn with is added when it is placed.
     pub asked: Asked,
+    /// awsvpcConfiguration.
+    pub network: NetworkRequest,
 }
 
 /// Where tasks may go.
@@ -72,7 +75,13 @@ pub fn decide(
         };
     };
     let launch = definition.launch(&ask.overrides);
-    let need = Need::of(state, &ask.cluster, definition, &ask.overrides);
+    let need = Need::of(
+        state,
+        &ask.cluster,
+        definition,
+        &ask.overrides,
+        &ask.network,
+    );
     let problem = Problem {
         state,
         cluster: &ask.cluster,
@@ -150,6 +159,7 @@ fn share_out(
             overrides: ask.overrides_document.clone(),
             constraints: ask.asked.constraints.clone(),
             strategies: ask.asked.strategies.clone(),
+            network: ask.network.clone(),
         };
         waiting.extend((0..count).map(|_| order.waiting(wish.clone(), mint)));
     }

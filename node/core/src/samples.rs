@@ -26,5 +26,6 @@ pub fn instance(number: u128) -> NewInstance {
         tags: Vec::new(),
         version: InstanceVersion::default(),
         hostname: "host".into(),
+        network: None,
     }
 }

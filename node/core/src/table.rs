@@ -109,7 +109,7 @@ pub enum TransactionError {
 /// All rows. A clone is cheap.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Table {
-    rows: OrdMap<RowKey, Arc<Row>>,
+    pub(crate) rows: OrdMap<RowKey, Arc<Row>>,
     /// The number of transactions that were applied.
     pub(crate) transactions: u64,
     /// Pairs of a referenced row and a row that refers to it.
@@ -145,6 +145,19 @@ impl Table {
         rows.take_while(move |(key, _)| key.kind == kind && key.id.starts_with(prefix))
             .filter(|(key, _)| key.part.is_empty())
             .map(|(_, row)| row.as_ref())
+    }
+
+    /// The rows of one kind that refer to `to`, in id order.
+    pub fn referrers_of_kind<'a>(
+        &'a self,
+        to: &RowKey,
+        kind: &str,
+    ) -> impl Iterator<Item = &'a Row> + use<'a> {
+        let first = (to.clone(), RowKey::new(kind, ""));
+        let pairs = self.referrers.range(first.clone()..);
+        pairs
+            .take_while(move |(to, from)| *to == first.0 && from.kind == first.1.kind)
+            .filter_map(|(_, from)| self.get(from))
     }
 
     /// Applies a transaction, or changes nothing.
@@ -208,7 +221,9 @@ impl Table {
         self.rows.insert(row.key.clone(), Arc::new(row));
     }
 
-    fn referrer(&self, to: &RowKey) -> Option<&RowKey> {
+    /// One of the rows that refer to `to`.
+    #[must_use]
+    pub fn referrer(&self, to: &RowKey) -> Option<&RowKey> {
         let mut pairs = self.referrers.range((to.clone(), RowKey::new("", ""))..);
         pairs
             .next()

@@ -24,8 +24,10 @@ impl StateVersion {
     pub const WORKLOADS: Self = Self(2);
     /// Adds IAM, join tokens and the security settings. Every node authorizes calls and speaks TLS.
     pub const SECURITY: Self = Self(3);
+    /// Adds the task network, VPCs, security groups and Cloud Map.
+    pub const NETWORK: Self = Self(4);
     /// The newest that this program knows.
-    pub const NEWEST: Self = Self(if cfg!(feature = "next-version") { 4 } else { 3 });
+    pub const NEWEST: Self = Self(if cfg!(feature = "next-version") { 5 } else { 4 });
 }
 
 impl Default for StateVersion {

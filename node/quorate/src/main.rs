@@ -26,8 +26,8 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::commands::setup::Joining;
 use crate::commands::{
-    Asking, agent, backup, cluster, deploy, diff, env, events, instance, key, node, plan, recover,
-    secret, security, server, service, setup, status, task, token, upgrade, volume, why,
+    Asking, agent, backup, cluster, deploy, diff, env, events, instance, key, network, node, plan,
+    recover, secret, security, server, service, setup, status, task, token, upgrade, volume, why,
 };
 use crate::failure::{Exit, Failure};
 use crate::signals::die_with;
@@ -179,6 +179,13 @@ enum Command {
         #[command(flatten)]
         asking: Asking,
     },
+    /// Check the network between tasks, and list where they can be reached
+    Network {
+        #[command(subcommand)]
+        command: network::NetworkCommand,
+        #[command(flatten)]
+        asking: Asking,
+    },
     /// Save the cluster's state to a file, look into such a file, begin a new cluster with it
     Backup {
         #[command(subcommand)]
@@ -206,6 +213,9 @@ enum Command {
     Server(Box<server::ServerArgs>),
     /// Run an agent: it runs tasks on this machine
     Agent(Box<agent::AgentArgs>),
+    /// Serve DNS from the endpoint table in a directory. Agents start it
+    #[command(name = quorate_agent::DATAPLANE_COMMAND, hide = true)]
+    Dataplane { directory: std::path::PathBuf },
     /// Serve HTTP on $PORT and say which task answers
     SampleApp(sample_app::SampleAppArgs),
 }
@@ -268,6 +278,8 @@ async fn run_small(command: Command) -> Result<(), Failure> {
         Command::Secure { args, asking } => security::run_secure(&args, &asking).await,
         Command::Secret { command, asking } => secret::run(command, &asking).await,
         Command::Volume { command, asking } => volume::run(command, &asking).await,
+        Command::Network { command, asking } => network::run(command, &asking).await,
+        Command::Dataplane { directory } => agent::run_dataplane(&directory).await,
         Command::Backup { command, asking } => backup::run(command, &asking).await,
         Command::Recover(args) => recover::run(&args).await,
         Command::Node { command, asking } => node::run(command, &asking).await,

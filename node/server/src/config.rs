@@ -7,8 +7,10 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use ipnet::Ipv4Net;
 use quorate_api::keychain::TokenSecret;
 pub use quorate_aws::sigv4::AccessKey;
+use quorate_core::network::NetworkSettings;
 use quorate_core::{ArnScope, Policy};
 use quorate_raft::EngineKind;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -61,6 +63,12 @@ pub struct Config {
     pub healthy_after: Span,
     /// Tasks of services that rebalancing begins to move within a minute, over all services; 0 = none.
     pub moves_per_minute: u64,
+    /// The range from which instances get their subnets of the task network.
+    pub task_network_range: Ipv4Net,
+    /// The prefix length of each instance's subnet.
+    pub task_subnet_prefix: u8,
+    /// The UDP port of the task network's traffic between instances.
+    pub vxlan_port: u16,
     /// How often the leader speaks to followers.
     pub heartbeat: Span,
     /// How long a follower waits before it stands for election: at random within this range.
@@ -110,6 +118,9 @@ impl Default for Config {
             lost_after: Span::from_millis(Policy::default().lost_after_ms),
             healthy_after: Span::from_millis(Policy::default().healthy_after_ms),
             moves_per_minute: Policy::default().moves_per_minute,
+            task_network_range: NetworkSettings::default().range,
+            task_subnet_prefix: NetworkSettings::default().subnet_prefix,
+            vxlan_port: NetworkSettings::default().vxlan_port,
             heartbeat: Span::from_millis(100),
             election: SpanRange {
                 min: Span::from_millis(600),
@@ -186,7 +197,9 @@ impl Config {
         if self.backup_keep == 0 {
             return wrong("backup-keep", "must be at least one");
         }
-        self.check_security().or_else(|(key, why)| wrong(key, why))
+        self.check_security()
+            .and_then(|()| self.policy().network.check())
+            .or_else(|(key, why)| wrong(key, why))
     }
 
     fn check_security(&self) -> Result<(), (&'static str, &'static str)> {
@@ -250,6 +263,11 @@ impl Config {
             healthy_after_ms: self.healthy_after.as_millis(),
             moves_per_minute: self.moves_per_minute,
             stopped_kept_ms: self.stopped_kept.as_millis(),
+            network: NetworkSettings {
+                range: self.task_network_range,
+                subnet_prefix: self.task_subnet_prefix,
+                vxlan_port: self.vxlan_port,
+            },
             ..Policy::default()
         }
     }

@@ -113,8 +113,16 @@ pub(crate) fn endpoint_lines(
 ) -> String {
     let quoted = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
     let url = quoted(&format!("https://{address}"));
-    let services = ["ECS", "IAM", "SECRETS_MANAGER", "SSM", "STS"]
-        .map(|service| format!("export AWS_ENDPOINT_URL_{service}={url}\n"));
+    let services = [
+        "EC2",
+        "ECS",
+        "IAM",
+        "SECRETS_MANAGER",
+        "SERVICEDISCOVERY",
+        "SSM",
+        "STS",
+    ]
+    .map(|service| format!("export AWS_ENDPOINT_URL_{service}={url}\n"));
     let bundle = authority.map(|(path, fingerprint, pem)| {
         format!(
             "export AWS_CA_BUNDLE={}\n\
@@ -128,7 +136,7 @@ pub(crate) fn endpoint_lines(
         )
     });
     format!(
-        "export AWS_REGION={region} AWS_DEFAULT_REGION={region}\n{}{}",
+        "export AWS_REGION={region} AWS_DEFAULT_REGION={region} AWS_DISABLE_HOST_PREFIX_INJECTION=true\n{}{}",
         services.concat(),
         bundle.unwrap_or_default()
     )

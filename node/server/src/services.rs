@@ -37,11 +37,12 @@ impl NodeServices {
     ) -> Self {
         let (leader_stop, leader) = (CancellationToken::new(), TaskTracker::new());
         let node = consensus.status().node;
-        let dispatch = Dispatch::new(
+        let dispatch = Dispatch::with_network(
             consensus.clone(),
             arn_scope.clone(),
             Arc::clone(&keychain),
             node,
+            policy.network,
         );
         let planner = Planner::start(consensus.clone(), leader_stop.clone(), &leader);
         let reconciler = Reconciler::new(consensus.clone(), policy);

@@ -162,7 +162,11 @@ resource "aws_ecs_service" "web" {
   desired_count         = 1
   wait_for_steady_state = true
   network_configuration {
-    subnets = ["subnet-1"]
+    subnets         = aws_subnet.private[*].id
+    security_groups = [aws_security_group.tasks.id]
+  }
+  service_registries {
+    registry_arn = aws_service_discovery_service.web.arn
   }
   dynamic "service_connect_configuration" {
     for_each = var.stage == 1 ? [1] : []

@@ -69,6 +69,7 @@ impl World {
     fn registration(&mut self, number: usize) -> Command {
         let id = self.mint.instance();
         Command::RegisterInstance(Box::new(NewInstance {
+            network: None,
             connected: true,
             id,
             returning: false,
@@ -137,6 +138,7 @@ impl World {
             has_health_check: false,
         };
         NewTask {
+            network: None,
             id: self.mint.task(),
             cluster: self.cluster.clone(),
             definition: self.definition.clone(),

@@ -52,6 +52,8 @@ pub struct HostView {
     pub has_agent: bool,
     /// The containers that ever ran here, until they are removed; the same value as long as nothing changes.
     pub containers: Arc<Vec<ContainerView>>,
+    /// What its DNS server answers; absent if it is not on the task network.
+    pub dns: Option<crate::world::machine::Answers>,
 }
 
 /// One container as it really is.

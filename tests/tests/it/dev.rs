@@ -5,9 +5,14 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use quorate_chaos::cluster::{ProcessId, ask};
+use quorate_client::{Client, ClientConfig};
+use quorate_tests::ecs::{Ecs, IMAGE};
+use quorate_tests::engine::{Engine, assert_isolated};
 use quorate_tests::harness::{eventually, quorate_binary};
+use quorate_tests::hosts::SERVER;
 use quorate_tests::tools::run;
 use rustix::process::Signal;
+use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
@@ -21,18 +26,86 @@ const BASE_PORT: &str = "17570";
 
 #[tokio::test]
 async fn dev_serves_a_sample_and_leaves_nothing_behind_with_processes() {
-    story("process").await;
+    story("process", None).await;
 }
 
 #[tokio::test]
 async fn dev_serves_a_sample_and_leaves_nothing_behind_with_containers() {
-    story("docker").await;
+    story("docker", None).await;
 }
 
-async fn story(runtime: &str) {
+#[tokio::test]
+async fn slow_dev_has_the_task_network_and_removes_it() {
+    assert_isolated();
+    let engine = Engine::new("", "").await;
+    story("docker", Some(&engine)).await;
+    let left = run(
+        "sh",
+        &[
+            "-c",
+            "PATH=$PATH:/usr/sbin; ip address; ip route; nft list ruleset",
+        ],
+    );
+    assert!(
+        ["quorate", "qtask", " 10."]
+            .iter()
+            .all(|word| !left.contains(word)),
+        "{left}"
+    );
+}
+
+/// A service with its own address answers by name.
+async fn services_have_names(engine: &Engine) {
+    let config = ClientConfig {
+        endpoints: vec![format!("http://127.0.0.1:{BASE_PORT}")],
+        region: "us-east-1".to_owned(),
+        access_key_id: "AKIAQUORATEDEV000000".to_owned(),
+        secret_access_key: "quorate-dev-secret-not-for-production".to_owned(),
+        session_token: None,
+        timeout: READY_LIMIT,
+    };
+    let ecs = Ecs::new(Client::new(config).expect("a client can be made"));
+    let container =
+        json!({"name": "app", "image": IMAGE, "memory": 32, "command": ["sh", "-c", SERVER]});
+    ecs.call(
+        "RegisterTaskDefinition",
+        json!({"family": "web", "networkMode": "awsvpc", "containerDefinitions": [container]}),
+    )
+    .await;
+    let network = json!({"awsvpcConfiguration": {"subnets": ["subnet-1"]}});
+    ecs.call("CreateService", json!({"serviceName": "web", "taskDefinition": "web", "desiredCount": 2, "networkConfiguration": network})).await;
+    // The tasks are on different agents, and the first reaches both.
+    let script = "for one in $(nslookup -type=a web.default.internal | awk '/^Address: [0-9.]*$/ {print $2}'); do wget -qO- http://$one:8080/; done";
+    eventually("both tasks answer by name", READY_LIMIT, || async {
+        let task = ecs.service_tasks("web").await.pop()?;
+        let words = [
+            "--host",
+            &engine.host(),
+            "exec",
+            task["containers"][0]["runtimeId"].as_str()?,
+            "sh",
+            "-c",
+            script,
+        ];
+        (Command::new("docker")
+            .args(words)
+            .output()
+            .await
+            .ok()?
+            .stdout
+            == b"hello\nhello\n")
+            .then_some(())
+    })
+    .await;
+    ecs.call("DeleteService", json!({"service": "web", "force": true}))
+        .await;
+}
+
+/// Only an `engine` in the test's own network namespace gets the task network.
+async fn story(runtime: &str, engine: Option<&Engine>) {
     let scratch = tempfile::tempdir().expect("there is a place for temporary files");
     let (cgroups_before, containers_before) = (cgroups(), containers(runtime));
-    let mut dev = start(scratch.path(), runtime);
+    let mut dev = start(scratch.path(), runtime, engine);
     let pid = ProcessId::of(dev.id().expect("it runs")).expect("it runs");
     let output = dev.stdout.take().expect("its output is a pipe");
     let url = timeout(READY_LIMIT, first_url(output))
@@ -50,6 +123,9 @@ async fn story(runtime: &str) {
     assert_eq!(answer.status, 200, "{answer:?}");
     let curl = run("curl", &["--silent", "--show-error", "--fail", &url]);
     assert!(!curl.is_empty());
+    if let Some(engine) = engine {
+        services_have_names(engine).await;
+    }
     let children = descendants(pid.pid);
     assert!(
         children.len() >= 5,
@@ -88,9 +164,13 @@ fn containers(runtime: &str) -> String {
     }
 }
 
-fn start(scratch: &Path, runtime: &str) -> Child {
+fn start(scratch: &Path, runtime: &str, engine: Option<&Engine>) -> Child {
     let mut dev = Command::new(quorate_binary());
     dev.args(["dev", "--runtime", runtime, "--base-port", BASE_PORT]);
+    match engine {
+        Some(engine) => dev.env("DOCKER_HOST", engine.host()),
+        None => dev.arg("--task-network=off"),
+    };
     // Its own data directory is a temporary one; here we can see whether it goes.
     dev.env("TMPDIR", scratch)
         .stdout(Stdio::piped())

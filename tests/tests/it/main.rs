@@ -17,6 +17,7 @@ mod keys;
 mod load;
 mod membership;
 mod monitoring;
+mod network;
 mod overload;
 mod packaging;
 mod restart;

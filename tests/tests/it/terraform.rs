@@ -51,7 +51,10 @@ async fn a_stack_is_applied_updated_imported_and_destroyed() {
         tempfile::tempdir().expect("a temporary directory"),
     );
     let folder = folder.path();
-    fs::copy(client("terraform/main.tf"), folder.join("main.tf")).expect("the stack can be copied");
+    for file in ["main.tf", "network.tf"] {
+        fs::copy(client("terraform").join(file), folder.join(file))
+            .expect("the stack can be copied");
+    }
     tofu(&judge, folder, 1, &["init"]);
     for stage in [1, 2] {
         tofu(&judge, folder, stage, &["apply", "-auto-approve"]);

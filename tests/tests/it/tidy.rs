@@ -18,8 +18,14 @@ const CRATES: &[(&str, &[&str])] = &[
     ("quorate-pki", &[]),
     (
         "quorate-agent",
-        &["quorate-bugs", "quorate-pki", "quorate-proto"],
+        &[
+            "quorate-bugs",
+            "quorate-dataplane",
+            "quorate-pki",
+            "quorate-proto",
+        ],
     ),
+    ("quorate-dataplane", &["quorate-proto"]),
     ("quorate-aws", &["quorate-core"]),
     (
         "quorate-api",
@@ -50,6 +56,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "quorate-server",
             "quorate-agent",
             "quorate-client",
+            "quorate-dataplane",
         ],
     ),
     ("quorate-judge", &["quorate-core"]),
@@ -80,6 +87,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "quorate-bugs",
             "quorate-proto",
             "quorate-core",
+            "quorate-dataplane",
             "quorate-judge",
             "quorate-raft",
             "quorate-server",
@@ -133,6 +141,8 @@ const MODULES: &[(&str, &[&str])] = &[
 const LIBRARIES: &[(&str, &[&str])] = &[
     ("openraft", &["node/raft/"]),
     ("sled", &["node/raft/src/storage/"]),
+    ("rtnetlink", &["node/agent/src/network/netlink.rs"]),
+    ("hickory_proto", &["node/dataplane/src/dns/"]),
     (
         "hyper",
         &[

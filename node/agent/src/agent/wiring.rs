@@ -145,6 +145,7 @@ pub(crate) async fn run_with<R: Runtime>(
         heard: heard_by,
         runtime_error: runtime_error_out,
         requests,
+        network: runtime.network(),
     };
     let agent = Agent {
         launcher: Arc::new(Launcher {

@@ -8,15 +8,13 @@ mod documents;
 mod server;
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
-use std::os::fd::AsFd as _;
 use std::path::Path;
 
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use parking_lot::Mutex;
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 use tokio::sync::mpsc;
@@ -27,6 +25,7 @@ pub(crate) use documents::TaskView;
 pub(crate) use server::{Query, Server};
 
 use crate::config::AgentError;
+use crate::network::namespace;
 use crate::runtime::{Key, MetadataRoute, TaskId};
 use crate::{clock, durable};
 
@@ -90,6 +89,10 @@ impl Endpoint {
             },
             receiver,
         ))
+    }
+
+    pub(crate) fn port(&self) -> u16 {
+        self.stored.port
     }
 
     /// The variables that tell a container its URLs. Empty if the endpoint cannot listen on its route.
@@ -203,16 +206,10 @@ fn free_port() -> u16 {
         .unwrap_or(PORT_FIRST)
 }
 
-/// A socket stays in the namespace it was created in. The thread that enters the namespace ends at once.
 fn bind_in_namespace(pid: i64, port: u16) -> io::Result<TcpListener> {
-    let namespace = File::open(format!("/proc/{pid}/ns/net"))?;
-    let thread = std::thread::Builder::new().spawn(move || {
-        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
+    namespace::enter(&namespace::of_process(pid)?, || {
         TcpListener::bind((Ipv4Addr::LOCALHOST, port))
-    })?;
-    thread
-        .join()
-        .unwrap_or_else(|_| Err(io::Error::other("the thread panicked")))
+    })
 }
 
 #[cfg(test)]

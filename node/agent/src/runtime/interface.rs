@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::{ContainerSpec, Key, RuntimeError, Sighting, StartError, Started, StopSignal, TaskId};
+use crate::network::NetworkMember;
 
 /// An image that is on this machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -96,6 +97,11 @@ pub trait Runtime: Send + Sync + 'static {
 
     /// Pokes whenever a container may have changed, or its health. Runs until dropped; may miss things, the agent looks by itself too.
     fn watch(&self, poke: Arc<Notify>) -> impl Future<Output = Infallible> + Send;
+
+    /// Its part in the task network, if it can give tasks addresses.
+    fn network(&self) -> Option<Arc<dyn NetworkMember>> {
+        None
+    }
 
     /// The attributes that say which members of a task definition it applies.
     fn capabilities(&self) -> Vec<String> {

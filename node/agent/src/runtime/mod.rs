@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use docker::with_digest;
+pub(crate) use docker::{Docker, with_digest};
 pub(crate) use health::OUTPUT_MOST;
 pub use health::{Health, HealthCheck, HealthStatus};
 pub use interface::{ContainerDetails, MetadataRoute, Pulled, Release, Runtime};

@@ -103,6 +103,8 @@ ecs_structs! {
         firelens: Option<Firelens>,
         is_ordered: bool,
         uses_swap: bool,
+        address: Option<std::net::Ipv4Addr>,
+        is_address_exclusive: bool,
     }
     /// The network settings of all containers of an `awsvpc` task, merged.
     SharedNetwork {

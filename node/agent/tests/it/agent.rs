@@ -24,6 +24,7 @@ impl Home {
     pub(crate) fn new(runtime: RuntimeChoice, nodes: &[SocketAddr]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let config = Config {
+            task_network: quorate_agent::TaskNetworkChoice::Off,
             nodes: nodes.iter().map(SocketAddr::to_string).collect(),
             data_dir: directory.path().to_owned(),
             runtime,

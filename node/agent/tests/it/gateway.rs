@@ -159,6 +159,8 @@ impl Conversation {
             raft_cluster_id: Default::default(),
             superseded: Vec::new(),
             silence_ms: 1000,
+            has_network: false,
+            network_problem: String::new(),
             nodes: Some(wire::Nodes {
                 addresses: nodes.iter().map(SocketAddr::to_string).collect(),
             }),

@@ -6,6 +6,7 @@ mod changes;
 mod explain;
 mod forecast;
 mod members;
+mod network;
 mod output;
 mod past;
 #[cfg(feature = "next-version")]
@@ -21,6 +22,7 @@ use quorate_core::StateVersion;
 
 pub use self::access_keys::{fresh as fresh_access_key, user_id};
 pub use self::members::Welcome;
+pub use self::network::record_check as record_network_check;
 pub use self::past::{gone, moment};
 use crate::context::Context;
 use crate::ecs::unsupported;
@@ -75,6 +77,9 @@ const OPERATIONS: &[Operation] = &[
     row("DescribeTaskOutput", "task/{cluster}/{tasks}", Read(output::describe)),
     row("ListVolumes", "cluster/{cluster}", Read(volumes::list)),
     row("ReleaseVolume", "cluster/{cluster}", Write(volumes::release, volumes::released)).since(StateVersion::WORKLOADS),
+    row("StartNetworkCheck", "*", handler!(write, network::start_check)).since(StateVersion::NETWORK),
+    row("DescribeNetwork", "*", handler!(read, network::describe)),
+    row("ListEndpoints", "cluster/{cluster}", handler!(read, network::list_endpoints)),
     row("ValidateTaskDefinition", "*", Read(unsupported::validate)),
     row("DescribeSettings", "*", Local(settings::describe)),
     row("DescribeChanges", "cluster/{cluster}", ExpensiveRead(changes::describe)),

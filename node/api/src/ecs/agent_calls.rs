@@ -112,6 +112,7 @@ pub(crate) fn register(cx: &Context<'_>, input: Input) -> Result<Intent, Excepti
         None => cx.request.to_string(),
     };
     let new = NewInstance {
+        network: None,
         id: known.map_or_else(|| InstanceId::from_u128(number), |instance| instance.id),
         returning: known.is_some(),
         cluster: cluster.name.clone(),
@@ -331,7 +332,7 @@ struct Attachments {
     attachments: Vec<AttachmentChange>,
 }
 
-/// SubmitAttachmentStateChanges: nothing is attached to tasks here, so there is none whose state could change.
+/// SubmitAttachmentStateChanges: only tasks of Quorate's own agents have attachments, and their state follows the task's.
 pub(crate) fn submit_attachments(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let change: Attachments = input.read()?;
     clusters::existing(cx, change.cluster.as_deref())?;

@@ -287,7 +287,7 @@ impl LaunchRequest {
         unsupported::check_runnable(cx, definition)?;
         cx.task_roles()
             .check(&definition.features().roles.overridden(&self.overrides))?;
-        network::check(definition, self.network_configuration.as_ref())?;
+        let network = network::check(cx.state, definition, self.network_configuration.as_ref())?;
         launch_volumes::check(definition, self.volume_configurations.as_ref())?;
         let overrides = TaskOverrides::parse(&self.overrides, &definition.spec)?;
         if overrides.parsed.changes_meaning_between_releases() {
@@ -311,6 +311,7 @@ impl LaunchRequest {
             enable_execute_command: self.enable_execute_command,
             token: None,
             place: Place::Anywhere,
+            network,
             asked: Asked {
                 constraints,
                 strategies,

@@ -1,23 +1,33 @@
 //! `networkConfiguration`: ECS wants it for tasks with a network of their own (`awsvpc`), and refuses it for others. Subnets and security
-//! groups name nothing here; a service keeps and shows them like all that is said of its revisions.
+//! groups need not exist, but those that do must be of one VPC.
 
 use quorate_aws::exception::Exception;
+use quorate_aws::input::check_length;
 use quorate_core::documents::NetworkMode;
-use quorate_core::state::TaskDefinition;
+use quorate_core::network::{NetworkRequest, rows};
+use quorate_core::state::{State, TaskDefinition};
+use quorate_core::table::RowKey;
 use serde_json::Value;
 
 /// Where a revision's document has it.
 pub(crate) const MEMBER: &str = "networkConfiguration";
 
 /// Refuses what does not go with the definition's network mode, in ECS's words. An empty configuration is none.
-pub(crate) fn check(definition: &TaskDefinition, given: Option<&Value>) -> Result<(), Exception> {
+pub(crate) fn check(
+    state: &State,
+    definition: &TaskDefinition,
+    given: Option<&Value>,
+) -> Result<NetworkRequest, Exception> {
     let own = given.map(|given| &given["awsvpcConfiguration"]);
     check_lists(own)?;
     let subnets = own.filter(|own| !own.is_null()).map(|own| &own["subnets"]);
     let has_subnets = subnets.map(|all| all.as_array().is_some_and(|all| !all.is_empty()));
     let wrong = match (definition.spec.network_mode, has_subnets) {
         (NetworkMode::Awsvpc, Some(true))
-        | (NetworkMode::Bridge | NetworkMode::Host | NetworkMode::None, None) => return Ok(()),
+        | (NetworkMode::Bridge | NetworkMode::Host | NetworkMode::None, None) => {
+            let request = given.map(NetworkRequest::of).unwrap_or_default();
+            return check_ids(state, &request).map(|()| request);
+        }
         (NetworkMode::Awsvpc, Some(false)) => "subnets can not be empty.",
         (NetworkMode::Awsvpc, None) => {
             "Network Configuration must be provided when networkMode 'awsvpc' is specified."
@@ -38,6 +48,43 @@ fn check_lists(own: Option<&Value>) -> Result<(), Exception> {
         if list.is_some_and(|list| list.len() > max) {
             return Err(Exception::invalid_parameter(format!(
                 "{member} can have at most {max} items."
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The ids are stored with every task.
+const ID_MAX_CHARS: usize = 255;
+
+fn check_ids(state: &State, request: &NetworkRequest) -> Result<(), Exception> {
+    for id in request.subnets.iter().chain(&request.security_groups) {
+        check_length("A subnet or security group id", id, ID_MAX_CHARS)?;
+    }
+    let mut vpcs = request
+        .subnets
+        .iter()
+        .filter_map(|id| rows::subnet(state, id))
+        .map(|subnet| subnet.vpc_id);
+    let vpc = vpcs.next();
+    if vpcs.any(|other| Some(&other) != vpc.as_ref()) {
+        return Err(Exception::invalid_parameter(
+            "Subnets must belong to the same VPC.",
+        ));
+    }
+    for id in &request.security_groups {
+        if state
+            .table()
+            .get(&RowKey::new(rows::DELETED_GROUP, id))
+            .is_some()
+        {
+            return Err(Exception::invalid_parameter(format!(
+                "The security group '{id}' was deleted."
+            )));
+        }
+        if let Some(own) = rows::vpc_of_group(state, id).filter(|own| Some(own) != vpc.as_ref()) {
+            return Err(Exception::invalid_parameter(format!(
+                "The security group '{id}' belongs to {own}. Name a subnet of that VPC."
             )));
         }
     }

@@ -79,6 +79,7 @@ fn policy(access: Access, cluster_arn: Option<String>) -> Value {
         "ecs:List*",
         "quorate:Describe*",
         "quorate:ListVolumes",
+        "quorate:ListEndpoints",
         "quorate:WatchEvents",
     ];
     let mut global = vec![
@@ -101,6 +102,9 @@ fn policy(access: Access, cluster_arn: Option<String>) -> Value {
             "secretsmanager:List*",
             "scheduler:Get*",
             "scheduler:List*",
+            "servicediscovery:DiscoverInstances",
+            "servicediscovery:Get*",
+            "servicediscovery:List*",
         ]);
     }
     if access >= Access::Deployer {
@@ -142,6 +146,7 @@ fn policy(access: Access, cluster_arn: Option<String>) -> Value {
                 "ecs:*",
                 "quorate:Describe*",
                 "quorate:*Volume*",
+                "quorate:ListEndpoints",
                 "quorate:WatchEvents",
             ];
         }

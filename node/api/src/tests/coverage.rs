@@ -16,13 +16,9 @@ fn note(operation: &'static str) -> (&'static str, String) {
             "`UnsupportedFeatureException`, and so do RunTask, StartTask and services with `enableExecuteCommand`: use `docker exec`"
                 .to_owned(),
         ),
-        Ok(_) if operation == "ListServicesByNamespace" => (
-            "refuses",
-            "`NamespaceNotFoundException`: there are no namespaces".to_owned(),
-        ),
         Ok(_) if operation == "SubmitAttachmentStateChanges" => (
             "works",
-            "answered by any node; nothing is attached to tasks, so any attachment is refused"
+            "answered by any node; an attachment follows its task, so any change is refused"
                 .to_owned(),
         ),
         Ok(row) => match row.kind() {

@@ -5,6 +5,7 @@ mod access_keys;
 mod agent_calls;
 mod attributes;
 mod capacity;
+mod cloud_map;
 mod clusters;
 mod coverage;
 mod definitions;
@@ -25,8 +26,10 @@ mod settings;
 mod speed;
 mod strategies;
 mod tags;
+mod task_network;
 mod task_sets;
 mod tasks;
+mod vpcs;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,6 +39,7 @@ use quorate_core::command::{ContainerObserved, NewInstance, TaskObserved};
 use quorate_core::history::{History, HistoryLimits};
 use quorate_core::ids::{ClusterName, InstanceId, NodeId, RequestId, SessionId, TaskId};
 use quorate_core::members::Members;
+use quorate_core::network::EndpointTable;
 use quorate_core::run_request::decide;
 use quorate_core::state::{
     ContainerStatus, DesiredStatus, Health, InstanceVersion, Resources, TaskStatus,
@@ -67,6 +71,8 @@ pub(crate) struct TestApi {
     history: History,
     policy: Policy,
     pub(crate) members: Members,
+    /// Follows the state entry by entry.
+    endpoints: EndpointTable,
 }
 
 impl TestApi {
@@ -92,6 +98,7 @@ impl TestApi {
             keychain: Keychain::new([7; 32]),
             history: History::new(HistoryLimits::default()),
             policy: Policy::default(),
+            endpoints: EndpointTable::default(),
             members: Members {
                 cluster_id: "c0ffee".to_owned(),
                 leader: NodeId(1),
@@ -102,7 +109,7 @@ impl TestApi {
             },
         };
         let raise = Raise {
-            to: StateVersion::SECURITY,
+            to: StateVersion::NETWORK,
             members: Vec::new(),
         };
         let create = Command::CreateCluster {
@@ -144,7 +151,10 @@ impl TestApi {
         };
         let encoded = entry.encode();
         self.history.keep(&self.state, index, entry.at, &encoded);
+        let before = self.state.clone();
         let outcome = apply(&mut self.state, index, &entry).outcomes.remove(0);
+        self.endpoints.follow(&before, &self.state);
+        assert_eq!(self.endpoints, EndpointTable::of(&self.state));
         assert_eq!(self.state.check(), []);
         outcome
     }

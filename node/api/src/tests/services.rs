@@ -158,7 +158,6 @@ fn what_can_not_work_yet_is_said_by_name_and_empty_lists_ask_for_nothing() {
     let arn = "arn:aws:elasticloadbalancing:us-east-1:000000000000:targetgroup/x/1";
     let asked = [
         json!({"loadBalancers": [{"targetGroupArn": arn, "containerName": "app", "containerPort": 80}]}),
-        json!({"serviceRegistries": [{"registryArn": "arn:aws:servicediscovery:x"}]}),
         json!({"serviceConnectConfiguration": {"enabled": true}}),
         json!({"deploymentController": {"type": "CODE_DEPLOY"}}),
         json!({"deploymentConfiguration": {"strategy": "BLUE_GREEN"}}),

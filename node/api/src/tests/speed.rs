@@ -19,6 +19,7 @@ fn thousands_of_tasks_are_listed_and_described_quickly() {
         let id = TaskId::from_u128(number + 1);
         let instance = InstanceId::from_u128(1);
         tasks.push(quorate_core::command::NewTask {
+            network: None,
             id,
             cluster: ClusterName::default_cluster(),
             definition: template.definition.clone(),

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use hmac::{Hmac, KeyInit, Mac};
 use parking_lot::RwLock;
 use quorate_core::Millis;
-use sha2::Sha256;
+use sha2::{Digest as _, Sha256};
+use subtle::ConstantTimeEq as _;
 
 use super::{AccessKey, CallContext, KeyFinder, Principal, TASK_PREFIX};
 
@@ -108,6 +109,16 @@ impl KeyRing {
         key_id.starts_with(TASK_PREFIX)
             || self.known.contains_key(key_id)
             || (self.finder)(key_id, None).is_some()
+    }
+
+    /// Whoever has this key with this secret.
+    pub(super) fn owner(&self, key_id: &str, secret: &str) -> Option<Principal> {
+        let known = self.signer(key_id, None);
+        let expected = Sha256::digest(&known.as_ref().unwrap_or(&self.stranger).secret);
+        let is_equal = bool::from(expected.as_slice().ct_eq(Sha256::digest(secret).as_slice()));
+        known
+            .filter(|_| is_equal)
+            .map(|signer| signer.principal.clone())
     }
 
     pub(super) fn region(&self) -> &str {

@@ -115,6 +115,23 @@ impl Verifier {
             Some((principal, _)) => Ok(Verified { principal, service }),
         }
     }
+
+    /// Verifies a long-term access key that a client sent as it is, in place of a signature.
+    pub fn verify_secret(
+        &self,
+        key_id: &str,
+        secret: &str,
+        service: &'static str,
+    ) -> Result<Verified, Exception> {
+        let principal = self.keys.owner(key_id, secret);
+        let principal = principal.ok_or_else(|| {
+            Exception::new(
+                Kind::UnrecognizedClient,
+                "The access key id or its secret is wrong.",
+            )
+        })?;
+        Ok(Verified { principal, service })
+    }
 }
 
 fn check_scope(

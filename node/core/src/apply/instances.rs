@@ -36,7 +36,7 @@ impl Applier<'_> {
             by_token
         };
         let before = known.and_then(|id| self.state.instance(&id).cloned());
-        let instance = match known {
+        let mut instance = match known {
             // Its id was minted for another before: it comes again, and is minted the next.
             None if self.state.instance(&new.id).is_some() => {
                 return Err(Rejection::StaleSession(new.id));
@@ -44,6 +44,7 @@ impl Applier<'_> {
             None => self.new_instance(new),
             Some(id) => self.returning_instance(id, new)?,
         };
+        self.join_network(&mut instance, new.network);
         let reply = Reply::Instance {
             id: instance.id,
             incarnation: instance.incarnation,
@@ -81,6 +82,7 @@ impl Applier<'_> {
             change_count: 1,
             runtime_outage: None,
             sticky_volumes: BTreeMap::new(),
+            network: None,
         }
     }
 
@@ -168,6 +170,7 @@ impl Applier<'_> {
             .cloned()
             .expect("looked up above, and never removed");
         instance.status = InstanceStatus::Inactive;
+        instance.network = None;
         self.cut_off(&mut instance);
         let (incarnation, cluster) = (instance.incarnation, instance.cluster.clone());
         self.put_instance(instance);

@@ -9,6 +9,7 @@ mod capacity;
 mod clusters;
 mod definitions;
 mod instances;
+mod network;
 mod nodes;
 mod notes;
 mod observe;

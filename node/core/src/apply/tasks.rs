@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, btree_map};
 use quorate_bugs::{Bug, is_seeded};
 
 use super::Applier;
+use super::network::{is_address_free, release_address, reserve_address};
 use crate::command::{Change, ClientToken, NewContainer, NewTask, NewWaiting, Rejection, Reply};
 use crate::ids::{InstanceId, TaskId};
 use crate::state::{
@@ -229,6 +230,7 @@ impl Applier<'_> {
             healthy_at: None,
             protected_until: None,
             healthy_after_ms: None,
+            network: new.network.clone(),
         }
     }
 
@@ -384,6 +386,7 @@ fn has_room(instance: &Instance, new: &NewTask) -> bool {
         && instance.memory_mib_free() >= new.reserved.memory_mib
         && instance.gpus_free() >= new.reserved.gpus
         && new.reserved.ports.iter().all(&mut is_free)
+        && is_address_free(instance, new)
 }
 
 fn reserve(instance: &mut Instance, new: &NewTask) {
@@ -391,6 +394,7 @@ fn reserve(instance: &mut Instance, new: &NewTask) {
     instance.reserved.memory_mib += new.reserved.memory_mib;
     instance.reserved.gpus += new.reserved.gpus;
     instance.reserved.ports.extend(&new.reserved.ports);
+    reserve_address(instance, new);
     let dynamic =
         |port: &u16| (instance.dynamic_ports.first..=instance.dynamic_ports.last).contains(port);
     let last_dynamic = new
@@ -421,6 +425,7 @@ fn release(instance: &mut Instance, task: &Task) {
             task.id, instance.id
         );
     }
+    release_address(instance, task);
     instance.is_overcommitted = instance.exceeds();
     instance.change_count += 1;
 }

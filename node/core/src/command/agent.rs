@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::documents::Tags;
 use crate::ids::{ClusterName, InstanceId, NodeId, SessionId, TaskId};
+use crate::network::NetworkOffer;
 use crate::state::{
     ContainerStatus, Health, InstanceVersion, PortBinding, PortRange, Resources, StopCode,
     TaskStatus,
@@ -42,6 +43,9 @@ pub struct NewInstance {
     /// Whether an agent stands behind it that is told what to run. One that was registered by a call of the API is only known.
     #[serde(default = "yes")]
     pub connected: bool,
+    /// Set if it joins the task network.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network: Option<NetworkOffer>,
 }
 
 /// Entries of before there was any other way.

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{NewContainer, NewTask, Reservation};
 use crate::documents::{Document, ProviderSpec, ServiceConstraint, ServiceStrategy, Tags};
 use crate::ids::{ClusterName, DefinitionId, ProviderName, ServiceKey, TaskId};
+use crate::network::NetworkRequest;
 use crate::state::Membership;
 use crate::time::Millis;
 
@@ -82,6 +83,9 @@ pub struct Wish {
     pub constraints: Vec<ServiceConstraint>,
     /// placementStrategy of the call.
     pub strategies: Vec<ServiceStrategy>,
+    /// awsvpcConfiguration of the call.
+    #[serde(default, skip_serializing_if = "NetworkRequest::is_empty")]
+    pub network: NetworkRequest,
 }
 
 /// What a look at the tasks that wait in a cluster came to. All of it or nothing.

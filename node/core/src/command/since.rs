@@ -14,6 +14,8 @@ impl Command {
             Command::RegisterDefinition { spec, .. } if !spec.sticky_volumes.is_empty() => {
                 StateVersion::WORKLOADS
             }
+            // Tasks get addresses only where an instance has registered this way.
+            Command::RegisterInstance(new) if new.network.is_some() => StateVersion::NETWORK,
             Command::CreateAccessKey(new) if new.is_limited => StateVersion::SECURITY,
             Command::StepService(step) if step.healthy_after_ms.is_some() => {
                 StateVersion::WORKLOADS

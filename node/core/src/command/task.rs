@@ -8,6 +8,7 @@ use crate::documents::{Document, ServiceConstraint, ServiceStrategy, Tags};
 use crate::ids::{
     ClusterName, ContainerId, DefinitionId, InstanceId, ProviderName, RequestId, TaskId,
 };
+use crate::network::TaskNetwork;
 use crate::placement::Refused;
 use crate::state::{HostPort, PortBinding};
 
@@ -130,6 +131,9 @@ pub struct NewTask {
     pub stop_timeout_ms: u64,
     /// enableExecuteCommand.
     pub enable_execute_command: bool,
+    /// Its address and security groups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network: Option<Box<TaskNetwork>>,
 }
 
 /// What a task takes from its instance.

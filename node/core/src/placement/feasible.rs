@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use ipnet::Ipv4Net;
 use quorate_bugs::{Bug, is_seeded};
 
 use super::expression::{Expression, Facts};
@@ -11,6 +12,7 @@ use super::problem::{Candidate, Need, Problem};
 use super::rules::Constraint;
 use crate::documents::{PortSpec, Protocol};
 use crate::ids::InstanceId;
+use crate::network::SUBNET_ATTRIBUTE;
 use crate::state::{HostPort, InstanceStatus};
 
 /// Why an instance does not take a task. Printed as ECS's failure reason (RunTask, StartTask).
@@ -38,6 +40,8 @@ pub enum Refusal {
     Ports(Protocol),
     /// Too few GPUs.
     Gpu,
+    /// Every address of its subnet is taken.
+    Addresses(Ipv4Net),
     /// It lacks this attribute.
     Attribute(String),
     /// The expression of a `memberOf` constraint does not hold of it.
@@ -72,6 +76,9 @@ impl Refusal {
             Self::Volume(name, holder) => {
                 format!("The sticky volume {name} is on container instance {holder}.")
             }
+            Self::Addresses(subnet) => {
+                format!("Every address of its task subnet {subnet} is taken.")
+            }
             Self::RuntimeDown => "Its container runtime does not answer.".to_owned(),
             Self::MemberOf(expression) => format!("It does not satisfy: {expression}"),
             Self::NotActive
@@ -97,6 +104,7 @@ impl fmt::Display for Refusal {
             Self::Cpu => "RESOURCE:CPU",
             Self::Ports(_) | Self::PortTaken(_) => "RESOURCE:PORTS",
             Self::Gpu => "RESOURCE:GPU",
+            Self::Addresses(_) => "RESOURCE:ENI",
             Self::Attribute(_) => "ATTRIBUTE",
             Self::MemberOf(_) => "MemberOf placement constraint unsatisfied.",
             Self::DistinctInstance => "DistinctInstance placement constraint unsatisfied.",
@@ -175,7 +183,15 @@ fn check_resources(candidate: &Candidate<'_>, need: &Need) -> Result<(), Refusal
     if candidate.gpus_free < need.gpus {
         return Err(Refusal::Gpu);
     }
-    Ok(())
+    match (&need.network, candidate.instance.enabled_network()) {
+        (Some(_), Some(own)) if own.free_count() <= candidate.addresses_taken => {
+            Err(Refusal::Addresses(own.subnet))
+        }
+        (Some(need), None) if need.is_exclusive() => {
+            Err(Refusal::Attribute(SUBNET_ATTRIBUTE.to_owned()))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn check_constraints(problem: &Problem<'_>, candidate: &Candidate<'_>) -> Result<(), Refusal> {

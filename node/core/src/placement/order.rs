@@ -48,15 +48,25 @@ impl<'a> Order<'a> {
     pub fn task(&self, placed: &Placement, mint: &mut Mint) -> NewTask {
         let mut ports = placed.ports.iter().copied();
         let containers = &self.launch.containers;
-        let containers = containers
-            .iter()
-            .map(|container| new_container(container, bindings(container, &mut ports), mint));
+        let publishes = placed
+            .network
+            .as_ref()
+            .is_none_or(|network| !network.is_exclusive);
+        let containers = containers.iter().map(|container| {
+            let bindings = if publishes {
+                bindings(container, &mut ports)
+            } else {
+                Vec::new()
+            };
+            new_container(container, bindings, mint)
+        });
         NewTask {
             containers: containers.collect(),
             id: mint.task(),
             cluster: self.cluster.clone(),
             definition: self.definition.id.clone(),
             instance: placed.instance,
+            network: placed.network.clone(),
             reserved: self.reserved(&placed.ports),
             group: self.group.to_owned(),
             started_by: self.started_by.to_owned(),

@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use crate::documents::definition::features::S3_CAPABILITY;
-use crate::documents::{Launch, Overrides, PortSpec};
+use crate::documents::{Launch, NetworkMode, Overrides, PortSpec};
 use crate::ids::{ClusterName, InstanceId};
+use crate::network::{NetworkNeed, NetworkRequest, TaskNetwork};
 use crate::placement::{Refusal, Rules};
 use crate::state::{HostPort, Instance, InstanceStatus, State, TaskDefinition};
+use crate::version::StateVersion;
 
 /// A wish: `count` tasks of one kind, in one cluster.
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +44,8 @@ pub struct Need {
     pub attributes: Vec<String>,
     /// Its sticky volumes that are tied already, each with the instance that holds it.
     pub volumes: Vec<(String, InstanceId)>,
+    /// Set for an `awsvpc` task, which takes an address on an instance that has them.
+    pub network: Option<NetworkNeed>,
 }
 
 impl Need {
@@ -59,16 +63,18 @@ impl Need {
                 .collect(),
             attributes: attributes.to_vec(),
             volumes: Vec::new(),
+            network: None,
         }
     }
 
-    /// What a task of `definition` with these overrides needs in `cluster` now.
+    /// What a task of `definition` with these overrides and this network needs in `cluster` now.
     #[must_use]
     pub fn of(
         state: &State,
         cluster: &ClusterName,
         definition: &TaskDefinition,
         overrides: &Overrides,
+        network: &NetworkRequest,
     ) -> Self {
         let mut need = Self::new(&definition.launch(overrides), &[]);
         need.attributes
@@ -80,6 +86,15 @@ impl Need {
             let holder = state.volume_holder(cluster, name);
             need.volumes
                 .extend(holder.map(|holder| (name.clone(), holder.id)));
+        }
+        if definition.spec.network_mode == NetworkMode::Awsvpc
+            && state.version() >= StateVersion::NETWORK
+        {
+            let network = NetworkNeed::of(state, cluster, network);
+            if network.is_exclusive() {
+                need.ports.clear();
+            }
+            need.network = Some(network);
         }
         need
     }
@@ -101,6 +116,8 @@ pub struct Placement {
     pub instance: InstanceId,
     /// The host port of each of [`Need::ports`], in order.
     pub ports: Vec<HostPort>,
+    /// Its address and security groups.
+    pub network: Option<Box<TaskNetwork>>,
 }
 
 /// An instance that takes no (more) tasks.
@@ -134,6 +151,8 @@ pub(super) struct Candidate<'a> {
     /// Ports that this plan took, beyond those of the instance.
     pub(super) ports_taken: BTreeSet<HostPort>,
     pub(super) cursor: u16,
+    /// Tasks of this plan, each of which took the next free address if it needs one.
+    pub(super) addresses_taken: usize,
 }
 
 impl<'a> Candidate<'a> {
@@ -147,6 +166,7 @@ impl<'a> Candidate<'a> {
             planned: 0,
             ports_taken: BTreeSet::new(),
             cursor: instance.dynamic_cursor,
+            addresses_taken: 0,
         }
     }
 
@@ -164,7 +184,13 @@ impl<'a> Candidate<'a> {
             .map(|host| host.port)
             .rfind(|port| (range.first..=range.last).contains(port));
         self.cursor = last_dynamic.unwrap_or(self.cursor);
+        let network = need
+            .network
+            .as_ref()
+            .and_then(|need| need.on(self.instance, self.addresses_taken));
+        self.addresses_taken += 1;
         Placement {
+            network,
             instance: self.instance.id,
             ports,
         }

@@ -33,6 +33,9 @@ pub struct Policy {
     pub moves_per_minute: u64,
     /// How long a service's task without a health check must run to count as healthy.
     pub healthy_after_ms: u64,
+    /// How instances join the task network.
+    #[serde(default)]
+    pub network: crate::network::NetworkSettings,
 }
 
 impl Default for Policy {
@@ -44,6 +47,7 @@ impl Default for Policy {
             stopped_kept_ms: 3_600_000,
             moves_per_minute: 10,
             healthy_after_ms: crate::state::health::STEADY_MS,
+            network: crate::network::NetworkSettings::default(),
         }
     }
 }

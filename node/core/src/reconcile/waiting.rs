@@ -122,7 +122,7 @@ impl<'a> Kind<'a> {
         Some(Self {
             wish,
             definition,
-            need: Need::of(view, cluster, definition, &overrides),
+            need: Need::of(view, cluster, definition, &overrides, &wish.network),
             launch,
             rules: rules.within(Pool::of(view, &wish.provider)?),
         })

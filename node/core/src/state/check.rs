@@ -20,6 +20,8 @@ pub enum Invariant {
     ReservedFits,
     /// I11: a host port is held by one task.
     PortHeldOnce,
+    /// Subnets do not overlap, and an address is held by one task, in the subnet of its instance.
+    AddressHeldOnce,
     /// I5: a task is on an instance of its own cluster.
     TaskIsWhereItsClusterIs,
     /// Every task names a cluster, a definition and an instance that exist.
@@ -76,6 +78,7 @@ impl State {
             found.add(invariant, what);
         }
         self.check_families(&mut found);
+        self.check_addresses(&mut found);
         self.check_indexes(&mut found);
         found.0
     }
@@ -101,6 +104,41 @@ impl State {
         }
         if instance.exceeds() && !instance.is_overcommitted {
             found.add(Invariant::ReservedFits, format!("{}", instance.id));
+        }
+    }
+
+    fn check_addresses(&self, found: &mut Found) {
+        let mut subnets = Vec::new();
+        for instance in self.instances() {
+            let mut held: Vec<_> = self
+                .live_tasks_on(&instance.id)
+                .filter_map(Task::address)
+                .collect();
+            held.sort();
+            let is_right = match &instance.network {
+                Some(network) => {
+                    network.taken.iter().eq(&held)
+                        && held.iter().all(|address| network.subnet.contains(address))
+                }
+                None => held.is_empty(),
+            };
+            if !is_right {
+                found.add(
+                    Invariant::AddressHeldOnce,
+                    format!(
+                        "tasks on {} hold {held:?} of {:?}",
+                        instance.id, instance.network
+                    ),
+                );
+            }
+            subnets.extend(instance.network.as_ref().map(|network| network.subnet));
+        }
+        subnets.sort();
+        for pair in subnets.windows(2).filter(|pair| pair[0].contains(&pair[1])) {
+            found.add(
+                Invariant::AddressHeldOnce,
+                format!("{} overlaps {}", pair[0], pair[1]),
+            );
         }
     }
 

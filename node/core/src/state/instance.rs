@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::resources::{PortRange, Resources};
 use crate::documents::Tags;
 use crate::ids::{ClusterName, InstanceId, NodeId, SessionId};
+use crate::network::InstanceNetwork;
 use crate::time::Millis;
 
 /// Where an instance is in its life. Whether its agent is connected is another matter.
@@ -115,9 +116,18 @@ pub struct Instance {
     /// The sticky volumes that are tied to it, by name. They stay when it is deregistered.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sticky_volumes: BTreeMap<String, StickyVolume>,
+    /// Its subnet of the task network.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network: Option<Box<InstanceNetwork>>,
 }
 
 impl Instance {
+    /// Its subnet, if new tasks get addresses in it.
+    #[must_use]
+    pub fn enabled_network(&self) -> Option<&InstanceNetwork> {
+        self.network.as_deref().filter(|network| network.is_enabled)
+    }
+
     /// CPU units not reserved.
     #[must_use]
     pub fn cpu_units_free(&self) -> u64 {

@@ -31,6 +31,7 @@ mod write;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
+use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
 pub use access_key::{AccessKey, KeyStatus, Sealed};
@@ -110,6 +111,10 @@ pub(crate) struct Indexes {
     pub(crate) tasks_by_instance: TasksOf<InstanceId>,
     pub(crate) instances_by_cluster: Set<(ClusterName, InstanceId)>,
     pub(crate) instances_by_token: Map<Arc<str>, InstanceId>,
+    /// The subnets of instances.
+    pub(crate) subnets: Set<Ipv4Net>,
+    /// The instances that have one.
+    pub(crate) instances_with_subnet: Set<(ClusterName, InstanceId)>,
     /// Revisions that are being deleted, by the time at which they are to be looked at.
     pub(crate) deletions: Set<(Millis, DefinitionId)>,
     /// What placement looks at.
@@ -264,6 +269,28 @@ impl State {
     pub fn volume_holder(&self, cluster: &ClusterName, volume: &str) -> Option<&Instance> {
         self.instances_in(cluster)
             .find(|one| one.sticky_volumes.contains_key(volume))
+    }
+
+    /// Whether any instance of the cluster has a subnet.
+    #[must_use]
+    pub fn has_task_network(&self, cluster: &ClusterName) -> bool {
+        let mut rest = self
+            .index
+            .instances_with_subnet
+            .range((cluster.clone(), InstanceId::from_u128(0))..);
+        rest.next().is_some_and(|(found, _)| found == cluster)
+    }
+
+    /// Whether any instance of any cluster has a subnet, and so serves DNS.
+    #[must_use]
+    pub fn has_any_task_network(&self) -> bool {
+        !self.index.subnets.is_empty()
+    }
+
+    /// Whether an instance has this subnet.
+    #[must_use]
+    pub fn has_subnet(&self, subnet: &Ipv4Net) -> bool {
+        self.index.subnets.contains(subnet)
     }
 
     /// The generic table.

@@ -1,5 +1,7 @@
 //! A task, as it is, and the moves it may make.
 
+use std::net::Ipv4Addr;
+
 use serde::{Deserialize, Serialize};
 
 use super::health_status::Health;
@@ -10,6 +12,7 @@ use crate::ids::{
     ClusterName, ContainerId, DefinitionId, DeploymentId, InstanceId, ProviderName, ServiceKey,
     ServiceName, TaskId,
 };
+use crate::network::TaskNetwork;
 use crate::time::Millis;
 
 /// `lastStatus`: only forward, in this order (ECS, task lifecycle).
@@ -258,6 +261,9 @@ pub struct Task {
     /// The `healthy-after` setting when its service started it; `None`: ECS's 40 s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healthy_after_ms: Option<u64>,
+    /// Its address and security groups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network: Option<Box<TaskNetwork>>,
 }
 
 /// Which service a task belongs to, for life.
@@ -270,6 +276,12 @@ pub struct Membership {
 }
 
 impl Task {
+    /// Its own address. It is another task's to take once this one is STOPPED.
+    #[must_use]
+    pub fn address(&self) -> Option<Ipv4Addr> {
+        self.network.as_ref()?.address
+    }
+
     /// The service that it belongs to.
     #[must_use]
     pub fn service_key(&self) -> Option<ServiceKey> {

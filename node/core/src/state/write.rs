@@ -69,6 +69,15 @@ impl State {
                 .instances_by_token
                 .insert(Arc::clone(&instance.token), instance.id);
         }
+        let subnet = |one: &Instance| one.network.as_ref().map(|network| network.subnet);
+        let (was, is) = (before.as_deref().and_then(subnet), subnet(&instance));
+        let member = |_| (instance.cluster.clone(), instance.id);
+        shift(
+            &mut self.index.instances_with_subnet,
+            was.map(member),
+            is.map(member),
+        );
+        shift(&mut self.index.subnets, was, is);
         let instance = Arc::new(instance);
         self.put_in_placement_index(before.as_deref(), &instance);
         self.instances.insert(instance.id, instance);

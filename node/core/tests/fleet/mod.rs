@@ -460,6 +460,7 @@ impl Fleet {
         let id = InstanceId::from_u128(number);
         let returning = self.state.instance(&id).is_some();
         self.must(Command::RegisterInstance(Box::new(NewInstance {
+            network: None,
             connected: true,
             id,
             returning,

@@ -8,7 +8,7 @@
 //! at MS apply request N COMMAND  the same, as request N; otherwise each has a request of its own
 //! at MS duties office=MS iN=MS   what a leader owes at that time, that long in office, having heard of iN that long ago
 //! place COUNT KEY=VALUE ...      cluster, group, cpu, memory, gpus, ports (`tcp/80`; port 0 is any), attributes, volumes, distinct=yes, seed,
-//!                                provider, strategies (`spread:instanceId`, `binpack:cpu`, `random`); last `where EXPRESSION` (memberOf)
+//!                                awsvpc=yes, provider, strategies (`spread:instanceId`, `binpack:cpu`, `random`); last `where EXPRESSION` (memberOf)
 //! place on iN KEY=VALUE ...      the same, on one instance
 //! place why KEY=VALUE ...        the same: why the next goes where it goes
 //! at MS lead office=MS iN=MS     the same, done, until nothing is owed
@@ -34,6 +34,7 @@ use std::fmt::Write as _;
 
 use quorate_core::command::TaskObserved;
 use quorate_core::ids::{ClusterName, InstanceId, RequestId};
+use quorate_core::network::NetworkNeed;
 use quorate_core::placement::{
     Constraint, Need, Pool, Refusal, RuleError, Rules, Strategy, place_on, why,
 };
@@ -286,6 +287,7 @@ impl Stage {
             ))
         };
         let need = Need {
+            network: (words.text("awsvpc", "no") == "yes").then(NetworkNeed::default),
             volumes: words.list("volumes").filter_map(holder).collect(),
             cpu_units: words.number("cpu", 100),
             memory_mib: words.number("memory", 100),
@@ -424,9 +426,17 @@ fn observed(state: &State, task: &Task, verb: &str) -> Command {
 
 fn placement(placed: &quorate_core::placement::Placement) -> String {
     let ports: Vec<String> = placed.ports.iter().map(words::port).collect();
-    format!("placed {} {}", short(&placed.instance), ports.join(","))
-        .trim_end()
-        .to_owned()
+    let address = placed.network.as_ref().and_then(|network| network.address);
+    let address = address
+        .map(|address| format!("{address} "))
+        .unwrap_or_default();
+    format!(
+        "placed {} {address}{}",
+        short(&placed.instance),
+        ports.join(",")
+    )
+    .trim_end()
+    .to_owned()
 }
 
 fn change(change: &Change) -> String {

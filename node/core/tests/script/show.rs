@@ -351,8 +351,15 @@ fn of_instance(instance: &Instance) -> String {
     } else {
         format!("\ncustom {}", custom.join(" "))
     };
+    let network = instance.network.as_ref().map(|own| {
+        format!(
+            "\nsubnet {} enabled={} taken={:?}",
+            own.subnet, own.is_enabled, own.taken
+        )
+    });
+    let network = network.unwrap_or_default();
     format!(
-        "{} {link}{overcommitted} session={} node={} incarnation={} changes={} link_changed={} dynamic_cursor={}\nregistered {}\nreserved {}{custom}",
+        "{} {link}{overcommitted} session={} node={} incarnation={} changes={} link_changed={} dynamic_cursor={}\nregistered {}\nreserved {}{custom}{network}",
         instance.status.as_str(),
         short(&instance.session),
         instance.node,

@@ -150,6 +150,7 @@ impl Town {
             ("rack".to_owned(), format!("r{rack}")),
         ];
         self.must(Command::RegisterInstance(Box::new(NewInstance {
+            network: None,
             connected: true,
             id,
             returning: false,
@@ -259,6 +260,7 @@ impl Town {
 
     fn task(&mut self, service: usize, deployment: DeploymentId, instance: InstanceId) -> NewTask {
         NewTask {
+            network: None,
             id: self.mint.task(),
             cluster: ClusterName::default_cluster(),
             definition: definition(),

@@ -72,6 +72,7 @@ pub(crate) fn waits(id: TaskId, provider: ProviderName, memory_mib: u64) -> NewW
         id,
         cluster: ClusterName::default_cluster(),
         wish: Wish {
+            network: Default::default(),
             definition: "web:1".parse().unwrap(),
             provider,
             group: "family:web".into(),

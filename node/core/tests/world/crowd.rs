@@ -30,6 +30,7 @@ fn instance() -> impl Strategy<Value = NewInstance> {
         |(number, (cpu_units, memory_mib), gpus, ports, attributes, version)| {
             let id = InstanceId::from_u128(number);
             NewInstance {
+                network: None,
                 connected: true,
                 id,
                 returning: number <= 2,
@@ -100,6 +101,7 @@ pub(crate) fn started(
     reserved: Reservation,
 ) -> NewTask {
     NewTask {
+        network: None,
         id,
         cluster: ClusterName::default_cluster(),
         definition: DefinitionId {

@@ -96,6 +96,7 @@ fn new_task() -> impl Strategy<Value = NewTask> {
     parts.prop_map(
         |(id, cluster, definition, instance, (cpu_units, memory_mib), ports, stop, started_by)| {
             NewTask {
+                network: None,
                 id,
                 cluster,
                 definition,
@@ -161,6 +162,7 @@ fn new_instance() -> impl Strategy<Value = NewInstance> {
     parts.prop_map(
         |(id, returning, cluster, token, session, (cpu_units, memory_mib), ports, attributes)| {
             NewInstance {
+                network: None,
                 connected: true,
                 id,
                 returning,
@@ -399,6 +401,7 @@ pub(crate) fn beginning() -> Entry {
 pub(crate) fn plain(number: u128) -> NewInstance {
     let id = InstanceId::from_u128(number);
     NewInstance {
+        network: None,
         connected: true,
         id,
         returning: false,

@@ -1,12 +1,12 @@
 //! `quorate agent`: runs tasks on this machine for a control plane.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_agent::Config;
 use serde::Serialize;
 
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::logging::{LogArgs, LogSettings};
 use crate::settings::{Given, Key, Role, Shape, load};
 use crate::supervisor::supervised;
@@ -21,6 +21,7 @@ pub(crate) const ROLE: Role = Role {
         Key::new("efs", Shape::Pairs),
         Key::new("image-cleanup-disk-percent", Shape::Number),
         Key::new("metadata-port", Shape::Number),
+        Key::new("task-mtu", Shape::Number),
         Key::with_flag("gpus", "--gpu", Shape::Texts),
         Key::with_flag("reserved-ports", "--reserved-port", Shape::Numbers),
     ],
@@ -115,6 +116,18 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "PORT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     metadata_port: Option<String>,
+    /// Addresses, security groups and DNS for tasks: auto (as root with Docker and nft), required, or off [default: auto]
+    #[arg(long, value_name = "WHEN")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    task_network: Option<String>,
+    /// MTU of the task network [default: that of the machine's interface, less 50]
+    #[arg(long, value_name = "BYTES")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    task_mtu: Option<String>,
+    /// File with the name servers for names that are not the cluster's [default: /etc/resolv.conf]
+    #[arg(long, value_name = "FILE")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    resolv_conf: Option<String>,
     #[command(flatten)]
     #[serde(flatten)]
     log: LogArgs,
@@ -141,4 +154,10 @@ pub(crate) async fn serve(config: Config, log: &LogSettings) -> Result<(), Failu
     })
     .await?;
     result.map_err(|error| Failure::with_code(error.exit_code(), "the agent ends").because(error))
+}
+
+pub(crate) async fn run_dataplane(directory: &Path) -> Result<(), Failure> {
+    LogSettings::default().start()?;
+    let result = quorate_dataplane::run(directory).await;
+    result.map_err(|error| Failure::new(Exit::Failed, "serve DNS").because(error))
 }

@@ -48,6 +48,9 @@ pub(crate) struct DevArgs {
     /// A service's task without a health check counts as healthy after running this long [default: 40s]
     #[arg(long, value_name = "SPAN")]
     healthy_after: Option<quorate_server::config::Span>,
+    /// Addresses, security groups and DNS for tasks. As root with Docker, auto adds links and firewall rules to this machine until the end
+    #[arg(long, value_name = "WHEN", default_value = "auto", value_parser = ["auto", "required", "off"])]
+    task_network: String,
     /// Do not run the sample
     #[arg(long)]
     empty: bool,
@@ -74,6 +77,11 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
                 .arguments
                 .push(format!("--healthy-after={span}"));
         }
+    }
+    for agent in &mut layout.agents {
+        agent
+            .arguments
+            .push(format!("--task-network={}", args.task_network));
     }
     layout.check_ports()?;
     Keychain::load_or_make(&home.path.join(KEY_FILE))
@@ -162,6 +170,7 @@ impl Scene<'_> {
             nodes: &self.nodes,
             agents: &self.agents,
             members: &members,
+            network: &cluster::describe_network(self.client).await?,
             chosen: self.chosen,
             data: &self.data,
             base_port: self.args.base_port,

@@ -24,6 +24,8 @@ pub(crate) const ROLE: Role = Role {
         Key::new("snapshot-every", Shape::Number),
         Key::new("backup-keep", Shape::Number),
         Key::new("history-mib", Shape::Number),
+        Key::new("task-subnet-prefix", Shape::Number),
+        Key::new("vxlan-port", Shape::Number),
     ],
 };
 
@@ -117,6 +119,18 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "SPAN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     healthy_after: Option<String>,
+    /// Range of the addresses of tasks; it must overlap no route of any instance [default: 10.216.0.0/14]
+    #[arg(long, value_name = "CIDR")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    task_network_range: Option<String>,
+    /// Prefix length of each instance's part of that range [default: 24]
+    #[arg(long, value_name = "BITS")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    task_subnet_prefix: Option<String>,
+    /// UDP port of task traffic between instances [default: 6573]
+    #[arg(long, value_name = "PORT")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    vxlan_port: Option<String>,
     /// Tasks that rebalancing begins to move within a minute, over all services; 0: none [default: 10]
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]

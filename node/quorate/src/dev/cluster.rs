@@ -87,6 +87,18 @@ pub(crate) async fn until_ready(client: &Client, layout: &Layout) -> Result<Valu
     Ok(nodes)
 }
 
+/// Whether tasks get addresses and names, or what is missing for that.
+pub(crate) async fn describe_network(client: &Client) -> Result<String, Failure> {
+    let network = client.call_quorate("DescribeNetwork", json!({})).await?;
+    let instances = list(&network, "/instances");
+    Ok(match instances.iter().find(|one| one["subnet"].is_null()) {
+        Some(one) => format!("off: {}", text(one, "/problem")),
+        None if instances.is_empty() => "off: there is no agent".to_owned(),
+        None => "on: awsvpc tasks get addresses, and every service is SERVICE.default.internal"
+            .to_owned(),
+    })
+}
+
 /// The cluster is there, whoever made it, and takes what deploy tools launch by default (FARGATE), unless somebody said otherwise.
 async fn make_default(client: &Client) -> Result<(), Failure> {
     let made = client

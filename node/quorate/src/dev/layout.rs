@@ -76,6 +76,7 @@ impl Layout {
                 ("--health", health.to_string()),
                 ("--nodes", member_list.join(",")),
                 ("--region", defaults::REGION.to_owned()),
+                ("--task-network-range", task_network_range(base_port)),
                 ("--key-file", key_file.display().to_string()),
             ];
             // By variable, as it should be everywhere: arguments are there for all to see.
@@ -149,6 +150,11 @@ impl Layout {
         }
         Ok(())
     }
+}
+
+/// It is not the default range and follows from the port, so that several clusters can share this machine.
+fn task_network_range(base_port: u16) -> String {
+    format!("10.{}.0.0/19", 100 + base_port / 10 % 100)
 }
 
 /// The share of agent `number`: agents on one machine must not give out the same ports.

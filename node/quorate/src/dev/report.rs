@@ -19,6 +19,7 @@ pub(crate) struct Report<'a> {
     /// The answer of ListNodes.
     pub(crate) members: &'a Value,
     pub(crate) chosen: &'a Chosen,
+    pub(crate) network: &'a str,
     pub(crate) data: &'a str,
     pub(crate) base_port: u16,
     /// How the user can call this executable.
@@ -57,6 +58,7 @@ impl Report<'_> {
             program,
             data,
             chosen,
+            network,
             ..
         } = self;
         let (runtime, why) = (chosen.name(), &chosen.why);
@@ -71,7 +73,7 @@ impl Report<'_> {
             _ => "calls go on, another node leads, dev starts it again",
         };
         format!(
-            "{}\n{}\nruntime: {runtime} ({why})\ndata:    {data}\nkey:     {}, secret {} (the same in every dev, which listens on loopback only)\n\n\
+            "{}\n{}\nruntime: {runtime} ({why})\nnetwork: {network}\ndata:    {data}\nkey:     {}, secret {} (the same in every dev, which listens on loopback only)\n\n\
              Point AWS tools here:\n  eval \"$({program} env{base_port})\"\n\
              then try:\n  {program} status\n  aws ecs list-tasks\n  \
              kill -9 {kill}    # the leader: {after}\n",

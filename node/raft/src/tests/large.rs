@@ -25,6 +25,7 @@ const MEASURED: Duration = Duration::from_secs(15);
 
 fn task(number: u128) -> NewTask {
     NewTask {
+        network: None,
         id: TaskId::from_u128(number),
         cluster: ClusterName::default_cluster(),
         definition: "web:1".parse().unwrap(),

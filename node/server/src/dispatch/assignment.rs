@@ -15,7 +15,7 @@ use serde_json::{Map, Value};
 use super::delta::AssignmentDelta;
 
 /// Encoded size at which a message is cut. On a slow link each message must arrive well within the time after which a node counts as silent.
-const PIECE_BYTES: usize = 32 << 10;
+pub(super) const PIECE_BYTES: usize = 32 << 10;
 
 /// Everything the agent must run or stop. `delta` is everything, as of a stream that has carried nothing.
 /// An agent that accepts pieces gets several messages, others get one.
@@ -160,6 +160,11 @@ fn assignment(state: &State, arn_scope: &ArnScope, task: &Task) -> wire::Assignm
             .map(|member| member.name.to_string())
             .unwrap_or_default(),
         launch_type: task.launch_type.clone(),
+        address: task.address().map_or(0, u32::from),
+        is_address_exclusive: task
+            .network
+            .as_ref()
+            .is_some_and(|network| network.is_exclusive),
     }
 }
 

@@ -6,7 +6,8 @@ use quorate_api::security::has_key;
 use quorate_core::command::NewInstance;
 use quorate_core::documents::{Capacity, Document};
 use quorate_core::ids::{ClusterName, InstanceId, SessionId};
-use quorate_core::{Command, Rejection, Reply};
+use quorate_core::network::PROBLEM_ATTRIBUTE;
+use quorate_core::{Command, Rejection, Reply, StateVersion};
 use quorate_proto::agent::refused::Code;
 use quorate_proto::agent::{Refused, Register};
 use quorate_raft::ProposeError;
@@ -14,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::submit::{Settled, item, submit};
 use super::words::refused;
-use super::{Dispatcher, identity, registration};
+use super::{Dispatcher, identity, network, registration};
 use crate::entropy;
 
 /// How long a registration may take. Agents wait five seconds for a welcome; an election fits in, and the answer has to come before they leave.
@@ -30,20 +31,39 @@ pub(super) struct Enrolled {
     pub(super) accepts_pieces: bool,
     /// Only an agent with a certificate gets secrets and credentials.
     pub(super) is_certified: bool,
+    /// The agent can join the task network once the cluster has the state version for it, by registering again.
+    pub(super) awaits_network_version: bool,
 }
 
 /// Registers an agent. On return this node's state has the registration.
 pub(super) async fn enrol(
     dispatcher: &Dispatcher,
-    register: Register,
+    mut register: Register,
     key: Option<&str>,
 ) -> Result<Enrolled, Refused> {
     identity::check_not_superseded(dispatcher, &register.superseded)?;
-    let accepts_pieces = register.accepts_pieces;
+    let (accepts_pieces, offer) = (register.accepts_pieces, register.network.take());
     let fresh = entropy::mint().instance();
     let mut new = registration::parse(register, fresh, dispatcher.node, &dispatcher.arn_scope)
         .map_err(|invalid| refused(Code::Invalid, invalid.to_string()))?;
     identity::bind(&mut new, key, &dispatcher.consensus.state())?;
+    let state = dispatcher.consensus.state();
+    network::admit(&mut new, offer.as_ref(), dispatcher.network, &state);
+    let awaits_network_version = offer.is_some() && state.version() < StateVersion::NETWORK;
+    if let Some(problem) = new
+        .attributes
+        .get(PROBLEM_ATTRIBUTE)
+        .filter(|_| offer.is_some_and(|offer| offer.is_required))
+    {
+        return Err(refused(
+            if awaits_network_version {
+                Code::Retry
+            } else {
+                Code::Invalid
+            },
+            problem,
+        ));
+    }
     let deadline = Instant::now() + ENROL_PATIENCE;
     let mut settled = register_once(dispatcher, &new, deadline).await?;
     if is_missing_default(&settled) {
@@ -69,6 +89,7 @@ pub(super) async fn enrol(
     }
     Ok(Enrolled {
         is_certified: key.is_some(),
+        awaits_network_version,
         instance: id,
         session: new.session,
         cluster: new.cluster,

@@ -6,8 +6,10 @@
 mod assignment;
 mod conversation;
 mod delta;
+mod endpoints;
 mod enrol;
 mod identity;
+mod network;
 mod redaction;
 mod registration;
 mod report;
@@ -22,9 +24,11 @@ mod words;
 use std::sync::Arc;
 
 use conversation::Conversation;
+pub use endpoints::updates as table_updates;
 use quorate_api::keychain::Keychain;
 use quorate_core::ArnScope;
 use quorate_core::ids::{NodeId, TaskId};
+use quorate_core::network::NetworkSettings;
 use quorate_proto::agent::agent_gateway_server::{AgentGateway, AgentGatewayServer};
 use quorate_proto::agent::{FromAgent, ToAgent};
 use quorate_raft::Consensus;
@@ -59,6 +63,8 @@ struct Dispatcher {
     keychain: Arc<Keychain>,
     node: NodeId,
     roster: Roster,
+    network: NetworkSettings,
+    endpoints: endpoints::Feed,
     streams: Arc<Semaphore>,
     /// Where conversations run: not where they are served from, which is where Raft runs.
     runtime: Handle,
@@ -76,18 +82,43 @@ impl Dispatch {
         keychain: Arc<Keychain>,
         node: NodeId,
     ) -> Self {
+        Self::with_network(
+            consensus,
+            arn_scope,
+            keychain,
+            node,
+            NetworkSettings::default(),
+        )
+    }
+
+    pub(crate) fn with_network(
+        consensus: Consensus,
+        arn_scope: ArnScope,
+        keychain: Arc<Keychain>,
+        node: NodeId,
+        network: NetworkSettings,
+    ) -> Self {
         let dispatcher = Arc::new(Dispatcher {
             consensus,
             arn_scope,
             keychain,
             node,
             roster: Roster::default(),
+            network,
+            endpoints: endpoints::Feed::default(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             runtime: Handle::current(),
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
         });
         dispatcher.tasks.spawn(follow(Arc::clone(&dispatcher)));
+        let shared = Arc::clone(&dispatcher);
+        dispatcher.tasks.spawn(async move {
+            shared
+                .stop
+                .run_until_cancelled(shared.endpoints.run(&shared.consensus))
+                .await
+        });
         Self { dispatcher }
     }
 

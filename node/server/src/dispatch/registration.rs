@@ -30,6 +30,7 @@ pub(super) fn parse(
     let version = register.version.unwrap_or_default();
     Ok(NewInstance {
         connected: true,
+        network: None,
         id: if returning {
             parsed("instance id", &register.instance_id)?
         } else {

@@ -1,5 +1,6 @@
 //! A registered agent's session: the full set first, then what changes; its reports into the log, each acknowledged once committed.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -7,14 +8,21 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Fuse, FusedFuture};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use quorate_core::command::TaskObserved;
-use quorate_core::{Command, Item, Mint, Rejection, Reply, StateVersion};
-use quorate_proto::agent::{Ack, FromAgent, Nodes, Report, Request, Response, Welcome, from_agent};
+use quorate_core::ids::TaskId;
+use quorate_core::network::PROBLEM_ATTRIBUTE;
+use quorate_core::{Command, Item, Mint, Rejection, Reply, State, StateVersion};
+use quorate_proto::agent::{
+    Ack, FromAgent, NetworkCheck, Nodes, Report, Request, Response, TableUpdate, Welcome,
+    from_agent,
+};
 use quorate_raft::ProposeError;
-use tokio::time::{Duration, Instant, sleep_until, timeout};
+use tokio::time::{Duration, Instant, sleep, sleep_until, timeout};
 use tonic::{Status, Streaming};
 
 use super::delta::{Sent, Standing, delta, owed_of, standing};
+use super::endpoints::Subscription;
 use super::enrol::Enrolled;
+use super::network::{DelayedStops, full_set_delay};
 use super::roster::{Entered, News};
 use super::submit::{item, submit};
 use super::words::{HEARTBEAT, SILENCE, Word, as_ms, nodes};
@@ -74,8 +82,11 @@ pub(super) struct Session {
     /// The last sign of life: a message from the agent, or its taking one that had to wait.
     heard_at: Instant,
     responses: FuturesUnordered<BoxFuture<'static, Response>>,
-    /// A change of the runtime's health that is being committed.
+    /// What a heartbeat reported and is being committed: the runtime's health, or a network check.
     health_update: Fuse<BoxFuture<'static, ()>>,
+    /// Set if the instance is on the task network.
+    endpoints: Option<Subscription>,
+    delayed_stops: DelayedStops,
 }
 
 impl Session {
@@ -93,6 +104,8 @@ impl Session {
             heard_at: Instant::now(),
             responses: FuturesUnordered::new(),
             health_update: Fuse::terminated(),
+            endpoints: None,
+            delayed_stops: DelayedStops::default(),
         }
     }
 
@@ -110,6 +123,9 @@ impl Session {
         hear: &mut Streaming<FromAgent>,
     ) -> Result<std::convert::Infallible, Ending> {
         self.welcome().await?;
+        if let Some(updates) = next_updates(&mut self.endpoints).await {
+            self.send_updates(updates).await?;
+        }
         self.start_over().await?;
         // What ends a session is waited for once, and not anew with every word.
         let (dispatcher, say) = (Arc::clone(&self.dispatcher), self.say.clone());
@@ -131,6 +147,8 @@ impl Session {
                     self.take(word).await?;
                 }
                 news = self.entered.news() => self.send_changes(news).await?,
+                Some(updates) = next_updates(&mut self.endpoints) => self.send_updates(updates).await?,
+                Some(tasks) = self.delayed_stops.due() => self.send_tasks(&dispatcher.consensus.state(), &tasks).await?,
                 committed = &mut self.reports.committing => self.committed(committed).await?,
                 Some(response) = self.responses.next() => self.say(response).await?,
                 () = &mut self.health_update => {}
@@ -139,7 +157,15 @@ impl Session {
     }
 
     async fn welcome(&mut self) -> Result<(), Ending> {
-        self.nodes = nodes(&self.dispatcher.consensus.state());
+        let (consensus, state) = (
+            &self.dispatcher.consensus,
+            self.dispatcher.consensus.state(),
+        );
+        self.nodes = nodes(&state);
+        let instance = state.instance(&self.me.instance);
+        // Also if it gives out no new addresses: its tasks keep theirs, and their rules may change.
+        let network = instance.and_then(|one| one.network.as_ref());
+        self.endpoints = network.map(|_| self.dispatcher.endpoints.subscribe(consensus));
         let (arn_scope, me) = (&self.dispatcher.arn_scope, &self.me);
         let welcome = Welcome {
             instance_id: me.instance.to_string(),
@@ -151,6 +177,10 @@ impl Session {
             nodes: Some(self.nodes.clone()),
             raft_cluster_id: self.dispatcher.consensus.cluster_id().to_owned(),
             superseded: super::identity::proofs(&self.dispatcher),
+            has_network: network.is_some(),
+            network_problem: instance
+                .and_then(|one| one.attributes.get(PROBLEM_ATTRIBUTE).cloned())
+                .unwrap_or_default(),
         };
         tracing::info!(instance = %me.instance, cluster = %me.cluster, incarnation = me.incarnation, "agent registered");
         self.say(welcome).await
@@ -160,6 +190,14 @@ impl Session {
     async fn start_over(&mut self) -> Result<(), Ending> {
         let state = self.dispatcher.consensus.state();
         stands(standing(&state, self.me.instance, self.me.session))?;
+        let delay = full_set_delay(
+            &state,
+            state.live_tasks_on(&self.me.instance),
+            self.dispatcher.consensus.clock().wall(),
+        );
+        if !delay.is_zero() {
+            sleep(delay).await;
+        }
         let mut sent = Sent::default();
         let all = delta(&state, self.me.instance, &sent);
         sent.note(&all);
@@ -175,7 +213,7 @@ impl Session {
         Ok(())
     }
 
-    async fn send_changes(&mut self, news: News) -> Result<(), Ending> {
+    async fn send_changes(&mut self, mut news: News) -> Result<(), Ending> {
         if news.everything {
             self.start_over().await?;
         }
@@ -187,10 +225,22 @@ impl Session {
             self.nodes = nodes(&state);
             self.say(self.nodes.clone()).await?;
         }
-        let changed = owed_of(&state, self.me.instance, &self.sent, &news.tasks);
+        self.delayed_stops.take_from(&state, &mut news.tasks);
+        self.send_tasks(&state, &news.tasks).await
+    }
+
+    async fn send_updates(&mut self, updates: Vec<TableUpdate>) -> Result<(), Ending> {
+        for update in updates {
+            self.say(update).await?;
+        }
+        Ok(())
+    }
+
+    async fn send_tasks(&mut self, state: &State, tasks: &BTreeSet<TaskId>) -> Result<(), Ending> {
+        let changed = owed_of(state, self.me.instance, &self.sent, tasks);
         self.sent.note(&changed);
         for delta in assignment::deltas(
-            &state,
+            state,
             &self.dispatcher.arn_scope,
             &changed,
             self.me.accepts_pieces,
@@ -209,6 +259,14 @@ impl Session {
             Some(from_agent::Body::Request(request)) => self.take_request(request).await,
             Some(from_agent::Body::Heartbeat(mut heartbeat)) => {
                 self.update_health(&std::mem::take(&mut heartbeat.runtime_error));
+                if let Some(check) = heartbeat.check.take() {
+                    self.record_check(&check);
+                }
+                if self.me.awaits_network_version
+                    && self.dispatcher.consensus.state().version() >= StateVersion::NETWORK
+                {
+                    return Err(Ending::Lapsed);
+                }
                 metrics::counter!("quorate_agent_heartbeats_total").increment(1);
                 if self.reports.acknowledged < self.reports.committed {
                     self.acknowledge().await?;
@@ -254,6 +312,24 @@ impl Session {
             .map(drop)
             .boxed()
             .fuse();
+    }
+
+    /// Heartbeats repeat a check too.
+    fn record_check(&mut self, check: &NetworkCheck) {
+        let state = self.dispatcher.consensus.state();
+        let command = quorate_api::admin::record_network_check(
+            &state,
+            self.me.instance,
+            check.round,
+            check.peers_probed,
+            &check.problems,
+        );
+        if let Some(command) = command.filter(|_| self.health_update.is_terminated()) {
+            self.health_update = commit(Arc::clone(&self.dispatcher), vec![item(command)])
+                .map(drop)
+                .boxed()
+                .fuse();
+        }
     }
 
     async fn take_request(&mut self, request: Request) -> Result<(), Ending> {
@@ -351,6 +427,10 @@ impl Session {
             Err(_) => Err(Ending::Stuck),
         }
     }
+}
+
+async fn next_updates(endpoints: &mut Option<Subscription>) -> Option<Vec<TableUpdate>> {
+    Some(endpoints.as_mut()?.next().await)
 }
 
 fn stands(standing: Standing) -> Result<(), Ending> {

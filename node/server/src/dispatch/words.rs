@@ -6,7 +6,7 @@ use quorate_core::State;
 use quorate_proto::agent::refused::Code;
 use quorate_proto::agent::to_agent::Body;
 use quorate_proto::agent::{
-    Ack, Delta, FullSet, Heartbeat, Nodes, Refused, Response, ToAgent, Welcome,
+    Ack, Delta, FullSet, Heartbeat, Nodes, Refused, Response, TableUpdate, ToAgent, Welcome,
 };
 
 /// How often an agent has to speak.
@@ -36,6 +36,12 @@ macro_rules! words {
 words!(
     Welcome, Refused, FullSet, Delta, Ack, Nodes, Heartbeat, Response
 );
+
+impl From<TableUpdate> for Word {
+    fn from(update: TableUpdate) -> Self {
+        Body::Network(update).into()
+    }
+}
 
 /// The last word of a stream.
 pub(super) fn refused(code: Code, message: impl Into<String>) -> Refused {

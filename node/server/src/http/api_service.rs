@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use http::header::{CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
 use http::{HeaderName, Method, Request, Response};
 use hyper::body::Incoming;
@@ -28,7 +29,7 @@ use super::protocol::{
     wrong_port,
 };
 use super::tally::Tally;
-use super::{Handler, HttpConfig, KeyFinder};
+use super::{Handler, HttpConfig, KeyFinder, targets};
 use crate::gateway::{Answer, Call, Service};
 use crate::security::{AuditRecord, Security};
 use crate::{clock, entropy};
@@ -108,6 +109,9 @@ impl ApiService {
         if events::is_asked(&parts) || backup::is_asked(&parts) {
             return self.stream(&parts, body, &request_id, started).await;
         }
+        if targets::is_asked(&parts) {
+            return self.targets(&parts, &request_id, started).await;
+        }
         let answer = match self
             .call(&parts, body, &request_id, started, &mut seen)
             .await
@@ -124,6 +128,41 @@ impl ApiService {
             &request_id,
             now(),
         )
+    }
+
+    /// Answers with Prometheus's targets. The request's body is not read.
+    async fn targets(
+        &self,
+        parts: &Parts,
+        request_id: &str,
+        started: Instant,
+    ) -> Response<Outgoing> {
+        let call = || {
+            check_size(parts)?;
+            Ok::<_, Refusal>(Call {
+                principal: self.authenticate(parts, &[], request_id)?.principal,
+                service: Service::Quorate,
+                operation: targets::OPERATION.to_owned(),
+                body: targets::input(parts)?.to_string().into(),
+                request_id: request_id.to_owned(),
+                at: None,
+                deadline: started + self.call_time,
+            })
+        };
+        let mut answer = match (self.calls.try_acquire(), call()) {
+            (Ok(_room), Ok(call)) => self.handle(call, request_id).await,
+            (Err(full), _) => busy(full).into(),
+            (_, Err(refusal)) => refusal.into(),
+        };
+        self.record(targets::OPERATION, &answer, request_id, started);
+        if answer.status == 200 {
+            answer.body = targets::render(&answer.body);
+        }
+        let mut response = WireFormat::Json.render(None, None, answer, request_id, now());
+        response
+            .headers_mut()
+            .insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        response
     }
 
     /// Answers with the stream of events or a backup, or says why not.
@@ -239,7 +278,18 @@ impl ApiService {
         let plain = self.security.as_ref().filter(|_| !origin.is_tls);
         let verified = plain
             .map_or(Ok(()), |security| security.check_plain_http())
-            .and_then(|()| self.verifier.verify(&Head::of(parts), body, now()));
+            .and_then(|()| {
+                match targets::is_asked(parts)
+                    .then(|| targets::basic_credentials(parts))
+                    .flatten()
+                {
+                    Some((id, secret)) => {
+                        self.verifier
+                            .verify_secret(&id, &secret, Service::Quorate.signing_name())
+                    }
+                    None => self.verifier.verify(&Head::of(parts), body, now()),
+                }
+            });
         let mut verified = verified.inspect_err(|error| {
             if let Some(security) = &self.security {
                 let (access_key_id, action) = claimed_call(parts, body);

@@ -12,6 +12,7 @@ pub mod health;
 mod outgoing;
 mod protocol;
 mod tally;
+mod targets;
 #[cfg(test)]
 mod tests;
 

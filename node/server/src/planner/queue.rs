@@ -341,6 +341,7 @@ mod tests {
     /// Asks for one task; gives what is on its way then.
     fn ask(plan_queue: &mut PlanQueue, number: u128) -> Option<OnItsWay> {
         let ask = RunTaskRequest {
+            network: Default::default(),
             cluster: ClusterName::default_cluster(),
             definition: "web:1".parse().unwrap(),
             count: 1,

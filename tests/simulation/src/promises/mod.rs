@@ -11,6 +11,7 @@ mod contact;
 mod convergence;
 mod decided;
 mod durability;
+mod endpoints;
 mod lease;
 mod lives;
 mod members;

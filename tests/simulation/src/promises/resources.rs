@@ -1,4 +1,4 @@
-//! I11: what tasks hold of an instance is counted exactly, fits what the instance has, and no host port is held twice.
+//! I11: what tasks hold of an instance is counted exactly, fits what the instance has, and no host port or address is held twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +20,7 @@ impl Promise for Held {
         match seen {
             Seen::Step(step) => {
                 look_at_touched(step, scene);
+                look_at_addresses(step, scene);
                 if step.after.applied_index().is_multiple_of(SAMPLE) {
                     check(&step.after, scene);
                 }
@@ -68,6 +69,32 @@ fn look_at_touched(step: &Step, scene: &mut Scene<'_>) {
             let tasks = live.get(&id).map(Vec::as_slice).unwrap_or_default();
             look_at_instance(instance, tasks, after.applied_index(), scene);
         }
+    }
+}
+
+fn look_at_addresses(step: &Step, scene: &mut Scene<'_>) {
+    let state = &step.after;
+    if step
+        .touched
+        .tasks
+        .iter()
+        .all(|id| state.task(id).and_then(Task::address).is_none())
+    {
+        return;
+    }
+    let mut held = BTreeSet::new();
+    let mut addresses = state
+        .tasks()
+        .filter(|task| task.last != TaskStatus::Stopped)
+        .filter_map(Task::address);
+    if let Some(address) = addresses.find(|address| !held.insert(*address)) {
+        scene.broken(
+            None,
+            format!(
+                "index {}: the address {address} is held twice",
+                state.applied_index()
+            ),
+        );
     }
 }
 
@@ -157,6 +184,18 @@ mod tests {
         stage.forge_tasks(|task| task.reserved.ports.push(port));
         stage.show(1);
         stage.assert_broken("held twice");
+    }
+
+    #[test]
+    fn an_address_that_is_held_twice_is_found() {
+        let mut stage = Stage::judging("I11 resources");
+        stage.run_task("w1");
+        stage.run_task("w2");
+        stage.forge_tasks(|task| {
+            task.network.get_or_insert_default().address = Some([10, 0, 0, 2].into());
+        });
+        stage.show(1);
+        stage.assert_broken("10.0.0.2 is held twice");
     }
 
     #[test]

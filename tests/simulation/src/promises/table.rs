@@ -104,7 +104,7 @@ rows! {
     "Copies of a machine, which run what the original runs until one of them is told; what a client asked for twice without a token";
 
     "I7 convergence", |_| Convergence,
-    "When nothing is broken any more, all nodes agree, no task waits or lingers, what runs is what should, and services have what they want",
+    "When nothing is broken any more, all nodes agree, no task waits or lingers, what runs is what should, services have what they want, and DNS has their healthy tasks",
     "ECS, task lifecycle and service scheduler: steady state; Kubernetes, controllers: the observed becomes the desired",
     "How long it takes, beyond what the run allows; services that wait for room, hooks, protection, percentages, or for tasks that do not live";
 
@@ -139,7 +139,7 @@ rows! {
     "Which of the instances that may be chosen is; tasks that clients place by StartTask";
 
     "I11 resources", |_| Held,
-    "What tasks hold of an instance is counted exactly and fits; a host port is held once; State::check finds nothing",
+    "What tasks hold of an instance is counted exactly and fits; a host port or an address is held once; State::check finds nothing",
     "ECS, DescribeContainerInstances: registered and remaining resources",
     "Whether the host really has what its agent registered";
 

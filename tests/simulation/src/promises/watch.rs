@@ -130,7 +130,15 @@ impl Watch {
         if let Some((node, _)) = behind {
             return Err(format!("n{node} has not applied all"));
         }
-        unrest(&self.timeline, &self.truth, &self.views).map_or(Ok(()), Err)
+        let stale = || {
+            moment
+                .hosts
+                .iter()
+                .find_map(|host| super::endpoints::stale(self.timeline.newest()?, host))
+        };
+        unrest(&self.timeline, &self.truth, &self.views)
+            .or_else(stale)
+            .map_or(Ok(()), Err)
     }
 
     /// Everything that was broken, in the order in which it was seen.

@@ -163,6 +163,7 @@ impl Host {
             clone_of: self.shared.clone_of,
             has_agent: self.shared.now.lock().life.is_some(),
             containers: self.shared.machine.view(),
+            dns: self.shared.machine.dns_answers(),
         }
     }
 
@@ -244,6 +245,11 @@ impl Host {
             ("ecs.capability.container-ordering", ""),
             ("quorate.capability.runtime-health", ""),
             ("quorate.runtime", "simulated"),
+            ("ecs.capability.task-eni", ""),
+            (
+                "quorate.address",
+                &self.shared.machine.address().to_string(),
+            ),
         ];
         let attributes = attributes.map(|(name, value)| (name.to_owned(), value.to_owned()));
         quorate_agent::Host {

@@ -136,10 +136,12 @@ impl Client {
         let services = services.filter(|one| self.rng.random_ratio(1, one.one_in.max(1)));
         let Some(services) = services else {
             let kind = self.mix.kind(&mut self.rng);
-            return self.wishing(mark).make(kind);
+            return self.wishing(mark).make(kind).map(Wish::with_network);
         };
         let kind = services.kind(&mut self.rng);
-        self.wishing(mark).make_of_services(kind)
+        self.wishing(mark)
+            .make_of_services(kind)
+            .map(Wish::with_network)
     }
 
     fn wishing<'a>(&'a mut self, mark: &'a str) -> Wishing<'a> {

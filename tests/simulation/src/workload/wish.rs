@@ -360,6 +360,37 @@ impl Wishing<'_> {
     }
 }
 
+impl Wish {
+    /// The first family of each kind uses `awsvpc`. It draws nothing, so it can be applied to any wish.
+    pub(super) fn with_network(mut self) -> Self {
+        let is_awsvpc = |member: &Value| {
+            matches!(
+                member.as_str().and_then(|text| text.split(':').next()),
+                Some("f0" | "g0")
+            )
+        };
+        match self.operation {
+            "RegisterTaskDefinition" if is_awsvpc(&self.body["family"]) => {
+                self.body["networkMode"] = "awsvpc".into();
+                if let Some(port) = self
+                    .body
+                    .pointer_mut("/containerDefinitions/0/portMappings/0/hostPort")
+                {
+                    *port = 0.into();
+                }
+            }
+            "RunTask" | "StartTask" | "CreateService" | "UpdateService"
+                if is_awsvpc(&self.body["taskDefinition"]) =>
+            {
+                self.body["networkConfiguration"] =
+                    json!({"awsvpcConfiguration": {"subnets": ["subnet-1"]}});
+            }
+            _ => {}
+        }
+        self
+    }
+}
+
 fn run(body: Value, is_repeatable: bool) -> Wish {
     Wish {
         operation: "RunTask",

@@ -1,117 +1,30 @@
 //! A Docker engine that stops and returns. The test has an engine of its own, in a network namespace of its own.
 
-use std::fs::File;
-use std::process::{Child, Command};
+use std::process::Command;
 use std::time::Duration;
 
-use quorate_tests::ecs::{Ecs, IMAGE, TASK_LIMIT};
+use quorate_tests::ecs::{Ecs, TASK_LIMIT};
+use quorate_tests::engine::{Engine, assert_isolated};
 use quorate_tests::harness::{TestCluster, eventually};
 use quorate_tests::tools::{Operator, client, run, tool};
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
 use super::{IDLE, container, docker_cluster, running, settled, text, words};
 
-struct Engine {
-    folder: TempDir,
-    has_live_restore: bool,
-    /// It runs in the network namespace of the test, which must be a new one.
-    has_bridge: bool,
-    process: Option<Child>,
+async fn engine(has_live_restore: bool) -> Engine {
+    Engine::new(
+        "unshare --net",
+        &format!("--bridge none --iptables=false --live-restore={has_live_restore}"),
+    )
+    .await
 }
 
-impl Engine {
-    async fn new(has_live_restore: bool) -> Self {
-        Self::with(has_live_restore, false).await
-    }
-
-    async fn with(has_live_restore: bool, has_bridge: bool) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary directory");
-        let mut engine = Self {
-            folder,
-            has_live_restore,
-            has_bridge,
-            process: None,
-        };
-        engine.start().await;
-        let loaded = run(
-            "sh",
-            &[
-                "-c",
-                "docker save $0 | docker --host $1 load",
-                IMAGE,
-                &engine.host(),
-            ],
-        );
-        assert!(loaded.contains(IMAGE), "{loaded}");
-        engine
-    }
-
-    fn host(&self) -> String {
-        format!("unix://{}/docker.sock", self.folder.path().display())
-    }
-
-    async fn start(&mut self) {
-        let script = "PATH=$PATH:/usr/sbin:/sbin; echo {} >daemon.json
-            exec $2 dockerd --host $0 --live-restore=$1 --config-file daemon.json --data-root $PWD/data --exec-root $PWD/run \
-            --pidfile $PWD/pid --storage-driver vfs $3 --iptables=false --containerd-namespace quorate-test";
-        let log = File::create(self.folder.path().join("log")).expect("a file can be written");
-        let mut command = Command::new("sh");
-        command.args([
-            "-c",
-            script,
-            &self.host(),
-            &self.has_live_restore.to_string(),
-        ]);
-        if !self.has_bridge {
-            command.args(["unshare --net", "--bridge none"]);
-        }
-        self.process = Some(
-            command
-                .current_dir(self.folder.path())
-                .stderr(log)
-                .spawn()
-                .expect("dockerd starts"),
-        );
-        eventually("the engine answers", TASK_LIMIT, || async {
-            let asked = Command::new("docker")
-                .args(["--host", &self.host(), "version"])
-                .output();
-            asked.ok()?.status.success().then_some(())
-        })
-        .await;
-    }
-
-    fn stop(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            let _ = kill_process(Pid::from_child(&process), Signal::TERM);
-            let _ = process.wait();
-        }
-    }
-
-    async fn cluster(&self, lost_after: Duration) -> TestCluster {
-        docker_cluster(|options| {
-            options.lost_after = lost_after;
-            options.agent_arguments = words(&["--docker-host", &self.host()]);
-        })
-        .await
-    }
-}
-
-impl Drop for Engine {
-    fn drop(&mut self) {
-        let remove = "docker --host $0 ps -aq | xargs -r docker --host $0 rm --force";
-        let _ = Command::new("sh")
-            .args(["-c", remove, &self.host()])
-            .output();
-        self.stop();
-        let unmount = "grep -o \" $0/[^ ]*\" /proc/mounts | sort -r | xargs -r umount";
-        let _ = Command::new("sh")
-            .args(["-c", unmount])
-            .arg(self.folder.path())
-            .output();
-    }
+async fn cluster_on(engine: &Engine, lost_after: Duration) -> TestCluster {
+    docker_cluster(|options| {
+        options.lost_after = lost_after;
+        options.agent_arguments = words(&["--docker-host", &engine.host()]);
+    })
+    .await
 }
 
 fn definition() -> Value {
@@ -141,8 +54,8 @@ async fn until_health(ecs: &Ecs, expected: &str) {
 
 #[tokio::test]
 async fn with_live_restore_tasks_outlast_a_restart_of_the_engine_and_the_agent() {
-    let mut engine = Engine::new(true).await;
-    let mut cluster = engine.cluster(Duration::from_secs(120)).await;
+    let mut engine = engine(true).await;
+    let mut cluster = cluster_on(&engine, Duration::from_secs(120)).await;
     let ecs = cluster.any();
     let task = running(&ecs, definition()).await;
     engine.stop();
@@ -171,8 +84,8 @@ async fn with_live_restore_tasks_outlast_a_restart_of_the_engine_and_the_agent()
 
 #[tokio::test]
 async fn without_live_restore_the_tasks_of_a_stopped_engine_are_given_up_and_replaced() {
-    let mut engine = Engine::new(false).await;
-    let cluster = engine.cluster(Duration::from_secs(5)).await;
+    let mut engine = engine(false).await;
+    let cluster = cluster_on(&engine, Duration::from_secs(5)).await;
     let ecs = cluster.any();
     ecs.call("RegisterTaskDefinition", definition()).await;
     ecs.call(
@@ -198,13 +111,9 @@ async fn without_live_restore_the_tasks_of_a_stopped_engine_are_given_up_and_rep
 
 #[tokio::test]
 async fn slow_a_bridged_container_gets_its_task_role_at_the_address_that_sdks_accept() {
-    let links = run("ip", &["-brief", "link"]);
-    assert!(
-        !links.contains("docker0") && !links.contains("eth0"),
-        "run it with tests/isolate: {links}"
-    );
-    let engine = Engine::with(false, true).await;
-    let mut cluster = engine.cluster(Duration::from_secs(60)).await;
+    assert_isolated();
+    let engine = Engine::new("", "--iptables=false").await;
+    let mut cluster = cluster_on(&engine, Duration::from_secs(60)).await;
     let _ = Operator::of(&cluster).python("task_role.py", &[]);
     let task = running(
         &cluster.any(),

@@ -1,6 +1,7 @@
 //! A container's specification as the body of Docker's create request. Pure.
 
 use std::collections::HashMap;
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use super::api::{
@@ -27,6 +28,8 @@ pub(super) struct Prepared {
     pub(super) firelens_socket: Option<PathBuf>,
     /// Whether the task's `none` network is a namespace that its containers share.
     pub(super) shares_none_network: bool,
+    /// The instance's DNS server.
+    pub(super) resolver: Option<Ipv4Addr>,
 }
 
 pub(super) fn non_empty<T: Clone>(values: &[T]) -> Option<Vec<T>> {
@@ -35,6 +38,11 @@ pub(super) fn non_empty<T: Clone>(values: &[T]) -> Option<Vec<T>> {
 
 pub(super) fn non_blank(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
+}
+
+/// Those of the definition, or else the instance's.
+pub(super) fn name_servers(stated: &[String], resolver: Option<Ipv4Addr>) -> Option<Vec<String>> {
+    non_empty(stated).or_else(|| Some(vec![resolver?.to_string()]))
 }
 
 pub(super) fn extra_hosts(entries: &[HostEntry]) -> Option<Vec<String>> {
@@ -66,6 +74,9 @@ pub(super) fn body(spec: &ContainerSpec, prepared: Prepared) -> ContainerCreateB
     } else {
         spec.tag.ports.as_slice()
     };
+    let resolver = prepared
+        .resolver
+        .filter(|_| !options.disable_networking && spec.network != NetworkMode::None);
     let mut host_config = host_config(spec, prepared);
     host_config.port_bindings = Some(network::bindings(ports));
     host_config.sysctls = sysctls(
@@ -85,7 +96,7 @@ pub(super) fn body(spec: &ContainerSpec, prepared: Prepared) -> ContainerCreateB
             }
             .to_owned(),
         );
-        host_config.dns = non_empty(&options.dns_servers);
+        host_config.dns = name_servers(&options.dns_servers, resolver);
         host_config.dns_search = non_empty(&options.dns_search_domains);
         host_config.extra_hosts = extra_hosts(&options.extra_hosts);
     }

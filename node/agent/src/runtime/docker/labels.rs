@@ -21,6 +21,8 @@ const STICKY_VOLUMES: &str = "org.quorate.sticky-volumes";
 const ORDERED: &str = "org.quorate.ordered";
 /// On the holder of a task's namespaces: it stays while no container of the task runs.
 pub(super) const KEPT: &str = "org.quorate.kept";
+/// On the holder: the task's address on the task network.
+pub(super) const ADDRESS: &str = "org.quorate.address";
 const ECS_TASK_ARN: &str = "com.amazonaws.ecs.task-arn";
 const ECS_CONTAINER: &str = "com.amazonaws.ecs.container-name";
 const ECS_CLUSTER: &str = "com.amazonaws.ecs.cluster";

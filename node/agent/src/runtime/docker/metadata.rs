@@ -3,15 +3,16 @@
 use std::net::Ipv4Addr;
 
 use futures::StreamExt as _;
+use ipnet::Ipv4Net;
 
 use super::api::{Engine, StatsOptionsBuilder};
-use super::{Docker, container_name, network};
+use super::{Docker, container_name, network, task_network};
 use crate::runtime::{
     ContainerDetails, ContainerSpec, Key, MetadataRoute, NetworkMode, StartError, TaskId,
 };
 
-/// This machine's address on Docker's default bridge.
-pub(super) async fn bridge_gateway(engine: &Engine) -> Option<Ipv4Addr> {
+/// This machine's address on Docker's default bridge, with the bridge's prefix.
+pub(super) async fn bridge(engine: &Engine) -> Option<Ipv4Net> {
     let ranges = engine
         .inspect_network("bridge", None)
         .await
@@ -19,25 +20,14 @@ pub(super) async fn bridge_gateway(engine: &Engine) -> Option<Ipv4Addr> {
         .ipam?
         .config?;
     ranges.iter().find_map(|range| {
+        let subnet: Ipv4Net = range.subnet.as_ref()?.parse().ok()?;
         // After its very first start the engine shows only the subnet, of which it has the first address.
-        let first = || {
-            Some(Ipv4Addr::from_bits(
-                range
-                    .subnet
-                    .as_ref()?
-                    .split('/')
-                    .next()?
-                    .parse::<Ipv4Addr>()
-                    .ok()?
-                    .to_bits()
-                    + 1,
-            ))
-        };
-        range
+        let gateway = range
             .gateway
             .as_ref()
             .and_then(|text| text.parse().ok())
-            .or_else(first)
+            .or_else(|| subnet.hosts().next())?;
+        Ipv4Net::new(gateway, subnet.prefix_len()).ok()
     })
 }
 
@@ -50,8 +40,8 @@ impl Docker {
             _ if spec.options.disable_networking => None,
             NetworkMode::Host => Some(MetadataRoute::Address(Ipv4Addr::LOCALHOST.into())),
             NetworkMode::Bridge | NetworkMode::Awsvpc(_) => self
-                .gateway
-                .map(|address| MetadataRoute::Address(address.into())),
+                .bridge
+                .map(|bridge| MetadataRoute::Address(bridge.addr().into())),
             NetworkMode::None if self.shares_none_network(spec) => {
                 self.share(spec).await?;
                 self.namespace_route(spec.tag.key.task).await
@@ -61,7 +51,11 @@ impl Docker {
     }
 
     pub(super) async fn routes(&self) -> Vec<MetadataRoute> {
-        let addresses = self.gateway.into_iter().chain([Ipv4Addr::LOCALHOST]);
+        let addresses = self
+            .bridge
+            .map(|bridge| bridge.addr())
+            .into_iter()
+            .chain([Ipv4Addr::LOCALHOST]);
         let mut routes: Vec<_> = addresses
             .map(|address| MetadataRoute::Address(address.into()))
             .collect();
@@ -78,8 +72,8 @@ impl Docker {
             .inspect_container(&network::name(&task), None)
             .await
             .ok()?;
-        let pid = holder.state?.pid.filter(|pid| *pid > 0)?;
-        (holder.host_config?.network_mode? == "none")
+        let pid = task_network::pid(&holder)?;
+        (task_network::is_isolated(&holder) && task_network::address(&holder).is_none())
             .then_some(MetadataRoute::Namespace { task, pid })
     }
 
@@ -93,15 +87,12 @@ impl Docker {
             .host_config
             .and_then(|config| config.network_mode)
             .unwrap_or_default();
-        let settings = match mode.strip_prefix("container:") {
-            Some(holder) => self
-                .engine
-                .inspect_container(holder, None)
-                .await
-                .ok()
-                .and_then(|holder| holder.network_settings),
-            None => found.network_settings,
+        let holder = match mode.strip_prefix("container:") {
+            Some(holder) => self.engine.inspect_container(holder, None).await.ok(),
+            None => None,
         };
+        let own_address = holder.as_ref().and_then(task_network::address);
+        let settings = holder.map_or(found.network_settings, |holder| holder.network_settings);
         let networks = settings
             .and_then(|settings| settings.networks)
             .unwrap_or_default();
@@ -120,11 +111,14 @@ impl Docker {
                 .state
                 .and_then(|state| state.started_at)
                 .filter(|time| !time.starts_with("0001")),
-            addresses: networks
-                .into_values()
-                .filter_map(|one| one.ip_address)
-                .filter(|address| !address.is_empty())
-                .collect(),
+            addresses: match own_address {
+                Some(address) => vec![address.to_string()],
+                None => networks
+                    .into_values()
+                    .filter_map(|one| one.ip_address)
+                    .filter(|address| !address.is_empty())
+                    .collect(),
+            },
         })
     }
 

@@ -16,15 +16,16 @@ mod pause;
 mod reference;
 mod task_cgroup;
 mod task_files;
+mod task_network;
 mod volumes;
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
+use ipnet::Ipv4Net;
 use tokio::sync::{Mutex, Notify, Semaphore};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -37,6 +38,7 @@ use super::{
 };
 use crate::config::Config;
 use crate::firelens;
+use crate::network::{NetworkMember, TaskNetwork};
 use api::{
     ContainerCreateResponse, ContainerInspectResponse, ContainerStateStatusEnum,
     CreateContainerOptionsBuilder, Engine, EngineError, EventsOptionsBuilder,
@@ -75,8 +77,9 @@ pub(crate) struct Docker {
     engine: Engine,
     info: Box<SystemInfo>,
     config: Config,
-    /// This machine's address on the default bridge.
-    gateway: Option<Ipv4Addr>,
+    /// This machine's address on the default bridge, with the bridge's prefix.
+    bridge: Option<Ipv4Net>,
+    task_network: Option<Arc<TaskNetwork>>,
     /// Absent where a task cannot get a cgroup of its own.
     cgroups: Option<task_cgroup::Driver>,
     task_files: TaskFiles,
@@ -111,7 +114,8 @@ impl Docker {
                 .map_err(failed("reach the Docker engine"))?,
         );
         Ok(Self {
-            gateway: metadata::bridge_gateway(&engine).await,
+            bridge: metadata::bridge(&engine).await,
+            task_network: None,
             cgroups: task_cgroup::Driver::of(&info),
             engine,
             info,
@@ -137,6 +141,7 @@ impl Docker {
         let mut prepared = Prepared {
             mounts: self.mounts(spec).await?,
             shares_none_network: self.shares_none_network(spec),
+            resolver: self.resolver().await,
             ..Prepared::default()
         };
         prepared
@@ -323,7 +328,12 @@ impl Runtime for Docker {
         tokio::select! {
             never = self.watch_events(poke) => never,
             never = Box::pin(self.clean_images()) => never,
+            never = Box::pin(self.maintain_network()) => never,
         }
+    }
+
+    fn network(&self) -> Option<Arc<dyn NetworkMember>> {
+        self.task_network.clone().map(|network| network as _)
     }
 
     fn capabilities(&self) -> Vec<String> {

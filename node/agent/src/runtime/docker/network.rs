@@ -5,6 +5,7 @@
 //! start in order or restart, is labelled as kept and is removed when the task is released.
 
 use std::collections::{BTreeSet, HashMap};
+use std::net::Ipv4Addr;
 
 use futures::future::join_all;
 use tracing::warn;
@@ -14,8 +15,9 @@ use super::api::{
     CreateContainerOptionsBuilder, HostConfig, PortBinding, RemoveContainerOptionsBuilder,
     absent_is_fine, failed, is_status, text,
 };
-use super::create::{extra_hosts, non_blank, non_empty, sysctls};
+use super::create::{extra_hosts, name_servers, non_blank, non_empty, sysctls};
 use super::{Docker, STARTS_AT_ONCE, labels, pause};
+use crate::runtime::options::HostEntry;
 use crate::runtime::{ContainerSpec, NetworkMode, Port, RuntimeError, StartError, TaskId};
 
 impl Docker {
@@ -27,7 +29,7 @@ impl Docker {
         if !matches!(spec.network, NetworkMode::Awsvpc(_)) && !shares_none && !shares_others {
             return Ok(());
         }
-        let mut body = body(spec, shares_none);
+        let mut body = body(spec, shares_none, self.resolver().await);
         if spec.task.is_ordered || shares_none {
             let created = self.task_files.create_directory(spec.tag.key.task);
             created.map_err(|error| StartError::CannotInitialize(error.to_string()))?;
@@ -38,7 +40,11 @@ impl Docker {
         let id = Box::pin(self.create_holder(spec, body)).await?;
         // The engine is content if it runs.
         let started = self.engine.start_container(&id, None).await;
-        started.map_err(|error| StartError::CannotStart(text(&error)))
+        started.map_err(|error| StartError::CannotStart(text(&error)))?;
+        match spec.task.address {
+            Some(_) => Box::pin(self.attach(spec.tag.key.task)).await,
+            None => Ok(()),
+        }
     }
 
     /// One after the other: the containers of a task are started together, and the engine cannot show what it is still making under a name. Nor is
@@ -143,25 +149,42 @@ pub(super) fn bindings(ports: &[Port]) -> HashMap<String, Option<Vec<PortBinding
     bindings
 }
 
-fn body(spec: &ContainerSpec, shares_none: bool) -> ContainerCreateBody {
+fn body(
+    spec: &ContainerSpec,
+    shares_none: bool,
+    resolver: Option<Ipv4Addr>,
+) -> ContainerCreateBody {
     let (mode, ports) = match &spec.network {
+        NetworkMode::Awsvpc(_) if spec.task.is_address_exclusive => ("none", &[][..]),
         NetworkMode::Awsvpc(ports) => ("bridge", ports.as_slice()),
         NetworkMode::Bridge | NetworkMode::Host | NetworkMode::None => ("none", &[][..]),
     };
-    let shares_network = mode == "bridge" || shares_none;
-    let network = Some(spec.task.shared_network.clone())
-        .filter(|_| shares_network)
+    let is_awsvpc = matches!(spec.network, NetworkMode::Awsvpc(_));
+    let mut network = Some(spec.task.shared_network.clone())
+        .filter(|_| is_awsvpc || shares_none)
         .unwrap_or_default();
+    let mut labels = labels::of_network(&spec.tag);
+    if let Some(address) = spec.task.address {
+        labels.insert(labels::ADDRESS.to_owned(), address.to_string());
+        if network.hostname.is_empty() {
+            network.hostname = format!("ip-{}", address.to_string().replace('.', "-"));
+        }
+        // Docker lists the hostname only with an address that it has assigned itself.
+        network.extra_hosts.push(HostEntry {
+            hostname: network.hostname.clone(),
+            ip_address: address.to_string(),
+        });
+    }
     let options = &spec.task.options;
     ContainerCreateBody {
         image: Some(pause::IMAGE.to_owned()),
         hostname: non_blank(&network.hostname),
         exposed_ports: Some(ports.iter().map(Port::to_string).collect()),
-        labels: Some(labels::of_network(&spec.tag)),
+        labels: Some(labels),
         host_config: Some(HostConfig {
             network_mode: Some(mode.to_owned()),
             port_bindings: Some(bindings(ports)),
-            dns: non_empty(&network.dns_servers),
+            dns: name_servers(&network.dns_servers, resolver.filter(|_| is_awsvpc)),
             dns_search: non_empty(&network.dns_search_domains),
             extra_hosts: extra_hosts(&network.extra_hosts),
             sysctls: sysctls(

@@ -11,15 +11,18 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::{Nothing, seconds, text};
+use crate::task_interface::TaskInterface;
 
 /// The instance's CPU (ECS's attribute), which tasks repeat.
 const ARCHITECTURE: &str = "ecs.cpu-architecture";
+/// A task has this attribute once for each security group that it names and that does not filter its traffic.
+const UNENFORCED: &str = "quorate.security-group.not-enforced";
 
 /// A task in an answer.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct TaskJson<'a> {
-    attachments: Nothing,
+    attachments: Vec<Value>,
     attributes: Vec<AttributeJson<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     availability_zone: Option<&'a str>,
@@ -102,8 +105,8 @@ impl<'a> TaskJson<'a> {
         let containers = task.containers.iter();
         let containers = containers.map(|one| ContainerJson::of(arn_scope, task, &task_arn, one));
         Self {
-            attachments: [],
-            attributes: attributes(instance),
+            attachments: Vec::from_iter(TaskInterface::of(task).map(|one| one.attachment())),
+            attributes: attributes(task, instance),
             availability_zone: instance.attribute(ZONE),
             capacity_provider_name: task.provider.as_ref().map(|name| name.as_str()),
             cluster_arn: arn_scope.cluster(&task.cluster),
@@ -156,16 +159,20 @@ struct AttributeJson<'a> {
     value: &'a str,
 }
 
-fn attributes(instance: &Instance) -> Vec<AttributeJson<'_>> {
-    let architecture = instance.attributes.get(ARCHITECTURE);
-    let shown = |value| AttributeJson {
-        name: ARCHITECTURE,
-        value,
-    };
+fn attributes<'a>(task: &'a Task, instance: &'a Instance) -> Vec<AttributeJson<'a>> {
+    let architecture = instance
+        .attributes
+        .get(ARCHITECTURE)
+        .map(|value| (ARCHITECTURE, value));
+    let groups = task
+        .network
+        .iter()
+        .flat_map(|network| &network.unenforced_groups)
+        .map(|id| (UNENFORCED, id));
     architecture
-        .map(String::as_str)
-        .map(shown)
         .into_iter()
+        .chain(groups)
+        .map(|(name, value)| AttributeJson { name, value })
         .collect()
 }
 
@@ -187,7 +194,7 @@ struct ContainerJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'a str>,
     network_bindings: Vec<BindingJson>,
-    network_interfaces: Nothing,
+    network_interfaces: Vec<Value>,
     health_status: &'static str,
     cpu: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -210,7 +217,9 @@ impl<'a> ContainerJson<'a> {
             exit_code: container.exit_code,
             reason: text(&container.reason),
             network_bindings: container.bindings.iter().map(BindingJson::of).collect(),
-            network_interfaces: [],
+            network_interfaces: Vec::from_iter(
+                TaskInterface::of(task).map(|one| one.of_container()),
+            ),
             health_status: container.health_status().as_str(),
             cpu: container.cpu_units.to_string(),
             memory: limit(container.memory_mib),

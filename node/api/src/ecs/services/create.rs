@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::spec::{OF_REVISION, ServiceSettings, refuse_unsupported_revision};
-use super::{asks, external, is_empty};
+use super::{asks, external, is_empty, registries};
 use crate::context::{Context, Intent, Outcome};
 use crate::ecs::strategy::{self, Launch};
 use crate::ecs::{clusters, definitions, launch_volumes, network, refusals, unsupported};
@@ -192,7 +192,8 @@ pub(super) fn deployment(
     launch: Launch,
     of_revision: &Map<String, Value>,
 ) -> Result<NewDeployment, Exception> {
-    network::check(definition, of_revision.get(network::MEMBER))?;
+    network::check(cx.state, definition, of_revision.get(network::MEMBER))?;
+    registries::check(cx, definition, of_revision.get(registries::MEMBER))?;
     launch_volumes::check(definition, of_revision.get(launch_volumes::MEMBER))?;
     Ok(NewDeployment {
         id: DeploymentId::of(cx.request),

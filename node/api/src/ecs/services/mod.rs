@@ -3,6 +3,7 @@
 mod create;
 mod external;
 mod read;
+mod registries;
 mod spec;
 pub(crate) mod task_sets;
 mod update;
@@ -22,7 +23,8 @@ use super::{clusters, render};
 use crate::context::{Context, Intent, Outcome};
 
 pub(crate) use create::create;
-pub(crate) use read::{describe, list, list_by_namespace};
+pub(crate) use read::{describe, list};
+pub(crate) use registries::list_by_namespace;
 pub(crate) use update::update;
 
 /// A service of `cluster` by name or ARN; INACTIVE ones included. An ARN of another cluster is a mistake.

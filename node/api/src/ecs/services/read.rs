@@ -1,7 +1,7 @@
-//! DescribeServices, ListServices, ListServicesByNamespace.
+//! DescribeServices and ListServices.
 
 use bytes::Bytes;
-use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::exception::Exception;
 use quorate_aws::input::{Input, check_list};
 use quorate_aws::paging::Order;
 use quorate_core::state::{Service, ServiceStatus};
@@ -103,16 +103,4 @@ pub(crate) fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
             .collect(),
         next_token: page.next_token,
     }))
-}
-
-#[derive(Deserialize)]
-struct ByNamespace {
-    namespace: String,
-}
-
-/// ListServicesByNamespace. There are no namespaces yet.
-pub(crate) fn list_by_namespace(_: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
-    let wanted: ByNamespace = input.read()?;
-    let text = format!("The namespace {} was not found.", wanted.namespace);
-    Err(Exception::new(Kind::NamespaceNotFound, text))
 }

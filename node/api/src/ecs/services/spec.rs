@@ -308,7 +308,6 @@ pub(super) fn refuse_unsupported_revision(revision: &Map<String, Value>) -> Resu
             !strategy::is_known_platform(text("platformVersion")),
         ),
         ("loadBalancers", says("loadBalancers")),
-        ("serviceRegistries", says("serviceRegistries")),
         ("serviceConnectConfiguration", connects),
         ("vpcLatticeConfigurations", says("vpcLatticeConfigurations")),
         ("gatewayConnectors", says("gatewayConnectors")),

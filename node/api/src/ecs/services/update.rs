@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 
 use super::create::{deployment, document, runnable};
 use super::spec::{OF_REVISION, ServiceSettings, refuse_unsupported_revision};
-use super::{external, is_empty, named};
+use super::{asks, external, is_empty, named, registries};
 use crate::context::{Context, Intent};
 use crate::ecs::strategy::{self, Said};
 use crate::ecs::{clusters, definitions, launch_volumes, network, refusals, unsupported};
@@ -146,7 +146,11 @@ fn deploys(
     let loses_connect = drops_connect
         && given.remove(SERVICE_CONNECT).is_some()
         && all.remove(SERVICE_CONNECT).is_some();
+    // An empty list removes the registry.
+    let loses_registry =
+        given.get(registries::MEMBER).is_some_and(is_empty) && asks(&all, registries::MEMBER);
     let differs = loses_connect
+        || loses_registry
         || given
             .iter()
             .any(|(member, value)| !is_empty(value) && all.get(member) != Some(value));

@@ -11,6 +11,7 @@ use crate::documents::{
 };
 use crate::ids::{InstanceId, ProviderName, TaskId};
 use crate::mint::Mint;
+use crate::network::NetworkRequest;
 use crate::placement::{
     Constraint, Facts, Need, Order, Placement, Pool, Problem, Refusal, Refused, RuleError, Rules,
     Shared, Strategy, Tender, find, place, place_on, share,
@@ -59,6 +60,7 @@ impl<'a> Kind<'a> {
                 &service_view.service.key.cluster,
                 definition,
                 &Overrides::default(),
+                &NetworkRequest::of_revision(&revision.document),
             ),
             launch,
             rules: if is_fargate {
@@ -112,6 +114,8 @@ impl<'a> Kind<'a> {
             overrides: self.overrides.clone(),
             constraints: service_view.service.spec.constraints.clone(),
             strategies: service_view.service.spec.strategies.clone(),
+            // The service places its waiting tasks itself, by their revision.
+            network: NetworkRequest::default(),
         }
     }
 
@@ -423,7 +427,7 @@ pub(super) fn closeness(why: &Refusal) -> u8 {
         Refusal::Attribute(_) => 3,
         Refusal::Cpu => 4,
         Refusal::Memory => 5,
-        Refusal::Gpu => 6,
+        Refusal::Gpu | Refusal::Addresses(_) => 6,
         Refusal::Ports(_) | Refusal::PortTaken(_) => 7,
         Refusal::MemberOf(_) | Refusal::DistinctInstance => 8,
     }

@@ -260,6 +260,7 @@ fn in_the_way(why: &Refusal) -> String {
         | Refusal::RuntimeDown
         | Refusal::Volume(..)
         | Refusal::Gpu
+        | Refusal::Addresses(_)
         | Refusal::MemberOf(_)
         | Refusal::DistinctInstance => format!("encountered error \"{why}\"."),
     }

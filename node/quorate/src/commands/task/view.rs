@@ -58,7 +58,7 @@ pub(super) fn tasks_table(answer: &Value) -> String {
     table(&heads, list(answer, "/tasks").iter().map(row))
 }
 
-/// `host->container` of every port.
+/// `host->container` of every published port, after the task's own address.
 fn ports(task: &Value) -> String {
     let bindings = list(task, "/containers")
         .iter()
@@ -70,7 +70,14 @@ fn ports(task: &Value) -> String {
             text(binding, "/containerPort")
         )
     };
-    bindings.map(one).collect::<Vec<_>>().join(",")
+    let address = task
+        .pointer("/containers/0/networkInterfaces/0/privateIpv4Address")
+        .map(|address| text(address, ""));
+    address
+        .into_iter()
+        .chain(bindings.map(one))
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 #[cfg(test)]

@@ -86,6 +86,7 @@ fn start(number: u128, on: InstanceId) -> Command {
     Command::StartTasks {
         token: None,
         tasks: vec![NewTask {
+            network: None,
             id: task(number),
             cluster: ClusterName::default_cluster(),
             definition: "web:1".parse().unwrap(),

@@ -186,6 +186,7 @@ impl Stage {
     pub(in super::super) fn register_instance(&mut self, number: u128, session: u128) {
         let id = InstanceId::from_u128(number);
         let new = NewInstance {
+            network: None,
             connected: true,
             id,
             returning: self.state.instance(&id).is_some(),
@@ -441,6 +442,7 @@ fn new_task(id: TaskId, started_by: &str) -> NewTask {
         has_health_check: false,
     };
     NewTask {
+        network: None,
         id,
         cluster: ClusterName::default_cluster(),
         definition: "web:1".parse().unwrap(),

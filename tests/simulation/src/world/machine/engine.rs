@@ -124,6 +124,10 @@ fn is_met(condition: Condition, state: Option<&Seen>) -> bool {
 }
 
 impl Runtime for Engine {
+    fn network(&self) -> Option<Arc<dyn quorate_agent::NetworkMember>> {
+        self.machine.dns.clone().map(|dns| dns as _)
+    }
+
     fn version(&self) -> (&'static str, String) {
         ("simulated", "1".to_owned())
     }

@@ -3,9 +3,11 @@
 //!
 //! `engine` is the product's `Runtime` on a machine. What a container does follows from the name of its image, see [`Behaviour`].
 
+mod dns;
 mod engine;
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,11 +21,16 @@ use super::clocks::WallClock;
 use crate::moment::ContainerView;
 use crate::trace::{Event, Trace};
 
+pub use dns::Answers;
 pub use engine::Engine;
 
 /// Exit codes of containers that a signal ended.
 const TERMINATED: i32 = 143;
 const KILLED: i32 = 137;
+
+fn address(number: u32) -> Ipv4Addr {
+    Ipv4Addr::from_bits(Ipv4Addr::new(192, 0, 2, 1).to_bits() + number)
+}
 
 /// What a container does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +86,8 @@ pub struct Machine {
     inner: Arc<Mutex<Inner>>,
     clock: WallClock,
     trace: Trace,
+    /// Every fourth machine stays off the task network.
+    dns: Option<Arc<dns::Dns>>,
 }
 
 struct Inner {
@@ -123,7 +132,20 @@ impl Machine {
             inner: Arc::new(Mutex::new(inner)),
             clock,
             trace,
+            dns: (number % 4 != 3).then(|| Arc::new(dns::Dns::new(address(number)))),
         }
+    }
+
+    /// Its address on the machines' network.
+    #[must_use]
+    pub fn address(&self) -> Ipv4Addr {
+        address(self.number)
+    }
+
+    /// What its DNS server answers, if it has one.
+    #[must_use]
+    pub fn dns_answers(&self) -> Option<Answers> {
+        self.dns.as_ref().map(|dns| dns.answers())
     }
 
     /// Its wall clock.

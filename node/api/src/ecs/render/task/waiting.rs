@@ -21,7 +21,7 @@ impl<'a> TaskJson<'a> {
             containers.map(|one| ContainerJson::waiting(arn_scope, task, &task_arn, one));
         let ended_at = stopped.map(|stop| stop.at.as_epoch_seconds());
         Self {
-            attachments: [],
+            attachments: Vec::new(),
             attributes: Vec::new(),
             availability_zone: None,
             capacity_provider_name: Some(wish.provider.as_str()),
@@ -80,7 +80,7 @@ impl<'a> ContainerJson<'a> {
             exit_code: None,
             reason: None,
             network_bindings: Vec::new(),
-            network_interfaces: [],
+            network_interfaces: Vec::new(),
             health_status: Health::Unknown.as_str(),
             cpu: new.cpu_units.to_string(),
             memory: limit(new.memory_mib),

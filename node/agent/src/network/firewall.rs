@@ -1,0 +1,422 @@
+//! The nftables table of one instance, as scripts for `nft -f`: source checks, NAT and security groups. Pure.
+//!
+//! It holds the rules of the groups that local tasks have, and an address set for each group or subnet that those rules name. A task on another
+//! instance therefore costs at most one element in each of a few sets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+use quorate_dataplane::{Change, DNS_PORT, OwnNetwork, gateway};
+use quorate_proto::agent::table_entry::Value;
+use quorate_proto::agent::{Interface, Rule};
+
+use super::names::{VETH_PREFIX, VXLAN, table_name};
+
+const ICMP: u32 = 1;
+const TCP: u32 = 6;
+const UDP: u32 = 17;
+
+/// Another instance.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Peer {
+    pub(super) instance: String,
+    pub(super) host: Ipv4Addr,
+    pub(super) subnet: Ipv4Net,
+}
+
+pub(super) struct Firewall {
+    own: OwnNetwork,
+    metadata_port: u16,
+    /// The addresses in each group and VPC subnet.
+    members: BTreeMap<String, BTreeSet<Ipv4Addr>>,
+    /// By group, then key.
+    rules: BTreeMap<String, BTreeMap<String, Rule>>,
+    /// The tasks of this instance.
+    pub(super) local: BTreeMap<Ipv4Addr, Interface>,
+    /// All instances, this one included.
+    pub(super) hosts: BTreeMap<String, Peer>,
+    /// What the kernel has of the groups: the sets, and the rules.
+    installed: (BTreeSet<String>, Vec<String>),
+}
+
+impl Firewall {
+    pub(super) fn new(own: OwnNetwork, metadata_port: u16) -> Self {
+        Self {
+            own,
+            metadata_port,
+            members: BTreeMap::new(),
+            rules: BTreeMap::new(),
+            local: BTreeMap::new(),
+            hosts: BTreeMap::new(),
+            installed: Default::default(),
+        }
+    }
+
+    /// Follows the table, and returns the script that makes the kernel follow. It is empty if nothing concerns this instance.
+    pub(super) fn apply(&mut self, changes: &[Change]) -> String {
+        // For each element that is touched, whether it was there before.
+        let mut touched: BTreeMap<(String, Ipv4Addr), bool> = BTreeMap::new();
+        let (mut are_rules_stale, mut are_hosts_stale) = (false, false);
+        // Removals first: an address may pass from one task to another.
+        let values = changes
+            .iter()
+            .map(|one| (&one.key, &one.old, false))
+            .chain(changes.iter().map(|one| (&one.key, &one.new, true)));
+        for (key, value, is_added) in values {
+            match value {
+                Some(Value::Interface(interface)) => {
+                    are_rules_stale |= self.index_interface(interface, is_added, &mut touched);
+                }
+                Some(Value::Rule(rule)) => {
+                    are_rules_stale = true;
+                    set(
+                        self.rules.entry(rule.group.clone()).or_default(),
+                        key.clone(),
+                        is_added.then(|| rule.clone()),
+                    );
+                }
+                Some(Value::Host(host)) => {
+                    are_hosts_stale = true;
+                    let subnet = host
+                        .subnet
+                        .and_then(|subnet| subnet.net())
+                        .filter(|_| is_added);
+                    set(
+                        &mut self.hosts,
+                        key.clone(),
+                        subnet.map(|subnet| Peer {
+                            instance: key.clone(),
+                            host: host.address.into(),
+                            subnet,
+                        }),
+                    );
+                }
+                _ => {}
+            }
+        }
+        let mut lines = Vec::new();
+        for ((label, address), was_there) in touched {
+            let is_there = self
+                .members
+                .get(&label)
+                .is_some_and(|all| all.contains(&address));
+            if is_there != was_there && self.installed.0.contains(&label) {
+                lines.push(format!(
+                    "{} element @T {} {{ {address} }}",
+                    if is_there { "add" } else { "delete" },
+                    set_name(&label)
+                ));
+            }
+        }
+        if are_hosts_stale {
+            lines.extend(self.host_elements());
+        }
+        if are_rules_stale {
+            self.rules.retain(|_, rules| !rules.is_empty());
+            lines.extend(self.update_rules());
+        }
+        self.script(&lines)
+    }
+
+    /// The script that replaces the whole table, in one transaction.
+    pub(super) fn replace(&mut self) -> String {
+        self.installed = Default::default();
+        let mut lines = vec!["add table @T".to_owned(), "delete table @T".to_owned()];
+        lines.extend(self.fixed());
+        lines.extend(self.host_elements());
+        lines.extend(self.update_rules());
+        self.script(&lines)
+    }
+
+    /// How many objects the kernel's table has if nobody changed it: itself, and its sets, chains and rules.
+    pub(super) fn object_count(&self) -> usize {
+        self.fixed().len() + self.installed.0.len() + self.installed.1.len()
+    }
+
+    /// Returns whether the task is local.
+    fn index_interface(
+        &mut self,
+        interface: &Interface,
+        is_added: bool,
+        touched: &mut BTreeMap<(String, Ipv4Addr), bool>,
+    ) -> bool {
+        let address = Ipv4Addr::from(interface.address);
+        // A subnet that the cluster does not know can have any id, also that of a group.
+        let subnet = Some(&interface.subnet_id).filter(|id| id.starts_with("subnet-"));
+        for label in interface.groups.iter().chain(subnet) {
+            let members = self.members.entry(label.clone()).or_default();
+            let was_there = if is_added {
+                !members.insert(address)
+            } else {
+                members.remove(&address)
+            };
+            touched.entry((label.clone(), address)).or_insert(was_there);
+            if members.is_empty() {
+                self.members.remove(label);
+            }
+        }
+        let is_local = self.own.subnet.contains(&address);
+        if is_local {
+            set(
+                &mut self.local,
+                address,
+                is_added.then(|| interface.clone()),
+            );
+        }
+        is_local
+    }
+
+    fn script(&self, lines: &[String]) -> String {
+        let table = format!("ip {}", table_name(self.own.subnet));
+        lines
+            .iter()
+            .map(|line| line.replacen("@T", &table, 1) + "\n")
+            .collect()
+    }
+
+    /// One line for each object that does not depend on tasks.
+    fn fixed(&self) -> Vec<String> {
+        let OwnNetwork {
+            host,
+            subnet,
+            range,
+            vxlan_port,
+        } = self.own;
+        let (gateway, veth) = (gateway(subnet), format!("\"{VETH_PREFIX}*\""));
+        let mut lines = [
+            "add table @T",
+            "add set @T hosts { type ipv4_addr; }",
+            "add set @T gateways { type ipv4_addr; }",
+            "add chain @T ingress",
+            "add chain @T egress",
+        ]
+        .map(str::to_owned)
+        .to_vec();
+        let mut hook = |name: &str, definition: &str, rules: &[String]| {
+            lines.push(format!("add chain @T {name} {{ type {definition}; }}"));
+            lines.extend(
+                rules
+                    .iter()
+                    .map(|rule| format!("add rule @T {name} {rule}")),
+            );
+        };
+        // Before destination NAT, so that egress rules see the address that the task asked for.
+        hook(
+            "from_tasks",
+            "filter hook prerouting priority -150",
+            &[
+                format!("iifname {veth} fib saddr . iif oif missing drop"),
+                format!("iifname != \"lo\" ip saddr {range} fib saddr . iif oif missing drop"),
+                format!("iifname != {veth} accept"),
+                "ct state established,related accept".to_owned(),
+                format!("ip daddr {gateway} meta l4proto {{ tcp, udp }} th dport 53 accept"),
+                format!(
+                    "fib daddr type local tcp dport {} accept",
+                    self.metadata_port
+                ),
+                format!("ip saddr {subnet} jump egress"),
+                format!("ip saddr {subnet} drop"),
+            ],
+        );
+        // After source NAT, so that a container on Docker's bridge counts as its instance.
+        let to_tasks = format!("oifname {veth} ip daddr {subnet}");
+        hook(
+            "to_tasks",
+            "filter hook postrouting priority 150",
+            &[
+                "ct state established,related accept".to_owned(),
+                format!("{to_tasks} jump ingress"),
+                format!("{to_tasks} drop"),
+            ],
+        );
+        let dns = ["udp", "tcp"].map(|protocol| {
+            format!("ip daddr {gateway} {protocol} dport 53 dnat to {gateway}:{DNS_PORT}")
+        });
+        hook("dns", "nat hook prerouting priority -110", &dns);
+        hook("host_dns", "nat hook output priority -110", &dns);
+        hook(
+            "source_nat",
+            "nat hook postrouting priority 100",
+            &[format!(
+                "ip saddr {subnet} oifname != {veth} oifname != {{ \"{VXLAN}\", \"lo\" }} masquerade"
+            )],
+        );
+        if !host.is_loopback() {
+            // Whoever gets a vxlan packet in can claim any source. A container's packet would arrive with its machine's address.
+            let refused = [
+                "ip saddr != @hosts".to_owned(),
+                format!("ip daddr != {host}"),
+                "iifname \"docker0\"".to_owned(),
+            ];
+            hook(
+                "vxlan_in",
+                "filter hook input priority 0",
+                &refused.map(|test| format!("udp dport {vxlan_port} {test} drop")),
+            );
+            hook(
+                "vxlan_out",
+                "filter hook forward priority 0",
+                &["dport", "sport"]
+                    .map(|side| format!("udp {side} {vxlan_port} ip daddr @hosts drop")),
+            );
+        }
+        lines
+    }
+
+    fn host_elements(&self) -> Vec<String> {
+        let hosts: BTreeSet<_> = self.hosts.values().map(|peer| peer.host).collect();
+        let gateways: BTreeSet<_> = self
+            .hosts
+            .values()
+            .map(|peer| gateway(peer.subnet))
+            .collect();
+        let sets = [("hosts", hosts), ("gateways", gateways)];
+        sets.iter()
+            .flat_map(|(name, all)| {
+                [format!("flush set @T {name}")]
+                    .into_iter()
+                    .chain(elements(name, all))
+            })
+            .collect()
+    }
+
+    /// Installs the rules that the local tasks need, and the sets that those name.
+    fn update_rules(&mut self) -> Vec<String> {
+        let (labels, rules) = self.wanted();
+        if rules == self.installed.1 {
+            return Vec::new();
+        }
+        let mut lines = vec![
+            "flush chain @T ingress".to_owned(),
+            "flush chain @T egress".to_owned(),
+        ];
+        for label in labels.difference(&self.installed.0) {
+            lines.push(format!(
+                "add set @T {} {{ type ipv4_addr; }}",
+                set_name(label)
+            ));
+            lines.extend(
+                self.members
+                    .get(label)
+                    .and_then(|all| elements(&set_name(label), all)),
+            );
+        }
+        lines.extend(
+            self.installed
+                .0
+                .difference(&labels)
+                .map(|label| format!("delete set @T {}", set_name(label))),
+        );
+        lines.extend(rules.iter().cloned());
+        self.installed = (labels, rules);
+        lines
+    }
+
+    fn wanted(&self) -> (BTreeSet<String>, Vec<String>) {
+        let mut by_group: BTreeMap<Option<&String>, BTreeSet<Ipv4Addr>> = BTreeMap::new();
+        for (address, interface) in &self.local {
+            for group in interface
+                .groups
+                .iter()
+                .map(Some)
+                .chain(interface.groups.is_empty().then_some(None))
+            {
+                by_group.entry(group).or_default().insert(*address);
+            }
+        }
+        let (mut labels, mut lines) = (BTreeSet::new(), Vec::new());
+        for (group, tasks) in &by_group {
+            let tasks = list(tasks);
+            let Some(group) = group else {
+                lines.extend([
+                    format!("add rule @T ingress ip daddr {tasks} accept"),
+                    format!("add rule @T egress ip saddr {tasks} accept"),
+                ]);
+                continue;
+            };
+            for rule in self
+                .rules
+                .get(*group)
+                .into_iter()
+                .flat_map(BTreeMap::values)
+            {
+                let (chain, own, other) = if rule.is_egress {
+                    ("egress", "saddr", "daddr")
+                } else {
+                    ("ingress", "daddr", "saddr")
+                };
+                labels.extend(rule.labels.iter().cloned());
+                lines.extend(self.peers(rule).map(|peer| {
+                    format!(
+                        "add rule @T {chain} ip {own} {tasks} ip {other} {peer}{} accept",
+                        ports(rule)
+                    )
+                }));
+            }
+        }
+        (labels, lines)
+    }
+
+    fn peers(&self, rule: &Rule) -> impl Iterator<Item = String> {
+        // A VPC may use the task network's range. Its subnets then mean their tasks, not whoever has such an address.
+        let is_nominal = |cidr: &Ipv4Net| {
+            !rule.labels.is_empty() && !rule.includes_instances && self.own.range.contains(cidr)
+        };
+        let cidr = rule
+            .cidr
+            .and_then(|cidr| cidr.net())
+            .filter(|cidr| !is_nominal(cidr));
+        let sets = rule
+            .labels
+            .iter()
+            .map(|label| format!("@{}", set_name(label)));
+        cidr.map(|cidr| cidr.to_string())
+            .into_iter()
+            .chain(sets)
+            .chain(rule.includes_instances.then(|| "@gateways".to_owned()))
+    }
+}
+
+fn set<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
+    match value {
+        Some(value) => map.insert(key, value),
+        None => map.remove(&key),
+    };
+}
+
+fn ports(rule: &Rule) -> String {
+    let detail = match (rule.protocol, rule.from, rule.to) {
+        (Some(TCP | UDP), Some(from), Some(to)) if from < to => format!(" th dport {from}-{to}"),
+        (Some(TCP | UDP), Some(port), _) => format!(" th dport {port}"),
+        (Some(ICMP), Some(kind), Some(code)) => format!(" icmp type {kind} icmp code {code}"),
+        (Some(ICMP), Some(kind), None) => format!(" icmp type {kind}"),
+        _ => String::new(),
+    };
+    rule.protocol
+        .map(|number| format!(" meta l4proto {number}{detail}"))
+        .unwrap_or_default()
+}
+
+/// Nothing but letters, digits and `_` gets into a script.
+fn set_name(label: &str) -> String {
+    format!(
+        "members_{}",
+        label.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_")
+    )
+}
+
+fn list(addresses: &BTreeSet<Ipv4Addr>) -> String {
+    format!(
+        "{{ {} }}",
+        addresses
+            .iter()
+            .map(Ipv4Addr::to_string)
+            .collect::<Vec<_>>()
+            .join(", ")
+    )
+}
+
+fn elements(name: &str, addresses: &BTreeSet<Ipv4Addr>) -> Option<String> {
+    (!addresses.is_empty()).then(|| format!("add element @T {name} {}", list(addresses)))
+}

@@ -1,0 +1,298 @@
+//! The devices and routes of one instance: a routed veth pair for each task, and a route over vxlan to each other machine.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io;
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+use quorate_dataplane::{OwnNetwork, gateway};
+use quorate_proto::agent::Interface;
+
+use super::firewall::Peer;
+use super::names::{VXLAN, address_of_veth, task_mac, veth_name, vxlan_mac};
+use super::namespace;
+use super::netlink::{Link, Neighbours, Netlink, Route};
+
+const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
+
+pub(super) struct Links<'a> {
+    pub(super) netlink: &'a Netlink,
+    pub(super) own: OwnNetwork,
+    pub(super) mtu: u32,
+}
+
+impl Links<'_> {
+    /// The instances that are on other machines.
+    pub(super) fn remote<'p>(
+        &self,
+        hosts: &'p BTreeMap<String, Peer>,
+    ) -> impl Iterator<Item = &'p Peer> + use<'p> {
+        let own = self.own.host;
+        hosts
+            .values()
+            .filter(move |peer| peer.host != own && !peer.host.is_loopback() && !own.is_loopback())
+    }
+
+    /// Sets up forwarding, the gateway's address and the way to every other instance. Idempotent.
+    pub(super) async fn sync_host(&self, hosts: &BTreeMap<String, Peer>) -> io::Result<()> {
+        if fs::read_to_string(FORWARDING)?.trim() != "1" {
+            fs::write(FORWARDING, "1")?;
+        }
+        // A machine that is known only by loopback has no peers.
+        let device = if self.own.host.is_loopback() {
+            existing(self.netlink, "lo").await?
+        } else {
+            self.vxlan().await?
+        };
+        self.set_gateway(&device).await?;
+        let mut wanted = BTreeSet::from([Route {
+            destination: self.own.range,
+            link: None,
+            via: None,
+        }]);
+        if device.name == VXLAN {
+            let entries = |key: fn(&Peer) -> Ipv4Addr| {
+                self.remote(hosts)
+                    .map(|peer| (key(peer), vxlan_mac(peer.host)))
+                    .collect()
+            };
+            self.netlink
+                .sync_neighbours(device.index, Neighbours::Fdb, entries(|peer| peer.host))
+                .await?;
+            self.netlink
+                .sync_neighbours(
+                    device.index,
+                    Neighbours::Arp,
+                    entries(|peer| gateway(peer.subnet)),
+                )
+                .await?;
+            wanted.extend(self.remote(hosts).map(|peer| Route {
+                destination: peer.subnet,
+                link: Some(device.index),
+                via: Some(gateway(peer.subnet)),
+            }));
+        }
+        for (route, is_ours) in self.netlink.routes().await? {
+            if is_ours && !wanted.remove(&route) && route.link == Some(device.index) {
+                self.netlink.delete_route(route).await?;
+            }
+        }
+        for route in wanted {
+            self.netlink
+                .add_route(route, gateway(self.own.subnet))
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn vxlan(&self) -> io::Result<Link> {
+        let OwnNetwork {
+            host, vxlan_port, ..
+        } = self.own;
+        let found = self.netlink.link(VXLAN).await?;
+        if found
+            .as_ref()
+            .is_none_or(|link| link.vxlan != (Some(host), Some(vxlan_port)))
+        {
+            if let Some(outdated) = found {
+                self.netlink.delete_link(&outdated).await?;
+            }
+            // Another agent on this machine may be quicker.
+            self.netlink
+                .add_vxlan(host, vxlan_port)
+                .await
+                .or_else(|error| {
+                    if error.kind() == io::ErrorKind::AlreadyExists {
+                        Ok(())
+                    } else {
+                        Err(error)
+                    }
+                })?;
+            disable_ipv6(VXLAN)?;
+        }
+        let link = existing(self.netlink, VXLAN).await?;
+        self.set_up(&link).await.map(|()| link)
+    }
+
+    async fn set_up(&self, link: &Link) -> io::Result<()> {
+        if link.is_up && link.mtu == self.mtu {
+            Ok(())
+        } else {
+            self.netlink.set_up(link.index, self.mtu).await
+        }
+    }
+
+    /// Addresses are added only if they are missing, because every change wakes the machine's network daemons.
+    async fn set_gateway(&self, link: &Link) -> io::Result<()> {
+        let address = gateway(self.own.subnet);
+        if self
+            .netlink
+            .addresses()
+            .await?
+            .contains(&(link.index, address))
+        {
+            Ok(())
+        } else {
+            self.netlink.add_address(link.index, address).await
+        }
+    }
+
+    /// Gives a namespace its interface, unless it has it. The alias is set last, so a link without it is incomplete.
+    pub(super) async fn attach(
+        &self,
+        task: &Interface,
+        namespace: &File,
+        is_exclusive: bool,
+    ) -> io::Result<()> {
+        let (address, inner_name) = (
+            Ipv4Addr::from(task.address),
+            if is_exclusive { "eth0" } else { "eth1" },
+        );
+        let (name, runtime) = (veth_name(address), tokio::runtime::Handle::current());
+        let inside = namespace::enter(namespace, || {
+            let _context = runtime.enter();
+            Netlink::connect()
+        })?;
+        match self.netlink.link(&name).await? {
+            Some(link)
+                if link.alias == task.task_id && inside.link(inner_name).await?.is_some() =>
+            {
+                return Ok(());
+            }
+            Some(link) => self.netlink.delete_link(&link).await?,
+            None => {}
+        }
+        self.netlink
+            .add_veth(&name, (inner_name, task_mac(address)), namespace)
+            .await?;
+        disable_ipv6(&name)?;
+        let (outer, inner) = (
+            existing(self.netlink, &name).await?,
+            existing(&inside, inner_name).await?,
+        );
+        self.connect(&outer, address).await?;
+        inside.set_up(inner.index, self.mtu).await?;
+        inside.add_address(inner.index, address).await?;
+        let destination = if is_exclusive {
+            Ipv4Net::default()
+        } else {
+            self.own.range
+        };
+        inside
+            .add_route(
+                Route {
+                    destination,
+                    link: Some(inner.index),
+                    via: Some(gateway(self.own.subnet)),
+                },
+                address,
+            )
+            .await?;
+        self.netlink.set_alias(outer.index, &task.task_id).await
+    }
+
+    /// The host's side of a task's link.
+    async fn connect(&self, link: &Link, address: Ipv4Addr) -> io::Result<()> {
+        self.netlink.set_up(link.index, self.mtu).await?;
+        self.netlink
+            .add_address(link.index, gateway(self.own.subnet))
+            .await?;
+        self.netlink
+            .add_route(task_route(link, address), gateway(self.own.subnet))
+            .await
+    }
+
+    /// Deletes the links that belong to no task, repairs the others, and returns the addresses that have none.
+    pub(super) async fn sync_tasks(
+        &self,
+        tasks: &BTreeMap<Ipv4Addr, Interface>,
+    ) -> io::Result<BTreeSet<Ipv4Addr>> {
+        let mut missing: BTreeSet<Ipv4Addr> = tasks.keys().copied().collect();
+        let (routes, addresses) = (
+            self.netlink.routes().await?,
+            self.netlink.addresses().await?,
+        );
+        for (address, link) in veths(self.netlink, self.own.subnet).await? {
+            if tasks
+                .get(&address)
+                .is_none_or(|task| task.task_id != link.alias)
+            {
+                self.netlink.delete_link(&link).await?;
+                continue;
+            }
+            missing.remove(&address);
+            let is_whole = routes.contains(&(task_route(&link, address), true))
+                && addresses.contains(&(link.index, gateway(self.own.subnet)));
+            // The task may end at this very moment.
+            if !is_whole
+                && let Err(error) = self.connect(&link, address).await
+                && self.netlink.link(&link.name).await?.is_some()
+            {
+                return Err(error);
+            }
+        }
+        Ok(missing)
+    }
+}
+
+/// Removes a subnet's links and gateway. With `is_last`, also what agents on a machine share.
+pub(super) async fn remove(netlink: &Netlink, subnet: Ipv4Net, is_last: bool) -> io::Result<()> {
+    for (_, link) in veths(netlink, subnet).await? {
+        netlink.delete_link(&link).await?;
+    }
+    for (link, address) in netlink.addresses().await? {
+        if address == gateway(subnet) {
+            netlink.delete_address(link, address).await?;
+        }
+    }
+    if is_last {
+        if let Some(link) = netlink.link(VXLAN).await? {
+            netlink.delete_link(&link).await?;
+        }
+        for (route, _) in netlink
+            .routes()
+            .await?
+            .into_iter()
+            .filter(|(_, is_ours)| *is_ours)
+        {
+            netlink.delete_route(route).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn veths(netlink: &Netlink, subnet: Ipv4Net) -> io::Result<Vec<(Ipv4Addr, Link)>> {
+    let links = netlink.links().await?.into_iter();
+    Ok(links
+        .filter_map(|link| {
+            Some((
+                address_of_veth(&link.name).filter(|address| subnet.contains(address))?,
+                link,
+            ))
+        })
+        .collect())
+}
+
+async fn existing(netlink: &Netlink, name: &str) -> io::Result<Link> {
+    netlink
+        .link(name)
+        .await?
+        .ok_or_else(|| io::Error::other(format!("the link {name} is gone")))
+}
+
+fn task_route(link: &Link, address: Ipv4Addr) -> Route {
+    Route {
+        destination: address.into(),
+        link: Some(link.index),
+        via: None,
+    }
+}
+
+/// Security groups filter IPv4 only, so a task must not reach its machine by a link-local address.
+fn disable_ipv6(link: &str) -> io::Result<()> {
+    match fs::write(format!("/proc/sys/net/ipv6/conf/{link}/disable_ipv6"), "1") {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other,
+    }
+}

@@ -1,0 +1,411 @@
+//! The task network on one machine. It makes the kernel and the data plane follow the endpoint table, and gives tasks their interfaces.
+//!
+//! Nothing here is needed for traffic to flow: the kernel forwards and filters, and the data plane resolves, while no agent runs.
+
+mod dataplane;
+mod firewall;
+#[cfg(test)]
+mod firewall_tests;
+mod links;
+mod member;
+mod names;
+pub(crate) mod namespace;
+mod netfilter;
+mod netlink;
+mod probe;
+mod subnet;
+mod support;
+
+use std::convert::Infallible;
+use std::io;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use ipnet::Ipv4Net;
+use parking_lot::Mutex;
+use quorate_dataplane::{JournalWriter, LOCAL_KEY, Table, gateway};
+use quorate_proto::agent::table_entry::Value;
+use quorate_proto::agent::{Local, NetworkCheck, NetworkOffer, TableEntry, TableUpdate};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep_until, timeout};
+use tracing::{info, warn};
+
+pub use self::dataplane::DATAPLANE_COMMAND;
+pub use self::member::NetworkMember;
+use self::netlink::Netlink;
+use self::subnet::Subnet;
+use crate::config::Config;
+use crate::runtime::TaskId;
+
+/// The outer IP, UDP and vxlan headers, and the inner Ethernet header.
+const VXLAN_OVERHEAD: u32 = 50;
+/// Below the agent's data directory.
+const DIRECTORY: &str = "network";
+const REPAIR_EVERY: Duration = Duration::from_secs(5);
+/// Every so many repairs replace the firewall's table, which also restores elements that were deleted from its sets.
+const THOROUGH_EVERY: u32 = 60;
+/// How long a start waits for the network. The table usually arrives before the assignment.
+const READY_LIMIT: Duration = Duration::from_secs(30);
+/// A check probes this many instances: those whose subnets follow this one's.
+const PROBES_MAX: usize = 64;
+/// How long heartbeats repeat the result of a check.
+const CHECK_REPEATED: Duration = Duration::from_secs(20);
+
+pub(crate) struct TaskNetwork {
+    config: Config,
+    offer: NetworkOffer,
+    mtu: u32,
+    metadata_port: u16,
+    netlink: Netlink,
+    /// What every table gets in addition. Its instance id is empty before the first registration.
+    local: Mutex<Local>,
+    /// Updates that wait for `installed`. One that replaces the table drops those before it.
+    inbox: Mutex<Vec<TableUpdate>>,
+    inbox_changed: Notify,
+    installed: tokio::sync::Mutex<Installed>,
+    /// Sent after every change of `installed`.
+    status: watch::Sender<Status>,
+    /// The round that the table asks for.
+    round: watch::Sender<u64>,
+    checked: Mutex<Option<(NetworkCheck, Instant)>>,
+    /// Tasks that the last repair found without a link.
+    detached: watch::Sender<Vec<TaskId>>,
+}
+
+struct Installed {
+    table: Table,
+    journal: JournalWriter,
+    subnet: Option<Subnet>,
+}
+
+#[derive(Clone, Default, PartialEq)]
+struct Status {
+    /// A node has promised a table that is not installed yet.
+    is_expected: bool,
+    /// Set while the data plane serves there.
+    resolver: Option<Ipv4Addr>,
+    /// Why the last attempt to install failed.
+    error: Option<String>,
+}
+
+impl TaskNetwork {
+    /// Fails if this machine cannot have the network. `bridge` is Docker's default bridge: this machine's address, with the prefix.
+    pub(crate) async fn open(
+        config: &Config,
+        address: Option<&String>,
+        bridge: Option<Ipv4Net>,
+        metadata_port: u16,
+    ) -> io::Result<Self> {
+        let netlink = Netlink::connect()?;
+        let (offer, mtu) = support::examine(
+            &netlink,
+            config,
+            address,
+            bridge.map(|bridge| bridge.addr()),
+        )
+        .await?;
+        let (journal, table) = JournalWriter::open(&config.data_dir.join(DIRECTORY));
+        let resolv_conf = std::path::absolute(&config.resolv_conf)?
+            .to_string_lossy()
+            .into_owned();
+        Ok(Self {
+            config: config.clone(),
+            offer,
+            mtu,
+            metadata_port,
+            netlink,
+            local: Mutex::new(Local {
+                instance_id: String::new(),
+                bridge: bridge.map(Into::into),
+                resolv_conf,
+            }),
+            inbox: Mutex::default(),
+            inbox_changed: Notify::new(),
+            installed: Installed {
+                table,
+                journal,
+                subnet: None,
+            }
+            .into(),
+            status: watch::Sender::default(),
+            round: watch::Sender::default(),
+            checked: Mutex::default(),
+            detached: watch::Sender::default(),
+        })
+    }
+
+    fn directory(&self) -> PathBuf {
+        self.config.data_dir.join(DIRECTORY)
+    }
+
+    /// Follows the table, repairs, and runs checks. It starts with the table on disk, so it needs no node.
+    pub(crate) async fn run(&self) -> Infallible {
+        tokio::select! {
+            never = self.reconcile() => never,
+            never = self.run_checks() => never,
+        }
+    }
+
+    async fn reconcile(&self) -> Infallible {
+        let (mut repair_at, mut repairs) = (Instant::now(), 0_u32);
+        loop {
+            let is_due = Instant::now() >= repair_at;
+            let updates = std::mem::take(&mut *self.inbox.lock());
+            let is_replaced = updates.iter().any(|update| update.replaces);
+            let mut installed = self.installed.lock().await;
+            let repair = (is_due || self.status.borrow().error.is_some())
+                .then_some(is_due && repairs.is_multiple_of(THOROUGH_EVERY));
+            let error = self
+                .install(&mut installed, updates, repair)
+                .await
+                .err()
+                .map(|error| error.to_string());
+            let resolver = installed
+                .subnet
+                .as_ref()
+                .filter(|one| one.is_filtering)
+                .map(|one| gateway(one.own.subnet));
+            drop(installed);
+            self.status.send_modify(|status| {
+                if let Some(error) = error.as_ref().filter(|_| error != status.error) {
+                    warn!(error, "the task network is not complete; retrying");
+                }
+                let resolver =
+                    resolver.filter(|address| error.is_none() || dataplane::is_running(*address));
+                *status = Status {
+                    is_expected: status.is_expected && !is_replaced,
+                    resolver,
+                    error,
+                };
+            });
+            if is_due {
+                (repair_at, repairs) = (Instant::now() + REPAIR_EVERY, repairs.wrapping_add(1));
+            }
+            tokio::select! {
+                () = self.inbox_changed.notified() => {}
+                () = sleep_until(repair_at) => {}
+            }
+        }
+    }
+
+    /// `repair` is set if everything is to be compared, and says whether thoroughly.
+    async fn install(
+        &self,
+        installed: &mut Installed,
+        updates: Vec<TableUpdate>,
+        mut repair: Option<bool>,
+    ) -> io::Result<()> {
+        let Installed {
+            table,
+            journal,
+            subnet,
+        } = installed;
+        let (before, changes) = (table.own(), table.apply_all(updates));
+        let own = table.own();
+        // A full disk must not keep a security group from changing.
+        let written = if own.or(before).is_some() {
+            journal.write(&changes, table)
+        } else {
+            Ok(())
+        };
+        for change in &changes {
+            if let Some(Value::CheckRound(round)) = change.new {
+                self.round.send_replace(round);
+            }
+        }
+        if before != own {
+            *subnet = None;
+            if let Some(old) = before.filter(|old| own.is_none_or(|own| own.subnet != old.subnet)) {
+                subnet::remove(&self.netlink, old.subnet).await?;
+            }
+        }
+        let Some(own) = own else { return Ok(()) };
+        let subnet = match subnet {
+            Some(subnet) => subnet
+                .follow(&self.netlink, &changes)
+                .await
+                .map(|()| subnet)?,
+            None => {
+                info!(subnet = %own.subnet, mtu = self.mtu, "joining the task network");
+                repair = Some(true);
+                subnet.insert(Subnet::claim(own, table, self.mtu, self.metadata_port)?)
+            }
+        };
+        if let Some(is_thorough) = repair {
+            let missing = subnet
+                .repair(&self.netlink, &self.directory(), is_thorough)
+                .await?;
+            self.detached.send_replace(
+                missing
+                    .iter()
+                    .filter_map(|address| {
+                        TaskId::parse(&subnet.firewall.local.get(address)?.task_id)
+                    })
+                    .collect(),
+            );
+        }
+        written.map_err(|error| {
+            io::Error::other(format!(
+                "write the endpoint table to {}: {error}",
+                self.directory().display()
+            ))
+        })
+    }
+
+    /// After each repair, the tasks that have an address and no link. Those that run need [`Self::attach`] again.
+    pub(crate) fn detached(&self) -> watch::Receiver<Vec<TaskId>> {
+        self.detached.subscribe()
+    }
+
+    /// The name server for a new container; `None` if it has to use the machine's.
+    pub(crate) async fn resolver(&self) -> Option<Ipv4Addr> {
+        let mut status = self.status.subscribe();
+        let _ = timeout(READY_LIMIT, status.wait_for(|status| !status.is_expected)).await;
+        status.borrow().resolver
+    }
+
+    /// Gives the network namespace of process `pid` the task's address, once the task's rules are in place. Idempotent.
+    pub(crate) async fn attach(
+        &self,
+        task: TaskId,
+        address: Ipv4Addr,
+        pid: i64,
+        is_exclusive: bool,
+    ) -> io::Result<()> {
+        let (namespace, mut status) = (namespace::of_process(pid)?, self.status.subscribe());
+        let deadline = Instant::now() + READY_LIMIT;
+        loop {
+            let installed = self.installed.lock().await;
+            if let Some(subnet) = installed
+                .subnet
+                .as_ref()
+                .filter(|subnet| subnet.is_filtering)
+                && let Some(interface) = subnet
+                    .firewall
+                    .local
+                    .get(&address)
+                    .filter(|one| one.task_id == task.to_string())
+            {
+                return subnet
+                    .links(&self.netlink)
+                    .attach(interface, &namespace, is_exclusive)
+                    .await;
+            }
+            drop(installed);
+            if tokio::time::timeout_at(deadline, status.changed())
+                .await
+                .is_err()
+            {
+                return Err(io::Error::other(
+                    status.borrow().error.clone().unwrap_or_else(|| {
+                        "its address is not in this instance's endpoint table".to_owned()
+                    }),
+                ));
+            }
+        }
+    }
+
+    async fn run_checks(&self) -> Infallible {
+        let mut rounds = self.round.subscribe();
+        loop {
+            let _ = rounds.changed().await;
+            let round = *rounds.borrow_and_update();
+            let (peers_probed, mut problems) = self
+                .examine()
+                .await
+                .unwrap_or_else(|error| (0, vec![format!("the check failed: {error}")]));
+            problems.extend(self.status.borrow().error.clone());
+            *self.checked.lock() = Some((
+                NetworkCheck {
+                    round,
+                    peers_probed,
+                    problems,
+                },
+                Instant::now(),
+            ));
+        }
+    }
+
+    /// How many peers were probed, and what is wrong.
+    async fn examine(&self) -> io::Result<(u32, Vec<String>)> {
+        let installed = self.installed.lock().await;
+        let Some(subnet) = &installed.subnet else {
+            return Ok((0, Vec::new()));
+        };
+        let (own, hosts) = (subnet.own, &subnet.firewall.hosts);
+        let is_isolated =
+            own.host.is_loopback() && hosts.values().any(|peer| !peer.host.is_loopback());
+        let mut peers: Vec<_> = subnet.links(&self.netlink).remote(hosts).cloned().collect();
+        drop(installed);
+        peers.sort_by_key(|peer| (peer.subnet < own.subnet, peer.subnet));
+        peers.truncate(PROBES_MAX);
+        let mut problems = probe::problems(own, self.mtu, &peers).await?;
+        if is_isolated {
+            problems.push("other machines cannot reach this one at its loopback address; set the agent's attribute quorate.address".to_owned());
+        }
+        let used = support::used_ranges(&self.netlink, &self.config).await?;
+        let overlaps = used
+            .iter()
+            .filter(|route| route.contains(&own.range) || own.range.contains(*route));
+        problems.extend(overlaps.map(|route| {
+            format!(
+                "task-network-range {} overlaps {route}, which this machine uses",
+                own.range
+            )
+        }));
+        Ok((peers.len() as u32, problems))
+    }
+}
+
+impl NetworkMember for TaskNetwork {
+    fn offer(&self) -> NetworkOffer {
+        self.offer.clone()
+    }
+
+    fn registered(&self, instance_id: &str, has_network: bool) {
+        instance_id.clone_into(&mut self.local.lock().instance_id);
+        self.status
+            .send_modify(|status| status.is_expected = has_network);
+        if !has_network {
+            self.receive(TableUpdate {
+                replaces: true,
+                ..TableUpdate::default()
+            });
+        }
+    }
+
+    fn receive(&self, mut update: TableUpdate) {
+        let mut inbox = self.inbox.lock();
+        if update.replaces {
+            inbox.clear();
+            update.entries.push(TableEntry {
+                key: LOCAL_KEY.to_owned(),
+                value: Some(Value::Local(self.local.lock().clone())),
+            });
+        }
+        inbox.push(update);
+        self.inbox_changed.notify_one();
+    }
+
+    fn check(&self) -> Option<NetworkCheck> {
+        self.checked
+            .lock()
+            .as_ref()
+            .filter(|(_, at)| at.elapsed() < CHECK_REPEATED)
+            .map(|(check, _)| check.clone())
+    }
+}
+
+/// Removes what the agent of this data directory has put on the machine. Tasks that still run lose their addresses.
+pub(crate) async fn remove(data_dir: &Path) -> io::Result<()> {
+    let directory = data_dir.join(DIRECTORY);
+    if let Some(own) = JournalWriter::open(&directory)
+        .1
+        .own()
+        .filter(|own| !subnet::claimed().contains(&own.subnet))
+    {
+        subnet::remove(&Netlink::connect()?, own.subnet).await?;
+    }
+    crate::durable::remove_dir(&directory)
+}

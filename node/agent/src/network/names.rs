@@ -1,0 +1,51 @@
+//! Names of what the task network puts on a machine. Each follows from an address, so a later agent recognizes it without any record.
+
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+
+/// The vxlan device. Agents on one machine share it.
+pub(super) const VXLAN: &str = "quorate0";
+pub(super) const VETH_PREFIX: &str = "qtask";
+const TABLE_PREFIX: &str = "quorate_";
+
+/// The host's end of a task's veth pair.
+pub(super) fn veth_name(address: Ipv4Addr) -> String {
+    format!("{VETH_PREFIX}{:08x}", address.to_bits())
+}
+
+pub(super) fn address_of_veth(name: &str) -> Option<Ipv4Addr> {
+    parse_address(name.strip_prefix(VETH_PREFIX)?)
+}
+
+/// The nftables table of a subnet, and the abstract socket by which an agent claims it.
+pub(super) fn table_name(subnet: Ipv4Net) -> String {
+    format!(
+        "{TABLE_PREFIX}{:08x}_{}",
+        subnet.network().to_bits(),
+        subnet.prefix_len()
+    )
+}
+
+/// The subnets whose names end a line of `listing`.
+pub(super) fn subnets_in(listing: &str) -> Vec<Ipv4Net> {
+    let parse = |line: &str| {
+        let (address, prefix) = line.rsplit_once(TABLE_PREFIX)?.1.split_once('_')?;
+        Ipv4Net::new(parse_address(address)?, prefix.parse().ok()?).ok()
+    };
+    listing.lines().filter_map(parse).collect()
+}
+
+fn parse_address(hex: &str) -> Option<Ipv4Addr> {
+    u32::from_str_radix(hex, 16).ok().map(Ipv4Addr::from_bits)
+}
+
+/// The API shows the same one.
+pub(super) fn task_mac(address: Ipv4Addr) -> Vec<u8> {
+    [&[0x02, 0x51], &address.octets()[..]].concat()
+}
+
+/// That of the vxlan device on the machine with this address.
+pub(super) fn vxlan_mac(host: Ipv4Addr) -> Vec<u8> {
+    [&[0x02, 0x56], &host.octets()[..]].concat()
+}

@@ -1,0 +1,136 @@
+//! Runs `nft` for our own table, and `iptables` for the exceptions to Docker's policy of dropping forwarded packets.
+
+use std::io;
+use std::process::Stdio;
+use std::time::Duration;
+
+use ipnet::Ipv4Net;
+use tokio::io::AsyncWriteExt as _;
+use tokio::process::Command;
+use tokio::time::timeout;
+
+use super::names::{VETH_PREFIX, VXLAN, subnets_in, table_name};
+
+const COMMAND_LIMIT: Duration = Duration::from_secs(20);
+/// Docker evaluates this chain first and never changes it. An accept in our own table would not override its policy.
+const DOCKER_CHAIN: &str = "DOCKER-USER";
+const ERROR_MAX_CHARS: usize = 300;
+
+async fn run(program: &str, arguments: &[&str], input: &str) -> io::Result<String> {
+    let path = format!(
+        "{}:/usr/sbin:/sbin",
+        std::env::var("PATH").unwrap_or_default()
+    );
+    let mut command = Command::new(program);
+    command
+        .args(arguments)
+        .env("PATH", path)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true);
+    let mut child = command.spawn().map_err(|error| {
+        io::Error::new(error.kind(), format!("{program} cannot be run: {error}"))
+    })?;
+    let mut stdin = child.stdin.take().expect("it is piped");
+    let write = async move { drop(stdin.write_all(input.as_bytes()).await) };
+    let finished = timeout(COMMAND_LIMIT, async {
+        tokio::join!(write, child.wait_with_output()).1
+    })
+    .await;
+    let output = finished.map_err(|_| {
+        io::Error::other(format!("{program} did not finish in {COMMAND_LIMIT:?}"))
+    })??;
+    if !output.status.success() {
+        let said: String = String::from_utf8_lossy(&output.stderr)
+            .lines()
+            .next()
+            .unwrap_or_default()
+            .chars()
+            .take(ERROR_MAX_CHARS)
+            .collect();
+        return Err(io::Error::other(format!("{program}: {said}")));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Applies a script as one transaction.
+pub(super) async fn apply(script: &str) -> io::Result<()> {
+    run("nft", &["-f", "-"], script).await.map(drop)
+}
+
+/// Asks the kernel whether it would accept a script.
+pub(super) async fn check(script: &str) -> io::Result<()> {
+    run("nft", &["--check", "-f", "-"], script).await.map(drop)
+}
+
+/// The subnets that have a table on this machine.
+pub(super) async fn tables() -> io::Result<Vec<Ipv4Net>> {
+    Ok(subnets_in(
+        &run("nft", &["list", "tables", "ip"], "").await?,
+    ))
+}
+
+/// The number of objects in a subnet's table. Set elements are not read.
+pub(super) async fn object_count(subnet: Ipv4Net) -> io::Result<usize> {
+    Ok(run(
+        "nft",
+        &[
+            "--handle",
+            "--terse",
+            "list",
+            "table",
+            "ip",
+            &table_name(subnet),
+        ],
+        "",
+    )
+    .await?
+    .matches("# handle ")
+    .count())
+}
+
+pub(super) async fn delete_table(subnet: Ipv4Net) -> io::Result<()> {
+    apply(&format!(
+        "add table ip {0}\ndelete table ip {0}\n",
+        table_name(subnet)
+    ))
+    .await
+}
+
+/// Adds or removes the exceptions. An engine that does not use iptables has no such chain, and needs none.
+pub(super) async fn set_docker_exceptions(are_wanted: bool) -> io::Result<()> {
+    let Ok(listing) = run("iptables", &["--wait", "-S", DOCKER_CHAIN], "").await else {
+        return Ok(());
+    };
+    let veths = format!("{VETH_PREFIX}+");
+    for (direction, link) in [("-i", veths.as_str()), ("-o", &veths), ("-o", VXLAN)] {
+        let count = listing
+            .lines()
+            .filter(|line| line.ends_with(&format!("{DOCKER_CHAIN} {direction} {link} -j ACCEPT")))
+            .count();
+        // Agents that start together may each have added it.
+        let (action, times) = if are_wanted {
+            ("-I", usize::from(count == 0))
+        } else {
+            ("-D", count)
+        };
+        for _ in 0..times {
+            run(
+                "iptables",
+                &[
+                    "--wait",
+                    action,
+                    DOCKER_CHAIN,
+                    direction,
+                    link,
+                    "-j",
+                    "ACCEPT",
+                ],
+                "",
+            )
+            .await?;
+        }
+    }
+    Ok(())
+}

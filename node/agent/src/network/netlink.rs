@@ -1,0 +1,399 @@
+//! Links, addresses, routes and neighbours of one network namespace, by netlink. The only file that names the netlink libraries.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::os::fd::AsRawFd as _;
+
+use futures::TryStreamExt as _;
+use ipnet::Ipv4Net;
+use rtnetlink::packet_route::AddressFamily;
+use rtnetlink::packet_route::address::AddressAttribute;
+use rtnetlink::packet_route::link::{
+    InfoData, InfoVeth, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
+};
+use rtnetlink::packet_route::neighbour::{
+    NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourState,
+};
+use rtnetlink::packet_route::route::{
+    RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope, RouteType,
+};
+use rtnetlink::{
+    AddressMessageBuilder, Handle, LinkUnspec, LinkVeth, LinkVxlan, RouteMessageBuilder,
+};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::names::{VXLAN, vxlan_mac};
+
+/// Marks our routes; `ip route show proto 81` lists them.
+const PROTOCOL: RouteProtocol = RouteProtocol::Other(81);
+const VNI: u32 = 81;
+
+pub(super) struct Netlink {
+    handle: Handle,
+    _connection: AbortOnDropHandle<()>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Link {
+    pub(super) index: u32,
+    pub(super) name: String,
+    pub(super) alias: String,
+    pub(super) mtu: u32,
+    pub(super) is_up: bool,
+    /// The local address and the port of a vxlan device.
+    pub(super) vxlan: (Option<Ipv4Addr>, Option<u16>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Route {
+    pub(super) destination: Ipv4Net,
+    /// Without a link the destination is unreachable.
+    pub(super) link: Option<u32>,
+    pub(super) via: Option<Ipv4Addr>,
+}
+
+/// Which of the kernel's tables an entry of an IP and a MAC address is in.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Neighbours {
+    /// ARP: the MAC address of an IP address.
+    Arp,
+    /// A vxlan device's forwarding database: the machine behind a MAC address.
+    Fdb,
+}
+
+fn failed(doing: &'static str) -> impl Fn(rtnetlink::Error) -> io::Error {
+    move |error| match error {
+        rtnetlink::Error::NetlinkError(message) => io::Error::new(
+            message.to_io().kind(),
+            format!("{doing}: {}", message.to_io()),
+        ),
+        other => io::Error::other(format!("{doing}: {other}")),
+    }
+}
+
+impl Netlink {
+    /// In the calling thread's namespace.
+    pub(super) fn connect() -> io::Result<Self> {
+        let (connection, handle, _) = rtnetlink::new_connection()?;
+        Ok(Self {
+            handle,
+            _connection: AbortOnDropHandle::new(tokio::spawn(connection)),
+        })
+    }
+
+    pub(super) async fn links(&self) -> io::Result<Vec<Link>> {
+        self.handle
+            .link()
+            .get()
+            .execute()
+            .map_ok(parse_link)
+            .try_collect()
+            .await
+            .map_err(failed("list links"))
+    }
+
+    pub(super) async fn link(&self, name: &str) -> io::Result<Option<Link>> {
+        let found: Result<Vec<Link>, _> = self
+            .handle
+            .link()
+            .get()
+            .match_name(name)
+            .execute()
+            .map_ok(parse_link)
+            .try_collect()
+            .await;
+        match found {
+            Err(rtnetlink::Error::NetlinkError(message))
+                if message.to_io().raw_os_error()
+                    == Some(rustix::io::Errno::NODEV.raw_os_error()) =>
+            {
+                Ok(None)
+            }
+            other => other
+                .map(|mut all| all.pop())
+                .map_err(failed("find a link")),
+        }
+    }
+
+    pub(super) async fn add_vxlan(&self, host: Ipv4Addr, port: u16) -> io::Result<()> {
+        let link = LinkVxlan::new(VXLAN, VNI)
+            .local(host)
+            .port(port)
+            .learning(false)
+            .address(vxlan_mac(host));
+        self.handle
+            .link()
+            .add(link.build())
+            .execute()
+            .await
+            .map_err(failed("create the vxlan device"))
+    }
+
+    /// The second end is created inside `namespace`.
+    pub(super) async fn add_veth(
+        &self,
+        outer: &str,
+        (inner, mac): (&str, Vec<u8>),
+        namespace: &File,
+    ) -> io::Result<()> {
+        let peer = LinkUnspec::new_with_name(inner)
+            .address(mac)
+            .setns_by_fd(namespace.as_raw_fd())
+            .build();
+        // With a MAC address of its own, udev leaves the link as it is.
+        let link = LinkVeth::new(outer, inner)
+            .address(vec![0x02, 0x51, 0, 0, 0, 0])
+            .set_info_data(InfoData::Veth(InfoVeth::Peer(peer)));
+        self.handle
+            .link()
+            .add(link.build())
+            .execute()
+            .await
+            .map_err(failed("create a veth pair"))
+    }
+
+    pub(super) async fn set_up(&self, link: u32, mtu: u32) -> io::Result<()> {
+        self.handle
+            .link()
+            .set(LinkUnspec::new_with_index(link).mtu(mtu).up().build())
+            .execute()
+            .await
+            .map_err(failed("set a link up"))
+    }
+
+    pub(super) async fn set_alias(&self, link: u32, alias: &str) -> io::Result<()> {
+        self.handle
+            .link()
+            .set(LinkUnspec::new_with_index(link).alias(alias).build())
+            .execute()
+            .await
+            .map_err(failed("name a link"))
+    }
+
+    /// The kernel may have removed it a moment ago, with its namespace.
+    pub(super) async fn delete_link(&self, link: &Link) -> io::Result<()> {
+        match self.handle.link().del(link.index).execute().await {
+            Err(error) if self.link(&link.name).await?.is_some() => {
+                Err(failed("delete a link")(error))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Pairs of a link and an IPv4 address.
+    pub(super) async fn addresses(&self) -> io::Result<Vec<(u32, Ipv4Addr)>> {
+        let all: Vec<_> = self
+            .handle
+            .address()
+            .get()
+            .execute()
+            .try_collect()
+            .await
+            .map_err(failed("list addresses"))?;
+        let local = |attribute: &AddressAttribute| match attribute {
+            AddressAttribute::Local(IpAddr::V4(address)) => Some(*address),
+            _ => None,
+        };
+        Ok(all
+            .iter()
+            .filter_map(|one| Some((one.header.index, one.attributes.iter().find_map(local)?)))
+            .collect())
+    }
+
+    pub(super) async fn add_address(&self, link: u32, address: Ipv4Addr) -> io::Result<()> {
+        self.handle
+            .address()
+            .add(link, address.into(), 32)
+            .replace()
+            .execute()
+            .await
+            .map_err(failed("add an address"))
+    }
+
+    pub(super) async fn delete_address(&self, link: u32, address: Ipv4Addr) -> io::Result<()> {
+        let message = AddressMessageBuilder::<Ipv4Addr>::new()
+            .index(link)
+            .address(address, 32)
+            .build();
+        self.handle
+            .address()
+            .del(message)
+            .execute()
+            .await
+            .map_err(failed("delete an address"))
+    }
+
+    /// The routes of the main table, each with whether it is ours.
+    pub(super) async fn routes(&self) -> io::Result<Vec<(Route, bool)>> {
+        let dump = self
+            .handle
+            .route()
+            .get(RouteMessageBuilder::<Ipv4Addr>::new().build())
+            .execute();
+        let all: Vec<RouteMessage> = dump.try_collect().await.map_err(failed("list routes"))?;
+        let main = all
+            .iter()
+            .filter(|one| one.header.table == RouteHeader::RT_TABLE_MAIN);
+        Ok(main
+            .filter_map(|one| Some((parse_route(one)?, one.header.protocol == PROTOCOL)))
+            .collect())
+    }
+
+    /// `source` is the address from which this namespace's own packets take the route.
+    pub(super) async fn add_route(&self, route: Route, source: Ipv4Addr) -> io::Result<()> {
+        let message = route_message(route);
+        let message = if route.link.is_some() {
+            message.pref_source(source)
+        } else {
+            message
+        };
+        self.handle
+            .route()
+            .add(message.build())
+            .replace()
+            .execute()
+            .await
+            .map_err(failed("add a route"))
+    }
+
+    pub(super) async fn delete_route(&self, route: Route) -> io::Result<()> {
+        self.handle
+            .route()
+            .del(route_message(route).build())
+            .execute()
+            .await
+            .map_err(failed("delete a route"))
+    }
+
+    /// Makes the permanent entries of a link equal to `wanted`.
+    pub(super) async fn sync_neighbours(
+        &self,
+        link: u32,
+        table: Neighbours,
+        mut wanted: BTreeMap<Ipv4Addr, Vec<u8>>,
+    ) -> io::Result<()> {
+        let (neighbours, family) = (
+            self.handle.neighbours(),
+            if table == Neighbours::Arp {
+                AddressFamily::Inet
+            } else {
+                AddressFamily::Bridge
+            },
+        );
+        let all: Vec<_> = neighbours
+            .get()
+            .set_address_family(family)
+            .execute()
+            .try_collect()
+            .await
+            .map_err(failed("list neighbours"))?;
+        for found in all.into_iter().filter(|one| {
+            one.header.ifindex == link
+                && u16::from(one.header.state) & u16::from(NeighbourState::Permanent) != 0
+        }) {
+            let (mut address, mut mac) = (None, None);
+            for attribute in &found.attributes {
+                match attribute {
+                    NeighbourAttribute::Destination(NeighbourAddress::Inet(one)) => {
+                        address = Some(*one);
+                    }
+                    NeighbourAttribute::Destination(NeighbourAddress::Other(bytes)) => {
+                        address = <[u8; 4]>::try_from(&bytes[..]).ok().map(Ipv4Addr::from);
+                    }
+                    NeighbourAttribute::LinkLayerAddress(one) => mac = Some(one),
+                    _ => {}
+                }
+            }
+            match address.filter(|address| wanted.get(address) == mac) {
+                Some(address) => drop(wanted.remove(&address)),
+                None => neighbours
+                    .del(found)
+                    .execute()
+                    .await
+                    .map_err(failed("delete a neighbour"))?,
+            }
+        }
+        for (address, mac) in wanted {
+            let request = match table {
+                Neighbours::Arp => neighbours
+                    .add(link, address.into())
+                    .link_layer_address(&mac),
+                Neighbours::Fdb => neighbours
+                    .add_bridge(link, &mac)
+                    .destination(address.into())
+                    .flags(NeighbourFlags::Own),
+            };
+            request
+                .replace()
+                .execute()
+                .await
+                .map_err(failed("add a neighbour"))?;
+        }
+        Ok(())
+    }
+}
+
+fn parse_link(message: LinkMessage) -> Link {
+    let mut link = Link {
+        index: message.header.index,
+        is_up: message.header.flags.contains(LinkFlags::Up),
+        ..Link::default()
+    };
+    for attribute in message.attributes {
+        match attribute {
+            LinkAttribute::IfName(name) => link.name = name,
+            LinkAttribute::IfAlias(alias) => link.alias = alias,
+            LinkAttribute::Mtu(mtu) => link.mtu = mtu,
+            LinkAttribute::LinkInfo(infos) => {
+                link.vxlan = infos.into_iter().find_map(parse_vxlan).unwrap_or_default();
+            }
+            _ => {}
+        }
+    }
+    link
+}
+
+fn parse_vxlan(info: LinkInfo) -> Option<(Option<Ipv4Addr>, Option<u16>)> {
+    let LinkInfo::Data(InfoData::Vxlan(options)) = info else {
+        return None;
+    };
+    Some(
+        options
+            .into_iter()
+            .fold((None, None), |found, option| match option {
+                InfoVxlan::Local(address) => (Some(address), found.1),
+                InfoVxlan::Port(port) => (found.0, Some(port)),
+                _ => found,
+            }),
+    )
+}
+
+fn parse_route(message: &RouteMessage) -> Option<Route> {
+    let (mut destination, mut link, mut via) = (Ipv4Addr::UNSPECIFIED, None, None);
+    for attribute in &message.attributes {
+        match attribute {
+            RouteAttribute::Destination(RouteAddress::Inet(address)) => destination = *address,
+            RouteAttribute::Gateway(RouteAddress::Inet(address)) => via = Some(*address),
+            RouteAttribute::Oif(index) => link = Some(*index),
+            _ => {}
+        }
+    }
+    Some(Route {
+        destination: Ipv4Net::new(destination, message.header.destination_prefix_length).ok()?,
+        link,
+        via,
+    })
+}
+
+fn route_message(route: Route) -> RouteMessageBuilder<Ipv4Addr> {
+    let message = RouteMessageBuilder::<Ipv4Addr>::new()
+        .destination_prefix(route.destination.network(), route.destination.prefix_len())
+        .protocol(PROTOCOL);
+    match (route.link, route.via) {
+        (Some(link), Some(via)) => message.output_interface(link).gateway(via).onlink(),
+        (Some(link), None) => message.output_interface(link).scope(RouteScope::Link),
+        (None, _) => message.kind(RouteType::Unreachable),
+    }
+}

@@ -1,0 +1,142 @@
+//! One subnet as it is installed on this machine: its claim, firewall, links and data plane.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::Ipv4Addr;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::path::Path;
+
+use ipnet::Ipv4Net;
+use quorate_dataplane::{Change, OwnNetwork, Table, gateway};
+use quorate_proto::agent::table_entry::Value;
+use tracing::{info, warn};
+
+use super::firewall::Firewall;
+use super::links::{self, Links};
+use super::names::{subnets_in, table_name};
+use super::netlink::Netlink;
+use super::{dataplane, netfilter};
+
+pub(super) struct Subnet {
+    pub(super) own: OwnNetwork,
+    pub(super) firewall: Firewall,
+    /// The kernel has the rules that `firewall` describes.
+    pub(super) is_filtering: bool,
+    mtu: u32,
+    /// An abstract socket, which the kernel frees with the process and keeps apart by network namespace.
+    _claim: UnixDatagram,
+}
+
+/// The subnets of the agents that run on this machine.
+pub(super) fn claimed() -> Vec<Ipv4Net> {
+    subnets_in(&String::from_utf8_lossy(
+        &std::fs::read("/proc/net/unix").unwrap_or_default(),
+    ))
+}
+
+impl Subnet {
+    /// Installs nothing yet.
+    pub(super) fn claim(
+        own: OwnNetwork,
+        table: &Table,
+        mtu: u32,
+        metadata_port: u16,
+    ) -> io::Result<Self> {
+        let claim =
+            UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(table_name(own.subnet))?);
+        let claim = claim.map_err(|_| io::Error::other(format!("another agent on this machine uses {}; give its cluster another task-network-range", own.subnet)))?;
+        let mut firewall = Firewall::new(own, metadata_port);
+        firewall.apply(&table.as_changes());
+        Ok(Self {
+            own,
+            firewall,
+            is_filtering: false,
+            mtu,
+            _claim: claim,
+        })
+    }
+
+    pub(super) fn links<'a>(&self, netlink: &'a Netlink) -> Links<'a> {
+        Links {
+            netlink,
+            own: self.own,
+            mtu: self.mtu,
+        }
+    }
+
+    /// Does what these changes require, and no more.
+    pub(super) async fn follow(&mut self, netlink: &Netlink, changes: &[Change]) -> io::Result<()> {
+        let script = self.firewall.apply(changes);
+        if !self.is_filtering || !script.is_empty() && netfilter::apply(&script).await.is_err() {
+            self.replace_rules().await?;
+        }
+        if changes
+            .iter()
+            .flat_map(|change| [&change.old, &change.new])
+            .any(|value| matches!(value, Some(Value::Host(_))))
+        {
+            self.links(netlink).sync_host(&self.firewall.hosts).await?;
+        }
+        Ok(())
+    }
+
+    async fn replace_rules(&mut self) -> io::Result<()> {
+        self.is_filtering = false;
+        netfilter::apply(&self.firewall.replace()).await?;
+        self.is_filtering = true;
+        Ok(())
+    }
+
+    /// Compares everything with what it should be, and returns the addresses of tasks that have no link. The rules come first, so that
+    /// nothing is ever forwarded without them.
+    pub(super) async fn repair(
+        &mut self,
+        netlink: &Netlink,
+        directory: &Path,
+        is_thorough: bool,
+    ) -> io::Result<BTreeSet<Ipv4Addr>> {
+        if !self.is_filtering || is_thorough {
+            self.replace_rules().await?;
+        } else if netfilter::object_count(self.own.subnet).await.ok()
+            != Some(self.firewall.object_count())
+        {
+            warn!("something else changed the firewall rules of the task network; restoring them");
+            self.replace_rules().await?;
+        }
+        if is_thorough {
+            self.remove_abandoned(netlink).await?;
+        }
+        let links = self.links(netlink);
+        links.sync_host(&self.firewall.hosts).await?;
+        netfilter::set_docker_exceptions(true).await?;
+        let missing = links.sync_tasks(&self.firewall.local).await?;
+        dataplane::ensure(directory, gateway(self.own.subnet)).await?;
+        Ok(missing)
+    }
+
+    /// Subnets with neither an agent nor a data plane are left over from a data directory that was deleted.
+    async fn remove_abandoned(&self, netlink: &Netlink) -> io::Result<()> {
+        for subnet in netfilter::tables().await? {
+            if !claimed().contains(&subnet) && !dataplane::is_running(gateway(subnet)) {
+                remove(netlink, subnet).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Removes all that a subnet has on this machine. The rules go last, when no link is left to filter.
+pub(super) async fn remove(netlink: &Netlink, subnet: Ipv4Net) -> io::Result<()> {
+    info!(%subnet, "removing a subnet of the task network");
+    dataplane::stop(gateway(subnet))?;
+    let is_last = netfilter::tables()
+        .await?
+        .iter()
+        .all(|other| *other == subnet);
+    links::remove(netlink, subnet, is_last).await?;
+    if is_last {
+        netfilter::set_docker_exceptions(false).await?;
+    }
+    netfilter::delete_table(subnet).await
+}

@@ -1,0 +1,117 @@
+//! Connects the holder of an `awsvpc` task to the task network. Its labels have the address, so a later agent can connect it again.
+
+use std::convert::Infallible;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use ipnet::Ipv4Net;
+use tracing::warn;
+
+use super::api::{ContainerInspectResponse, text};
+use super::{Docker, labels, network};
+use crate::network::TaskNetwork;
+use crate::runtime::{StartError, TaskId};
+
+impl Docker {
+    pub(crate) fn bridge(&self) -> Option<Ipv4Net> {
+        self.bridge
+    }
+
+    pub(crate) fn use_network(&mut self, network: TaskNetwork) {
+        self.task_network = Some(Arc::new(network));
+    }
+
+    /// The name server for containers whose definition names none.
+    pub(super) async fn resolver(&self) -> Option<Ipv4Addr> {
+        self.task_network.as_ref()?.resolver().await
+    }
+
+    /// Gives the running holder of a task its interface. Idempotent.
+    pub(super) async fn attach(&self, task: TaskId) -> Result<(), StartError> {
+        let holder = self
+            .engine
+            .inspect_container(&network::name(&task), None)
+            .await;
+        self.attach_holder(
+            task,
+            &holder.map_err(|error| StartError::CannotStart(text(&error)))?,
+        )
+        .await
+    }
+
+    async fn attach_holder(
+        &self,
+        task: TaskId,
+        holder: &ContainerInspectResponse,
+    ) -> Result<(), StartError> {
+        let cannot = |why: &dyn std::fmt::Display| {
+            StartError::CannotInitialize(format!(
+                "failed to set up the task's network interface: {why}"
+            ))
+        };
+        let network = self
+            .task_network
+            .as_ref()
+            .ok_or_else(|| cannot(&"the agent has left the task network"))?;
+        let (address, pid) = address(holder)
+            .zip(pid(holder))
+            .ok_or_else(|| cannot(&"its namespace is gone"))?;
+        network
+            .attach(task, address, pid, is_isolated(holder))
+            .await
+            .map_err(|error| cannot(&error))
+    }
+
+    /// Runs the task network, and restores the links that were deleted while their tasks run.
+    pub(super) async fn maintain_network(&self) -> Infallible {
+        let Some(network) = &self.task_network else {
+            return std::future::pending().await;
+        };
+        let mut detached = network.detached();
+        let reattach = async {
+            loop {
+                let _ = detached.changed().await;
+                let tasks = detached.borrow_and_update().clone();
+                for task in tasks {
+                    if let Ok(holder) = self
+                        .engine
+                        .inspect_container(&network::name(&task), None)
+                        .await
+                        && pid(&holder).is_some()
+                        && let Err(error) = self.attach_holder(task, &holder).await
+                    {
+                        warn!(%task, %error, "network interface not restored");
+                    }
+                }
+            }
+        };
+        tokio::select! {
+            never = network.run() => never,
+            never = reattach => never,
+        }
+    }
+}
+
+/// The address of the holder's task.
+pub(super) fn address(holder: &ContainerInspectResponse) -> Option<Ipv4Addr> {
+    holder
+        .config
+        .as_ref()?
+        .labels
+        .as_ref()?
+        .get(labels::ADDRESS)?
+        .parse()
+        .ok()
+}
+
+pub(super) fn pid(holder: &ContainerInspectResponse) -> Option<i64> {
+    holder.state.as_ref()?.pid.filter(|pid| *pid > 0)
+}
+
+/// Docker gives it no interface.
+pub(super) fn is_isolated(holder: &ContainerInspectResponse) -> bool {
+    holder
+        .host_config
+        .as_ref()
+        .is_some_and(|config| config.network_mode.as_deref() == Some("none"))
+}

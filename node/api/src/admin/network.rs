@@ -1,0 +1,177 @@
+//! The task network in Quorate's own operations: StartNetworkCheck, DescribeNetwork and ListEndpoints.
+//!
+//! A check is a round number in the endpoint table. Every agent that sees a new one probes its peers, and reports in its heartbeat.
+
+use std::collections::BTreeMap;
+
+use quorate_core::documents::Document;
+use quorate_core::ids::InstanceId;
+use quorate_core::network::{ADDRESS_ATTRIBUTE, Endpoint, PROBLEM_ATTRIBUTE, rows};
+use quorate_core::state::{Instance, Task};
+use quorate_core::{Command, State};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::context::Context;
+use crate::ecs::{clusters, services};
+use crate::machines::instances;
+use crate::records::{Changes, Record, Resource};
+use crate::untyped::Response;
+
+const ID: &str = "cluster";
+/// What an agent may put into the log.
+const PROBLEMS_MAX: usize = 20;
+const PROBLEM_MAX_CHARS: usize = 400;
+/// Nobody waits longer for a check.
+const KEPT_MS: u64 = 10 * 60 * 1000;
+
+#[derive(Default, Serialize, Deserialize)]
+struct Check {
+    round: u64,
+}
+
+impl Resource for Check {
+    const KIND: &'static str = rows::CHECK;
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Report {
+    round: u64,
+    peers_probed: u32,
+    problems: Vec<String>,
+}
+
+impl Resource for Report {
+    const KIND: &'static str = "quorate:network-report";
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Scope {
+    cluster: Option<String>,
+    service: Option<String>,
+}
+
+/// The round is a log index, so it also rises after the row has expired.
+pub(super) fn start_check(cx: &Context<'_>, _: Value, changes: &mut Changes) -> Response {
+    let mut check = Record::get(cx.state, ID).unwrap_or_else(|| Record::new(ID, Check::default()));
+    (check.data.round, check.expires_at) =
+        (cx.state.applied_index(), Some(cx.now.plus_ms(KEPT_MS)));
+    changes.put(&check);
+    Ok(json!({"round": check.data.round}))
+}
+
+/// The command that stores an agent's report, unless the state has it already or its round is over.
+#[must_use]
+pub fn record_check(
+    state: &State,
+    instance: InstanceId,
+    round: u64,
+    peers_probed: u32,
+    problems: &[String],
+) -> Option<Command> {
+    let check = Record::<Check>::get(state, ID).filter(|check| check.data.round == round)?;
+    let id = instance.to_string();
+    let mut report = Record::get(state, &id).unwrap_or_else(|| Record::new(&id, Report::default()));
+    if report.data.round == round {
+        return None;
+    }
+    let problems = problems
+        .iter()
+        .take(PROBLEMS_MAX)
+        .map(|text| text.chars().take(PROBLEM_MAX_CHARS).collect());
+    (report.data, report.expires_at) = (
+        Report {
+            round,
+            peers_probed,
+            problems: problems.collect(),
+        },
+        check.expires_at,
+    );
+    let mut changes = Changes::default();
+    changes.put(&report);
+    Some(Command::Transact(Box::new(
+        changes.into_transaction(Document::default()),
+    )))
+}
+
+pub(super) fn describe(cx: &Context<'_>, _: Value) -> Response {
+    let mut unenforced: BTreeMap<&str, u64> = BTreeMap::new();
+    for network in cx
+        .state
+        .tasks()
+        .filter(|task| task.holds_resources())
+        .filter_map(|task| task.network.as_ref())
+    {
+        network
+            .unenforced_groups
+            .iter()
+            .for_each(|id| *unenforced.entry(id).or_default() += 1);
+    }
+    let unenforced = unenforced.into_iter().map(|(id, tasks)| {
+        let reason = if rows::vpc_of_group(cx.state, id).is_some() {
+            "their cluster had no task network when they started"
+        } else {
+            "the group is unknown"
+        };
+        json!({"groupId": id, "taskCount": tasks, "reason": reason})
+    });
+    Ok(json!({
+        "instances": instances(cx.state).map(|one| render_instance(cx, one)).collect::<Value>(),
+        "unenforcedSecurityGroups": unenforced.collect::<Value>(),
+    }))
+}
+
+fn render_instance(cx: &Context<'_>, instance: &Instance) -> Value {
+    let (id, network) = (instance.id.to_string(), instance.enabled_network());
+    json!({
+        "instanceId": id,
+        "clusterName": instance.cluster.as_str(),
+        "hostname": instance.hostname,
+        "address": instance.attribute(ADDRESS_ATTRIBUTE),
+        "agentConnected": instance.connected,
+        "subnet": network.map(|one| one.subnet),
+        "freeAddresses": network.map(|one| one.free_count()),
+        "problem": instance.attributes.get(PROBLEM_ATTRIBUTE),
+        "check": Record::<Report>::get(cx.state, &id).map(|report| report.data),
+    })
+}
+
+pub(super) fn list_endpoints(cx: &Context<'_>, scope: Scope) -> Response {
+    let cluster = clusters::existing(cx, scope.cluster.as_deref())?;
+    let service = scope
+        .service
+        .map(|name| services::named(cx, cluster, &name))
+        .transpose()?;
+    let tasks: Vec<&Task> = match service {
+        Some(service) => cx.state.live_tasks_of(&service.key).collect(),
+        None => cx
+            .state
+            .instances_in(&cluster.name)
+            .flat_map(|one| cx.state.live_tasks_on(&one.id))
+            .collect(),
+    };
+    Ok(
+        json!({"endpoints": tasks.into_iter().filter_map(|task| render_endpoint(cx, task)).collect::<Value>()}),
+    )
+}
+
+fn render_endpoint(cx: &Context<'_>, task: &Task) -> Option<Value> {
+    let endpoint = Endpoint::of_task(cx.state, task)?;
+    let ports = endpoint.ports.iter().map(|one| {
+        json!({"containerName": one.container, "containerPort": one.container_port, "port": one.port, "protocol": one.protocol.as_str(), "name": one.name})
+    });
+    Some(json!({
+        "taskId": endpoint.id,
+        "clusterName": task.cluster.as_str(),
+        "serviceName": task.service.as_ref().map(|member| member.name.as_str()),
+        "family": task.definition.family.as_str(),
+        "revision": task.definition.revision,
+        "instanceId": task.instance.to_string(),
+        "availabilityZone": cx.state.instance(&task.instance).map(Instance::zone).filter(|zone| !zone.is_empty()),
+        "address": endpoint.address,
+        "healthy": endpoint.is_healthy,
+        "ports": ports.collect::<Value>(),
+    }))
+}

@@ -1,0 +1,207 @@
+//! An endpoint: where a task, or an instance that was registered with Cloud Map, can be reached, and the services that it belongs to.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use serde::Deserialize;
+
+use super::{ADDRESS_ATTRIBUTE, rows};
+use crate::documents::{Document, NetworkMode, Protocol};
+use crate::state::{DesiredStatus, Health, Instance, State, Task, TaskDefinition, TaskStatus};
+use crate::table::Row;
+
+/// See the module.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Endpoint {
+    /// The id of the task, or of the Cloud Map instance.
+    pub id: String,
+    /// The task's own address, or else that of its machine.
+    pub address: Ipv4Addr,
+    /// Its health checks pass, or it has none.
+    pub is_healthy: bool,
+    /// In the order of the task definition.
+    pub ports: Vec<EndpointPort>,
+    /// Its ECS service, then its Cloud Map services.
+    pub services: Vec<Registration>,
+}
+
+/// A port mapping of a task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EndpointPort {
+    /// The container's name.
+    pub container: String,
+    /// The port in the container.
+    pub container_port: u16,
+    /// The port at the endpoint's address.
+    pub port: u16,
+    /// TCP or UDP.
+    pub protocol: Protocol,
+    /// The mapping's name.
+    pub name: Option<String>,
+}
+
+/// An endpoint's membership of a service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Registration {
+    /// The id of a Cloud Map service, or `CLUSTER/SERVICE`.
+    pub service: String,
+    /// The port of its SRV record.
+    pub port: Option<u16>,
+}
+
+/// An item of `serviceRegistries`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Registry {
+    /// The ARN of a Cloud Map service.
+    pub registry_arn: String,
+    /// The port to register as it is.
+    pub port: Option<u16>,
+    /// With `container_port`, the mapping whose port is registered.
+    pub container_name: Option<String>,
+    /// See `container_name`.
+    pub container_port: Option<u16>,
+}
+
+impl Registry {
+    /// Those of a service revision's document.
+    #[must_use]
+    pub fn of_revision(document: &Document) -> Vec<Self> {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Revision {
+            service_registries: Vec<Registry>,
+        }
+        serde_json::from_str(document.text())
+            .map(|revision: Revision| revision.service_registries)
+            .unwrap_or_default()
+    }
+
+    /// The id of the Cloud Map service.
+    #[must_use]
+    pub fn service_id(&self) -> &str {
+        self.registry_arn.rsplit('/').next().unwrap_or_default()
+    }
+
+    fn registration(&self, ports: &[EndpointPort]) -> Registration {
+        let is_named = |one: &&EndpointPort| {
+            Some(&one.container) == self.container_name.as_ref()
+                && Some(one.container_port) == self.container_port
+        };
+        Registration {
+            service: self.service_id().to_owned(),
+            port: ports
+                .iter()
+                .find(is_named)
+                .map(|one| one.port)
+                .or(self.port.filter(|port| *port > 0)),
+        }
+    }
+}
+
+impl Endpoint {
+    /// That of a task which runs, is not told to stop, and has an IPv4 address.
+    #[must_use]
+    pub fn of_task(state: &State, task: &Task) -> Option<Self> {
+        if (task.last, task.desired) != (TaskStatus::Running, DesiredStatus::Running) {
+            return None;
+        }
+        let definition = state
+            .definition(&task.definition)
+            .filter(|one| one.spec.network_mode != NetworkMode::None)?;
+        let (address, ports) = match task.address() {
+            Some(address) => (address, container_ports(definition)),
+            None => (
+                host_address(state.instance(&task.instance)?)?,
+                host_ports(task),
+            ),
+        };
+        let own = task.service_key().map(|key| Registration {
+            service: key.to_string(),
+            port: ports.first().map(|one| one.port),
+        });
+        let revision = task
+            .service
+            .as_ref()
+            .and_then(|member| state.revision(member.deployment));
+        let registries = revision
+            .map(|one| Registry::of_revision(&one.document))
+            .unwrap_or_default();
+        Some(Self {
+            id: task.id.to_string(),
+            address,
+            is_healthy: !task.has_health_check() || task.health() == Health::Healthy,
+            services: own
+                .into_iter()
+                .chain(registries.iter().map(|one| one.registration(&ports)))
+                .collect(),
+            ports,
+        })
+    }
+
+    /// That of an instance of `RegisterInstance`, if it has an IPv4 address.
+    pub(super) fn of_row(row: &Row) -> Option<Self> {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "PascalCase")]
+        struct Registered {
+            attributes: BTreeMap<String, String>,
+            is_healthy: bool,
+        }
+        let Registered {
+            attributes,
+            is_healthy,
+        } = rows::parse(row)?;
+        let (service, id) = row.key.id.split_once('/')?;
+        let port = attributes
+            .get("AWS_INSTANCE_PORT")
+            .and_then(|port| port.parse().ok());
+        Some(Self {
+            id: id.to_owned(),
+            address: attributes.get("AWS_INSTANCE_IPV4")?.parse().ok()?,
+            is_healthy,
+            ports: Vec::new(),
+            services: vec![Registration {
+                service: service.to_owned(),
+                port,
+            }],
+        })
+    }
+}
+
+/// Loopback means something else in a container, so the gateway stands in for it.
+pub(super) fn host_address(instance: &Instance) -> Option<Ipv4Addr> {
+    let address: Ipv4Addr = instance.attribute(ADDRESS_ATTRIBUTE)?.parse().ok()?;
+    Some(
+        instance
+            .network
+            .as_ref()
+            .filter(|_| address.is_loopback())
+            .map_or(address, |network| network.gateway()),
+    )
+}
+
+fn container_ports(definition: &TaskDefinition) -> Vec<EndpointPort> {
+    let all = definition.spec.containers.iter().flat_map(|container| {
+        container.ports.iter().map(|port| EndpointPort {
+            container: container.name.clone(),
+            container_port: port.container_port,
+            port: port.container_port,
+            protocol: port.protocol,
+            name: port.name.clone(),
+        })
+    });
+    all.collect()
+}
+
+fn host_ports(task: &Task) -> Vec<EndpointPort> {
+    let all = task.containers.iter().flat_map(|container| {
+        container.bindings.iter().map(|binding| EndpointPort {
+            container: container.name.clone(),
+            container_port: binding.container_port,
+            port: binding.host.port,
+            protocol: binding.host.protocol,
+            name: binding.name.clone(),
+        })
+    });
+    all.collect()
+}

@@ -1,0 +1,19 @@
+//! The task network: a subnet for each instance, an address for each `awsvpc` task, and the endpoint table that is derived from the state.
+
+mod endpoint;
+mod interface;
+pub mod rows;
+mod subnet;
+mod table;
+
+pub use endpoint::{Endpoint, EndpointPort, Registration, Registry};
+pub use interface::{NetworkNeed, NetworkRequest, TaskNetwork};
+pub use subnet::{InstanceNetwork, NetworkOffer, NetworkSettings};
+pub use table::{EndpointTable, Entry, Key, Name, Rule};
+
+/// The attribute in which an agent reports its machine's address.
+pub const ADDRESS_ATTRIBUTE: &str = "quorate.address";
+/// An instance with this attribute gives its tasks addresses. The value is its subnet.
+pub const SUBNET_ATTRIBUTE: &str = "quorate.task-network";
+/// Why an instance is not on the task network.
+pub const PROBLEM_ATTRIBUTE: &str = "quorate.task-network.problem";

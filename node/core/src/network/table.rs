@@ -1,0 +1,320 @@
+//! The endpoint table: everything that instances need to route, filter and resolve. It is a function of the state.
+//!
+//! Both are persistent maps, so following the state and comparing two tables cost what changed, not what there is.
+
+use std::fmt;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
+use ipnet::Ipv4Net;
+use serde_json::Value;
+
+use super::endpoint::{Endpoint, host_address};
+use super::{NetworkOffer, rows};
+use crate::ids::{InstanceId, ServiceKey, TaskId};
+use crate::state::{Instance, Service, ServiceStatus, State, Task};
+use crate::table::{Row, RowKey};
+
+/// Seconds for which clients may cache `SERVICE.CLUSTER.internal`. The server is on their own machine.
+const DEFAULT_TTL_S: u32 = 1;
+/// As many A records as fit a 512-byte response with any name.
+const DEFAULT_ANSWERS: u32 = 12;
+/// Route 53's limit for the routing policy MULTIVALUE.
+const MULTIVALUE_ANSWERS: u32 = 8;
+
+/// Identifies an entry.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Key {
+    /// See [`Entry::Host`].
+    Host(InstanceId),
+    /// See [`Entry::Interface`].
+    Interface(TaskId),
+    /// The endpoint of a task.
+    Endpoint(TaskId),
+    /// The name of an ECS service.
+    Service(ServiceKey),
+    /// The entry of a row of the generic table.
+    Row(RowKey),
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Host(id) => id.fmt(f),
+            Self::Interface(id) => write!(f, "interface/{id}"),
+            Self::Endpoint(id) => write!(f, "endpoint/{id}"),
+            Self::Service(key) => write!(f, "service/{key}"),
+            Self::Row(key) => f.write_str(&key.id),
+        }
+    }
+}
+
+/// One fact about the network.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Entry {
+    /// An instance and its subnet.
+    Host(NetworkOffer, Ipv4Net),
+    /// The address of a task that is not STOPPED.
+    Interface {
+        /// The task.
+        task: TaskId,
+        /// Its address.
+        address: Ipv4Addr,
+        /// The id of its VPC subnet.
+        subnet: String,
+        /// Its enforced security groups.
+        groups: Vec<String>,
+    },
+    /// A member of a service.
+    Endpoint(Endpoint),
+    /// The DNS name of a service.
+    Name(Name),
+    /// A private DNS namespace. Unknown names in it are not forwarded.
+    Zone(String),
+    /// A rule of a security group.
+    Rule(Rule),
+    /// The newest round of `quorate network check`.
+    CheckRound(u64),
+}
+
+/// The DNS name of a service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Name {
+    /// As in [`Registration`](super::Registration).
+    pub service: String,
+    /// In lower case, without the final dot.
+    pub name: String,
+    /// The TTL of its A records, if it has any.
+    pub a_ttl_s: Option<u32>,
+    /// The TTL of its SRV records, if it has any.
+    pub srv_ttl_s: Option<u32>,
+    /// The most records in one response.
+    pub answers_max: u32,
+    /// It is `SERVICE.CLUSTER.internal`. A Cloud Map service of the same name takes precedence.
+    pub is_default: bool,
+}
+
+/// What a security group allows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rule {
+    /// The group's id.
+    pub group: String,
+    /// It is for connections that the group's tasks open.
+    pub is_egress: bool,
+    /// The IP protocol's number; absent for all.
+    pub protocol: Option<u8>,
+    /// The first port, or ICMP's type; absent for all.
+    pub from: Option<u16>,
+    /// The last port, or ICMP's code; absent for all.
+    pub to: Option<u16>,
+    /// Peers by their real address.
+    pub cidr: Option<Ipv4Net>,
+    /// Peers by the id of their security group or VPC subnet.
+    pub labels: Vec<String>,
+    /// The range covers the whole VPC, which the instances count as part of.
+    pub includes_instances: bool,
+}
+
+/// See the module. A clone is cheap.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct EndpointTable(OrdMap<Key, Arc<Entry>>);
+
+impl EndpointTable {
+    /// The table of a state.
+    #[must_use]
+    pub fn of(state: &State) -> Self {
+        let mut table = Self::default();
+        table.follow(&State::default(), state);
+        table
+    }
+
+    /// Turns the table of `before` into that of `after`.
+    pub fn follow(&mut self, before: &State, after: &State) {
+        for (id, old, new) in changes(&before.instances, &after.instances) {
+            self.set(Key::Host(*id), new.and_then(host));
+            if old.is_some() && old.and_then(host_address) != new.and_then(host_address) {
+                after
+                    .live_tasks_on(id)
+                    .for_each(|task| self.set_task(after, task.id, Some(task)));
+            }
+        }
+        for (id, _, new) in changes(&before.tasks, &after.tasks) {
+            self.set_task(after, *id, new);
+        }
+        for (key, _, new) in changes(&before.services, &after.services) {
+            self.set(Key::Service(key.clone()), new.and_then(default_name));
+        }
+        let mut are_subnets_changed = false;
+        for (key, old, new) in changes(&before.table.rows, &after.table.rows) {
+            are_subnets_changed |= key.kind == rows::SUBNET && old.is_some() != new.is_some();
+            self.set(
+                Key::Row(key.clone()),
+                new.and_then(|row| of_row(after, row)),
+            );
+        }
+        if are_subnets_changed {
+            for row in after.table.resources(rows::RULE, "") {
+                self.set(Key::Row(row.key.clone()), of_row(after, row));
+            }
+        }
+    }
+
+    /// The entries that are new or different in this table, and as `None` those that only `older` has.
+    pub fn changes_since<'a>(
+        &'a self,
+        older: &'a Self,
+    ) -> impl Iterator<Item = (&'a Key, Option<&'a Entry>)> {
+        changes(&older.0, &self.0).map(|(key, _, new)| (key, new))
+    }
+
+    fn set_task(&mut self, state: &State, id: TaskId, task: Option<&Task>) {
+        self.set(Key::Interface(id), task.and_then(interface));
+        let endpoint = task
+            .filter(|task| task.service.is_some())
+            .and_then(|task| Endpoint::of_task(state, task));
+        self.set(Key::Endpoint(id), endpoint.map(Entry::Endpoint));
+    }
+
+    /// An entry that is written again would no longer be shared with older tables.
+    fn set(&mut self, key: Key, entry: Option<Entry>) {
+        if self.0.get(&key).map(Arc::as_ref) != entry.as_ref() {
+            match entry {
+                Some(entry) => self.0.insert(key, Arc::new(entry)),
+                None => self.0.remove(&key),
+            };
+        }
+    }
+}
+
+/// Each key whose value differs, with the old and the new value.
+fn changes<'a, K: Ord, V: Eq>(
+    old: &'a OrdMap<K, Arc<V>>,
+    new: &'a OrdMap<K, Arc<V>>,
+) -> impl Iterator<Item = (&'a K, Option<&'a V>, Option<&'a V>)> {
+    old.diff(new).map(|item| match item {
+        DiffItem::Add(key, new) => (key, None, Some(&**new)),
+        DiffItem::Update { old, new } => (new.0, Some(&**old.1), Some(&**new.1)),
+        DiffItem::Remove(key, old) => (key, Some(&**old), None),
+    })
+}
+
+fn host(instance: &Instance) -> Option<Entry> {
+    instance
+        .network
+        .as_ref()
+        .map(|network| Entry::Host(network.offer, network.subnet))
+}
+
+fn interface(task: &Task) -> Option<Entry> {
+    let network = task.network.as_ref().filter(|_| task.holds_resources())?;
+    Some(Entry::Interface {
+        task: task.id,
+        address: network.address?,
+        subnet: network.subnet.clone(),
+        groups: network.groups.clone(),
+    })
+}
+
+fn default_name(service: &Service) -> Option<Entry> {
+    let key = &service.key;
+    (service.status != ServiceStatus::Inactive).then(|| {
+        Entry::Name(Name {
+            service: key.to_string(),
+            name: format!("{}.{}.internal", key.name, key.cluster).to_lowercase(),
+            a_ttl_s: Some(DEFAULT_TTL_S),
+            srv_ttl_s: Some(DEFAULT_TTL_S),
+            answers_max: DEFAULT_ANSWERS,
+            is_default: true,
+        })
+    })
+}
+
+fn of_row(state: &State, row: &Row) -> Option<Entry> {
+    match row.key.kind.as_str() {
+        rows::RULE => rule(state, &rows::parse(row)?).map(Entry::Rule),
+        rows::INSTANCE => Endpoint::of_row(row).map(Entry::Endpoint),
+        rows::SERVICE => cloud_map_name(state, &rows::parse(row)?).map(Entry::Name),
+        rows::NAMESPACE => zone(&rows::parse(row)?).map(Entry::Zone),
+        rows::CHECK => Some(Entry::CheckRound(
+            rows::parse::<Value>(row)?["round"].as_u64()?,
+        )),
+        _ => None,
+    }
+}
+
+fn zone(namespace: &Value) -> Option<String> {
+    namespace["Name"]
+        .as_str()
+        .filter(|_| namespace["Type"] == "DNS_PRIVATE")
+        .map(str::to_lowercase)
+}
+
+fn cloud_map_name(state: &State, service: &Value) -> Option<Name> {
+    let zone = zone(&rows::get(
+        state,
+        rows::NAMESPACE,
+        service["NamespaceId"].as_str()?,
+    )?)?;
+    let records = service["DnsConfig"]["DnsRecords"].as_array()?;
+    let ttl = |kind: &str| {
+        records.iter().find(|record| record["Type"] == kind)?["TTL"]
+            .as_u64()?
+            .try_into()
+            .ok()
+    };
+    Some(Name {
+        service: service["Id"].as_str()?.to_owned(),
+        name: format!("{}.{zone}", service["Name"].as_str()?.to_lowercase()),
+        a_ttl_s: ttl("A"),
+        srv_ttl_s: ttl("SRV"),
+        answers_max: if service["DnsConfig"]["RoutingPolicy"] == "WEIGHTED" {
+            1
+        } else {
+            MULTIVALUE_ANSWERS
+        },
+        is_default: false,
+    })
+}
+
+/// `None` for an IPv6 rule, because tasks have no IPv6 address.
+fn rule(state: &State, stored: &Value) -> Option<Rule> {
+    let number = |member: &str| stored[member].as_u64()?.try_into().ok();
+    let mut rule = Rule {
+        group: stored["GroupId"].as_str()?.to_owned(),
+        is_egress: stored["IsEgress"].as_bool()?,
+        protocol: match stored["IpProtocol"].as_str()? {
+            "-1" => None,
+            "icmp" => Some(1),
+            "tcp" => Some(6),
+            "udp" => Some(17),
+            "icmpv6" => return None,
+            other => Some(other.parse().ok()?),
+        },
+        from: number("FromPort"),
+        to: number("ToPort"),
+        cidr: None,
+        labels: Vec::new(),
+        includes_instances: false,
+    };
+    if let Some(peer) = stored["ReferencedGroupInfo"]["GroupId"].as_str() {
+        rule.labels.push(peer.to_owned());
+        return Some(rule);
+    }
+    let cidr: Ipv4Net = stored["CidrIpv4"].as_str()?.parse().ok()?;
+    rule.cidr = Some(cidr);
+    // 0.0.0.0/0 matches every real address already.
+    if cidr.prefix_len() > 0 {
+        let vpc = rows::vpc_of_group(state, &rule.group)?;
+        rule.includes_instances =
+            cidr.contains(&rows::get::<rows::Vpc>(state, rows::VPC, &vpc)?.cidr_block);
+        let subnets = rows::in_vpc::<rows::Subnet>(state, &vpc, rows::SUBNET).into_iter();
+        rule.labels.extend(
+            subnets
+                .filter(|(_, subnet)| cidr.contains(&subnet.cidr_block))
+                .map(|(id, _)| id),
+        );
+    }
+    Some(rule)
+}

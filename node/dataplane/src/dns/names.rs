@@ -1,0 +1,106 @@
+//! The endpoint table, indexed by DNS name. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use quorate_proto::agent::Name;
+use quorate_proto::agent::table_entry::Value;
+
+use crate::table::Change;
+
+/// The names of services, and their healthy members.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Names {
+    /// By name, then whether it is a default name, then service.
+    names: BTreeMap<(String, bool, String), Name>,
+    /// By service, then the member's label, then the key of its entry.
+    members: BTreeMap<(String, String, String), Member>,
+    zones: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Member {
+    /// Its own name is this and the name of its service.
+    pub(super) label: String,
+    pub(super) address: Ipv4Addr,
+    pub(super) port: Option<u16>,
+    pub(super) named_ports: BTreeMap<String, u32>,
+}
+
+impl Names {
+    /// Follows the table.
+    pub fn apply(&mut self, changes: &[Change]) {
+        for Change { key, old, .. } in changes {
+            match old {
+                Some(Value::Name(name)) => drop(self.names.remove(&name_key(name))),
+                Some(Value::Zone(zone)) => drop(self.zones.remove(zone)),
+                Some(Value::Endpoint(endpoint)) => {
+                    for one in &endpoint.services {
+                        self.members.remove(&(
+                            one.service.clone(),
+                            endpoint.id.to_lowercase(),
+                            key.clone(),
+                        ));
+                    }
+                }
+                _ => {}
+            }
+        }
+        for Change { key, new, .. } in changes {
+            match new {
+                Some(Value::Name(name)) => drop(self.names.insert(name_key(name), name.clone())),
+                Some(Value::Zone(zone)) => drop(self.zones.insert(zone.clone())),
+                Some(Value::Endpoint(endpoint)) if endpoint.is_healthy => {
+                    for one in &endpoint.services {
+                        let member = Member {
+                            label: endpoint.id.to_lowercase(),
+                            address: endpoint.address.into(),
+                            port: one.port.try_into().ok().filter(|port| *port > 0),
+                            named_ports: endpoint.named_ports.clone(),
+                        };
+                        self.members.insert(
+                            (one.service.clone(), member.label.clone(), key.clone()),
+                            member,
+                        );
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Every member that DNS would answer with: its service, id and address.
+    pub fn healthy(&self) -> impl Iterator<Item = (&str, &str, Ipv4Addr)> {
+        self.members
+            .iter()
+            .map(|((service, id, _), member)| (service.as_str(), id.as_str(), member.address))
+    }
+
+    /// The services with this name, Cloud Map's first.
+    pub(super) fn services<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Name> {
+        let from = self.names.range((name.to_owned(), false, String::new())..);
+        from.map(|(_, one)| one)
+            .take_while(move |one| one.name == name)
+    }
+
+    /// A service's members in the order of their labels, from `label` on.
+    pub(super) fn members<'a>(
+        &'a self,
+        service: &'a Name,
+        label: &str,
+    ) -> impl Iterator<Item = &'a Member> + use<'a> {
+        let from = self
+            .members
+            .range((service.service.clone(), label.to_owned(), String::new())..);
+        from.take_while(|((of, ..), _)| *of == service.service)
+            .map(|(_, member)| member)
+    }
+
+    pub(super) fn is_zone(&self, name: &str) -> bool {
+        self.zones.contains(name)
+    }
+}
+
+fn name_key(name: &Name) -> (String, bool, String) {
+    (name.name.clone(), name.is_default, name.service.clone())
+}

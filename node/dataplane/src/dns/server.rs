@@ -1,0 +1,194 @@
+//! The UDP and TCP listeners. They serve only this instance's tasks and containers.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr, SocketAddrV4};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ipnet::Ipv4Net;
+use parking_lot::RwLock;
+use socket2::{Domain, Socket, Type};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::forward::{self, DATAGRAM_BYTES, read_message, write_message};
+use super::names::Names;
+use super::respond::{Decision, Transport, decide};
+use crate::table::{Change, Table};
+
+/// Queries that wait for the machine's resolver. Beyond that they fail at once, and the cluster's own names are still answered.
+const FORWARDS_MAX: usize = 512;
+const CONNECTIONS_MAX: usize = 128;
+/// A connection is closed if a query takes longer to arrive and be answered.
+const EXCHANGE_LIMIT: Duration = Duration::from_secs(10);
+const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+const UPSTREAM_PORT: u16 = 53;
+
+#[derive(Default)]
+pub(crate) struct Server(RwLock<View>);
+
+#[derive(Default)]
+struct View {
+    names: Names,
+    /// The instance's subnet and Docker's bridge.
+    clients: Vec<Ipv4Net>,
+    resolv_conf: String,
+}
+
+/// The running listeners.
+pub(crate) struct Serving {
+    listeners: JoinSet<()>,
+    stop: watch::Sender<()>,
+}
+
+impl Serving {
+    /// Takes no more queries, and answers those in progress.
+    pub(crate) async fn drain(self) {
+        self.stop.send_replace(());
+        let _ = timeout(EXCHANGE_LIMIT, self.listeners.join_all()).await;
+    }
+}
+
+impl Server {
+    pub(crate) fn update(&self, changes: &[Change], table: &Table) {
+        let mut view = self.0.write();
+        view.names.apply(changes);
+        let bridge = table.local().and_then(|local| local.bridge?.net());
+        view.clients = table
+            .own()
+            .map(|own| own.subnet)
+            .into_iter()
+            .chain(bridge)
+            .collect();
+        view.resolv_conf = table
+            .local()
+            .map(|local| local.resolv_conf.clone())
+            .unwrap_or_default();
+    }
+
+    pub(crate) fn listen(self: &Arc<Self>, address: SocketAddrV4) -> io::Result<Serving> {
+        let bind = |kind| {
+            let socket = Socket::new(Domain::IPV4, kind, None)?;
+            socket.set_reuse_port(true)?;
+            socket.set_nonblocking(true)?;
+            socket.bind(&address.into()).map(|()| socket)
+        };
+        let (udp, tcp) = (
+            UdpSocket::from_std(bind(Type::DGRAM)?.into())?,
+            bind(Type::STREAM)?,
+        );
+        tcp.listen(CONNECTIONS_MAX as i32)?;
+        let (mut listeners, (stop, stopped)) = (JoinSet::new(), watch::channel(()));
+        listeners.spawn(Arc::clone(self).serve_udp(Arc::new(udp), stopped.clone()));
+        listeners.spawn(Arc::clone(self).serve_tcp(TcpListener::from_std(tcp.into())?, stopped));
+        Ok(Serving { listeners, stop })
+    }
+
+    fn is_client(&self, peer: SocketAddr) -> bool {
+        matches!(peer.ip(), IpAddr::V4(address) if self.0.read().clients.iter().any(|net| net.contains(&address)))
+    }
+
+    fn decide(&self, query: &[u8], transport: Transport) -> Decision {
+        decide(&self.0.read().names, query, transport)
+    }
+
+    /// The file is read each time, so a change to it holds at once. An entry for this server itself would loop.
+    async fn forward(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+        let (path, own) = {
+            let view = self.0.read();
+            (
+                view.resolv_conf.clone(),
+                view.clients
+                    .first()
+                    .map(|subnet| IpAddr::V4(crate::table::gateway(*subnet))),
+            )
+        };
+        let servers = forward::name_servers(&std::fs::read_to_string(path).unwrap_or_default());
+        let servers = servers
+            .into_iter()
+            .filter(|server| Some(*server) != own)
+            .map(|server| SocketAddr::new(server, UPSTREAM_PORT));
+        forward::forward(servers, query, transport).await
+    }
+
+    async fn serve_udp(self: Arc<Self>, socket: Arc<UdpSocket>, mut stop: watch::Receiver<()>) {
+        let (mut forwards, mut buffer) = (JoinSet::new(), vec![0; DATAGRAM_BYTES]);
+        let mut is_stopping = false;
+        // The socket gets its share of queries as long as it is open, and it is open as long as a forward needs it.
+        while !(is_stopping && forwards.is_empty()) {
+            let (length, peer) = tokio::select! {
+                biased;
+                Some(_) = forwards.join_next() => continue,
+                Ok(received) = socket.recv_from(&mut buffer) => received,
+                _ = stop.changed(), if !is_stopping => {
+                    is_stopping = true;
+                    continue;
+                }
+            };
+            if !self.is_client(peer) {
+                continue;
+            }
+            match self.decide(&buffer[..length], Transport::Udp) {
+                Decision::Drop => {}
+                Decision::Forward(failure) if forwards.len() < FORWARDS_MAX => {
+                    let (server, socket, query) = (
+                        Arc::clone(&self),
+                        Arc::clone(&socket),
+                        buffer[..length].to_vec(),
+                    );
+                    forwards.spawn(async move {
+                        socket
+                            .send_to(
+                                &server
+                                    .forward(&query, Transport::Udp)
+                                    .await
+                                    .unwrap_or(failure),
+                                peer,
+                            )
+                            .await
+                    });
+                }
+                Decision::Respond(response) | Decision::Forward(response) => {
+                    drop(socket.send_to(&response, peer).await);
+                }
+            }
+        }
+    }
+
+    async fn serve_tcp(self: Arc<Self>, listener: TcpListener, mut stop: watch::Receiver<()>) {
+        let mut connections = JoinSet::new();
+        loop {
+            tokio::select! {
+                biased;
+                Some(_) = connections.join_next() => {}
+                accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
+                    Ok((stream, peer)) if self.is_client(peer) => drop(connections.spawn(Arc::clone(&self).converse(stream))),
+                    Ok(_) => {}
+                    Err(_) => sleep(ACCEPT_RETRY).await,
+                },
+                _ = stop.changed() => break,
+            }
+        }
+        drop(listener);
+        connections.join_all().await;
+    }
+
+    async fn converse(self: Arc<Self>, mut stream: TcpStream) {
+        while let Ok(Ok(())) = timeout(EXCHANGE_LIMIT, self.exchange(&mut stream)).await {}
+    }
+
+    async fn exchange(&self, stream: &mut TcpStream) -> io::Result<()> {
+        let query = read_message(stream).await?;
+        let response = match self.decide(&query, Transport::Tcp) {
+            Decision::Drop => return Err(io::ErrorKind::InvalidData.into()),
+            Decision::Respond(response) => response,
+            Decision::Forward(failure) => self
+                .forward(&query, Transport::Tcp)
+                .await
+                .unwrap_or(failure),
+        };
+        write_message(stream, &response).await
+    }
+}

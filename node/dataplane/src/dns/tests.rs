@@ -1,0 +1,207 @@
+//! Queries against a table, without sockets.
+#![allow(clippy::unwrap_used)]
+
+use hickory_proto::op::{Message, Query, ResponseCode};
+use hickory_proto::rr::{Name, RecordType};
+use proptest::prelude::*;
+use quorate_proto::agent::table_entry::Value;
+use quorate_proto::agent::{self as wire, TableEntry, TableUpdate};
+
+use super::Names;
+use super::respond::{Decision, Transport, decide};
+use crate::Table;
+
+fn name(service: &str, name: &str, is_default: bool) -> Value {
+    let (a_ttl_s, srv_ttl_s) = (
+        Some(if is_default { 1 } else { 10 }),
+        is_default.then_some(1),
+    );
+    Value::Name(wire::Name {
+        service: service.into(),
+        name: name.into(),
+        a_ttl_s,
+        srv_ttl_s,
+        answers_max: 12,
+        is_default,
+    })
+}
+
+fn endpoint(number: u32, service: &str, is_healthy: bool) -> Value {
+    Value::Endpoint(wire::Endpoint {
+        id: format!("{number:032}"),
+        address: 0x0a00_0000 + number,
+        is_healthy,
+        services: vec![wire::Registration {
+            service: service.into(),
+            port: 80,
+        }],
+        named_ports: [("_admin._tcp".to_owned(), 81)].into(),
+    })
+}
+
+fn replacing(values: impl IntoIterator<Item = Value>) -> TableUpdate {
+    let entries = values
+        .into_iter()
+        .enumerate()
+        .map(|(key, value)| TableEntry {
+            key: key.to_string(),
+            value: Some(value),
+        });
+    TableUpdate {
+        replaces: true,
+        entries: entries.collect(),
+        more: false,
+    }
+}
+
+fn names(values: impl IntoIterator<Item = Value>) -> Names {
+    let mut names = Names::default();
+    names.apply(&Table::default().apply(replacing(values)));
+    names
+}
+
+fn shop() -> Names {
+    names([
+        name("prod/web", "web.prod.internal", true),
+        name("prod/idle", "idle.prod.internal", true),
+        Value::Zone("shop.local".into()),
+        endpoint(1, "prod/web", true),
+        endpoint(2, "prod/web", false),
+    ])
+}
+
+fn packet(name: &str, kind: RecordType) -> Vec<u8> {
+    Message::query()
+        .add_query(Query::query(Name::from_ascii(name).unwrap(), kind))
+        .to_vec()
+        .unwrap()
+}
+
+/// `None` if it is forwarded.
+fn ask(names: &Names, name: &str, kind: RecordType, transport: Transport) -> Option<Message> {
+    match decide(names, &packet(name, kind), transport) {
+        Decision::Respond(bytes) => Some(Message::from_vec(&bytes).unwrap()),
+        Decision::Forward(_) => None,
+        Decision::Drop => panic!("{name} was dropped"),
+    }
+}
+
+fn summary(names: &Names, name: &str, kind: RecordType) -> String {
+    match ask(names, name, kind, Transport::Udp) {
+        None => "forwarded".into(),
+        Some(response) if response.metadata.response_code == ResponseCode::NXDomain => {
+            "NXDOMAIN".into()
+        }
+        Some(response) => response
+            .answers
+            .iter()
+            .map(|one| format!("{} {}", one.ttl, one.data))
+            .collect(),
+    }
+}
+
+#[test]
+fn only_healthy_members_are_answered_and_other_names_are_forwarded() {
+    let member = format!("{:032}.web.prod.internal.", 1);
+    for (name, kind, expected) in [
+        ("WEB.prod.internal.", RecordType::A, "1 10.0.0.1"),
+        ("web.prod.internal.", RecordType::AAAA, ""),
+        (
+            "web.prod.internal.",
+            RecordType::SRV,
+            &format!("1 1 1 80 {member}"),
+        ),
+        (
+            "_admin._tcp.web.prod.internal.",
+            RecordType::SRV,
+            &format!("1 1 1 81 {member}"),
+        ),
+        (
+            "_other._tcp.web.prod.internal.",
+            RecordType::SRV,
+            "NXDOMAIN",
+        ),
+        (&member, RecordType::A, "1 10.0.0.1"),
+        (
+            &format!("{:032}.web.prod.internal.", 2),
+            RecordType::A,
+            "NXDOMAIN",
+        ),
+        ("idle.prod.internal.", RecordType::A, ""),
+        ("shop.local.", RecordType::A, ""),
+        ("none.shop.local.", RecordType::A, "NXDOMAIN"),
+        ("db.prod.internal.", RecordType::A, "forwarded"),
+        (".", RecordType::NS, "forwarded"),
+    ] {
+        assert_eq!(summary(&shop(), name, kind), expected, "{name} {kind}");
+    }
+}
+
+#[test]
+fn cloud_map_takes_precedence_for_the_record_types_that_it_has() {
+    let names = names([
+        name("a/web", "web.a.internal", true),
+        name("srv-1", "web.a.internal", false),
+        endpoint(1, "a/web", true),
+        endpoint(2, "srv-1", true),
+    ]);
+    assert_eq!(
+        summary(&names, "web.a.internal.", RecordType::A),
+        "10 10.0.0.2"
+    );
+    assert!(summary(&names, "web.a.internal.", RecordType::SRV).starts_with("1 1 1 80 "));
+}
+
+#[test]
+fn a_response_that_does_not_fit_a_datagram_is_whole_over_tcp() {
+    let names = names(
+        (1..=40)
+            .map(|number| endpoint(number, "a/web", true))
+            .chain([name("a/web", "web.a.internal", true)]),
+    );
+    let ask = |kind, transport| ask(&names, "web.a.internal.", kind, transport).unwrap();
+    assert_eq!(ask(RecordType::A, Transport::Udp).answers.len(), 12);
+    assert!(ask(RecordType::SRV, Transport::Udp).metadata.truncation);
+    let whole = ask(RecordType::SRV, Transport::Tcp);
+    assert_eq!((whole.answers.len(), whole.additionals.len()), (12, 12));
+}
+
+#[test]
+fn responses_and_cut_queries_are_dropped() {
+    let mut query = packet("web.prod.internal.", RecordType::A);
+    for length in 0..query.len() {
+        assert!(
+            matches!(
+                decide(&shop(), &query[..length], Transport::Udp),
+                Decision::Drop
+            ),
+            "{length}"
+        );
+    }
+    query[2] |= 0x80;
+    assert!(matches!(
+        decide(&shop(), &query, Transport::Udp),
+        Decision::Drop
+    ));
+}
+
+proptest! {
+    #[test]
+    fn a_damaged_query_is_dropped_or_gets_a_valid_response(damage in prop::collection::vec((0..35_usize, any::<u8>()), 1..4)) {
+        let mut query = packet("web.prod.internal.", RecordType::SRV);
+        damage.into_iter().for_each(|(at, byte)| query[at] = byte);
+        if let Decision::Respond(bytes) | Decision::Forward(bytes) = decide(&shop(), &query, Transport::Udp) {
+            prop_assert!(Message::from_vec(&bytes).is_ok() && bytes[..2] == query[..2] && bytes.len() <= 512);
+        }
+    }
+
+    #[test]
+    fn following_changes_gives_the_index_of_the_last_table(tables in prop::collection::vec(prop::collection::vec((0..4_u32, 0..2_u8, any::<bool>()), 0..5), 1..5)) {
+        let values = |table: &[(u32, u8, bool)]| table.iter().map(|(id, service, is_healthy)| endpoint(*id, &service.to_string(), *is_healthy)).collect::<Vec<_>>();
+        let (mut table, mut followed) = (Table::default(), Names::default());
+        for next in &tables {
+            followed.apply(&table.apply(replacing(values(next))));
+            prop_assert_eq!(&followed, &names(values(next)));
+        }
+    }
+}

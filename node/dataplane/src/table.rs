@@ -1,0 +1,129 @@
+//! An instance's copy of the endpoint table.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+use quorate_proto::agent::table_entry::Value;
+use quorate_proto::agent::{Local, TableEntry, TableUpdate};
+
+/// The key of the entry that the agent adds about its own machine.
+pub const LOCAL_KEY: &str = "local";
+
+/// The entries by key.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Table(BTreeMap<String, Value>);
+
+/// An entry that was added, replaced or removed.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Change {
+    /// Its key.
+    pub key: String,
+    /// What it was.
+    pub old: Option<Value>,
+    /// What it is.
+    pub new: Option<Value>,
+}
+
+/// This instance's place in the task network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OwnNetwork {
+    /// Its address on the machines' network.
+    pub host: Ipv4Addr,
+    /// Its subnet.
+    pub subnet: Ipv4Net,
+    /// The range of all subnets.
+    pub range: Ipv4Net,
+    /// The UDP port of vxlan.
+    pub vxlan_port: u16,
+}
+
+/// The address of the instance that has this subnet.
+#[must_use]
+pub fn gateway(subnet: Ipv4Net) -> Ipv4Addr {
+    Ipv4Addr::from_bits(subnet.network().to_bits().saturating_add(1))
+}
+
+impl Table {
+    /// Applies a whole update, and returns what it changed.
+    pub fn apply(&mut self, update: TableUpdate) -> Vec<Change> {
+        let mut entries: BTreeMap<String, Option<Value>> = update
+            .entries
+            .into_iter()
+            .map(|entry| (entry.key, entry.value))
+            .collect();
+        if update.replaces {
+            let gone: BTreeSet<&String> = self
+                .0
+                .keys()
+                .filter(|key| !entries.contains_key(*key))
+                .collect();
+            entries.extend(gone.into_iter().map(|key| (key.clone(), None)));
+        }
+        let changes = entries.into_iter().filter_map(|(key, new)| {
+            let old = match new.clone() {
+                Some(value) => self.0.insert(key.clone(), value),
+                None => self.0.remove(&key),
+            };
+            (old != new).then_some(Change { key, old, new })
+        });
+        changes.collect()
+    }
+
+    /// Applies several updates, and returns their net effect.
+    pub fn apply_all(&mut self, updates: impl IntoIterator<Item = TableUpdate>) -> Vec<Change> {
+        let mut all: BTreeMap<String, Change> = BTreeMap::new();
+        for change in updates.into_iter().flat_map(|update| self.apply(update)) {
+            match all.get_mut(&change.key) {
+                Some(first) => first.new = change.new,
+                None => drop(all.insert(change.key.clone(), change)),
+            }
+        }
+        all.into_values()
+            .filter(|change| change.old != change.new)
+            .collect()
+    }
+
+    /// The update that makes any table equal to this one.
+    #[must_use]
+    pub fn snapshot(&self) -> TableUpdate {
+        let entries = self.0.iter().map(|(key, value)| TableEntry {
+            key: key.clone(),
+            value: Some(value.clone()),
+        });
+        TableUpdate {
+            replaces: true,
+            entries: entries.collect(),
+            more: false,
+        }
+    }
+
+    /// The changes that lead from an empty table to this one.
+    #[must_use]
+    pub fn as_changes(&self) -> Vec<Change> {
+        Self::default().apply(self.snapshot())
+    }
+
+    /// What the agent said of its machine.
+    #[must_use]
+    pub fn local(&self) -> Option<&Local> {
+        match self.0.get(LOCAL_KEY)? {
+            Value::Local(local) => Some(local),
+            _ => None,
+        }
+    }
+
+    /// `None` until the instance has a subnet.
+    #[must_use]
+    pub fn own(&self) -> Option<OwnNetwork> {
+        let Value::Host(host) = self.0.get(&self.local()?.instance_id)? else {
+            return None;
+        };
+        Some(OwnNetwork {
+            host: host.address.into(),
+            subnet: host.subnet?.net()?,
+            range: host.range?.net()?,
+            vxlan_port: host.vxlan_port.try_into().ok()?,
+        })
+    }
+}

@@ -1,0 +1,179 @@
+//! Keeps this node's endpoint table current, and sends each agent on the task network what changed in it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use prost::Message as _;
+use quorate_core::State;
+use quorate_core::network::{Endpoint, EndpointTable, Entry, Key};
+use quorate_proto::agent as wire;
+use quorate_proto::agent::table_entry::Value;
+use quorate_raft::Consensus;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::assignment::PIECE_BYTES;
+
+/// The least time between two updates, so that a burst of entries wakes each agent once.
+const BATCH: Duration = Duration::from_millis(20);
+
+/// The table that all sessions of a node share.
+#[derive(Default)]
+pub(super) struct Feed {
+    /// The state that `table` is of.
+    followed: Mutex<Arc<State>>,
+    table: watch::Sender<EndpointTable>,
+}
+
+impl Feed {
+    /// Follows the state while any agent is subscribed.
+    pub(super) async fn run(&self, consensus: &Consensus) {
+        let mut applied = consensus.applied();
+        while applied.changed().await.is_ok() {
+            self.refresh(consensus);
+            sleep(BATCH).await;
+        }
+    }
+
+    /// Its first update is at least as new as this node's state is now.
+    pub(super) fn subscribe(&self, consensus: &Consensus) -> Subscription {
+        let mut table = self.table.subscribe();
+        self.refresh(consensus);
+        table.mark_changed();
+        Subscription { table, sent: None }
+    }
+
+    fn refresh(&self, consensus: &Consensus) {
+        let mut followed = self.followed.lock();
+        if self.table.receiver_count() == 0 {
+            if followed.applied_index() > 0 {
+                *followed = Arc::default();
+                self.table.send_replace(EndpointTable::default());
+            }
+            return;
+        }
+        let (state, before) = (consensus.state(), self.table.borrow().clone());
+        let mut table = before.clone();
+        table.follow(&followed, &state);
+        *followed = state;
+        if table.changes_since(&before).next().is_some() {
+            self.table.send_replace(table);
+        }
+    }
+}
+
+/// One agent's position in the feed.
+pub(super) struct Subscription {
+    table: watch::Receiver<EndpointTable>,
+    sent: Option<EndpointTable>,
+}
+
+impl Subscription {
+    /// Waits for a change, and returns the messages that carry it. Dropping the future loses nothing.
+    pub(super) async fn next(&mut self) -> Vec<wire::TableUpdate> {
+        self.table
+            .changed()
+            .await
+            .expect("the dispatcher outlives its sessions");
+        let table = self.table.borrow_and_update().clone();
+        let messages = updates(self.sent.as_ref(), &table);
+        self.sent = Some(table);
+        messages
+    }
+}
+
+/// The messages that turn an agent's copy of `sent` into `table`. Without `sent` they replace whatever the agent has.
+#[must_use]
+pub fn updates(sent: Option<&EndpointTable>, table: &EndpointTable) -> Vec<wire::TableUpdate> {
+    let (empty, mut full) = (EndpointTable::default(), Vec::new());
+    let mut last = wire::TableUpdate {
+        replaces: sent.is_none(),
+        ..wire::TableUpdate::default()
+    };
+    let mut bytes = 0;
+    for entry in table.changes_since(sent.unwrap_or(&empty)).map(encode) {
+        if bytes > PIECE_BYTES {
+            full.push(wire::TableUpdate {
+                more: true,
+                ..std::mem::take(&mut last)
+            });
+            bytes = 0;
+        }
+        bytes += entry.encoded_len();
+        last.entries.push(entry);
+    }
+    full.push(last);
+    full
+}
+
+fn encode((key, entry): (&Key, Option<&Entry>)) -> wire::TableEntry {
+    let value = entry.cloned().map(|entry| match entry {
+        Entry::Host(offer, subnet) => Value::Host(wire::Host {
+            address: offer.host.into(),
+            subnet: Some(subnet.into()),
+            range: Some(offer.settings.range.into()),
+            vxlan_port: offer.settings.vxlan_port.into(),
+        }),
+        Entry::Interface {
+            task,
+            address,
+            subnet,
+            groups,
+        } => Value::Interface(wire::Interface {
+            task_id: task.to_string(),
+            address: address.into(),
+            subnet_id: subnet,
+            groups,
+        }),
+        Entry::Endpoint(one) => Value::Endpoint(endpoint(one)),
+        Entry::Name(name) => Value::Name(wire::Name {
+            service: name.service,
+            name: name.name,
+            a_ttl_s: name.a_ttl_s,
+            srv_ttl_s: name.srv_ttl_s,
+            answers_max: name.answers_max,
+            is_default: name.is_default,
+        }),
+        Entry::Zone(name) => Value::Zone(name),
+        Entry::Rule(rule) => Value::Rule(wire::Rule {
+            group: rule.group,
+            is_egress: rule.is_egress,
+            protocol: rule.protocol.map(u32::from),
+            from: rule.from.map(u32::from),
+            to: rule.to.map(u32::from),
+            cidr: rule.cidr.map(Into::into),
+            labels: rule.labels,
+            includes_instances: rule.includes_instances,
+        }),
+        Entry::CheckRound(round) => Value::CheckRound(round),
+    });
+    wire::TableEntry {
+        key: key.to_string(),
+        value,
+    }
+}
+
+fn endpoint(endpoint: Endpoint) -> wire::Endpoint {
+    let named = endpoint.ports.iter().filter_map(|one| {
+        Some((
+            format!(
+                "_{}._{}",
+                one.name.as_ref()?.to_lowercase(),
+                one.protocol.as_str()
+            ),
+            one.port.into(),
+        ))
+    });
+    let services = endpoint.services.into_iter().map(|one| wire::Registration {
+        service: one.service,
+        port: one.port.unwrap_or(0).into(),
+    });
+    wire::Endpoint {
+        id: endpoint.id,
+        address: endpoint.address.into(),
+        is_healthy: endpoint.is_healthy,
+        services: services.collect(),
+        named_ports: named.collect(),
+    }
+}

@@ -1,0 +1,179 @@
+//! The network while nodes and agents are away, after damage, and on a broken path.
+
+use quorate_tests::harness::quorate_binary;
+use quorate_tests::hosts::address;
+use quorate_tests::tools::Operator;
+
+use super::*;
+
+const AGENTS: [&str; 3] = ["a1", "a2", "a3"];
+/// Everything that the task network may add to a machine, without what changes by itself.
+const LISTING: &str = "ip -brief link | cut -d' ' -f1; ip -4 route | sed 's/ *linkdown//'; iptables -S; nft -s list ruleset | sed -n '/^table ip quorate/,/^}/p'";
+/// Resolves and fetches again and again, and writes a line for each outcome.
+const TRAFFIC: &str = "(while :; do timeout 10 wget -qO- http://db.shop.local:8080/ || echo failed; sleep 0.1; done >/tmp/outcomes 2>&1 &)";
+
+async fn until_more_traffic(Shop { hosts, app, .. }: &Shop) {
+    let count = || {
+        let outcomes = hosts.exec(app, "cat /tmp/outcomes").unwrap_or_default();
+        assert!(outcomes.lines().all(|line| line == "hello"), "{outcomes}");
+        outcomes.lines().count()
+    };
+    let before = count();
+    eventually("traffic goes on", TASK_LIMIT, || async {
+        (count() > before + 15).then_some(())
+    })
+    .await;
+}
+
+fn dataplane(hosts: &Hosts, agent: &str) -> String {
+    hosts
+        .on(
+            agent,
+            &format!(
+                "pgrep -n -f 'dataplan[e] {}/{agent}/'",
+                hosts.cluster.directory().display()
+            ),
+        )
+        .unwrap_or_default()
+}
+
+#[tokio::test]
+async fn slow_traffic_goes_on_without_nodes_and_agents_and_nothing_is_left_over() {
+    let hosts = Hosts::start(|options| options.nodes = 3).await;
+    assert_eq!(Operator::of(&hosts.cluster).run(&["network", "check"]).0, 0);
+    let listings = |hosts: &Hosts| AGENTS.map(|agent| hosts.on(agent, LISTING).unwrap());
+    let before = listings(&hosts);
+    let mut shop = Shop::open(hosts).await;
+    shop.hosts.exec(&shop.app, TRAFFIC).unwrap();
+    for member in ["n1", "n2", "n3", "a1", "a2"] {
+        shop.hosts.cluster.kill(member).unwrap();
+    }
+    until_more_traffic(&shop).await;
+    assert!(!reaches(&shop.hosts, &shop.other, address(&shop.db)));
+
+    // a2 comes back as another binary, whose data plane takes over.
+    let (upgraded, old) = (
+        shop.hosts.cluster.directory().join("quorate"),
+        dataplane(&shop.hosts, "a2"),
+    );
+    std::fs::copy(quorate_binary(), &upgraded).unwrap();
+    shop.hosts.cluster.install("a2", &upgraded).unwrap();
+    for agent in ["a1", "a2"] {
+        shop.hosts.cluster.start(agent).unwrap();
+    }
+    eventually("the old data plane ends", TASK_LIMIT, || async {
+        shop.hosts
+            .on("a2", &format!("grep -q dataplane /proc/{old}/cmdline"))
+            .is_none()
+            .then_some(())
+    })
+    .await;
+    until_more_traffic(&shop).await;
+    repairs_without_a_node(&shop).await;
+
+    let Shop { mut hosts, .. } = shop;
+    for node in ["n1", "n2", "n3"] {
+        hosts.cluster.start(node).unwrap();
+    }
+    hosts.cluster.serve().await;
+    let ecs = hosts.ecs();
+    ecs.call("DeleteService", json!({"service": "db", "force": true}))
+        .await;
+    ecs.stop(&ecs.task_arns().await).await;
+    eventually(
+        "the machines are as before the tasks",
+        TASK_LIMIT,
+        || async { (listings(&hosts) == before).then_some(()) },
+    )
+    .await;
+    hosts
+        .cluster
+        .reconfigure("a1", |arguments, _| {
+            arguments.push("--task-network=off".to_owned());
+        })
+        .unwrap();
+    hosts.cluster.restart("a1").unwrap();
+    let is_clean = || {
+        hosts
+            .on(
+                "a1",
+                &format!("({LISTING}) | grep -e quorate -e qtask -e 10.216"),
+            )
+            .is_none()
+            && dataplane(&hosts, "a1").is_empty()
+    };
+    eventually("a1 has nothing of the network", TASK_LIMIT, || async {
+        is_clean().then_some(())
+    })
+    .await;
+}
+
+async fn repairs_without_a_node(
+    Shop {
+        hosts,
+        db,
+        app,
+        other,
+    }: &Shop,
+) {
+    let unused = address(db)
+        .parse::<std::net::Ipv4Addr>()
+        .expect("an address")
+        .to_bits()
+        + 100;
+    let damage = "ip link del quorate0; iptables -F DOCKER-USER; ip link del $(ip -brief link | grep -o 'qtask[0-9a-f]*')";
+    hosts.on("a1", &format!("{damage}; nft delete $(nft list tables | grep quorate); ip link add qtask{unused:08x} type veth peer name leftover")).unwrap();
+    hosts
+        .on(
+            "a2",
+            &format!(
+                "kill -9 {}; ip route flush proto 81",
+                dataplane(hosts, "a2")
+            ),
+        )
+        .unwrap();
+    until_reached(hosts, app, "db.shop.local").await;
+    assert!(!reaches(hosts, other, address(db)));
+    assert_eq!(hosts.on("a1", "ip link show leftover"), None);
+}
+
+#[tokio::test]
+async fn slow_the_check_finds_a_blocked_port_a_small_mtu_and_an_overlapping_range() {
+    let mut hosts = Hosts::start(|_| {}).await;
+    let operator = Operator::of(&hosts.cluster);
+    let check = |expected: &str| {
+        let (code, printed, _) = operator.run(&["network", "check"]);
+        assert!(
+            printed.contains(expected) && (code == 0) == (expected == "No problems"),
+            "{code}: {printed}"
+        );
+    };
+    check("No problems");
+    hosts
+        .on("a2", "iptables -I INPUT -p udp --dport 6573 -j DROP")
+        .unwrap();
+    check("allow UDP port 6573");
+    hosts
+        .on("a2", "iptables -F INPUT; ip link set eth0 mtu 1400")
+        .unwrap();
+    check("packets of 1450 bytes do not reach");
+    hosts
+        .on(
+            "a2",
+            "ip link set eth0 mtu 1500; ip route add 10.217.0.0/16 dev eth0",
+        )
+        .unwrap();
+    check("10.216.0.0/14 overlaps 10.217.0.0/16");
+    hosts.cluster.restart("a2").unwrap();
+    assert_eq!(
+        hosts.cluster.exit_code("a2").unwrap(),
+        Some(1),
+        "the network is required"
+    );
+    assert!(
+        hosts
+            .cluster
+            .log_tail("a2")
+            .contains("overlaps 10.217.0.0/16")
+    );
+}
