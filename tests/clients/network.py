@@ -2,6 +2,7 @@
 
 import json
 import sys
+import time
 
 import boto3
 
@@ -22,7 +23,8 @@ def create():
 
 
 def call(service, operation, parameters):
-    return getattr(boto3.client(service), operation)(**json.loads(parameters))
+    method = getattr(boto3.client(service), operation)
+    return {"SentAt": time.time(), **method(**json.loads(parameters))}
 
 
 print(json.dumps(create() if sys.argv[1] == "create" else call(*sys.argv[1:]), default=str))

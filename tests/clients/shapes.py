@@ -22,7 +22,8 @@ FRONT_DOORS = {
     "UnsupportedFeatureException",
 }
 # What no enumeration of AWS has a word for: the type of a machine that is not Amazon's, and a setting that Terraform sends.
-BEYOND = {"InstanceType": {"external"}, "SettingName": {"dualStackIPv6"}}
+# EC2 documents `available` for an attached internet gateway, and omits it from the enumeration.
+BEYOND = {"InstanceType": {"external"}, "SettingName": {"dualStackIPv6"}, "AttachmentStatus": {"available"}}
 # The types that a value of JSON may have for a shape. A bool is an int in Python, and is sorted out before.
 SCALARS = {
     "string": str,
@@ -158,4 +159,7 @@ def judge_xml(operation, status, body, service):
     if local(root) != f"{operation}Response" or len(results) != 1:
         yield f"{operation}: {local(root)} with {len(results)} results"
         return
-    yield from walk(read(results[0], shape), shape, operation)
+    if shape is not None:
+        yield from walk(read(results[0], shape), shape, operation)
+    elif len(results[0]) > 0:
+        yield f"{operation} has no output"

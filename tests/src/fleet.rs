@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::io;
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -13,10 +14,12 @@ use quorate_agent::runtime::{
     ContainerSpec, Runtime, RuntimeError, Seen, Sighting, StartError, Started, StopSignal, Tag,
 };
 use quorate_agent::{
-    Addresses, AgentError, Clock, Connect, Environment, Host, Identity, IdentityStore, run_in,
+    Addresses, AgentError, Clock, Connect, Environment, Host, Identity, IdentityStore,
+    NetworkMember, run_in,
 };
 use quorate_chaos::cluster::Cluster;
 use quorate_client::Client;
+use quorate_proto::agent::{NetworkOffer, TableUpdate};
 use serde_json::json;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
@@ -29,6 +32,8 @@ use crate::harness::eventually;
 const CPU_UNITS: i64 = 1 << 24;
 const MEMORY_MIB: i64 = 1 << 24;
 
+pub(crate) const ATTRIBUTE: &str = "bench.fleet";
+
 const JOIN_LIMIT: Duration = Duration::from_secs(60);
 
 /// The agents. They end when this is dropped.
@@ -39,6 +44,15 @@ pub(crate) struct Fleet {
 impl Fleet {
     /// Lets so many join, spread over the nodes.
     pub(crate) fn join(cluster: &Cluster, instances: usize) -> Result<Self> {
+        Self::start(cluster, instances, false)
+    }
+
+    /// The same for at most 250 instances that get subnets. Each has the attribute [`ATTRIBUTE`].
+    pub(crate) fn join_task_network(cluster: &Cluster, instances: usize) -> Result<Self> {
+        Self::start(cluster, instances, true)
+    }
+
+    fn start(cluster: &Cluster, instances: usize, has_network: bool) -> Result<Self> {
         let peers: Vec<String> = cluster
             .members()
             .iter()
@@ -48,11 +62,24 @@ impl Fleet {
         let agents = (0..instances).map(|number| {
             let mut nodes = peers.clone();
             nodes.rotate_left(number % peers.len());
+            let (mut host, mut runtime) = (host(number), Table::default());
+            if has_network {
+                host.attributes.extend(
+                    [ATTRIBUTE, "ecs.capability.task-eni"]
+                        .map(|name| (name.to_owned(), String::new())),
+                );
+                runtime.network = Some(Arc::new(Member(Ipv4Addr::new(
+                    203,
+                    0,
+                    113,
+                    number as u8 + 1,
+                ))));
+            }
             let environment = Environment {
                 nodes: Addresses::new(nodes)?,
                 identity: Identity::load(Memory::default())?,
-                host: host(number),
-                runtime: Table::default(),
+                host,
+                runtime,
                 connect: Connect::tcp(),
                 clock: Clock::system(),
                 cleanup_wait: Duration::ZERO,
@@ -141,11 +168,27 @@ impl IdentityStore for Memory {
     }
 }
 
+/// An instance on the task network that installs nothing.
+#[derive(Debug)]
+struct Member(Ipv4Addr);
+
+impl NetworkMember for Member {
+    fn offer(&self) -> NetworkOffer {
+        NetworkOffer {
+            host: self.0.into(),
+            ..NetworkOffer::default()
+        }
+    }
+
+    fn receive(&self, _: TableUpdate) {}
+}
+
 /// Containers, by the runtime's name for them.
 #[derive(Debug, Default)]
 struct Table {
     running: Mutex<BTreeMap<String, Tag>>,
     changed: Mutex<Option<Arc<Notify>>>,
+    network: Option<Arc<Member>>,
 }
 
 impl Runtime for Table {
@@ -197,6 +240,10 @@ impl Runtime for Table {
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         running.remove(runtime_id);
         Ok(())
+    }
+
+    fn network(&self) -> Option<Arc<dyn NetworkMember>> {
+        self.network.clone().map(|member| member as _)
     }
 
     async fn watch(&self, poke: Arc<Notify>) -> Infallible {

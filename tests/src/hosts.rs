@@ -206,6 +206,13 @@ impl Hosts {
             .args(["--host", &host, "exec", &id, "sh", "-c", script])
             .output()
             .expect("docker runs");
+        if !output.status.success() {
+            eprintln!(
+                "{script}: {}{}",
+                String::from_utf8_lossy(&output.stdout),
+                String::from_utf8_lossy(&output.stderr)
+            );
+        }
         output
             .status
             .success()
@@ -245,6 +252,20 @@ impl Hosts {
             .run("sh", &["-c", script])
             .ok()
             .map(|text| text.trim().to_owned())
+    }
+
+    /// The process id of an agent's data plane, or of the newer one while there are two.
+    #[must_use]
+    pub fn dataplane(&self, agent: &str) -> Option<u32> {
+        self.on(
+            agent,
+            &format!(
+                "pgrep -n -f 'dataplan[e] {}/{agent}/'",
+                self.cluster.directory().display()
+            ),
+        )?
+        .parse()
+        .ok()
     }
 
     /// An agent's address on the task network.

@@ -190,14 +190,23 @@ async fn one_call<A: Ask>(
 
 /// CPU time that these processes have used so far.
 pub(super) fn cpu_us(pids: &[u32]) -> f64 {
-    let ticks: u64 = pids.iter().filter_map(|pid| cpu_ticks(*pid)).sum();
+    sum_us(pids, 2)
+}
+
+/// The same, with the children that they have waited for.
+pub(super) fn cpu_with_children_us(pids: &[u32]) -> f64 {
+    sum_us(pids, 4)
+}
+
+fn sum_us(pids: &[u32], count: usize) -> f64 {
+    let ticks: u64 = pids.iter().filter_map(|pid| cpu_ticks(*pid, count)).sum();
     ticks as f64 * 1e6 / rustix::param::clock_ticks_per_second() as f64
 }
 
-fn cpu_ticks(pid: u32) -> Option<u64> {
+fn cpu_ticks(pid: u32, count: usize) -> Option<u64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, fields) = text.rsplit_once(')')?;
-    // User and system time are the 14th and 15th field; the first after the parenthesis is the third.
-    let times = fields.split_ascii_whitespace().skip(11).take(2);
+    // User and system time are the 14th and 15th field, and the children's follow. The first after the parenthesis is the third.
+    let times = fields.split_ascii_whitespace().skip(11).take(count);
     Some(times.filter_map(|ticks| ticks.parse::<u64>().ok()).sum())
 }

@@ -9,6 +9,7 @@ mod disk;
 mod etcd;
 pub mod failover;
 mod load;
+pub mod network;
 mod pairs;
 pub mod policy;
 mod report;

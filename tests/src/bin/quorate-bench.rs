@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
-use quorate_tests::bench::{Options, api, containers, cost, failover, policy, steady};
+use quorate_tests::bench::{Options, api, containers, cost, failover, network, policy, steady};
 use quorate_tests::harness::quorate_binary;
 
 /// As in the product, whose agents run in here: what they and the callers cost is taken from the nodes.
@@ -46,6 +46,8 @@ enum Benchmark {
     Containers(How),
     /// Calls of the API at 16 clients, beside moto's server, and linearizable DescribeTasks beside etcd's reads
     Api(How),
+    /// Throughput beside a plain vxlan link, set-up time, and the time and work that a change takes to reach the machines
+    Network(How),
     /// The time of one decision over 20 policies
     Policy,
 }
@@ -58,7 +60,7 @@ struct How {
     /// Print JSON in place of tables
     #[arg(long)]
     json: bool,
-    /// How many pairs (writes, reads, api), kills of each (failover) or services of each size (containers)
+    /// How many pairs (writes, reads, api, network), kills of each (failover) or services of each size (containers)
     #[arg(long, value_name = "N")]
     rounds: Option<usize>,
     /// What keeps the nodes' logs, sled or segments, if not their default (writes, reads, failover, cost)
@@ -86,7 +88,10 @@ impl How {
 #[tokio::main]
 async fn main() -> ExitCode {
     let outcome = match Arguments::parse().benchmark {
-        Benchmark::Cost { how, .. } | Benchmark::Containers(how) | Benchmark::Api(how)
+        Benchmark::Cost { how, .. }
+        | Benchmark::Containers(how)
+        | Benchmark::Api(how)
+        | Benchmark::Network(how)
             if how.tls =>
         {
             Err(anyhow::anyhow!(
@@ -104,6 +109,7 @@ async fn main() -> ExitCode {
             .await
         }
         Benchmark::Containers(how) => containers::containers(&how.options()).await,
+        Benchmark::Network(how) => network::network(&how.options()),
         Benchmark::Policy => policy::policy(),
         Benchmark::Api(how) => api::api(&how.options()).await,
     };

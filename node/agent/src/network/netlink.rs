@@ -17,7 +17,8 @@ use rtnetlink::packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourState,
 };
 use rtnetlink::packet_route::route::{
-    RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope, RouteType,
+    RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteProtocol, RouteScope,
+    RouteType,
 };
 use rtnetlink::{
     AddressMessageBuilder, Handle, LinkUnspec, LinkVeth, LinkVxlan, RouteMessageBuilder,
@@ -233,9 +234,11 @@ impl Netlink {
             .get(RouteMessageBuilder::<Ipv4Addr>::new().build())
             .execute();
         let all: Vec<RouteMessage> = dump.try_collect().await.map_err(failed("list routes"))?;
-        let main = all
-            .iter()
-            .filter(|one| one.header.table == RouteHeader::RT_TABLE_MAIN);
+        // The kernel also lists what it has cached about single addresses, such as a path's MTU.
+        let main = all.iter().filter(|one| {
+            one.header.table == RouteHeader::RT_TABLE_MAIN
+                && !one.header.flags.contains(RouteFlags::Cloned)
+        });
         Ok(main
             .filter_map(|one| Some((parse_route(one)?, one.header.protocol == PROTOCOL)))
             .collect())

@@ -297,16 +297,14 @@ fn what_is_not_there_or_can_not_work_is_refused_by_name() {
         assert_eq!(kind, Refused::InvalidParameter);
     }
     let balancers = json!({"loadBalancers": [{"targetGroupArn": "x", "containerName": "app", "containerPort": 80}]});
-    for more in [
-        balancers,
-        json!({"serviceRegistries": [{"registryArn": "x"}]}),
-        json!({"platformVersion": "1.3.0"}),
-    ] {
+    for more in [balancers, json!({"platformVersion": "1.3.0"})] {
         let (kind, text) = refused(more);
         assert_eq!(kind, Refused::UnsupportedFeature, "{text}");
     }
     let strategy = json!({"capacityProviderStrategy": [{"capacityProvider": "x"}]});
     assert_eq!(refused(strategy).0, Refused::InvalidParameter);
+    let registries = json!({"serviceRegistries": [{"registryArn": "x"}]});
+    assert_eq!(refused(registries).0, Refused::InvalidParameter);
     let set = json!({"primaryTaskSet": "ecs-svc/7"});
     let (kind, text) = api.refused("UpdateServicePrimaryTaskSet", named(set));
     assert_eq!(kind, Refused::TaskSetNotFound);

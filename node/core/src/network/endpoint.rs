@@ -113,7 +113,7 @@ impl Endpoint {
             Some(address) => (address, container_ports(definition)),
             None => (
                 host_address(state.instance(&task.instance)?)?,
-                host_ports(task),
+                host_ports(task, definition),
             ),
         };
         let own = task.service_key().map(|key| Registration {
@@ -193,15 +193,29 @@ fn container_ports(definition: &TaskDefinition) -> Vec<EndpointPort> {
     all.collect()
 }
 
-fn host_ports(task: &Task) -> Vec<EndpointPort> {
-    let all = task.containers.iter().flat_map(|container| {
-        container.bindings.iter().map(|binding| EndpointPort {
-            container: container.name.clone(),
-            container_port: binding.container_port,
-            port: binding.host.port,
-            protocol: binding.host.protocol,
-            name: binding.name.clone(),
-        })
-    });
-    all.collect()
+/// The names come from the definition, because agents report bindings without them.
+fn host_ports(task: &Task, definition: &TaskDefinition) -> Vec<EndpointPort> {
+    let mut named = container_ports(definition);
+    named.retain(|port| port.name.is_some());
+    let mut ports = Vec::new();
+    for container in &task.containers {
+        for binding in &container.bindings {
+            let mapping = (
+                &container.name,
+                binding.container_port,
+                binding.host.protocol,
+            );
+            let stated = named
+                .iter()
+                .find(|one| (&one.container, one.container_port, one.protocol) == mapping);
+            ports.push(EndpointPort {
+                container: container.name.clone(),
+                container_port: binding.container_port,
+                port: binding.host.port,
+                protocol: binding.host.protocol,
+                name: stated.and_then(|one| one.name.clone()),
+            });
+        }
+    }
+    ports
 }

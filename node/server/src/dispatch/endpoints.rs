@@ -85,7 +85,7 @@ impl Subscription {
 
 /// The messages that turn an agent's copy of `sent` into `table`. Without `sent` they replace whatever the agent has.
 #[must_use]
-pub fn updates(sent: Option<&EndpointTable>, table: &EndpointTable) -> Vec<wire::TableUpdate> {
+fn updates(sent: Option<&EndpointTable>, table: &EndpointTable) -> Vec<wire::TableUpdate> {
     let (empty, mut full) = (EndpointTable::default(), Vec::new());
     let mut last = wire::TableUpdate {
         replaces: sent.is_none(),

@@ -24,7 +24,6 @@ mod words;
 use std::sync::Arc;
 
 use conversation::Conversation;
-pub use endpoints::updates as table_updates;
 use quorate_api::keychain::Keychain;
 use quorate_core::ArnScope;
 use quorate_core::ids::{NodeId, TaskId};

@@ -1,5 +1,7 @@
 //! The network while nodes and agents are away, after damage, and on a broken path.
 
+use std::collections::BTreeSet;
+
 use quorate_tests::harness::quorate_binary;
 use quorate_tests::hosts::address;
 use quorate_tests::tools::Operator;
@@ -11,6 +13,15 @@ const AGENTS: [&str; 3] = ["a1", "a2", "a3"];
 const LISTING: &str = "ip -brief link | cut -d' ' -f1; ip -4 route | sed 's/ *linkdown//'; iptables -S; nft -s list ruleset | sed -n '/^table ip quorate/,/^}/p'";
 /// Resolves and fetches again and again, and writes a line for each outcome.
 const TRAFFIC: &str = "(while :; do timeout 10 wget -qO- http://db.shop.local:8080/ || echo failed; sleep 0.1; done >/tmp/outcomes 2>&1 &)";
+
+fn listings(hosts: &Hosts) -> BTreeSet<String> {
+    let mut lines = BTreeSet::new();
+    for agent in AGENTS {
+        let listing = hosts.on(agent, LISTING).unwrap();
+        lines.extend(listing.lines().map(|line| format!("{agent}: {line}")));
+    }
+    lines
+}
 
 async fn until_more_traffic(Shop { hosts, app, .. }: &Shop) {
     let count = || {
@@ -25,23 +36,10 @@ async fn until_more_traffic(Shop { hosts, app, .. }: &Shop) {
     .await;
 }
 
-fn dataplane(hosts: &Hosts, agent: &str) -> String {
-    hosts
-        .on(
-            agent,
-            &format!(
-                "pgrep -n -f 'dataplan[e] {}/{agent}/'",
-                hosts.cluster.directory().display()
-            ),
-        )
-        .unwrap_or_default()
-}
-
 #[tokio::test]
 async fn slow_traffic_goes_on_without_nodes_and_agents_and_nothing_is_left_over() {
     let hosts = Hosts::start(|options| options.nodes = 3).await;
     assert_eq!(Operator::of(&hosts.cluster).run(&["network", "check"]).0, 0);
-    let listings = |hosts: &Hosts| AGENTS.map(|agent| hosts.on(agent, LISTING).unwrap());
     let before = listings(&hosts);
     let mut shop = Shop::open(hosts).await;
     shop.hosts.exec(&shop.app, TRAFFIC).unwrap();
@@ -54,7 +52,7 @@ async fn slow_traffic_goes_on_without_nodes_and_agents_and_nothing_is_left_over(
     // a2 comes back as another binary, whose data plane takes over.
     let (upgraded, old) = (
         shop.hosts.cluster.directory().join("quorate"),
-        dataplane(&shop.hosts, "a2"),
+        shop.hosts.dataplane("a2").unwrap(),
     );
     std::fs::copy(quorate_binary(), &upgraded).unwrap();
     shop.hosts.cluster.install("a2", &upgraded).unwrap();
@@ -83,7 +81,14 @@ async fn slow_traffic_goes_on_without_nodes_and_agents_and_nothing_is_left_over(
     eventually(
         "the machines are as before the tasks",
         TASK_LIMIT,
-        || async { (listings(&hosts) == before).then_some(()) },
+        || async {
+            let now = listings(&hosts);
+            eprintln!(
+                "differences: {:?}",
+                Vec::from_iter(now.symmetric_difference(&before))
+            );
+            (now == before).then_some(())
+        },
     )
     .await;
     hosts
@@ -100,7 +105,7 @@ async fn slow_traffic_goes_on_without_nodes_and_agents_and_nothing_is_left_over(
                 &format!("({LISTING}) | grep -e quorate -e qtask -e 10.216"),
             )
             .is_none()
-            && dataplane(&hosts, "a1").is_empty()
+            && hosts.dataplane("a1").is_none()
     };
     eventually("a1 has nothing of the network", TASK_LIMIT, || async {
         is_clean().then_some(())
@@ -121,14 +126,14 @@ async fn repairs_without_a_node(
         .expect("an address")
         .to_bits()
         + 100;
-    let damage = "ip link del quorate0; iptables -F DOCKER-USER; ip link del $(ip -brief link | grep -o 'qtask[0-9a-f]*')";
+    let damage = "ip link del quorate0; iptables -F DOCKER-USER; iptables -A DOCKER-USER -j RETURN; ip link del $(ip -brief link | grep -o 'qtask[0-9a-f]*')";
     hosts.on("a1", &format!("{damage}; nft delete $(nft list tables | grep quorate); ip link add qtask{unused:08x} type veth peer name leftover")).unwrap();
     hosts
         .on(
             "a2",
             &format!(
                 "kill -9 {}; ip route flush proto 81",
-                dataplane(hosts, "a2")
+                hosts.dataplane("a2").unwrap()
             ),
         )
         .unwrap();

@@ -1,0 +1,187 @@
+//! `network`: throughput, set-up time and propagation of the task network, on three machines in network namespaces.
+
+mod scale;
+mod timings;
+
+use std::io::Read as _;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, anyhow};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::Options;
+use super::report::median;
+use crate::hosts::{Hosts, SERVER, address};
+
+/// A port that the group `db` opens to the group `app`.
+const IPERF_PORT: &str = "8081";
+
+/// One measurement and its goal.
+#[derive(Debug, Serialize)]
+struct Figure {
+    name: String,
+    value: f64,
+    unit: &'static str,
+    at_least: Option<f64>,
+    at_most: Option<f64>,
+}
+
+impl Figure {
+    fn new(name: impl Into<String>, value: f64, unit: &'static str) -> Self {
+        Self {
+            name: name.into(),
+            value,
+            unit,
+            at_least: None,
+            at_most: None,
+        }
+    }
+
+    fn at_most(self, limit: f64) -> Self {
+        Self {
+            at_most: Some(limit),
+            ..self
+        }
+    }
+
+    fn is_met(&self) -> bool {
+        self.at_least.is_none_or(|limit| self.value >= limit)
+            && self.at_most.is_none_or(|limit| self.value <= limit)
+    }
+
+    fn print(&self) {
+        let goal = self
+            .at_least
+            .map(|limit| format!("at least {limit}"))
+            .or(self.at_most.map(|limit| format!("at most {limit}")));
+        let verdict = if self.is_met() { "met" } else { "MISSED" };
+        let goal = goal
+            .map(|goal| format!("must be {goal}   {verdict}"))
+            .unwrap_or_default();
+        println!(
+            "{:<60}{:>10.2} {:<8}{goal}",
+            self.name, self.value, self.unit
+        );
+    }
+}
+
+/// Returns whether every goal is met.
+///
+/// # Errors
+/// If the machines do not start, or a measurement fails.
+pub fn network(options: &Options) -> Result<bool> {
+    // Only the thread that starts the machines enters their network, so everything runs on that thread.
+    let run = || {
+        tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?
+            .block_on(measure(options))
+    };
+    let figures = std::thread::scope(|scope| scope.spawn(run).join())
+        .map_err(|_| anyhow!("a step failed"))??;
+    if options.json {
+        println!("{}", json!({"benchmark": "network", "figures": figures}));
+    } else {
+        figures.iter().for_each(Figure::print);
+    }
+    Ok(figures.iter().all(Figure::is_met))
+}
+
+async fn measure(options: &Options) -> Result<Vec<Figure>> {
+    let mut hosts = Hosts::start(|cluster| {
+        cluster
+            .node_arguments
+            .push("--task-subnet-prefix=22".to_owned())
+    })
+    .await;
+    hosts.register("own", "awsvpc", SERVER, json!({})).await;
+    let (db, app, other) = tokio::join!(
+        hosts.serve("db", hosts.launch("own", "a1", Some("db"))),
+        hosts.serve("app", hosts.launch("own", "a2", Some("app"))),
+        hosts.serve("other", hosts.launch("own", "a2", Some("other"))),
+    );
+    let rounds = options.rounds.unwrap_or(if options.quick { 2 } else { 9 });
+    let mut figures = throughput(&hosts, &db, &app, rounds)?;
+    figures.push(timings::rule_change(&hosts, &db, &other, rounds)?);
+    figures.push(timings::dns(&hosts, rounds).await?);
+    figures.extend(timings::set_up(&mut hosts, rounds).await?);
+    figures.extend(scale::work_per_change(&hosts, options.quick).await?);
+    Ok(figures)
+}
+
+/// One TCP stream between tasks on a1 and a2, in turns with one over a plain vxlan link between the two machines.
+fn throughput(hosts: &Hosts, db: &Value, app: &Value, rounds: usize) -> Result<Vec<Figure>> {
+    let (a1, a2) = (hosts.cluster.machine("a1")?, hosts.cluster.machine("a2")?);
+    for (machine, peer, own) in [(a1, a2.address, "192.0.2.1"), (a2, a1.address, "192.0.2.2")] {
+        let script = format!(
+            "ip link add plain type vxlan id 9 remote {peer} dstport 4789 dev eth0 && ip address add {own}/30 dev plain && ip link set plain up"
+        );
+        machine.run("sh", &["-c", &script])?;
+    }
+    let mut pairs = Vec::new();
+    for _ in 0..rounds {
+        let plain = iperf(a1.command("iperf3"), a2.command("iperf3"), "192.0.2.1")?;
+        pairs.push((
+            plain,
+            iperf(
+                hosts.in_network_of(db, "iperf3"),
+                hosts.in_network_of(app, "iperf3"),
+                address(db),
+            )?,
+        ));
+    }
+    let ratio = Figure::new(
+        "throughput, tasks over plain vxlan",
+        median(pairs.iter().map(|(plain, ours)| ours / plain)),
+        "x",
+    );
+    Ok(vec![
+        Figure::new(
+            "throughput, plain vxlan",
+            median(pairs.iter().map(|pair| pair.0)),
+            "Gbit/s",
+        ),
+        Figure::new(
+            "throughput, task to task",
+            median(pairs.iter().map(|pair| pair.1)),
+            "Gbit/s",
+        ),
+        Figure {
+            at_least: Some(0.8),
+            ..ratio
+        },
+    ])
+}
+
+/// Gbit/s over two seconds.
+fn iperf(mut server: Command, mut client: Command, address: &str) -> Result<f64> {
+    let mut server = server
+        .args([
+            "--server",
+            "--one-off",
+            "--forceflush",
+            "--port",
+            IPERF_PORT,
+        ])
+        .stdout(Stdio::piped())
+        .spawn()?;
+    // It prints its first line when it listens.
+    server
+        .stdout
+        .as_mut()
+        .context("iperf3 has an output")?
+        .read_exact(&mut [0])?;
+    let output = client
+        .args([
+            "--json", "--time", "2", "--port", IPERF_PORT, "--client", address,
+        ])
+        .output();
+    let _ = server.kill();
+    server.wait()?;
+    let report: Value = serde_json::from_slice(&output?.stdout)?;
+    let bits = report["end"]["sum_received"]["bits_per_second"]
+        .as_f64()
+        .with_context(|| format!("iperf3: {}", report["error"]))?;
+    Ok(bits / 1e9)
+}
