@@ -92,7 +92,7 @@ async fn measure(options: &Options) -> Result<Vec<Figure>> {
     let mut hosts = Hosts::start(|cluster| {
         cluster
             .node_arguments
-            .push("--task-subnet-prefix=22".to_owned())
+            .push("--task-subnet-prefix=22".to_owned());
     })
     .await;
     hosts.register("own", "awsvpc", SERVER, json!({})).await;

@@ -91,7 +91,7 @@ pub(super) async fn dns(hosts: &Hosts, rounds: usize) -> Result<Figure> {
 /// `createdAt` to `startedAt` of `awsvpc` tasks on a1, in turns with tasks on a3, which leaves the task network for this.
 pub(super) async fn set_up(hosts: &mut Hosts, rounds: usize) -> Result<Vec<Figure>> {
     hosts.cluster.reconfigure("a3", |arguments, _| {
-        arguments.push("--task-network=off".to_owned())
+        arguments.push("--task-network=off".to_owned());
     })?;
     hosts.cluster.restart("a3")?;
     let ecs = hosts.ecs();
