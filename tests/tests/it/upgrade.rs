@@ -42,7 +42,7 @@ async fn a_cluster_is_upgraded_under_load_and_can_go_back_until_its_state_has_th
     let plan = upgrade_plan(&cluster).await;
     assert_eq!(
         (&plan["stateVersion"], &plan["possibleStateVersion"]),
-        (&json!(3), &json!(4)),
+        (&json!(4), &json!(5)),
         "{plan}"
     );
     let mut behind = vec![order[1].clone(), order[2].clone()];
