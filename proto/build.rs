@@ -4,6 +4,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = protox::compile(
         [
             "proto/agent.proto",
+            "proto/balancing.proto",
             "proto/machine.proto",
             "proto/network.proto",
             "proto/peer.proto",

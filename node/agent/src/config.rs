@@ -2,7 +2,8 @@
 //! is the binary's affair.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::num::NonZeroU16;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::num::{NonZeroU8, NonZeroU16};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -63,6 +64,12 @@ pub struct Config {
     pub task_mtu: Option<u16>,
     /// Names the servers to which DNS forwards the names that are not the cluster's.
     pub resolv_conf: PathBuf,
+    /// Where load balancers listen, if this instance serves them.
+    pub ingress_address: Ipv4Addr,
+    /// Where the proxy serves its Prometheus metrics.
+    pub proxy_metrics: SocketAddrV4,
+    /// The proxy's worker threads; by default one for each core, up to four.
+    pub proxy_threads: Option<NonZeroU8>,
 }
 
 impl Default for Config {
@@ -91,6 +98,9 @@ impl Default for Config {
             task_network: TaskNetworkChoice::Auto,
             task_mtu: None,
             resolv_conf: PathBuf::from("/etc/resolv.conf"),
+            ingress_address: Ipv4Addr::UNSPECIFIED,
+            proxy_metrics: SocketAddrV4::new(Ipv4Addr::LOCALHOST, 6576),
+            proxy_threads: None,
         }
     }
 }

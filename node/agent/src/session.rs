@@ -227,7 +227,10 @@ impl Session {
                     "new tasks get no addresses on this instance"
                 );
             }
-            network.registered(&welcome.instance_id, welcome.has_network);
+            network.registered(
+                &welcome.instance_id,
+                welcome.has_network || welcome.has_table,
+            );
         }
         let instance_id = welcome.instance_id.clone();
         let first = Heard::Welcome {
@@ -312,7 +315,7 @@ impl Session {
             dynamic_port_last: ports.map_or(0, |range| range.last().into()),
             accepts_pieces: true,
             superseded: self.identity.superseded(),
-            network: self.network.as_ref().map(|network| network.offer()),
+            network: self.network.as_ref().and_then(|network| network.offer()),
         }
     }
 
@@ -355,7 +358,8 @@ impl Session {
                     let sent_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
                     let runtime_error = self.runtime_error.borrow().clone().unwrap_or_default();
                     let check = self.network.as_ref().and_then(|network| network.check());
-                    let _ = say.try_send(from_agent(Say::Heartbeat(wire::Heartbeat { sent_ms, runtime_error, check })));
+                    let proxy = self.network.as_ref().and_then(|network| network.proxy_status());
+                    let _ = say.try_send(from_agent(Say::Heartbeat(wire::Heartbeat { sent_ms, runtime_error, check, proxy })));
                     if heard_at.elapsed() > silence {
                         return End::Parted("it fell silent".to_owned());
                     }

@@ -1,6 +1,7 @@
 //! An agent on a real machine: its data directory, its runtime, its network and its clock.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
@@ -15,6 +16,7 @@ use crate::enrollment::Enrollment;
 use crate::host::{self, Host};
 use crate::identity::{DataDir, Identity};
 use crate::metadata::Endpoint;
+use crate::network::ProxyOnly;
 use crate::network::{self, TaskNetwork};
 use crate::runtime::choice::{self, Selected};
 use crate::runtime::{
@@ -83,6 +85,9 @@ pub async fn run(
     let metadata_port = metadata.0.port();
     let services = Services {
         metadata: Some(metadata),
+        proxy: Some(Arc::new(ProxyOnly::new(&config).map_err(|error| {
+            AgentError::Config(format!("resolv-conf: {error}"))
+        })?)),
         s3,
     };
     match selected {
@@ -266,6 +271,7 @@ fn here<R: Runtime>(
         "com.amazonaws.ecs.capability.task-iam-role",
         "ecs.capability.container-ordering",
         "ecs.capability.container-restart-policy",
+        "quorate.capability.proxy",
         "quorate.capability.runtime-health",
         "quorate.capability.secrets",
     ];

@@ -4,6 +4,7 @@
 //! and then renders the [`Outcome`].
 
 pub mod access;
+pub mod acm;
 pub mod admin;
 pub mod ecs;
 pub mod keychain;
@@ -13,6 +14,7 @@ pub mod sts;
 mod cloudmap;
 mod context;
 mod ec2;
+mod elbv2;
 mod entropy;
 mod iam;
 mod machines;

@@ -12,12 +12,14 @@ use serde_json::{Map, Value};
 use crate::access::Need;
 use crate::context::Context;
 use crate::operation::{Operation, ServiceDefinition};
-use crate::{admin, cloudmap, ec2, ecs, iam, scheduler, secrets, ssm, sts};
+use crate::{acm, admin, cloudmap, ec2, ecs, elbv2, iam, scheduler, secrets, ssm, sts};
 
 /// Every service.
 const SERVICES: &[&ServiceDefinition] = &[
+    &acm::SERVICE,
     &ec2::SERVICE,
     &ecs::SERVICE,
+    &elbv2::SERVICE,
     &iam::SERVICE,
     &admin::SERVICE,
     &scheduler::SERVICE,

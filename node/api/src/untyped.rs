@@ -85,6 +85,14 @@ impl Request {
         self.list(member).iter().filter_map(Value::as_str).collect()
     }
 
+    /// The list `Tags`, as keys and values.
+    pub(crate) fn tags(&self) -> Vec<(String, String)> {
+        self.list("Tags")
+            .iter()
+            .map(|tag| (text(&tag["Key"]).to_owned(), text(&tag["Value"]).to_owned()))
+            .collect()
+    }
+
     /// `false`, and an empty string or list, ask for nothing.
     pub(crate) fn refuse_unread(&self) -> Result<(), Exception> {
         let is_set = |value: &Value| {
@@ -132,10 +140,13 @@ pub(crate) fn list(
 ) -> Result<Bytes, Exception> {
     typed::list(cx, input, |cx, members, paging| {
         let request = Request::new(members);
-        request
-            .read
-            .borrow_mut()
-            .extend(["MaxResults", "NextToken"]);
+        request.read.borrow_mut().extend([
+            "MaxResults",
+            "NextToken",
+            "MaxItems",
+            "PageSize",
+            "Marker",
+        ]);
         request.finish(handler(cx, &request, paging)?)
     })
 }

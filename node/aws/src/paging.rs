@@ -21,7 +21,7 @@ pub const PAGE_MAX: usize = 100;
 const SEAL_BYTES: usize = 16;
 
 /// The paging members, as ECS spells them and as other services do.
-const MAX_RESULTS: [&str; 3] = ["maxResults", "MaxResults", "MaxItems"];
+const MAX_RESULTS: [&str; 4] = ["maxResults", "MaxResults", "MaxItems", "PageSize"];
 const NEXT_TOKEN: [&str; 3] = ["nextToken", "NextToken", "Marker"];
 
 /// Which page a caller asks for.

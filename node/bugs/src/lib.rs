@@ -75,6 +75,8 @@ bugs! {
     WaitingForNothing = "waiting-for-nothing",
     /// A cluster goes on to what its newest program knows, whatever the others do.
     RaisedTooEarly = "raised-too-early",
+    /// A task is told to stop while proxies still send it requests.
+    StopsBeforeDrain = "stops-before-drain",
 }
 
 #[cfg(feature = "seeded")]

@@ -203,6 +203,24 @@ impl Client {
             .into_json()
     }
 
+    /// Calls an operation of any service by its signing name, such as `elasticloadbalancing`, in JSON whatever protocol AWS has for it.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. Its code is the name of the error's shape in the service's model.
+    ///
+    /// # Panics
+    /// If `operation` is not of letters and digits.
+    pub async fn call_service(
+        &self,
+        service: &'static str,
+        operation: &str,
+        body: Value,
+    ) -> Result<Value, ClientError> {
+        self.exchange(&Message::of_service(service, operation, &body))
+            .await?
+            .into_json()
+    }
+
     /// Calls an operation of Secrets Manager, such as `CreateSecret`.
     ///
     /// # Errors

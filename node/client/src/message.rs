@@ -103,6 +103,13 @@ impl Message {
         Self::json(QUORATE_TARGET, operation, body)
     }
 
+    pub(crate) fn of_service(service: &'static str, operation: &str, body: &Value) -> Self {
+        Self {
+            service,
+            ..Self::json("QuorateJson", operation, body)
+        }
+    }
+
     /// An operation of Secrets Manager.
     pub(crate) fn secrets_manager(operation: &str, body: &Value) -> Self {
         Self {

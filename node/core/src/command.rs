@@ -4,6 +4,7 @@ mod access_key;
 mod agent;
 mod capacity;
 mod node;
+mod proxy;
 mod rejection;
 mod service;
 mod since;
@@ -30,10 +31,11 @@ pub use access_key::{AccessKeyDeletion, AccessKeyRejection, AccessKeyUpdate, New
 pub use agent::{ContainerObserved, NewInstance, TaskObserved};
 pub use capacity::{NewProvider, NewWaiting, QueueStep, Wish};
 pub use node::{Joining, NodeChange, NodeRejection};
+pub use proxy::{ProxyAssignment, ProxyReport, Verdict};
 pub use rejection::Rejection;
 pub use service::{
-    NewDeployment, NewEvent, NewService, ServiceStart, ServiceStep, ServiceStop, ServiceUpdate,
-    Turn,
+    HookStart, NewDeployment, NewEvent, NewService, ServiceStart, ServiceStep, ServiceStop,
+    ServiceUpdate, Turn,
 };
 pub use tags::Tagged;
 pub use task::{Asked, ClientToken, Missed, NewContainer, NewTask, Reservation};
@@ -354,6 +356,15 @@ pub enum Command {
         cluster: ClusterName,
         /// Its name.
         name: String,
+    },
+    /// Sets the role and the ports of an instance's proxy.
+    AssignProxy(ProxyAssignment),
+    /// Records what a proxy reports.
+    ReportProxy(Box<ProxyReport>),
+    /// Ends the drain of tasks, so that their agents stop them.
+    ReleaseTasks {
+        /// Those that are not draining, or that a proxy still uses before their deadline, are skipped.
+        tasks: Vec<TaskId>,
     },
 }
 

@@ -5,6 +5,7 @@
 
 pub mod agreement;
 pub mod arn;
+pub mod balancing;
 pub mod codec;
 pub mod command;
 pub mod documents;

@@ -26,8 +26,10 @@ impl StateVersion {
     pub const SECURITY: Self = Self(3);
     /// Adds the task network, VPCs, security groups and Cloud Map.
     pub const NETWORK: Self = Self(4);
+    /// Adds load balancers, certificates, traffic shifts, hook tasks and Service Connect.
+    pub const BALANCING: Self = Self(5);
     /// The newest that this program knows.
-    pub const NEWEST: Self = Self(if cfg!(feature = "next-version") { 5 } else { 4 });
+    pub const NEWEST: Self = Self(if cfg!(feature = "next-version") { 6 } else { 5 });
 }
 
 impl Default for StateVersion {

@@ -5,7 +5,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use prost::Message as _;
@@ -39,6 +39,12 @@ impl JournalWriter {
         )
     }
 
+    /// Whether a table has been written, so that a process may be following it.
+    #[must_use]
+    pub fn exists(&self) -> bool {
+        self.open.is_some() || self.directory.join(FILE).exists()
+    }
+
     /// Stores the changes that led to `table`. After a failure, the next call stores all of it.
     pub fn write(&mut self, changes: &[Change], table: &Table) -> io::Result<()> {
         let entries = changes.iter().map(|change| TableEntry {
@@ -67,7 +73,13 @@ impl JournalWriter {
             table.snapshot().encode_length_delimited_to_vec(),
         );
         fs::create_dir_all(&self.directory)?;
-        let mut file = File::create(&draft)?;
+        // It holds the keys of certificates.
+        let mut file = File::options()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&draft)?;
         file.write_all(&bytes)?;
         file.sync_all()?;
         fs::rename(draft, self.directory.join(FILE))?;

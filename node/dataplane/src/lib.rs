@@ -1,17 +1,27 @@
-//! The data plane: a process of its own on each instance, which serves DNS from the endpoint table.
+//! The data plane: a process of its own on each instance, which serves DNS, load balancers and Service Connect from the endpoint table.
 //!
 //! ```text
 //! node --gRPC--> agent --appends--> table.log --follows--> data plane
+//!      <--heartbeat--  <--reads---- status.PID <--writes--
 //! ```
 //!
-//! The file is all that connects it to the agent, so it keeps answering while the agent restarts or the control plane is down.
+//! Files are all that connects it to the agent, so it keeps serving while the agent restarts or the control plane is down.
 
 mod dns;
+mod floating;
+mod handover;
 mod journal;
 mod process;
+mod proxy;
+mod security;
+mod status;
 mod table;
 
 pub use dns::{Names, name_servers};
+pub use floating::FloatingAddress;
 pub use journal::JournalWriter;
 pub use process::{DNS_PORT, pid_file, run};
+pub use proxy::{CONNECT_PORT, PROXY_MARK, VIRTUAL_RANGE};
+pub use security::real_range;
+pub use status::read_status;
 pub use table::{Change, LOCAL_KEY, OwnNetwork, Table, gateway};

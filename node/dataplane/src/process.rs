@@ -1,63 +1,117 @@
-//! The life of the data-plane process. A successor binds the same port and then writes the pid file, which ends its predecessor.
+//! The life of the data-plane process.
+//!
+//! A successor takes the listening sockets and then writes the pid file. Its predecessor stops accepting, and exits when its last connection
+//! has closed. Removing the pid file ends them all.
 
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, SocketAddrV4};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::time::sleep;
 use tracing::info;
 
 use crate::dns::Server;
+use crate::handover::{self, Handover};
 use crate::journal::JournalReader;
+use crate::proxy::Proxy;
+use crate::status::StatusFile;
 use crate::table::{Table, gateway};
 
-/// The firewall redirects port 53 of the gateway here, which leaves port 53 to the machine's own resolver and to tasks.
+/// The firewall redirects the gateway's port 53 here, so that a resolver of the machine can keep that port.
 pub const DNS_PORT: u16 = 6574;
+/// How often the table and the pid file are read.
 const POLL: Duration = Duration::from_millis(50);
 
-/// The file with the id of the process that serves at `gateway`, in this network namespace.
+/// The file that names the serving process. On the task network it belongs to the gateway, which outlives a data directory.
 #[must_use]
-pub fn pid_file(gateway: Ipv4Addr) -> PathBuf {
+pub fn pid_file(directory: &Path, gateway: Option<Ipv4Addr>) -> PathBuf {
+    let Some(gateway) = gateway else {
+        return directory.join("dataplane.pid");
+    };
     let namespace = fs::metadata("/proc/self/ns/net").map_or(0, |found| found.ino());
     PathBuf::from(format!("/run/quorate-dataplane-{namespace}-{gateway}.pid"))
 }
 
-/// Serves until a successor takes over, the pid file or the table is removed, or the instance gets another subnet.
-pub async fn run(directory: &Path) -> io::Result<()> {
-    let (mut journal, mut table, server) = (
-        JournalReader::new(directory),
-        Table::default(),
-        Arc::new(Server::default()),
-    );
-    let mut follow = |table: &mut Table| {
-        for update in journal.poll()? {
-            server.update(&table.apply(update), table);
+struct Follower {
+    journal: JournalReader,
+    table: Table,
+    dns: Arc<Server>,
+    proxy: Proxy,
+}
+
+impl Follower {
+    /// Applies what the agent has written, and returns this instance's gateway.
+    fn follow(&mut self) -> io::Result<Option<Ipv4Addr>> {
+        let changes = self.table.apply_all(self.journal.poll()?);
+        if !changes.is_empty() {
+            self.dns.update(&changes, &self.table);
+            self.proxy.apply(&changes, &self.table);
         }
-        Ok::<_, io::Error>(table.own().map(|own| gateway(own.subnet)))
+        Ok(self.table.own().map(|own| gateway(own.subnet)))
+    }
+}
+
+/// Serves the table in `directory` until it is replaced or told to end.
+pub async fn run(directory: &Path) -> io::Result<()> {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let _ = setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: maximum,
+            maximum,
+        },
+    );
+    let proxy = Proxy::new(directory, handover::inherit(directory));
+    let dns = Arc::new(Server::new(proxy.names()));
+    let mut follower = Follower {
+        journal: JournalReader::new(directory),
+        table: Table::default(),
+        dns,
+        proxy,
     };
-    let address = follow(&mut table)?
-        .ok_or_else(|| io::Error::other("the table has no subnet for this instance"))?;
-    let serving = server.listen(SocketAddrV4::new(address, DNS_PORT))?;
-    let (path, pid) = (pid_file(address), std::process::id().to_string());
+    let address = follower.follow()?;
+    let mut serving = address
+        .map(|address| follower.dns.listen(SocketAddrV4::new(address, DNS_PORT)))
+        .transpose()?;
+    let (mut status, handover) = (StatusFile::new(directory), Handover::listen(directory)?);
+    status.write(follower.proxy.tick(&follower.table));
+    let (path, pid) = (pid_file(directory, address), std::process::id().to_string());
     let draft = path.with_extension(&pid);
     fs::write(&draft, &pid).and_then(|()| fs::rename(&draft, &path))?;
-    info!(%address, "serving DNS");
-    loop {
+    info!(?address, "serving");
+    // Other errors, such as too many open files, pass.
+    let is_gone = |error: &io::Error| error.kind() == ErrorKind::NotFound;
+    let mut dns_drain = None;
+    while !follower.proxy.is_done() {
         sleep(POLL).await;
-        // Other errors, such as too many open files, pass.
-        let is_gone = |error: &io::Error| error.kind() == ErrorKind::NotFound;
-        if fs::read_to_string(&path).map_or_else(|error| is_gone(&error), |owner| owner != pid) {
+        match fs::read_to_string(&path) {
+            Err(error) if is_gone(&error) => break,
+            Ok(owner) if owner != pid => {
+                follower.proxy.retire();
+                dns_drain =
+                    dns_drain.or(serving.take().map(|serving| tokio::spawn(serving.drain())));
+            }
+            _ => handover.serve(follower.proxy.sockets()),
+        }
+        if follower
+            .follow()
+            .map_or_else(|error| is_gone(&error), |now| now != address)
+        {
+            if fs::read_to_string(&path).is_ok_and(|owner| owner == pid) {
+                fs::remove_file(&path)?;
+            }
             break;
         }
-        if follow(&mut table).map_or_else(|error| is_gone(&error), |now| now != Some(address)) {
-            fs::remove_file(&path)?;
-            break;
-        }
+        status.write(follower.proxy.tick(&follower.table));
     }
-    serving.drain().await;
+    drop((follower, status));
+    if let Some(drain) = dns_drain.or(serving.map(|serving| tokio::spawn(serving.drain()))) {
+        drain.await?;
+    }
     Ok(())
 }

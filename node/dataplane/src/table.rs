@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 use quorate_proto::agent::table_entry::Value;
-use quorate_proto::agent::{Local, TableEntry, TableUpdate};
+use quorate_proto::agent::{Ingress, Local, TableEntry, TableUpdate};
 
 /// The key of the entry that the agent adds about its own machine.
 pub const LOCAL_KEY: &str = "local";
@@ -110,6 +110,32 @@ impl Table {
         match self.0.get(LOCAL_KEY)? {
             Value::Local(local) => Some(local),
             _ => None,
+        }
+    }
+
+    /// All entries.
+    pub fn values(&self) -> impl Iterator<Item = &Value> {
+        self.0.values()
+    }
+
+    /// This instance's entry, if it serves load balancers.
+    #[must_use]
+    pub fn ingress(&self) -> Option<&Ingress> {
+        match self
+            .0
+            .get(&format!("ingress/{}", self.local()?.instance_id))?
+        {
+            Value::Ingress(ingress) => Some(ingress),
+            _ => None,
+        }
+    }
+
+    /// The log index of the newest drain in progress, or 0.
+    #[must_use]
+    pub fn drain(&self) -> u64 {
+        match self.0.get("drain") {
+            Some(Value::Drain(index)) => *index,
+            _ => 0,
         }
     }
 

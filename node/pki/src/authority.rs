@@ -18,6 +18,8 @@ const CROSS_SIGNED_MAX: usize = 5;
 const HOUR: Duration = Duration::from_secs(3600);
 /// Certificates are backdated and extended by this, so that a wrong clock does not stop Raft.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(24 * 3600);
+/// Long, because proxies serve it while the control plane is away.
+const BALANCER_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Whom a certificate is for.
 #[derive(Clone, Copy, Debug)]
@@ -28,6 +30,8 @@ pub enum Subject<'a> {
     Agent,
     /// The API listener, under these DNS names and IP addresses.
     Api(&'a [String]),
+    /// A load balancer's listener, by its DNS names.
+    Balancer(&'a [String]),
 }
 
 struct Authority {
@@ -139,6 +143,15 @@ impl Authorities {
                 vec![ServerAuth, ClientAuth],
             ),
             Subject::Agent => ("agent".to_owned(), Vec::new(), vec![ClientAuth]),
+            Subject::Balancer(names) => (
+                "load balancer".to_owned(),
+                names
+                    .iter()
+                    .filter(|name| !crate::is_reserved_name(name))
+                    .cloned()
+                    .collect(),
+                vec![ServerAuth],
+            ),
             Subject::Api(names) => (
                 "api".to_owned(),
                 names
@@ -157,7 +170,12 @@ impl Authorities {
         params.extended_key_usages = usages;
         let epoch = date_time_ymd(1970, 1, 1);
         params.not_before = epoch + now.saturating_sub(CLOCK_TOLERANCE);
-        params.not_after = epoch + now + HOUR + CLOCK_TOLERANCE;
+        let lifetime = if matches!(subject, Subject::Balancer(_)) {
+            BALANCER_LIFETIME
+        } else {
+            HOUR
+        };
+        params.not_after = epoch + now + lifetime + CLOCK_TOLERANCE;
         [self.newest().sign(params, key).into()]
             .into_iter()
             .chain(self.chain.clone())

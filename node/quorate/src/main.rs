@@ -186,6 +186,13 @@ enum Command {
         #[command(flatten)]
         asking: Asking,
     },
+    /// Load balancers: list, describe with targets and their health, configure
+    Lb {
+        #[command(subcommand)]
+        command: commands::lb::LbCommand,
+        #[command(flatten)]
+        asking: Asking,
+    },
     /// Save the cluster's state to a file, look into such a file, begin a new cluster with it
     Backup {
         #[command(subcommand)]
@@ -215,7 +222,11 @@ enum Command {
     Agent(Box<agent::AgentArgs>),
     /// Serve DNS from the endpoint table in a directory. Agents start it
     #[command(name = quorate_agent::DATAPLANE_COMMAND, hide = true)]
-    Dataplane { directory: std::path::PathBuf },
+    Dataplane {
+        directory: std::path::PathBuf,
+        #[arg(default_value = "1")]
+        threads: std::num::NonZeroUsize,
+    },
     /// Serve HTTP on $PORT and say which task answers
     SampleApp(sample_app::SampleAppArgs),
 }
@@ -256,6 +267,15 @@ fn run(command: Command) -> Result<(), Failure> {
                 agent_runtime(args.die_with)?.block_on(setup::join_as_agent(token, *args))
             }
         },
+        Command::Dataplane { directory, threads } => {
+            let mut builder = if threads.get() == 1 {
+                Builder::new_current_thread()
+            } else {
+                Builder::new_multi_thread()
+            };
+            runtime(builder.worker_threads(threads.get()))?
+                .block_on(agent::run_dataplane(&directory))
+        }
         Command::Env(args) => env::run(&args),
         small => runtime(&mut Builder::new_current_thread())?.block_on(run_small(small)),
     }
@@ -279,7 +299,7 @@ async fn run_small(command: Command) -> Result<(), Failure> {
         Command::Secret { command, asking } => secret::run(command, &asking).await,
         Command::Volume { command, asking } => volume::run(command, &asking).await,
         Command::Network { command, asking } => network::run(command, &asking).await,
-        Command::Dataplane { directory } => agent::run_dataplane(&directory).await,
+        Command::Lb { command, asking } => commands::lb::run(command, &asking).await,
         Command::Backup { command, asking } => backup::run(command, &asking).await,
         Command::Recover(args) => recover::run(&args).await,
         Command::Node { command, asking } => node::run(command, &asking).await,
@@ -293,6 +313,7 @@ async fn run_small(command: Command) -> Result<(), Failure> {
         | Command::Agent(_)
         | Command::Init(_)
         | Command::Join(_)
+        | Command::Dataplane { .. }
         | Command::Env(_) => {
             unreachable!("run() has its own arms for these")
         }

@@ -109,6 +109,16 @@ pub(crate) fn list<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
         .map_or(&[], Vec::as_slice)
 }
 
+/// For each item, the texts at the JSON pointers.
+pub(crate) fn rows<'a>(
+    items: &'a [Value],
+    pointers: &'a [&str],
+) -> impl Iterator<Item = Vec<String>> {
+    items
+        .iter()
+        .map(|item| pointers.iter().map(|pointer| text(item, pointer)).collect())
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

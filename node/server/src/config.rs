@@ -69,6 +69,8 @@ pub struct Config {
     pub task_subnet_prefix: u8,
     /// The UDP port of the task network's traffic between instances.
     pub vxlan_port: u16,
+    /// An address of the nodes' LAN that one of them holds. The binary holds it; the API's certificate names it.
+    pub floating_address: Option<std::net::Ipv4Addr>,
     /// How often the leader speaks to followers.
     pub heartbeat: Span,
     /// How long a follower waits before it stands for election: at random within this range.
@@ -121,6 +123,7 @@ impl Default for Config {
             task_network_range: NetworkSettings::default().range,
             task_subnet_prefix: NetworkSettings::default().subnet_prefix,
             vxlan_port: NetworkSettings::default().vxlan_port,
+            floating_address: None,
             heartbeat: Span::from_millis(100),
             election: SpanRange {
                 min: Span::from_millis(600),
@@ -241,9 +244,13 @@ impl Config {
         ]
         .into_iter()
         .filter(|name| is_host(name) && !matches!(*name, "0.0.0.0" | "::"));
-        BTreeSet::from_iter(own.map(str::to_owned).chain(self.tls_name.clone()))
-            .into_iter()
-            .collect()
+        BTreeSet::from_iter(
+            own.map(str::to_owned)
+                .chain(self.tls_name.clone())
+                .chain(self.floating_address.map(|address| address.to_string())),
+        )
+        .into_iter()
+        .collect()
     }
 
     /// Where ARNs say that things are.

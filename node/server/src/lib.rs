@@ -3,6 +3,7 @@
 //! Imports go one way: `http -> gateway -> executor -> planner`, with `reconciler` and `dispatch` beside them. The tests crate enforces it.
 //! [`run`] is all that a program needs; [`NodeServices`] is the same node without sockets.
 
+mod certificates;
 pub mod clock;
 pub mod config;
 pub mod disaster;

@@ -21,7 +21,7 @@ pub struct NodeServices {
     consensus: Consensus,
     dispatch: Dispatch,
     gateway: Gateway,
-    /// Ends the planner's queue and the reconciler.
+    /// Ends the planner's queue, the reconciler and the issuer of certificates.
     leader_stop: CancellationToken,
     leader: TaskTracker,
 }
@@ -47,6 +47,11 @@ impl NodeServices {
         let planner = Planner::start(consensus.clone(), leader_stop.clone(), &leader);
         let reconciler = Reconciler::new(consensus.clone(), policy);
         leader.spawn(reconciler.run(leader_stop.clone()));
+        let issuer = crate::certificates::Issuer {
+            consensus: consensus.clone(),
+            keychain: Arc::clone(&keychain),
+        };
+        leader.spawn(leader_stop.clone().run_until_cancelled_owned(issuer.run()));
         Self {
             gateway: Gateway::new(consensus.clone(), planner, arn_scope, policy, keychain),
             consensus,

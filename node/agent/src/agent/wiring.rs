@@ -20,6 +20,7 @@ use crate::host::Host;
 use crate::identity::Identity;
 use crate::launch::Launcher;
 use crate::metadata::{self, Endpoint, Listening};
+use crate::network::ProxyOnly;
 use crate::node_client::NodeClient;
 use crate::observe::Observed;
 use crate::report::Reporter;
@@ -37,6 +38,8 @@ const REPORTS: usize = 4;
 pub(crate) struct Services {
     pub(crate) metadata: Option<(Endpoint, mpsc::UnboundedReceiver<Listening>)>,
     pub(crate) s3: Option<S3>,
+    /// Used unless the runtime is on the task network.
+    pub(crate) proxy: Option<Arc<ProxyOnly>>,
 }
 
 /// All that an agent meets beside itself. A real machine's is made of [`Config`](crate::Config) by [`run`](crate::run).
@@ -118,7 +121,7 @@ pub(crate) async fn run_with<R: Runtime>(
     let (runtime_error, runtime_error_out) = watch::channel(None);
     let (runtime, (node, requests)) = (Arc::new(runtime), NodeClient::new());
     let (queries, queries_out) = mpsc::channel(INBOX);
-    // Owns the metadata server, which ends with the agent.
+    // Owns the tasks that end with the agent.
     let mut servers = JoinSet::new();
     let mut endpoint = None;
     if let Some((opened, listeners)) = services.metadata {
@@ -135,6 +138,11 @@ pub(crate) async fn run_with<R: Runtime>(
         };
         servers.spawn(server.run(listeners));
     }
+    let network = runtime.network().or_else(|| {
+        let (member, running) = (services.proxy.clone()?, services.proxy?);
+        servers.spawn(async move { match running.run().await {} });
+        Some(member)
+    });
     let session = Session {
         host,
         addresses: nodes.recalled(&identity),
@@ -145,7 +153,7 @@ pub(crate) async fn run_with<R: Runtime>(
         heard: heard_by,
         runtime_error: runtime_error_out,
         requests,
-        network: runtime.network(),
+        network,
     };
     let agent = Agent {
         launcher: Arc::new(Launcher {

@@ -1,5 +1,6 @@
-//! Keeps the data-plane process running, and replaces it when the agent's binary is another.
+//! The agent's side of the data-plane process: the table on its way to it, keeping it running with the agent's binary, and its status.
 
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
 use std::net::Ipv4Addr;
@@ -9,34 +10,55 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use quorate_dataplane::pid_file;
+use ipnet::Ipv4Net;
+use parking_lot::Mutex;
+use quorate_dataplane::{LOCAL_KEY, Table, pid_file, read_status};
+use quorate_proto::agent::table_entry::Value;
+use quorate_proto::agent::{Local, ProxyStatus, TableEntry, TableUpdate};
 use tokio::process::Command;
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tracing::info;
 
-/// The first argument with which the agent's own binary must run [`quorate_dataplane::run`] on the second.
+use crate::config::Config;
+
+/// The first argument with which the agent's own binary must run [`quorate_dataplane::run`] on the second, with as many threads as the third says.
 pub const DATAPLANE_COMMAND: &str = "dataplane";
+/// In the data directory.
+pub(super) const DIRECTORY: &str = "network";
 const OWN_BINARY: &str = "/proc/self/exe";
 const START_LIMIT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(10);
+/// Without the setting, the proxy takes a thread for each core up to this many.
+const THREADS_DEFAULT_MAX: usize = 4;
 
-/// The `/proc` directory and the command line of the process that serves at `gateway`.
-fn serving(gateway: Ipv4Addr) -> Option<(PathBuf, Vec<u8>)> {
-    let process = Path::new("/proc").join(
-        fs::read_to_string(pid_file(gateway))
-            .ok()?
-            .parse::<u32>()
-            .ok()?
-            .to_string(),
-    );
-    let arguments = fs::read(process.join("cmdline")).ok()?;
-    (arguments.split(|byte| *byte == 0).nth(1) == Some(DATAPLANE_COMMAND.as_bytes()))
-        .then_some((process, arguments))
+/// The command line of a process, if it is a data plane.
+fn command_line(pid: u32) -> Option<Vec<Vec<u8>>> {
+    let text = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+    let words: Vec<Vec<u8>> = text
+        .strip_suffix(&[0])?
+        .split(|byte| *byte == 0)
+        .skip(1)
+        .map(<[u8]>::to_vec)
+        .collect();
+    (words.first()? == DATAPLANE_COMMAND.as_bytes()).then_some(words)
 }
 
-/// Whether any agent's data plane serves at `gateway`.
+fn serving(directory: &Path, gateway: Option<Ipv4Addr>) -> Option<u32> {
+    fs::read_to_string(pid_file(directory, gateway))
+        .ok()?
+        .parse()
+        .ok()
+}
+
 pub(super) fn is_running(gateway: Ipv4Addr) -> bool {
-    serving(gateway).is_some()
+    serving(Path::new(""), Some(gateway))
+        .and_then(command_line)
+        .is_some()
+}
+
+pub(super) fn stop(gateway: Ipv4Addr) -> io::Result<()> {
+    crate::durable::remove_file(&pid_file(Path::new(""), Some(gateway)))
 }
 
 fn is_own_binary(path: &Path) -> bool {
@@ -44,55 +66,156 @@ fn is_own_binary(path: &Path) -> bool {
     identity(path) == identity(Path::new(OWN_BINARY))
 }
 
-fn is_current(directory: &Path, gateway: Ipv4Addr) -> bool {
-    serving(gateway).is_some_and(|(process, arguments)| {
-        is_own_binary(&process.join("exe"))
-            && arguments.split(|byte| *byte == 0).nth(2) == Some(directory.as_os_str().as_bytes())
-    })
+pub(super) struct Dataplane {
+    pub(super) directory: PathBuf,
+    arguments: [OsString; 3],
+    local: Mutex<Local>,
+    /// Updates that are not written yet.
+    inbox: Mutex<Vec<TableUpdate>>,
+    pub(super) inbox_changed: Notify,
+    /// The `drain` entry of the table that was written last, and what went wrong with it. Absent while there is no table.
+    outcome: Mutex<Option<(u64, Option<String>)>>,
 }
 
-/// Returns once this binary serves the table in `directory`.
-pub(super) async fn ensure(directory: &Path, gateway: Ipv4Addr) -> io::Result<()> {
-    if is_current(directory, gateway) {
-        return Ok(());
+impl Dataplane {
+    pub(super) fn new(config: &Config, bridge: Option<Ipv4Net>) -> io::Result<Self> {
+        let directory = config.data_dir.join(DIRECTORY);
+        let cores = std::thread::available_parallelism()
+            .map_or(1, |cores| cores.get().min(THREADS_DEFAULT_MAX));
+        let local = Local {
+            instance_id: String::new(),
+            bridge: bridge.map(Into::into),
+            resolv_conf: std::path::absolute(&config.resolv_conf)?
+                .to_string_lossy()
+                .into_owned(),
+            ingress_address: config.ingress_address.into(),
+            metrics_address: config.proxy_metrics.to_string(),
+        };
+        Ok(Self {
+            arguments: [
+                DATAPLANE_COMMAND.into(),
+                directory.clone().into(),
+                config
+                    .proxy_threads
+                    .map_or(cores, |threads| threads.get().into())
+                    .to_string()
+                    .into(),
+            ],
+            directory,
+            local: Mutex::new(local),
+            inbox: Mutex::default(),
+            inbox_changed: Notify::new(),
+            outcome: Mutex::default(),
+        })
     }
-    let log = directory.join("dataplane.log");
-    // The path gives the process its name. During an upgrade it may already lead to the next binary.
-    let program = std::env::current_exe()
-        .ok()
-        .filter(|path| is_own_binary(path))
-        .unwrap_or_else(|| OWN_BINARY.into());
-    let mut command = Command::new(program);
-    command
-        .arg(DATAPLANE_COMMAND)
-        .arg(directory)
-        .env_clear()
-        .current_dir("/")
-        .process_group(0);
-    let mut child = command
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(File::create(&log)?)
-        .spawn()?;
-    let started = timeout(START_LIMIT, async {
-        while !is_current(directory, gateway)
-            && child.try_wait().is_ok_and(|status| status.is_none())
-        {
-            sleep(POLL).await;
+
+    /// Without `has_table`, the table that the instance had is dropped.
+    pub(super) fn registered(&self, instance_id: &str, has_table: bool) {
+        instance_id.clone_into(&mut self.local.lock().instance_id);
+        if !has_table {
+            self.receive(TableUpdate {
+                replaces: true,
+                ..TableUpdate::default()
+            });
         }
-    });
-    if started.await.is_err() || !is_current(directory, gateway) {
-        let _ = child.start_kill();
-        return Err(io::Error::other(format!(
-            "the DNS server does not start: {}",
-            fs::read_to_string(log).unwrap_or_default().trim()
-        )));
     }
-    info!(pid = child.id(), "started the data plane");
-    Ok(())
-}
 
-/// The process ends when it misses its pid file.
-pub(super) fn stop(gateway: Ipv4Addr) -> io::Result<()> {
-    crate::durable::remove_file(&pid_file(gateway))
+    pub(super) fn receive(&self, mut update: TableUpdate) {
+        let mut inbox = self.inbox.lock();
+        if update.replaces {
+            inbox.clear();
+            update.entries.push(TableEntry {
+                key: LOCAL_KEY.to_owned(),
+                value: Some(Value::Local(self.local.lock().clone())),
+            });
+        }
+        inbox.push(update);
+        self.inbox_changed.notify_one();
+    }
+
+    pub(super) fn take_updates(&self) -> Vec<TableUpdate> {
+        std::mem::take(&mut *self.inbox.lock())
+    }
+
+    pub(super) fn note(&self, table: &Table, error: Option<String>) {
+        *self.outcome.lock() = table.local().map(|_| (table.drain(), error));
+    }
+
+    fn read_status(&self) -> Option<ProxyStatus> {
+        read_status(&self.directory, |pid| command_line(pid).is_some())
+    }
+
+    /// A proxy that does not run sends nothing, and will start from the table that is written.
+    pub(super) fn status(&self) -> Option<ProxyStatus> {
+        let (drained_through, error) = self.outcome.lock().clone()?;
+        let mut status = self.read_status().unwrap_or(ProxyStatus {
+            drained_through,
+            ..ProxyStatus::default()
+        });
+        status
+            .problems
+            .extend(error.map(|error| (String::new(), error)));
+        Some(status)
+    }
+
+    /// Off the task network the process runs only while the instance serves load balancers.
+    pub(super) async fn ensure_for_ingress(&self, table: &Table) -> io::Result<()> {
+        if table.ingress().is_some() {
+            return self.ensure(None).await;
+        }
+        if self.read_status().is_some_and(|status| !status.is_serving) {
+            crate::durable::remove_file(&pid_file(&self.directory, None))?;
+        }
+        Ok(())
+    }
+
+    fn is_current(&self, gateway: Option<Ipv4Addr>) -> bool {
+        serving(&self.directory, gateway).is_some_and(|pid| {
+            is_own_binary(Path::new(&format!("/proc/{pid}/exe")))
+                && command_line(pid).is_some_and(|words| {
+                    words
+                        .iter()
+                        .eq(self.arguments.iter().map(|word| word.as_bytes()))
+                })
+        })
+    }
+
+    /// Starts a process unless the right one serves. It outlives the agent, and takes over from the one before it.
+    pub(super) async fn ensure(&self, gateway: Option<Ipv4Addr>) -> io::Result<()> {
+        if self.is_current(gateway) {
+            return Ok(());
+        }
+        let log = self.directory.join("dataplane.log");
+        // The path gives the process its name. During an upgrade it may already lead to the next binary.
+        let program = std::env::current_exe()
+            .ok()
+            .filter(|path| is_own_binary(path))
+            .unwrap_or_else(|| OWN_BINARY.into());
+        let mut command = Command::new(program);
+        command
+            .args(&self.arguments)
+            .env_clear()
+            .current_dir("/")
+            .process_group(0);
+        let mut child = command
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(File::create(&log)?)
+            .spawn()?;
+        let started = timeout(START_LIMIT, async {
+            while !self.is_current(gateway) && child.try_wait().is_ok_and(|status| status.is_none())
+            {
+                sleep(POLL).await;
+            }
+        });
+        if started.await.is_err() || !self.is_current(gateway) {
+            let _ = child.start_kill();
+            return Err(io::Error::other(format!(
+                "the data plane does not start: {}",
+                fs::read_to_string(log).unwrap_or_default().trim()
+            )));
+        }
+        info!(pid = child.id(), "started the data plane");
+        Ok(())
+    }
 }

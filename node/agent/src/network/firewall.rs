@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
-use quorate_dataplane::{Change, DNS_PORT, OwnNetwork, gateway};
+use quorate_dataplane::{
+    CONNECT_PORT, Change, DNS_PORT, OwnNetwork, PROXY_MARK, VIRTUAL_RANGE, gateway, real_range,
+};
 use quorate_proto::agent::table_entry::Value;
 use quorate_proto::agent::{Interface, Rule};
 
@@ -188,6 +190,7 @@ impl Firewall {
             "add table @T",
             "add set @T hosts { type ipv4_addr; }",
             "add set @T gateways { type ipv4_addr; }",
+            "add set @T proxies { type ipv4_addr; }",
             "add chain @T ingress",
             "add chain @T egress",
         ]
@@ -215,6 +218,7 @@ impl Firewall {
                     "fib daddr type local tcp dport {} accept",
                     self.metadata_port
                 ),
+                format!("ip daddr {VIRTUAL_RANGE} accept"),
                 format!("ip saddr {subnet} jump egress"),
                 format!("ip saddr {subnet} drop"),
             ],
@@ -226,6 +230,8 @@ impl Firewall {
             "filter hook postrouting priority 150",
             &[
                 "ct state established,related accept".to_owned(),
+                // A proxy has applied the security groups of whom it connects for.
+                "ip saddr @proxies accept".to_owned(),
                 format!("{to_tasks} jump ingress"),
                 format!("{to_tasks} drop"),
             ],
@@ -233,14 +239,25 @@ impl Firewall {
         let dns = ["udp", "tcp"].map(|protocol| {
             format!("ip daddr {gateway} {protocol} dport 53 dnat to {gateway}:{DNS_PORT}")
         });
-        hook("dns", "nat hook prerouting priority -110", &dns);
-        hook("host_dns", "nat hook output priority -110", &dns);
+        // Another agent of this machine serves the aliases of its own tasks.
+        let aliases = ["", "!= "].into_iter().zip([subnet, range]).map(|(test, sources)| {
+            format!("ip saddr {test}{sources} ip daddr {VIRTUAL_RANGE} meta l4proto tcp dnat to {gateway}:{CONNECT_PORT}")
+        });
+        let redirects: Vec<String> = dns.into_iter().chain(aliases).collect();
+        hook("dns", "nat hook prerouting priority -110", &redirects);
+        hook("host_dns", "nat hook output priority -110", &redirects);
+        // No interface has the subnet's first address, so nothing but a marked connection can come from it.
+        let proxy = format!(
+            "meta mark {PROXY_MARK} ip daddr {range} snat to {}",
+            subnet.network()
+        );
+        let masquerade = format!(
+            "ip saddr {subnet} oifname != {veth} oifname != {{ \"{VXLAN}\", \"lo\" }} masquerade"
+        );
         hook(
             "source_nat",
             "nat hook postrouting priority 100",
-            &[format!(
-                "ip saddr {subnet} oifname != {veth} oifname != {{ \"{VXLAN}\", \"lo\" }} masquerade"
-            )],
+            &[proxy, masquerade],
         );
         if !host.is_loopback() {
             // Whoever gets a vxlan packet in can claim any source. A container's packet would arrive with its machine's address.
@@ -271,7 +288,16 @@ impl Firewall {
             .values()
             .map(|peer| gateway(peer.subnet))
             .collect();
-        let sets = [("hosts", hosts), ("gateways", gateways)];
+        let proxies = self
+            .hosts
+            .values()
+            .map(|peer| peer.subnet.network())
+            .collect();
+        let sets = [
+            ("hosts", hosts),
+            ("gateways", gateways),
+            ("proxies", proxies),
+        ];
         sets.iter()
             .flat_map(|(name, all)| {
                 [format!("flush set @T {name}")]
@@ -359,14 +385,7 @@ impl Firewall {
     }
 
     fn peers(&self, rule: &Rule) -> impl Iterator<Item = String> {
-        // A VPC may use the task network's range. Its subnets then mean their tasks, not whoever has such an address.
-        let is_nominal = |cidr: &Ipv4Net| {
-            !rule.labels.is_empty() && !rule.includes_instances && self.own.range.contains(cidr)
-        };
-        let cidr = rule
-            .cidr
-            .and_then(|cidr| cidr.net())
-            .filter(|cidr| !is_nominal(cidr));
+        let cidr = real_range(rule, Some(self.own.range));
         let sets = rule
             .labels
             .iter()

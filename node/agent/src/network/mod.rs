@@ -13,35 +13,36 @@ pub(crate) mod namespace;
 mod netfilter;
 mod netlink;
 mod probe;
+mod proxy_only;
 mod subnet;
 mod support;
 
 use std::convert::Infallible;
 use std::io;
 use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
 use parking_lot::Mutex;
-use quorate_dataplane::{JournalWriter, LOCAL_KEY, Table, gateway};
+use quorate_dataplane::{JournalWriter, Table, gateway};
 use quorate_proto::agent::table_entry::Value;
-use quorate_proto::agent::{Local, NetworkCheck, NetworkOffer, TableEntry, TableUpdate};
-use tokio::sync::{Notify, watch};
+use quorate_proto::agent::{NetworkCheck, NetworkOffer, ProxyStatus, TableUpdate};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{info, warn};
 
 pub use self::dataplane::DATAPLANE_COMMAND;
+use self::dataplane::{DIRECTORY, Dataplane};
 pub use self::member::NetworkMember;
 use self::netlink::Netlink;
+pub(crate) use self::proxy_only::ProxyOnly;
 use self::subnet::Subnet;
 use crate::config::Config;
 use crate::runtime::TaskId;
 
 /// The outer IP, UDP and vxlan headers, and the inner Ethernet header.
 const VXLAN_OVERHEAD: u32 = 50;
-/// Below the agent's data directory.
-const DIRECTORY: &str = "network";
 const REPAIR_EVERY: Duration = Duration::from_secs(5);
 /// Every so many repairs replace the firewall's table, which also restores elements that were deleted from its sets.
 const THOROUGH_EVERY: u32 = 60;
@@ -58,11 +59,7 @@ pub(crate) struct TaskNetwork {
     mtu: u32,
     metadata_port: u16,
     netlink: Netlink,
-    /// What every table gets in addition. Its instance id is empty before the first registration.
-    local: Mutex<Local>,
-    /// Updates that wait for `installed`. One that replaces the table drops those before it.
-    inbox: Mutex<Vec<TableUpdate>>,
-    inbox_changed: Notify,
+    dataplane: Dataplane,
     installed: tokio::sync::Mutex<Installed>,
     /// Sent after every change of `installed`.
     status: watch::Sender<Status>,
@@ -106,22 +103,13 @@ impl TaskNetwork {
         )
         .await?;
         let (journal, table) = JournalWriter::open(&config.data_dir.join(DIRECTORY));
-        let resolv_conf = std::path::absolute(&config.resolv_conf)?
-            .to_string_lossy()
-            .into_owned();
         Ok(Self {
             config: config.clone(),
             offer,
             mtu,
             metadata_port,
             netlink,
-            local: Mutex::new(Local {
-                instance_id: String::new(),
-                bridge: bridge.map(Into::into),
-                resolv_conf,
-            }),
-            inbox: Mutex::default(),
-            inbox_changed: Notify::new(),
+            dataplane: Dataplane::new(config, bridge)?,
             installed: Installed {
                 table,
                 journal,
@@ -133,10 +121,6 @@ impl TaskNetwork {
             checked: Mutex::default(),
             detached: watch::Sender::default(),
         })
-    }
-
-    fn directory(&self) -> PathBuf {
-        self.config.data_dir.join(DIRECTORY)
     }
 
     /// Follows the table, repairs, and runs checks. It starts with the table on disk, so it needs no node.
@@ -151,7 +135,7 @@ impl TaskNetwork {
         let (mut repair_at, mut repairs) = (Instant::now(), 0_u32);
         loop {
             let is_due = Instant::now() >= repair_at;
-            let updates = std::mem::take(&mut *self.inbox.lock());
+            let updates = self.dataplane.take_updates();
             let is_replaced = updates.iter().any(|update| update.replaces);
             let mut installed = self.installed.lock().await;
             let repair = (is_due || self.status.borrow().error.is_some())
@@ -166,6 +150,7 @@ impl TaskNetwork {
                 .as_ref()
                 .filter(|one| one.is_filtering)
                 .map(|one| gateway(one.own.subnet));
+            self.dataplane.note(&installed.table, error.clone());
             drop(installed);
             self.status.send_modify(|status| {
                 if let Some(error) = error.as_ref().filter(|_| error != status.error) {
@@ -183,7 +168,7 @@ impl TaskNetwork {
                 (repair_at, repairs) = (Instant::now() + REPAIR_EVERY, repairs.wrapping_add(1));
             }
             tokio::select! {
-                () = self.inbox_changed.notified() => {}
+                () = self.dataplane.inbox_changed.notified() => {}
                 () = sleep_until(repair_at) => {}
             }
         }
@@ -204,7 +189,7 @@ impl TaskNetwork {
         let (before, changes) = (table.own(), table.apply_all(updates));
         let own = table.own();
         // A full disk must not keep a security group from changing.
-        let written = if own.or(before).is_some() {
+        let written = if own.is_some() || table.ingress().is_some() || journal.exists() {
             journal.write(&changes, table)
         } else {
             Ok(())
@@ -220,7 +205,9 @@ impl TaskNetwork {
                 subnet::remove(&self.netlink, old.subnet).await?;
             }
         }
-        let Some(own) = own else { return Ok(()) };
+        let Some(own) = own else {
+            return written.and(self.dataplane.ensure_for_ingress(table).await);
+        };
         let subnet = match subnet {
             Some(subnet) => subnet
                 .follow(&self.netlink, &changes)
@@ -234,7 +221,7 @@ impl TaskNetwork {
         };
         if let Some(is_thorough) = repair {
             let missing = subnet
-                .repair(&self.netlink, &self.directory(), is_thorough)
+                .repair(&self.netlink, &self.dataplane, is_thorough)
                 .await?;
             self.detached.send_replace(
                 missing
@@ -248,7 +235,7 @@ impl TaskNetwork {
         written.map_err(|error| {
             io::Error::other(format!(
                 "write the endpoint table to {}: {error}",
-                self.directory().display()
+                self.dataplane.directory.display()
             ))
         })
     }
@@ -359,33 +346,22 @@ impl TaskNetwork {
 }
 
 impl NetworkMember for TaskNetwork {
-    fn offer(&self) -> NetworkOffer {
-        self.offer.clone()
+    fn offer(&self) -> Option<NetworkOffer> {
+        Some(self.offer.clone())
     }
 
-    fn registered(&self, instance_id: &str, has_network: bool) {
-        instance_id.clone_into(&mut self.local.lock().instance_id);
+    fn registered(&self, instance_id: &str, has_table: bool) {
         self.status
-            .send_modify(|status| status.is_expected = has_network);
-        if !has_network {
-            self.receive(TableUpdate {
-                replaces: true,
-                ..TableUpdate::default()
-            });
-        }
+            .send_modify(|status| status.is_expected = has_table);
+        self.dataplane.registered(instance_id, has_table);
     }
 
-    fn receive(&self, mut update: TableUpdate) {
-        let mut inbox = self.inbox.lock();
-        if update.replaces {
-            inbox.clear();
-            update.entries.push(TableEntry {
-                key: LOCAL_KEY.to_owned(),
-                value: Some(Value::Local(self.local.lock().clone())),
-            });
-        }
-        inbox.push(update);
-        self.inbox_changed.notify_one();
+    fn receive(&self, update: TableUpdate) {
+        self.dataplane.receive(update);
+    }
+
+    fn proxy_status(&self) -> Option<ProxyStatus> {
+        self.dataplane.status()
     }
 
     fn check(&self) -> Option<NetworkCheck> {

@@ -5,13 +5,13 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::path::Path;
 
 use ipnet::Ipv4Net;
 use quorate_dataplane::{Change, OwnNetwork, Table, gateway};
 use quorate_proto::agent::table_entry::Value;
 use tracing::{info, warn};
 
+use super::dataplane::Dataplane;
 use super::firewall::Firewall;
 use super::links::{self, Links};
 use super::names::{subnets_in, table_name};
@@ -93,7 +93,7 @@ impl Subnet {
     pub(super) async fn repair(
         &mut self,
         netlink: &Netlink,
-        directory: &Path,
+        dataplane: &Dataplane,
         is_thorough: bool,
     ) -> io::Result<BTreeSet<Ipv4Addr>> {
         if !self.is_filtering || is_thorough {
@@ -111,7 +111,7 @@ impl Subnet {
         links.sync_host(&self.firewall.hosts).await?;
         netfilter::set_docker_exceptions(true).await?;
         let missing = links.sync_tasks(&self.firewall.local).await?;
-        dataplane::ensure(directory, gateway(self.own.subnet)).await?;
+        dataplane.ensure(Some(gateway(self.own.subnet))).await?;
         Ok(missing)
     }
 

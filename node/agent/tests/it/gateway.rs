@@ -149,6 +149,7 @@ impl Conversation {
 
     pub(crate) fn welcome_as(&self, instance: &str, nodes: &[SocketAddr]) {
         self.say(Said::Welcome(wire::Welcome {
+            has_table: false,
             instance_id: instance.to_owned(),
             instance_arn: format!(
                 "arn:aws:ecs:us-east-1:000000000000:container-instance/default/{instance}"

@@ -80,6 +80,8 @@ const OPERATIONS: &[Operation] = &[
     row("StartNetworkCheck", "*", handler!(write, network::start_check)).since(StateVersion::NETWORK),
     row("DescribeNetwork", "*", handler!(read, network::describe)),
     row("ListEndpoints", "cluster/{cluster}", handler!(read, network::list_endpoints)),
+    row("ConfigureLoadBalancing", "*", handler!(write, crate::elbv2::settings::configure)).since(StateVersion::BALANCING),
+    row("DescribeLoadBalancing", "*", handler!(read, crate::elbv2::settings::describe)),
     row("ValidateTaskDefinition", "*", Read(unsupported::validate)),
     row("DescribeSettings", "*", Local(settings::describe)),
     row("DescribeChanges", "cluster/{cluster}", ExpensiveRead(changes::describe)),

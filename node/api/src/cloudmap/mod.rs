@@ -9,7 +9,7 @@ mod services;
 use quorate_aws::codec::Protocol;
 use quorate_aws::exception::Kind;
 
-pub(crate) use self::rows::{find_namespace, find_service};
+pub(crate) use self::rows::{find_namespace, find_service, is_dns_name};
 use crate::operation::{ServiceDefinition, embedded_model};
 use crate::typed::operation;
 use crate::untyped::json_operation;

@@ -111,12 +111,7 @@ pub(super) fn create(
         data[member] = request.get(member).clone();
     }
     let mut record = Record::with_key(key, data);
-    record.tag(
-        request
-            .list("Tags")
-            .iter()
-            .map(|tag| (text(&tag["Key"]).to_owned(), text(&tag["Value"]).to_owned())),
-    )?;
+    record.tag(request.tags())?;
     Ok(record)
 }
 
@@ -127,15 +122,19 @@ pub(super) fn is_repeated(request: &Request, existing: &Stored) -> bool {
         .is_some_and(|id| existing.data["CreatorRequestId"] == id)
 }
 
-/// Labels of letters, digits, `-` and `_`.
-pub(super) fn check_dns_name(name: &str) -> Result<(), Exception> {
+pub(crate) fn is_dns_name(name: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
             && label
                 .bytes()
                 .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
     };
-    if name.len() > 253 || !name.split('.').all(is_label) {
+    name.len() <= 253 && name.split('.').all(is_label)
+}
+
+/// Labels of letters, digits, `-` and `_`.
+pub(super) fn check_dns_name(name: &str) -> Result<(), Exception> {
+    if !is_dns_name(name) {
         return Err(invalid(format!(
             "{name:?} is not a DNS name: at most 253 characters, in labels of at most 63 letters, digits, '-' and '_'."
         )));

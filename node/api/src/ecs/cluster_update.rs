@@ -23,7 +23,7 @@ struct UpdateClusterRequest {
 pub(crate) fn update(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let asked: UpdateClusterRequest = input.clone().read()?;
     let namespace = asked.service_connect_defaults.as_ref();
-    namespace.map_or(Ok(()), Namespace::check)?;
+    namespace.map_or(Ok(()), |one| one.check(cx))?;
     if let Some(settings) = &asked.settings {
         check_settings(settings)?;
     }

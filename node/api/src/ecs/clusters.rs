@@ -1,7 +1,7 @@
 //! Clusters: CreateCluster, DescribeClusters, ListClusters, DeleteCluster; and how other operations name theirs.
 
 use bytes::Bytes;
-use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::exception::Exception;
 use quorate_aws::input::{Input, check_list};
 use quorate_aws::paging::Order;
 use quorate_core::documents::{Document, Tags, tags};
@@ -67,7 +67,7 @@ struct Create {
     service_connect_defaults: Option<Namespace>,
 }
 
-/// `serviceConnectDefaults`: a namespace, of which there are none yet; an empty name takes one away.
+/// `serviceConnectDefaults`: a Cloud Map namespace; an empty name removes it.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Namespace {
@@ -75,12 +75,11 @@ pub(crate) struct Namespace {
 }
 
 impl Namespace {
-    pub(crate) fn check(&self) -> Result<(), Exception> {
+    pub(crate) fn check(&self, cx: &Context<'_>) -> Result<(), Exception> {
         if self.namespace.is_empty() {
             return Ok(());
         }
-        let text = format!("The namespace {} was not found.", self.namespace);
-        Err(Exception::new(Kind::NamespaceNotFound, text))
+        super::services::namespace_name(cx, &self.namespace).map(drop)
     }
 }
 
@@ -109,7 +108,7 @@ pub(crate) fn create(cx: &Context<'_>, mut input: Input) -> Result<Intent, Excep
     let capacity = create.capacity.checked(cx)?;
     check_settings(&create.settings)?;
     let namespace = create.service_connect_defaults.as_ref();
-    namespace.map_or(Ok(()), Namespace::check)?;
+    namespace.map_or(Ok(()), |one| one.check(cx))?;
     // What has a place of its own, or was refused above.
     for member in [
         "clusterName",

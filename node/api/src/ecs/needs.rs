@@ -7,6 +7,7 @@ use quorate_core::arn::DefinitionReference;
 use quorate_core::command::Tagged;
 use quorate_core::documents::definition::privileges::{self, Roles, role_key};
 use quorate_core::ids::{ClusterName, ServiceKey};
+use quorate_core::state::TaskDefinition;
 use serde_json::{Map, Value};
 
 use super::{definitions, tags};
@@ -56,6 +57,7 @@ pub(crate) fn of(cx: &Context<'_>, operation: &Operation, input: &Members) -> Ve
         ),
         "RunTask" | "StartTask" | "CreateService" | "UpdateService" | "CreateTaskSet" => {
             call.add_launch(&mut needs);
+            needs.extend(super::services::hooks::targets(input).flat_map(|arn| call.of_hook(arn)));
         }
         _ => {}
     }
@@ -216,7 +218,6 @@ impl Call<'_> {
 
     /// A launch needs its roles. Without an execution role that exists, the caller also needs the task's secrets.
     fn add_launch(&self, needs: &mut Vec<Need>) {
-        let (state, scope) = (self.cx.state, self.cx.arn_scope);
         let exec = self
             .input
             .get("enableExecuteCommand")
@@ -230,9 +231,36 @@ impl Call<'_> {
         let definition = texts(self.input, "taskDefinition")
             .next()
             .and_then(|text| definitions::usable(self.cx, text).ok());
-        let Some(definition) = definition else {
-            return;
-        };
+        if let Some(definition) = definition {
+            self.add_definition(needs, definition);
+        }
+    }
+
+    /// A hook's task needs what RunTask needs. A hook of the service's own family runs the deployed revision, not the newest.
+    fn of_hook(&self, arn: &str) -> Vec<Need> {
+        let state = self.cx.state;
+        let deployed = self
+            .service("service")
+            .and_then(|key| state.definition(&state.service(&key)?.primary()?.definition));
+        let own = deployed.filter(|one| arn.ends_with(&format!("/{}", one.id.family)));
+        let each = definitions::usable(self.cx, arn)
+            .ok()
+            .into_iter()
+            .chain(own)
+            .flat_map(|definition| {
+                let mut needs = vec![self.of_resource(
+                    "ecs:RunTask".to_owned(),
+                    &Tagged::Definition(definition.id.clone()),
+                )];
+                self.add_cluster(&mut needs[0], self.cluster.as_ref());
+                self.add_definition(&mut needs, definition);
+                needs
+            });
+        each.collect()
+    }
+
+    fn add_definition(&self, needs: &mut Vec<Need>, definition: &TaskDefinition) {
+        let (state, scope) = (self.cx.state, self.cx.arn_scope);
         needs.iter_mut().for_each(|need| {
             need.keys
                 .add("ecs:task-definition", scope.definition(&definition.id));

@@ -97,6 +97,11 @@ fn policy(access: Access, cluster_arn: Option<String>) -> Value {
     if cluster_arn.is_none() {
         global.extend([
             "ec2:Describe*",
+            "acm:DescribeCertificate",
+            "acm:GetCertificate",
+            "acm:List*",
+            "elasticloadbalancing:Describe*",
+            "quorate:DescribeLoadBalancing",
             "ssm:Describe*",
             "secretsmanager:DescribeSecret",
             "secretsmanager:List*",

@@ -80,6 +80,11 @@ impl Settings {
         ))
     }
 
+    /// How often the CA was rotated.
+    pub(crate) fn generation(&self) -> usize {
+        self.rotated.len()
+    }
+
     fn key() -> RowKey {
         RowKey::new(Self::KIND, ID)
     }

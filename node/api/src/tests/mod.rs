@@ -4,6 +4,8 @@
 mod access_keys;
 mod agent_calls;
 mod attributes;
+mod balanced_services;
+mod balancers;
 mod capacity;
 mod cloud_map;
 mod clusters;
@@ -41,9 +43,7 @@ use quorate_core::ids::{ClusterName, InstanceId, NodeId, RequestId, SessionId, T
 use quorate_core::members::Members;
 use quorate_core::network::EndpointTable;
 use quorate_core::run_request::decide;
-use quorate_core::state::{
-    ContainerStatus, DesiredStatus, Health, InstanceVersion, Resources, TaskStatus,
-};
+use quorate_core::state::{ContainerStatus, Health, InstanceVersion, Resources, TaskStatus};
 use quorate_core::version::Raise;
 use quorate_core::{
     ArnScope, Command, Entry, Item, Liveness, Millis, Mint, Policy, Rejection, Reply, State,
@@ -109,7 +109,7 @@ impl TestApi {
             },
         };
         let raise = Raise {
-            to: StateVersion::NETWORK,
+            to: StateVersion::BALANCING,
             members: Vec::new(),
         };
         let create = Command::CreateCluster {
@@ -278,7 +278,7 @@ impl TestApi {
     fn all_well(&mut self) {
         let tasks: Vec<_> = self.state.tasks().cloned().collect();
         for task in tasks.iter().filter(|task| task.holds_resources()) {
-            let is_told = task.desired == DesiredStatus::Stopped;
+            let is_told = task.must_stop();
             match (is_told, task.last) {
                 (true, _) => self.observe(task.id, TaskStatus::Stopped, Some(0)),
                 (false, TaskStatus::Running) => {}

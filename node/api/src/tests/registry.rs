@@ -78,6 +78,8 @@ fn the_iam_resource_of_each_operation_names_members_of_its_input() {
             .split('{')
             .skip(1)
             .filter_map(|rest| rest.split('}').next());
+        // This one is a member of each item of a list.
+        let members = members.filter(|_| row.name != "SetRulePriorities");
         for (member, model) in members.filter_map(|member| Some((member, row.model()?))) {
             assert_eq!(
                 model.unknown_member(row.name, &json!({member: null})),

@@ -83,6 +83,7 @@ impl Applier<'_> {
             runtime_outage: None,
             sticky_volumes: BTreeMap::new(),
             network: None,
+            proxy: None,
         }
     }
 
@@ -109,13 +110,19 @@ impl Applier<'_> {
             instance.connected = new.connected;
             instance.connection_changed_at = self.now;
         }
+        if let Some(proxy) = instance.proxy.as_mut().filter(|_| new.connected) {
+            Arc::make_mut(proxy).is_lost = false;
+        }
         instance.session = new.session;
         instance.node = new.node;
         instance.registered = new.resources.clone();
-        instance
-            .registered
-            .ports
-            .retain(|port| !instance.reserved.ports.contains(port));
+        instance.registered.ports.retain(|port| {
+            !instance.reserved.ports.contains(port)
+                && instance
+                    .proxy
+                    .as_ref()
+                    .is_none_or(|proxy| !proxy.ports.contains(port))
+        });
         instance.dynamic_ports = new.dynamic_ports;
         instance.attributes = Arc::new(new.attributes.clone());
         instance.version = Arc::new(new.version.clone());

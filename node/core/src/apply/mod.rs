@@ -14,12 +14,14 @@ mod nodes;
 mod notes;
 mod observe;
 mod pauses;
+mod proxies;
 mod services;
 mod settings;
 mod steps;
 mod tags;
 mod task_sets;
 mod tasks;
+mod traffic;
 mod volumes;
 mod waiting;
 
@@ -262,6 +264,9 @@ impl Applier<'_> {
                 digest,
             } => self.pin_image(*deployment, container, digest),
             Command::ReleaseVolume { cluster, name } => self.release_volume(cluster, name),
+            Command::AssignProxy(assignment) => self.assign_proxy(assignment),
+            Command::ReportProxy(report) => self.report_proxy(report),
+            Command::ReleaseTasks { tasks } => Ok(self.release_tasks(tasks)),
         }
     }
 
@@ -326,6 +331,9 @@ fn is_worth_remembering(command: &Command) -> bool {
         | Command::SetRuntimeHealth { .. }
         | Command::EvictTasks { .. }
         | Command::PinImage { .. }
+        | Command::AssignProxy(_)
+        | Command::ReportProxy(_)
+        | Command::ReleaseTasks { .. }
         | Command::PlaceTasks(_) => false,
         #[cfg(feature = "next-version")]
         Command::Rehearse => false,

@@ -133,6 +133,7 @@ impl Applier<'_> {
 
     /// A new PRIMARY; what was in progress is over.
     fn begin_deployment(&mut self, service: &mut Service, new: &NewDeployment) {
+        self.revert_traffic(service);
         self.end_rollouts(service, RolloutStatus::Stopped, REPLACED_REASON);
         let sources = service.deployments.iter().map(|one| one.id).collect();
         self.put_revision_of(&service.key, new);
@@ -150,7 +151,10 @@ impl Applier<'_> {
             tripped: false,
             pauses: Vec::new(),
         });
-        let primary = deployment(new.id, &new.spec.definition, self.now, self.now);
+        let primary = Deployment {
+            traffic: self.first_traffic(service, new),
+            ..deployment(new.id, &new.spec.definition, self.now, self.now)
+        };
         service.deployments.insert(0, primary);
         self.forget_rollouts(service);
     }
@@ -221,6 +225,7 @@ impl Applier<'_> {
         if let Some(listed) = service.deployment(id) {
             record.failure_count = service.failures(listed);
         }
+        self.stop_hook_tasks(&record, |_| true);
         self.state.put_service_deployment(record);
     }
 
@@ -296,6 +301,10 @@ impl Applier<'_> {
             return Err(Rejection::DeploymentEnded(id));
         }
         let service = self.active_service(&record.service)?;
+        // After the bake time of a traffic shift, the old tasks are already stopping.
+        if service.completed == Some(id) {
+            return Err(Rejection::DeploymentEnded(id));
+        }
         record.status = wanted;
         record.updated_at = self.now;
         self.state.put_service_deployment(record);
@@ -380,5 +389,6 @@ pub(super) fn deployment(
         failed_in_all: 0,
         failed_at: None,
         set: None,
+        traffic: None,
     }
 }

@@ -23,7 +23,12 @@ const PLACEMENTS_REMEMBERED: usize = 8;
 impl Applier<'_> {
     pub(super) fn step_service(&mut self, step: &ServiceStep) -> Result<Reply, Rejection> {
         let is_news = self.check_step(step)?;
-        let tasks: Vec<&NewTask> = step.start.iter().map(|start| &start.task).collect();
+        let tasks: Vec<&NewTask> = step
+            .start
+            .iter()
+            .map(|start| &start.task)
+            .chain(step.hook.iter().map(|hook| &hook.task))
+            .collect();
         let instances = self.check_all(&tasks, Origin::Service)?;
         let started: Vec<TaskId> = tasks.iter().map(|task| task.id).collect();
         self.check_waiting(Some(&step.key), &started, &step.wait)?;
@@ -35,6 +40,7 @@ impl Applier<'_> {
             };
             self.start(&start.task, Some(member), step.healthy_after_ms);
         }
+        step.hook.iter().for_each(|hook| self.start_hook(hook));
         for stop in &step.stop {
             self.stop_member(&step.key, stop)?;
         }
@@ -163,12 +169,21 @@ impl Applier<'_> {
             Turn::Pause { deployment, stage } => {
                 let record = self.state.service_deployment(*deployment);
                 let mut pauses = record.into_iter().flat_map(|one| &one.pauses);
-                rolls(deployment) && !pauses.any(|one| one.stage == *stage)
+                let round = service
+                    .deployment(*deployment)
+                    .map_or(0, |one| one.round_of(*stage));
+                rolls(deployment) && !pauses.any(|one| (one.stage, one.round) == (*stage, round))
             }
             Turn::RollBack { from, to, .. } => {
                 let known = self.state.revision(*to);
                 rolls(from) && known.is_some_and(|revision| revision.service == service.key)
             }
+            Turn::Shift {
+                deployment,
+                position,
+            } => service.green().is_some_and(|(green, traffic)| {
+                green.id == *deployment && traffic.position + 1 == *position
+            }),
             Turn::Stabilize { set, .. } => is_set(set),
             Turn::Retire(id) => is_listed(id) && is_empty(id),
             Turn::End => {
@@ -196,6 +211,7 @@ impl Applier<'_> {
             } => self.roll_back(service, (*from, *to), reason, back_reason),
             Turn::Pause { deployment, stage } => self.pause(service, *deployment, *stage),
             Turn::TimeOut(id) => self.time_out(*id),
+            Turn::Shift { position, .. } => self.advance_traffic(service, *position),
             Turn::Move(moving) => self.begin_move(service, *moving),
             Turn::EndMove => service.balance.moving = None,
             Turn::Stabilize { set, stability } => {
@@ -284,6 +300,7 @@ impl Applier<'_> {
         reason: &str,
         back_reason: &str,
     ) {
+        self.revert_traffic(service);
         let revision = self.state.revision(to).expect("checked in fits");
         let definition = revision.spec.definition.clone();
         let mut back = deployment(to, &definition, revision.created_at, self.now);
@@ -308,6 +325,7 @@ impl Applier<'_> {
                 started_at: self.now,
                 to,
             });
+            self.stop_hook_tasks(&record, |_| true);
             self.state.put_service_deployment(record);
         }
         service.rolling_back = Some(from);
@@ -461,5 +479,6 @@ impl Applier<'_> {
 
 /// A task set is steady only if no task of it was lost meanwhile.
 fn is_settling(turn: &Turn) -> bool {
-    matches!(turn, Turn::Stabilize { stability, .. } if *stability == Stability::SteadyState)
+    matches!(turn, Turn::Shift { .. })
+        || matches!(turn, Turn::Stabilize { stability, .. } if *stability == Stability::SteadyState)
 }

@@ -6,6 +6,7 @@ use quorate_bugs::{Bug, is_seeded};
 
 use super::Applier;
 use super::network::{is_address_free, release_address, reserve_address};
+use crate::balancing::{TaskTarget, rows};
 use crate::command::{Change, ClientToken, NewContainer, NewTask, NewWaiting, Rejection, Reply};
 use crate::ids::{InstanceId, TaskId};
 use crate::state::{
@@ -196,6 +197,14 @@ impl Applier<'_> {
     fn new_task(&self, new: &NewTask, service: Option<Membership>) -> Task {
         let instance = self.state.instance(&new.instance);
         let instance = instance.expect("checked in check_all");
+        let revision = service
+            .as_ref()
+            .and_then(|member| self.state.revision(member.deployment));
+        let specs = revision.iter().flat_map(|one| &one.spec.balancing.targets);
+        let targets = specs
+            .filter(|one| rows::exists(self.state, &one.group))
+            .map(TaskTarget::new)
+            .collect();
         Task {
             id: new.id,
             // The same name as the command's, and one text for all tasks of the instance.
@@ -231,6 +240,9 @@ impl Applier<'_> {
             protected_until: None,
             healthy_after_ms: None,
             network: new.network.clone(),
+            targets,
+            drain: None,
+            hook_of: None,
         }
     }
 
@@ -247,6 +259,7 @@ impl Applier<'_> {
         if task.desired == DesiredStatus::Running {
             let mut task = task.clone();
             self.note_loss(&task);
+            task.drain = self.drain_of(&task);
             task.desired = DesiredStatus::Stopped;
             task.stopping_at = task.stopping_at.or(Some(self.now));
             if task.stop_code.is_none() {
@@ -265,9 +278,10 @@ impl Applier<'_> {
 
     pub(super) fn expire_stops(&mut self, tasks: &[TaskId]) -> Result<Reply, Rejection> {
         for id in tasks {
-            let told = self.state.task(id).is_some_and(|task| {
-                task.desired == DesiredStatus::Stopped && task.holds_resources()
-            });
+            let told = self
+                .state
+                .task(id)
+                .is_some_and(|task| task.must_stop() && task.holds_resources());
             if told {
                 self.end_task(*id, StopCode::UserInitiated, UNCONFIRMED_REASON);
             }
@@ -329,6 +343,7 @@ impl Applier<'_> {
             task.id
         );
         self.note_end(task);
+        self.end_hook(task);
         task.last = TaskStatus::Stopped;
         task.version += 1;
         task.stopping_at = task.stopping_at.or(Some(self.now));
@@ -378,8 +393,9 @@ fn new_container(new: &NewContainer) -> Container {
 fn has_room(instance: &Instance, new: &NewTask) -> bool {
     let mut mine = BTreeSet::new();
     let mut is_free = |port| {
-        let taken =
-            instance.registered.ports.contains(port) || instance.reserved.ports.contains(port);
+        let taken = instance.registered.ports.contains(port)
+            || instance.reserved.ports.contains(port)
+            || instance.is_listener_port(port);
         !taken && mine.insert(port)
     };
     instance.cpu_units_free() >= new.reserved.cpu_units

@@ -104,6 +104,9 @@ pub struct ServiceStep {
     /// The `healthy-after` setting for the tasks that it starts; `None`: ECS's 40 s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healthy_after_ms: Option<u64>,
+    /// The task of a lifecycle hook. A step that has one starts no others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hook: Option<Box<HookStart>>,
 }
 
 /// A task that a service starts.
@@ -164,6 +167,13 @@ pub enum Turn {
     },
     /// Nobody said in time how it goes on: its pauses end.
     TimeOut(DeploymentId),
+    /// A traffic shift takes its next step.
+    Shift {
+        /// Green.
+        deployment: DeploymentId,
+        /// The position of the step.
+        position: u16,
+    },
     /// A task is started to replace another that is not spread as well.
     Move(Moving),
     /// The move under way is over.
@@ -191,4 +201,15 @@ pub struct NewEvent {
     pub of: Option<DeploymentId>,
     /// In ECS's words.
     pub message: String,
+}
+
+/// The task of a lifecycle hook, placed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HookStart {
+    /// The deployment that waits for it.
+    pub deployment: DeploymentId,
+    /// The id of the pause.
+    pub hook: String,
+    /// The task.
+    pub task: NewTask,
 }

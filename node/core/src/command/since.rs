@@ -1,6 +1,7 @@
 //! Which version of the state brought which command.
 
-use super::Command;
+use super::{Command, NewDeployment};
+use crate::documents::{PauseHook, ServiceSpec, Stage};
 use crate::version::StateVersion;
 
 impl Command {
@@ -19,6 +20,18 @@ impl Command {
             Command::CreateAccessKey(new) if new.is_limited => StateVersion::SECURITY,
             Command::StepService(step) if step.healthy_after_ms.is_some() => {
                 StateVersion::WORKLOADS
+            }
+            Command::CreateService(new) if needs_balancing(&new.spec, new.deploy.as_ref()) => {
+                StateVersion::BALANCING
+            }
+            Command::UpdateService(new) if needs_balancing(&new.spec, new.deploy.as_ref()) => {
+                StateVersion::BALANCING
+            }
+            Command::CreateTaskSet(new) if !new.deploy.spec.balancing.is_empty() => {
+                StateVersion::BALANCING
+            }
+            Command::AssignProxy(_) | Command::ReportProxy(_) | Command::ReleaseTasks { .. } => {
+                StateVersion::BALANCING
             }
             Command::Transact(_)
             | Command::SetRuntimeHealth { .. }
@@ -74,4 +87,16 @@ impl Command {
             Command::Rehearse => StateVersion::NEWEST,
         }
     }
+}
+
+/// Steps with traffic shifts or hook tasks need no check of their own, because only such a service has them.
+fn needs_balancing(spec: &ServiceSpec, deploy: Option<&NewDeployment>) -> bool {
+    let is_new = |hook: &PauseHook| {
+        hook.runs.is_some()
+            || hook
+                .stages
+                .iter()
+                .any(|stage| Stage::OF_TRAFFIC.contains(stage))
+    };
+    spec.hooks.iter().any(is_new) || deploy.is_some_and(|one| !one.spec.balancing.is_empty())
 }

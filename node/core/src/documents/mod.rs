@@ -25,8 +25,8 @@ pub use launch::{Launch, LaunchContainer};
 pub use overrides::{ContainerOverride, Overrides};
 pub use scale::Scale;
 pub use service::{
-    Breaker, Controller, PauseHook, Propagation, RevisionSpec, Scheduling, ServiceConstraint,
-    ServiceSpec, ServiceStrategy, Stage, Threshold,
+    Breaker, Controller, HookTask, PauseHook, Propagation, RevisionSpec, Scheduling,
+    ServiceConstraint, ServiceSpec, ServiceStrategy, Stage, Threshold,
 };
 pub use tags::{Tag, TagError, Tags};
 

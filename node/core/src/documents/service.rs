@@ -5,7 +5,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::Document;
 use super::capacity::StrategyItem;
+use crate::balancing::Balancing;
 use crate::ids::DefinitionId;
 
 /// How many tasks a service wants.
@@ -137,11 +139,38 @@ pub enum Stage {
     PreScaleUp,
     /// All its tasks are healthy.
     PostScaleUp,
+    /// Test traffic has just moved to the new tasks.
+    TestTrafficShift,
+    /// After that, before any production traffic moves.
+    PostTestTrafficShift,
+    /// Before each shift of production traffic.
+    PreProductionTrafficShift,
+    /// After each shift of production traffic.
+    ProductionTrafficShift,
+    /// After the last one, before the bake time.
+    PostProductionTrafficShift,
 }
 
 impl Stage {
-    /// All, in their order.
+    /// The stages that every deployment has.
     pub const ALL: [Self; 3] = [Self::ReconcileService, Self::PreScaleUp, Self::PostScaleUp];
+    /// Those that only a deployment with a traffic shift has.
+    pub const OF_TRAFFIC: [Self; 5] = [
+        Self::TestTrafficShift,
+        Self::PostTestTrafficShift,
+        Self::PreProductionTrafficShift,
+        Self::ProductionTrafficShift,
+        Self::PostProductionTrafficShift,
+    ];
+
+    /// A deployment's `lifecycleStage` while it waits here.
+    #[must_use]
+    pub const fn shown(self) -> &'static str {
+        match self {
+            Self::PreProductionTrafficShift => Self::ProductionTrafficShift.as_str(),
+            other => other.as_str(),
+        }
+    }
 
     /// ECS's word for it.
     #[must_use]
@@ -150,6 +179,11 @@ impl Stage {
             Self::ReconcileService => "RECONCILE_SERVICE",
             Self::PreScaleUp => "PRE_SCALE_UP",
             Self::PostScaleUp => "POST_SCALE_UP",
+            Self::TestTrafficShift => "TEST_TRAFFIC_SHIFT",
+            Self::PostTestTrafficShift => "POST_TEST_TRAFFIC_SHIFT",
+            Self::PreProductionTrafficShift => "PRE_PRODUCTION_TRAFFIC_SHIFT",
+            Self::ProductionTrafficShift => "PRODUCTION_TRAFFIC_SHIFT",
+            Self::PostProductionTrafficShift => "POST_PRODUCTION_TRAFFIC_SHIFT",
         }
     }
 }
@@ -163,6 +197,18 @@ pub struct PauseHook {
     pub timeout_ms: u64,
     /// Whether it is rolled back then; otherwise it goes on.
     pub rolls_back: bool,
+    /// The task whose exit code decides. Without one, a caller does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runs: Option<HookTask>,
+}
+
+/// What a lifecycle hook runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HookTask {
+    /// `None`: the task definition that is being deployed.
+    pub definition: Option<DefinitionId>,
+    /// As RunTask takes them.
+    pub overrides: Document,
 }
 
 /// One of `placementConstraints`.
@@ -264,6 +310,9 @@ pub struct RevisionSpec {
     /// How its tasks are shared out among capacity providers; empty where they go by launch type.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub strategy: Vec<StrategyItem>,
+    /// How traffic reaches its tasks.
+    #[serde(default, skip_serializing_if = "Balancing::is_empty")]
+    pub balancing: Balancing,
 }
 
 #[cfg(test)]

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::command::{Command, ContainerObserved, TaskObserved};
+use crate::balancing::{ProxyRole, ProxyStatus};
+use crate::command::{Command, ContainerObserved, ProxyReport, TaskObserved, Verdict};
 use crate::ids::{InstanceId, TaskId};
-use crate::state::{Container, ContainerStatus, DesiredStatus, Health, State, TaskStatus};
+use crate::state::{Container, ContainerStatus, DesiredStatus, Health, State, Task, TaskStatus};
 
 /// What agents report next of these tasks, an instance a report.
 pub(super) fn reports(state: &State, tasks: &BTreeSet<TaskId>) -> Vec<Command> {
@@ -22,14 +23,73 @@ pub(super) fn reports(state: &State, tasks: &BTreeSet<TaskId>) -> Vec<Command> {
             tasks,
         })
     });
-    told.collect()
+    told.chain(proxy_reports(state, tasks)).collect()
+}
+
+/// Targets pass their first check, and drains end at once.
+fn proxy_reports<'a>(
+    state: &'a State,
+    tasks: &'a BTreeSet<TaskId>,
+) -> impl Iterator<Item = Command> {
+    let tasks = tasks
+        .iter()
+        .filter_map(|id| state.task(id))
+        .filter(|task| !task.targets.is_empty());
+    let verdicts = |task: &Task| {
+        unchecked(task)
+            .map(|group| Verdict {
+                owner: task.id.to_string(),
+                group: group.to_owned(),
+                failure: None,
+            })
+            .collect::<Vec<_>>()
+    };
+    let tasks: Vec<&Task> = tasks.collect();
+    state.instances().filter_map(move |one| {
+        let verdicts: Vec<Verdict> = tasks
+            .iter()
+            .filter(|_| one.proxy_role() == ProxyRole::Checker)
+            .flat_map(|task| verdicts(task))
+            .collect();
+        let is_awaited = tasks
+            .iter()
+            .any(|task| task.is_draining() && one.may_proxy_to(task));
+        (is_awaited || !verdicts.is_empty()).then(|| {
+            let status = ProxyStatus {
+                drained_through: state.applied_index(),
+                ..ProxyStatus::default()
+            };
+            Command::ReportProxy(Box::new(ProxyReport {
+                instance: one.id,
+                session: one.session,
+                status,
+                is_idle: false,
+                verdicts,
+            }))
+        })
+    })
+}
+
+fn unchecked(task: &Task) -> impl Iterator<Item = &str> {
+    task.target_healths()
+        .filter(|(_, health)| health.status == Health::Unknown)
+        .map(|(group, _)| group)
+}
+
+/// Whether an agent or a proxy has something to report about the task.
+pub(super) fn has_news(state: &State, id: &TaskId) -> bool {
+    let is_proxied = |task: &Task| {
+        task.is_draining()
+            || task.desired == DesiredStatus::Running && unchecked(task).next().is_some()
+    };
+    report(state, id).is_some() || state.task(id).is_some_and(is_proxied)
 }
 
 /// What the task's agent reports next, if it is there and there is anything.
-pub(super) fn report(state: &State, task: &TaskId) -> Option<TaskObserved> {
+fn report(state: &State, task: &TaskId) -> Option<TaskObserved> {
     let task = state.task(task).filter(|task| task.holds_resources())?;
     state.instance(&task.instance).filter(|one| one.connected)?;
-    let is_told = task.desired == DesiredStatus::Stopped;
+    let is_told = task.must_stop();
     // One that failed its check stays as it is: it is its service that acts on it.
     let is_unsure = |one: &Container| one.health == Some(Health::Unknown);
     let is_new = task.last < TaskStatus::Running || task.containers.iter().any(is_unsure);

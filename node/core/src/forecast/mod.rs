@@ -218,8 +218,7 @@ impl Run<'_> {
     /// When something may happen next.
     fn next(&mut self) -> Option<Millis> {
         let state = &self.state;
-        self.restless
-            .retain(|id| agents::report(state, id).is_some());
+        self.restless.retain(|id| agents::has_news(state, id));
         if self.restless.is_empty() {
             self.agents_at = None;
         } else {

@@ -106,6 +106,12 @@ impl Endpoint {
         if (task.last, task.desired) != (TaskStatus::Running, DesiredStatus::Running) {
             return None;
         }
+        Self::of_any_task(state, task)
+    }
+
+    /// Where a task is or was reached, whatever its status.
+    #[must_use]
+    pub fn of_any_task(state: &State, task: &Task) -> Option<Self> {
         let definition = state
             .definition(&task.definition)
             .filter(|one| one.spec.network_mode != NetworkMode::None)?;
@@ -169,7 +175,7 @@ impl Endpoint {
 }
 
 /// Loopback means something else in a container, so the gateway stands in for it.
-pub(super) fn host_address(instance: &Instance) -> Option<Ipv4Addr> {
+pub(crate) fn host_address(instance: &Instance) -> Option<Ipv4Addr> {
     let address: Ipv4Addr = instance.attribute(ADDRESS_ATTRIBUTE)?.parse().ok()?;
     Some(
         instance

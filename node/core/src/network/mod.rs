@@ -6,6 +6,7 @@ pub mod rows;
 mod subnet;
 mod table;
 
+pub(crate) use endpoint::host_address;
 pub use endpoint::{Endpoint, EndpointPort, Registration, Registry};
 pub use interface::{NetworkNeed, NetworkRequest, TaskNetwork};
 pub use subnet::{InstanceNetwork, NetworkOffer, NetworkSettings};

@@ -51,7 +51,7 @@ pub(super) struct Group {
     group_name: String,
 }
 
-pub(super) fn parse<T: DeserializeOwned>(row: &Row) -> Option<T> {
+pub(crate) fn parse<T: DeserializeOwned>(row: &Row) -> Option<T> {
     serde_json::from_str(row.value.body.text()).ok()
 }
 

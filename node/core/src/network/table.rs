@@ -2,6 +2,7 @@
 //!
 //! Both are persistent maps, so following the state and comparing two tables cost what changed, not what there is.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -13,6 +14,8 @@ use serde_json::Value;
 
 use super::endpoint::{Endpoint, host_address};
 use super::{NetworkOffer, rows};
+use crate::balancing::{self, Alias, ConnectClient, IngressInstance, Target, entries};
+use crate::documents::Document;
 use crate::ids::{InstanceId, ServiceKey, TaskId};
 use crate::state::{Instance, Service, ServiceStatus, State, Task};
 use crate::table::{Row, RowKey};
@@ -37,6 +40,16 @@ pub enum Key {
     Service(ServiceKey),
     /// The entry of a row of the generic table.
     Row(RowKey),
+    /// See [`Entry::Ingress`].
+    Ingress(InstanceId),
+    /// The targets of a task.
+    Targets(TaskId),
+    /// See [`Entry::Client`].
+    Client(TaskId),
+    /// See [`Entry::Aliases`].
+    Aliases(ServiceKey),
+    /// See [`Entry::Drain`].
+    Drain,
 }
 
 impl fmt::Display for Key {
@@ -47,6 +60,11 @@ impl fmt::Display for Key {
             Self::Endpoint(id) => write!(f, "endpoint/{id}"),
             Self::Service(key) => write!(f, "service/{key}"),
             Self::Row(key) => f.write_str(&key.id),
+            Self::Ingress(id) => write!(f, "ingress/{id}"),
+            Self::Targets(id) => write!(f, "targets/{id}"),
+            Self::Client(id) => write!(f, "client/{id}"),
+            Self::Aliases(key) => write!(f, "aliases/{key}"),
+            Self::Drain => f.write_str("drain"),
         }
     }
 }
@@ -77,6 +95,25 @@ pub enum Entry {
     Rule(Rule),
     /// The newest round of `quorate network check`.
     CheckRound(u64),
+    /// A balancer, listener, rule or target group: the row's kind and body.
+    Record(String, Document),
+    /// A certificate, with its key still encrypted.
+    Certificate {
+        /// As ACM stored it.
+        row: Box<Row>,
+        /// Whether a listener refers to it.
+        is_used: bool,
+    },
+    /// An instance that serves load balancers.
+    Ingress(IngressInstance),
+    /// The targets of a task or of a row, after its id.
+    Targets(String, Vec<Target>),
+    /// A task of a service with Service Connect.
+    Client(ConnectClient),
+    /// The Service Connect aliases of a service.
+    Aliases(Vec<Alias>),
+    /// The log index of the newest drain in progress. A proxy that reports it has applied a table without any of the draining tasks.
+    Drain(u64),
 }
 
 /// The DNS name of a service.
@@ -132,9 +169,12 @@ impl EndpointTable {
 
     /// Turns the table of `before` into that of `after`.
     pub fn follow(&mut self, before: &State, after: &State) {
+        let mut are_addresses_changed = false;
         for (id, old, new) in changes(&before.instances, &after.instances) {
             self.set(Key::Host(*id), new.and_then(host));
+            self.set(Key::Ingress(*id), new.and_then(entries::ingress));
             if old.is_some() && old.and_then(host_address) != new.and_then(host_address) {
+                are_addresses_changed = true;
                 after
                     .live_tasks_on(id)
                     .for_each(|task| self.set_task(after, task.id, Some(task)));
@@ -143,22 +183,44 @@ impl EndpointTable {
         for (id, _, new) in changes(&before.tasks, &after.tasks) {
             self.set_task(after, *id, new);
         }
+        let newest = after
+            .draining_tasks()
+            .next_back()
+            .and_then(|task| task.drain);
+        self.set(Key::Drain, newest.map(|drain| Entry::Drain(drain.index)));
         for (key, _, new) in changes(&before.services, &after.services) {
             self.set(Key::Service(key.clone()), new.and_then(default_name));
+            let aliases = new
+                .map(|service| Alias::of_service(after, service))
+                .filter(|all| !all.is_empty());
+            self.set(Key::Aliases(key.clone()), aliases.map(Entry::Aliases));
         }
-        let mut are_subnets_changed = false;
+        // The kinds of rows whose entries depend on something that changed.
+        let mut stale =
+            BTreeSet::from_iter(are_addresses_changed.then_some(balancing::rows::TARGET));
         for (key, old, new) in changes(&before.table.rows, &after.table.rows) {
-            are_subnets_changed |= key.kind == rows::SUBNET && old.is_some() != new.is_some();
+            stale.extend(match key.kind.as_str() {
+                rows::SUBNET if old.is_some() != new.is_some() => Some(rows::RULE),
+                balancing::rows::LISTENER => Some(balancing::rows::CERTIFICATE),
+                _ => None,
+            });
             self.set(
                 Key::Row(key.clone()),
                 new.and_then(|row| of_row(after, row)),
             );
         }
-        if are_subnets_changed {
-            for row in after.table.resources(rows::RULE, "") {
-                self.set(Key::Row(row.key.clone()), of_row(after, row));
-            }
+        for row in stale
+            .into_iter()
+            .flat_map(|kind| after.table.resources(kind, ""))
+        {
+            self.set(Key::Row(row.key.clone()), of_row(after, row));
         }
+    }
+
+    /// Whether the instance serves load balancers.
+    #[must_use]
+    pub fn is_ingress(&self, instance: InstanceId) -> bool {
+        self.0.contains_key(&Key::Ingress(instance))
     }
 
     /// The entries that are new or different in this table, and as `None` those that only `older` has.
@@ -174,6 +236,15 @@ impl EndpointTable {
         let endpoint = task
             .filter(|task| task.service.is_some())
             .and_then(|task| Endpoint::of_task(state, task));
+        self.set(
+            Key::Targets(id),
+            task.zip(endpoint.as_ref())
+                .and_then(|(task, endpoint)| entries::targets(task, endpoint)),
+        );
+        self.set(
+            Key::Client(id),
+            task.and_then(|task| entries::client(state, task)),
+        );
         self.set(Key::Endpoint(id), endpoint.map(Entry::Endpoint));
     }
 
@@ -240,7 +311,7 @@ fn of_row(state: &State, row: &Row) -> Option<Entry> {
         rows::CHECK => Some(Entry::CheckRound(
             rows::parse::<Value>(row)?["round"].as_u64()?,
         )),
-        _ => None,
+        _ => entries::of_row(state, row),
     }
 }
 

@@ -267,5 +267,6 @@ fn is_taken(candidate: &Candidate<'_>, port: HostPort) -> bool {
     let instance = candidate.instance;
     instance.registered.ports.contains(&port)
         || instance.reserved.ports.contains(&port)
+        || instance.is_listener_port(&port)
         || candidate.ports_taken.contains(&port)
 }

@@ -2,6 +2,7 @@
 
 mod definitions;
 mod instances;
+mod proxies;
 pub(crate) mod services;
 mod tasks;
 mod waiting;
@@ -97,6 +98,7 @@ pub fn reconcile(
     let now = now.max(state.now());
     let mut owed = instances::owed(state, heard, policy, now);
     owed.extend(tasks::owed(state, policy, now));
+    owed.extend(proxies::owed(state, heard, policy, now));
     owed.extend(definitions::owed(state, now));
     waiting::owe(state, now, mint, &mut owed);
     services::owe(state, policy, now, mint, &mut owed);

@@ -17,11 +17,13 @@ fn steady_ms(task: &Task) -> u64 {
 #[must_use]
 pub fn healthy_at(task: &Task) -> Option<Millis> {
     let well_since = well_since(task).filter(|_| runs(task))?;
-    Some(if task.has_health_check() {
-        well_since
-    } else {
-        well_since.plus_ms(steady_ms(task))
-    })
+    Some(
+        if task.has_health_check() || task.target_healths().next().is_some() {
+            well_since
+        } else {
+            well_since.plus_ms(steady_ms(task))
+        },
+    )
 }
 
 /// When the task has been well for so long that it ends a row of failures, if nothing happens to it; `None`: not by waiting.
@@ -31,9 +33,13 @@ pub fn steady_at(task: &Task) -> Option<Millis> {
     Some(well_since.plus_ms(steady_ms(task)))
 }
 
-/// Since when nothing speaks against the task: its start, or the first HEALTHY since it last was not.
+/// Since when nothing speaks against the task: its start, or when the last of its checks and targets became healthy.
 fn well_since(task: &Task) -> Option<Millis> {
-    let started_at = task.started_at?;
+    let started_at = task
+        .target_healths()
+        .try_fold(task.started_at?, |latest, (_, target)| {
+            (target.status == Health::Healthy).then_some(latest.max(target.since))
+        })?;
     if !task.has_health_check() {
         return Some(started_at);
     }
@@ -52,7 +58,8 @@ pub fn is_healthy(task: &Task, now: Millis) -> bool {
 /// `None`: they do not fail.
 #[must_use]
 pub fn unhealthy_at(task: &Task, grace_ms: u64) -> Option<Millis> {
-    let fails = runs(task) && task.health() == Health::Unhealthy;
+    let fails =
+        runs(task) && (task.health() == Health::Unhealthy || task.unhealthy_target().is_some());
     let started_at = task.started_at.filter(|_| fails)?;
     Some(started_at.plus_ms(grace_ms))
 }

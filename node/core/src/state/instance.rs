@@ -7,6 +7,7 @@ use quorate_bugs::{Bug, is_seeded};
 use serde::{Deserialize, Serialize};
 
 use super::resources::{PortRange, Resources};
+use crate::balancing::Proxy;
 use crate::documents::Tags;
 use crate::ids::{ClusterName, InstanceId, NodeId, SessionId};
 use crate::network::InstanceNetwork;
@@ -119,6 +120,9 @@ pub struct Instance {
     /// Its subnet of the task network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<Box<InstanceNetwork>>,
+    /// Its proxy, once it had a role or reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<Arc<Proxy>>,
 }
 
 impl Instance {

@@ -121,6 +121,8 @@ pub(crate) struct Indexes {
     pub(crate) placement_index: Map<ClusterName, PlacementIndex>,
     /// Tasks told to stop and not STOPPED, by the time they were told plus their stop timeout.
     pub(crate) stopping: Set<(Millis, TaskId)>,
+    /// Tasks that wait for proxies before they stop, by the log index at which they began to.
+    pub(crate) draining: Set<(u64, TaskId)>,
     /// STOPPED tasks, also those that never were placed, by the time they became so.
     pub(crate) stopped: Set<(Millis, TaskId)>,
     pub(crate) tasks_by_service: TasksOf<ServiceKey>,

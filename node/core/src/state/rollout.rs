@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::documents::{Document, RevisionSpec, Stage};
-use crate::ids::{DeploymentId, ServiceKey};
+use crate::documents::{Document, HookTask, RevisionSpec, Stage};
+use crate::ids::{DeploymentId, ServiceKey, TaskId};
 use crate::time::Millis;
 
 /// A service revision: what one deployment brought. Only its image digests are added later.
@@ -128,6 +128,15 @@ pub struct Pause {
     pub expires_at: Millis,
     /// Whether the deployment is rolled back then.
     pub rolls_back: bool,
+    /// See [`Deployment::round_of`](super::Deployment::round_of).
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub round: u16,
+    /// What decides it, unless a caller does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runs: Option<HookTask>,
+    /// The task that was started for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub task: Option<TaskId>,
 }
 
 /// A service deployment: one change from what was to a new revision.
@@ -168,4 +177,8 @@ impl ServiceDeployment {
             .iter()
             .find(|pause| pause.status == PauseStatus::Awaiting)
     }
+}
+
+fn is_zero(number: &u16) -> bool {
+    *number == 0
 }

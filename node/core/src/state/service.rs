@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Balance;
 use super::task_set::TaskSet;
+use crate::balancing::Traffic;
 use crate::documents::{Controller, Document, Scheduling, ServiceSpec, Tags};
 use crate::ids::{DefinitionId, DeploymentId, ServiceKey};
 use crate::time::Millis;
@@ -85,6 +86,9 @@ pub struct Deployment {
     /// What makes it a task set; nothing is rolled out then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub set: Option<TaskSet>,
+    /// How far it has shifted traffic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub traffic: Option<Traffic>,
 }
 
 /// What is said again only when its cause has changed, or after six hours.

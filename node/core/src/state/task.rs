@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::health_status::Health;
 use super::resources::PortBinding;
+use crate::balancing::{Drain, TaskTarget};
 use crate::command::Reservation;
 use crate::documents::{Document, Tags};
 use crate::ids::{
@@ -264,6 +265,15 @@ pub struct Task {
     /// Its address and security groups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<Box<TaskNetwork>>,
+    /// Its target groups, and those of Service Connect.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub targets: Vec<TaskTarget>,
+    /// Set when it was stopped while it had targets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drain: Option<Drain>,
+    /// The deployment whose lifecycle hook it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hook_of: Option<DeploymentId>,
 }
 
 /// Which service a task belongs to, for life.

@@ -210,6 +210,7 @@ mod tests {
             failed_in_all: 0,
             failed_at: None,
             set: None,
+            traffic: None,
         };
         let said = Said {
             topic: Topic::SteadyState,

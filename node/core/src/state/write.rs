@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::{Cluster, Instance, NodeRecord, PlacementIndex, Set, State, Task, TaskDefinition};
 use crate::ids::{DefinitionId, Family, TaskId};
-use crate::state::{DesiredStatus, FamilyRecord};
+use crate::state::FamilyRecord;
 use crate::time::Millis;
 
 /// How many instances of its zone an instance is compared with when it registers: enough to meet one of each frequent kind.
@@ -152,6 +152,11 @@ impl State {
         }
         let stopping = before.and_then(stopping_key);
         shift(&mut self.index.stopping, stopping, stopping_key(&task));
+        shift(
+            &mut self.index.draining,
+            before.and_then(draining_key),
+            draining_key(&task),
+        );
         let stopped = before.and_then(stopped_key);
         shift(&mut self.index.stopped, stopped, stopped_key(&task));
         self.tasks.insert(task.id, Arc::new(task));
@@ -189,6 +194,7 @@ impl State {
             index.tasks_by_service.remove(&(service, id), was_live);
         }
         shift(&mut index.stopping, stopping_key(&task), None);
+        shift(&mut index.draining, draining_key(&task), None);
         shift(&mut index.stopped, stopped_key(&task), None);
         self.tasks.remove(&id);
     }
@@ -210,12 +216,21 @@ pub(super) fn shift<K: Ord + Clone>(index: &mut Set<K>, was: Option<K>, is: Opti
 
 /// Where the index `stopping` has the task: told to stop, not STOPPED.
 pub(super) fn stopping_key(task: &Task) -> Option<(Millis, TaskId)> {
-    let told = task.desired == DesiredStatus::Stopped && task.holds_resources();
-    let at = task.stopping_at.filter(|_| told)?;
+    let told = task.must_stop() && task.holds_resources();
+    let at = task
+        .drain
+        .map_or(task.stopping_at, |drain| drain.released_at)
+        .filter(|_| told)?;
     Some((at.plus_ms(task.stop_timeout_ms), task.id))
 }
 
 /// Where the index `stopped` has the task.
 pub(super) fn stopped_key(task: &Task) -> Option<(Millis, TaskId)> {
     task.stopped_at.map(|at| (at, task.id))
+}
+
+fn draining_key(task: &Task) -> Option<(u64, TaskId)> {
+    task.drain
+        .filter(|_| task.is_draining())
+        .map(|drain| (drain.index, task.id))
 }

@@ -121,6 +121,7 @@ fn key(service: u8) -> ServiceKey {
 /// Some services let their deployments wait for half a minute, and are then rolled back or not.
 fn hooks(percent: (u64, u64), desired: u64) -> Vec<PauseHook> {
     let hook = PauseHook {
+        runs: None,
         stages: Stage::ALL.to_vec(),
         timeout_ms: 30_000,
         rolls_back: desired.is_multiple_of(2),
@@ -371,6 +372,7 @@ impl Fleet {
             id: DeploymentId(self.deployments),
             document: Document::default(),
             spec: RevisionSpec {
+                balancing: Default::default(),
                 definition: definition(1 + self.deployments % 2),
                 launch_type: "EXTERNAL".into(),
                 strategy: Vec::new(),

@@ -57,6 +57,7 @@ pub(super) fn command(
                 id: DeploymentId(number),
                 document: Document::default(),
                 spec: RevisionSpec {
+                    balancing: Default::default(),
                     definition,
                     launch_type: "EXTERNAL".into(),
                     strategy: Vec::new(),

@@ -271,7 +271,7 @@ fn service_key(key: &mut Value) {
     }
 }
 
-/// `"deploy": [1, "web:1"]` is a deployment and what its tasks run; a strategy may follow. An update says all of the spec that is not a default.
+/// `"deploy": [1, "web:1"]` is a deployment and what its tasks run; a strategy and its `Balancing` may follow. An update says all of the spec that is not a default.
 fn service(body: &mut Value, is_new: bool) {
     let spec = json!({
         "scheduling": "Replica", "controller": "Ecs", "desired_count": 2, "minimum_percent": 100,
@@ -337,7 +337,8 @@ fn deploy(body: &mut Value) {
         body["deploy"] = json!({
             "id": pair[0], "document": "{}",
             "spec": {
-                "definition": definition, "launch_type": "EXTERNAL", "strategy": pair.get(2).unwrap_or(&json!([]))
+                "definition": definition, "launch_type": "EXTERNAL", "strategy": pair.get(2).unwrap_or(&json!([])),
+                "balancing": pair.get(3).unwrap_or(&json!({}))
             }
         });
     }

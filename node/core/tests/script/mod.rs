@@ -38,7 +38,7 @@ use quorate_core::network::NetworkNeed;
 use quorate_core::placement::{
     Constraint, Need, Pool, Refusal, RuleError, Rules, Strategy, place_on, why,
 };
-use quorate_core::state::{DesiredStatus, StopCode, Task, TaskStatus};
+use quorate_core::state::{StopCode, Task, TaskStatus};
 use quorate_core::{
     Change, Command, Entry, Item, Liveness, Millis, Mint, Outcome, Policy, Problem, State, apply,
     forecast, place, reconcile, snapshot,
@@ -236,7 +236,7 @@ impl Stage {
         named.extend(words.filter_map(words::task));
         for id in named {
             let task = self.state.task(&id).expect("a task that exists");
-            let wants_stop = task.desired == DesiredStatus::Stopped;
+            let wants_stop = task.must_stop();
             let is_done = match verb {
                 "running" => task.last >= TaskStatus::Running || wants_stop,
                 "stopped" => task.last == TaskStatus::Stopped || !wants_stop,

@@ -47,6 +47,11 @@ fn of_step(step: &ServiceStep) -> String {
         );
         lines.push(text.trim_end().to_owned());
     }
+    lines.extend(
+        step.hook
+            .iter()
+            .map(|one| format!("start {} for hook {}", short(&one.task.id), one.hook)),
+    );
     for new in &step.wait {
         let (task, provider) = (short(&new.id), &new.wish.provider);
         let of = new.service.as_ref().expect("a service's").deployment;
@@ -93,6 +98,10 @@ fn of_turn(turn: &Turn) -> String {
         Turn::Pause { deployment, stage } => format!("{deployment} waits at {}", stage.as_str()),
         Turn::TimeOut(id) => format!("{id} has waited long enough"),
         Turn::Move(moving) => format!("moves {} to {}", short(&moving.from), short(&moving.to)),
+        Turn::Shift {
+            deployment,
+            position,
+        } => format!("{deployment} takes step {position} of its traffic shift"),
         Turn::EndMove => "ends its move".to_owned(),
         Turn::Stabilize { set, stability } => format!("{set} is {}", stability.as_str()),
         Turn::Retire(id) => format!("{id} retires"),

@@ -197,6 +197,7 @@ impl Town {
                 id: deployment,
                 document: Document::default(),
                 spec: RevisionSpec {
+                    balancing: Default::default(),
                     definition: definition(),
                     launch_type: "EXTERNAL".into(),
                     strategy: Vec::new(),
@@ -209,6 +210,7 @@ impl Town {
         })));
         let seen_steps = self.state.service(&key).unwrap().steps;
         self.must(Command::StepService(Box::new(ServiceStep {
+            hook: None,
             key,
             seen_steps,
             seen_changes: 0,

@@ -35,6 +35,7 @@ fn deploy() -> impl Strategy<Value = NewDeployment> {
         id,
         document: Document::default(),
         spec: RevisionSpec {
+            balancing: Default::default(),
             definition,
             launch_type: "EXTERNAL".into(),
             strategy: Vec::new(),
@@ -60,6 +61,7 @@ fn spec() -> impl Strategy<Value = ServiceSpec> {
         maximum_percent: 200,
         rebalances: !is_daemon,
         hooks: vec![PauseHook {
+            runs: None,
             stages: Stage::ALL.to_vec(),
             timeout_ms: 1000,
             rolls_back: is_daemon,
@@ -147,6 +149,7 @@ fn step() -> impl Strategy<Value = ServiceStep> {
                 new
             });
             ServiceStep {
+                hook: None,
                 key,
                 seen_steps,
                 seen_mark: 0,

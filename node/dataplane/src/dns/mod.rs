@@ -9,4 +9,5 @@ mod tests;
 
 pub use forward::name_servers;
 pub use names::Names;
+pub(crate) use respond::answer_outsider;
 pub(crate) use server::Server;

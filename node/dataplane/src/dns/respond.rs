@@ -1,5 +1,7 @@
 //! Decides the response to one DNS message. Pure, but for the order of records.
 
+use std::net::Ipv4Addr;
+
 use hickory_proto::op::{Edns, Message, MessageType, Metadata, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, SRV};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
@@ -10,6 +12,9 @@ use super::names::{Member, Names};
 
 /// The size that avoids fragmentation on any usual path (DNS Flag Day 2020).
 const UDP_PAYLOAD_BYTES: u16 = 1232;
+/// For the names of balancers and aliases: what fits 512 bytes, and how long a client may keep a dead instance.
+const PROXY_ANSWERS: usize = 8;
+const PROXY_TTL_S: u32 = 5;
 
 /// How a message arrived.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -26,7 +31,22 @@ pub(super) enum Decision {
     Forward(Vec<u8>),
 }
 
-pub(super) fn decide(names: &Names, packet: &[u8], transport: Transport) -> Decision {
+/// The addresses of a balancer's name or of an alias; `None` for any other name.
+pub(crate) type Lookup<'a> = &'a dyn Fn(&str) -> Option<Vec<Ipv4Addr>>;
+
+/// Answers only for `lookup`, as an authoritative server does.
+pub(crate) fn answer_outsider(lookup: Lookup<'_>, packet: &[u8]) -> Option<Vec<u8>> {
+    match decide((&Names::default(), lookup), packet, Transport::Udp) {
+        Decision::Respond(response) | Decision::Forward(response) => Some(response),
+        Decision::Drop => None,
+    }
+}
+
+pub(super) fn decide(
+    (names, lookup): (&Names, Lookup<'_>),
+    packet: &[u8],
+    transport: Transport,
+) -> Decision {
     let Ok(request) = Message::from_vec(packet) else {
         return Decision::Drop;
     };
@@ -45,7 +65,8 @@ pub(super) fn decide(names: &Names, packet: &[u8], transport: Transport) -> Deci
             .set_max_payload(UDP_PAYLOAD_BYTES);
     }
     let code = match (request.metadata.op_code, query.query_class) {
-        (OpCode::Query, DNSClass::IN) => answer(names, query, &mut response),
+        (OpCode::Query, DNSClass::IN) => answer_from(lookup, query, &mut response)
+            .or_else(|| answer(names, query, &mut response)),
         _ => Some(ResponseCode::NotImp),
     };
     response.metadata.authoritative = code.is_some();
@@ -187,4 +208,17 @@ fn sample<T>(service: &wire::Name, all: impl Iterator<Item = T>) -> Vec<T> {
         all.choose_multiple(&mut rng, service.answers_max.min(u8::MAX.into()) as usize);
     chosen.shuffle(&mut rng);
     chosen
+}
+
+fn answer_from(lookup: Lookup<'_>, query: &Query, response: &mut Message) -> Option<ResponseCode> {
+    let mut addresses = lookup(query.name.to_ascii().to_lowercase().trim_end_matches('.'))?;
+    addresses.shuffle(&mut <rand::rngs::SmallRng as rand::SeedableRng>::from_os_rng());
+    let records = addresses
+        .into_iter()
+        .take(PROXY_ANSWERS)
+        .map(|address| Record::from_rdata(query.name.clone(), PROXY_TTL_S, RData::A(A(address))));
+    response
+        .answers
+        .extend(records.filter(|_| query.query_type == RecordType::A));
+    Some(ResponseCode::NoError)
 }

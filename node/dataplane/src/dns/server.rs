@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::forward::{self, DATAGRAM_BYTES, read_message, write_message};
 use super::names::Names;
 use super::respond::{Decision, Transport, decide};
+use crate::proxy::ProxiedNames;
 use crate::table::{Change, Table};
 
 /// Queries that wait for the machine's resolver. Beyond that they fail at once, and the cluster's own names are still answered.
@@ -26,8 +27,10 @@ const EXCHANGE_LIMIT: Duration = Duration::from_secs(10);
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 const UPSTREAM_PORT: u16 = 53;
 
-#[derive(Default)]
-pub(crate) struct Server(RwLock<View>);
+pub(crate) struct Server {
+    view: RwLock<View>,
+    proxied: Arc<RwLock<ProxiedNames>>,
+}
 
 #[derive(Default)]
 struct View {
@@ -52,8 +55,15 @@ impl Serving {
 }
 
 impl Server {
+    pub(crate) fn new(proxied: Arc<RwLock<ProxiedNames>>) -> Self {
+        Self {
+            view: RwLock::default(),
+            proxied,
+        }
+    }
+
     pub(crate) fn update(&self, changes: &[Change], table: &Table) {
-        let mut view = self.0.write();
+        let mut view = self.view.write();
         view.names.apply(changes);
         let bridge = table.local().and_then(|local| local.bridge?.net());
         view.clients = table
@@ -87,17 +97,23 @@ impl Server {
     }
 
     fn is_client(&self, peer: SocketAddr) -> bool {
-        matches!(peer.ip(), IpAddr::V4(address) if self.0.read().clients.iter().any(|net| net.contains(&address)))
+        matches!(peer.ip(), IpAddr::V4(address) if self.view.read().clients.iter().any(|net| net.contains(&address)))
     }
 
-    fn decide(&self, query: &[u8], transport: Transport) -> Decision {
-        decide(&self.0.read().names, query, transport)
+    fn decide(&self, query: &[u8], peer: SocketAddr, transport: Transport) -> Decision {
+        decide(
+            (&self.view.read().names, &|name| {
+                self.proxied.read().for_task(name, peer.ip())
+            }),
+            query,
+            transport,
+        )
     }
 
     /// The file is read each time, so a change to it holds at once. An entry for this server itself would loop.
     async fn forward(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let (path, own) = {
-            let view = self.0.read();
+            let view = self.view.read();
             (
                 view.resolv_conf.clone(),
                 view.clients
@@ -130,7 +146,7 @@ impl Server {
             if !self.is_client(peer) {
                 continue;
             }
-            match self.decide(&buffer[..length], Transport::Udp) {
+            match self.decide(&buffer[..length], peer, Transport::Udp) {
                 Decision::Drop => {}
                 Decision::Forward(failure) if forwards.len() < FORWARDS_MAX => {
                     let (server, socket, query) = (
@@ -181,7 +197,7 @@ impl Server {
 
     async fn exchange(&self, stream: &mut TcpStream) -> io::Result<()> {
         let query = read_message(stream).await?;
-        let response = match self.decide(&query, Transport::Tcp) {
+        let response = match self.decide(&query, stream.peer_addr()?, Transport::Tcp) {
             Decision::Drop => return Err(io::ErrorKind::InvalidData.into()),
             Decision::Respond(response) => response,
             Decision::Forward(failure) => self

@@ -79,7 +79,7 @@ fn packet(name: &str, kind: RecordType) -> Vec<u8> {
 
 /// `None` if it is forwarded.
 fn ask(names: &Names, name: &str, kind: RecordType, transport: Transport) -> Option<Message> {
-    match decide(names, &packet(name, kind), transport) {
+    match decide((names, &|_| None), &packet(name, kind), transport) {
         Decision::Respond(bytes) => Some(Message::from_vec(&bytes).unwrap()),
         Decision::Forward(_) => None,
         Decision::Drop => panic!("{name} was dropped"),
@@ -172,7 +172,7 @@ fn responses_and_cut_queries_are_dropped() {
     for length in 0..query.len() {
         assert!(
             matches!(
-                decide(&shop(), &query[..length], Transport::Udp),
+                decide((&shop(), &|_| None), &query[..length], Transport::Udp),
                 Decision::Drop
             ),
             "{length}"
@@ -180,7 +180,7 @@ fn responses_and_cut_queries_are_dropped() {
     }
     query[2] |= 0x80;
     assert!(matches!(
-        decide(&shop(), &query, Transport::Udp),
+        decide((&shop(), &|_| None), &query, Transport::Udp),
         Decision::Drop
     ));
 }
@@ -190,7 +190,7 @@ proptest! {
     fn a_damaged_query_is_dropped_or_gets_a_valid_response(damage in prop::collection::vec((0..35_usize, any::<u8>()), 1..4)) {
         let mut query = packet("web.prod.internal.", RecordType::SRV);
         damage.into_iter().for_each(|(at, byte)| query[at] = byte);
-        if let Decision::Respond(bytes) | Decision::Forward(bytes) = decide(&shop(), &query, Transport::Udp) {
+        if let Decision::Respond(bytes) | Decision::Forward(bytes) = decide((&shop(), &|_| None), &query, Transport::Udp) {
             prop_assert!(Message::from_vec(&bytes).is_ok() && bytes[..2] == query[..2] && bytes.len() <= 512);
         }
     }

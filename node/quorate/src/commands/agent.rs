@@ -22,6 +22,7 @@ pub(crate) const ROLE: Role = Role {
         Key::new("image-cleanup-disk-percent", Shape::Number),
         Key::new("metadata-port", Shape::Number),
         Key::new("task-mtu", Shape::Number),
+        Key::new("proxy-threads", Shape::Number),
         Key::with_flag("gpus", "--gpu", Shape::Texts),
         Key::with_flag("reserved-ports", "--reserved-port", Shape::Numbers),
     ],
@@ -128,6 +129,18 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "FILE")]
     #[serde(skip_serializing_if = "Option::is_none")]
     resolv_conf: Option<String>,
+    /// Where load balancers listen, if this instance serves them [default: 0.0.0.0]
+    #[arg(long, value_name = "ADDRESS")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ingress_address: Option<String>,
+    /// Where the proxy serves its Prometheus metrics [default: 127.0.0.1:6576]
+    #[arg(long, value_name = "ADDR")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    proxy_metrics: Option<String>,
+    /// The proxy's worker threads [default: one for each core, up to 4]
+    #[arg(long, value_name = "N")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    proxy_threads: Option<String>,
     #[command(flatten)]
     #[serde(flatten)]
     log: LogArgs,
@@ -159,5 +172,5 @@ pub(crate) async fn serve(config: Config, log: &LogSettings) -> Result<(), Failu
 pub(crate) async fn run_dataplane(directory: &Path) -> Result<(), Failure> {
     LogSettings::default().start()?;
     let result = quorate_dataplane::run(directory).await;
-    result.map_err(|error| Failure::new(Exit::Failed, "serve DNS").because(error))
+    result.map_err(|error| Failure::new(Exit::Failed, "run the data plane").because(error))
 }

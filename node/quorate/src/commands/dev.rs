@@ -186,11 +186,27 @@ impl Scene<'_> {
     /// Runs the sample, and says how it went. A cluster without it is still a cluster.
     async fn sample(&self) -> String {
         match sample::run(self.client).await {
-            Ok(urls) => {
-                let lines: String = urls.iter().map(|url| format!("  curl {url}\n")).collect();
+            Ok(tasks) => {
+                let lines: String = tasks
+                    .iter()
+                    .flat_map(sample::urls)
+                    .map(|url| format!("  curl {url}\n"))
+                    .collect();
+                let balanced = match sample::expose(
+                    self.client,
+                    &tasks,
+                    self.args.base_port.saturating_add(defaults::SAMPLE_OFFSET),
+                )
+                .await
+                {
+                    Ok(url) => format!(
+                        " through a load balancer, each in turn:\n  curl {url}\nand directly"
+                    ),
+                    Err(failure) => format!(" without a load balancer ({failure})"),
+                };
                 format!(
-                    "\nThe sample ({} tasks of {}) answers:\n{lines}",
-                    urls.len(),
+                    "\nThe sample ({} tasks of {}) answers{balanced}:\n{lines}",
+                    tasks.len(),
                     sample::FAMILY
                 )
             }

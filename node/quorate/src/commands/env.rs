@@ -55,7 +55,7 @@ pub(crate) fn run(args: &EnvArgs) -> Result<(), Failure> {
 }
 
 /// Only names of services we answer: the bare `AWS_ENDPOINT_URL` would send the user's S3 calls here as well.
-fn variables(endpoint: &str) -> [(&'static str, String); 12] {
+fn variables(endpoint: &str) -> [(&'static str, String); 14] {
     [
         ("AWS_ENDPOINT_URL_ECS", endpoint.to_owned()),
         ("AWS_ENDPOINT_URL_STS", endpoint.to_owned()),
@@ -63,6 +63,11 @@ fn variables(endpoint: &str) -> [(&'static str, String); 12] {
         ("AWS_ENDPOINT_URL_SSM", endpoint.to_owned()),
         ("AWS_ENDPOINT_URL_SECRETS_MANAGER", endpoint.to_owned()),
         ("AWS_ENDPOINT_URL_EC2", endpoint.to_owned()),
+        (
+            "AWS_ENDPOINT_URL_ELASTIC_LOAD_BALANCING_V2",
+            endpoint.to_owned(),
+        ),
+        ("AWS_ENDPOINT_URL_ACM", endpoint.to_owned()),
         ("AWS_ENDPOINT_URL_SERVICEDISCOVERY", endpoint.to_owned()),
         // Otherwise clients send DiscoverInstances to `data-HOST`.
         ("AWS_DISABLE_HOST_PREFIX_INJECTION", "true".to_owned()),

@@ -10,6 +10,7 @@ pub(crate) mod env;
 pub(crate) mod events;
 pub(crate) mod instance;
 pub(crate) mod key;
+pub(crate) mod lb;
 pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod plan;

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::Asking;
 use crate::escape;
 use crate::failure::{Exit, Failure};
-use crate::render::{list, show, table, text};
+use crate::render::{list, rows, show, table, text};
 
 /// Probes take at most four seconds, and their result waits for a heartbeat.
 const CHECK_LIMIT: Duration = Duration::from_secs(20);
@@ -115,12 +115,6 @@ fn problems(network: &Value, round: Option<u64>) -> Vec<String> {
                 .map(of_group),
         )
         .collect()
-}
-
-fn rows<'a>(items: &'a [Value], pointers: &'a [&str]) -> impl Iterator<Item = Vec<String>> {
-    items
-        .iter()
-        .map(|item| pointers.iter().map(|pointer| text(item, pointer)).collect())
 }
 
 fn check_report(network: &Value) -> String {

@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use quorate_dataplane::FloatingAddress;
 use quorate_server::Config;
 use serde::Serialize;
 
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::logging::{LogArgs, LogSettings};
 use crate::settings::{Given, Key, Role, Shape, load};
 use crate::supervisor::supervised;
@@ -131,6 +132,10 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "PORT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     vxlan_port: Option<String>,
+    /// An unused address of the nodes' LAN, which one of them holds for clients of the API
+    #[arg(long, value_name = "ADDRESS")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    floating_address: Option<String>,
     /// Tasks that rebalancing begins to move within a minute, over all services; 0: none [default: 10]
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -199,9 +204,29 @@ pub(crate) async fn run(args: ServerArgs) -> Result<(), Failure> {
 
 pub(crate) async fn serve(config: Config, log: &LogSettings) -> Result<(), Failure> {
     log.start()?;
-    let result = supervised(async move |told, mut turns| {
+    let cannot_hold = |error| {
+        Failure::new(Exit::Config, "hold floating-address")
+            .because(error)
+            .next("the node needs CAP_NET_ADMIN and CAP_NET_RAW")
+    };
+    let floating = config
+        .floating_address
+        .map(FloatingAddress::open)
+        .transpose()
+        .map_err(cannot_hold)?;
+    // It does not depend on the cluster, so that the address stays while there is no quorum.
+    let holding = async {
+        match floating {
+            Some(floating) => floating.run().await,
+            None => std::future::pending().await,
+        }
+    };
+    let running = supervised(async move |told, mut turns| {
         Box::pin(quorate_server::run(config, told, || turns.turn())).await
-    })
-    .await?;
+    });
+    let result = tokio::select! {
+        result = running => result?,
+        Err(error) = holding => return Err(cannot_hold(error)),
+    };
     result.map_err(|error| Failure::with_code(error.exit_code(), "the node ends").because(error))
 }

@@ -58,6 +58,20 @@ pub(crate) async fn agent_token(client: &Client, layout: &Layout) -> Result<Stri
             .ok())
     })
     .await?;
+    // Most systems resolve every name under `localhost` to loopback.
+    if client
+        .call_quorate("DescribeLoadBalancing", json!({}))
+        .await?["domain"]
+        == "elb.internal"
+    {
+        until(async || {
+            Ok(client
+                .call_quorate("ConfigureLoadBalancing", json!({"domain": "elb.localhost"}))
+                .await
+                .ok())
+        })
+        .await?;
+    }
     Ok(text(&made, "/token"))
 }
 
@@ -122,7 +136,9 @@ fn all_there(nodes: &Value, layout: &Layout) -> bool {
 }
 
 /// Asks until there is an answer; the caller sets the limit.
-async fn until<T>(mut ask: impl AsyncFnMut() -> Result<Option<T>, Failure>) -> Result<T, Failure> {
+pub(super) async fn until<T>(
+    mut ask: impl AsyncFnMut() -> Result<Option<T>, Failure>,
+) -> Result<T, Failure> {
     loop {
         match ask().await? {
             Some(answer) => return Ok(answer),

@@ -5,6 +5,9 @@ pub(crate) const BASE_PORT: u16 = 6570;
 
 /// Ports from one node to the next.
 pub(crate) const PORTS_PER_NODE: u16 = 10;
+/// From the base port: where the proxies' metrics are, and the sample's load balancer.
+pub(crate) const PROXY_METRICS_OFFSET: u16 = 6;
+pub(crate) const SAMPLE_OFFSET: u16 = 8;
 
 /// How many nodes there are; with three, one may die.
 pub(crate) const NODES: u16 = 3;

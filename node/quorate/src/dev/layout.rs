@@ -108,6 +108,14 @@ impl Layout {
                 ("--data-dir", data_dir.display().to_string()),
                 ("--runtime", runtime.to_owned()),
                 ("--dynamic-ports", dynamic_ports(number, agents)),
+                ("--ingress-address", Ipv4Addr::LOCALHOST.to_string()),
+                (
+                    "--proxy-metrics",
+                    format!(
+                        "127.0.0.{number}:{}",
+                        base_port.saturating_add(defaults::PROXY_METRICS_OFFSET)
+                    ),
+                ),
             ];
             // They share this machine, and a GPU has one owner.
             let no_gpus = ("QUORATE_AGENT_GPUS".to_owned(), "[]".to_owned());

@@ -7,7 +7,10 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::cluster::CLUSTER;
+use super::cluster::until;
+use crate::commands::lb::{elb, provision};
 use crate::failure::{Exit, Failure};
+use crate::render::short;
 use crate::render::{list, text};
 
 /// The family of the sample's definition.
@@ -24,8 +27,8 @@ pub(crate) const CONTAINER_PORT: u16 = 8080;
 /// A first start may have to read the whole executable from disk.
 const START_LIMIT: Duration = Duration::from_secs(60);
 
-/// Registers and runs the sample unless it runs already; gives the URLs that answer.
-pub(crate) async fn run(client: &Client) -> Result<Vec<String>, Failure> {
+/// Starts the tasks unless they run, and returns them once they do.
+pub(crate) async fn run(client: &Client) -> Result<Vec<Value>, Failure> {
     let running = client
         .paginate(
             "ListTasks",
@@ -44,7 +47,56 @@ pub(crate) async fn run(client: &Client) -> Result<Vec<String>, Failure> {
     let tasks = client
         .wait_tasks(CLUSTER, &tasks, TaskStatus::Running, START_LIMIT)
         .await?;
-    Ok(tasks.iter().flat_map(urls).collect())
+    Ok(tasks)
+}
+
+/// Puts the tasks behind the shared load balancer, and returns its URL once one of them is healthy there.
+pub(crate) async fn expose(client: &Client, tasks: &[Value], port: u16) -> Result<String, Failure> {
+    let group = provision::group(client, FAMILY, "instance", CONTAINER_PORT, None).await?;
+    let listener =
+        provision::listener(client, &provision::balancer(client).await?, port, None).await?;
+    provision::route(client, &listener, None, &group).await?;
+    let target = |task: &Value| json!({"Id": short(&text(task, "/containerInstanceArn")), "Port": task["containers"][0]["networkBindings"][0]["hostPort"]});
+    let targets: Vec<Value> = tasks.iter().map(target).collect();
+    let described = async || {
+        elb(
+            client,
+            "DescribeTargetHealth",
+            json!({"TargetGroupArn": group}),
+        )
+        .await
+    };
+    let earlier: Vec<Value> = list(&described().await?, "/TargetHealthDescriptions")
+        .iter()
+        .map(|one| one["Target"].clone())
+        .filter(|one| !targets.contains(one))
+        .collect();
+    elb(
+        client,
+        "DeregisterTargets",
+        json!({"TargetGroupArn": group, "Targets": earlier}),
+    )
+    .await?;
+    elb(
+        client,
+        "RegisterTargets",
+        json!({"TargetGroupArn": group, "Targets": targets}),
+    )
+    .await?;
+    let healthy = until(async || {
+        Ok(list(&described().await?, "/TargetHealthDescriptions")
+            .iter()
+            .any(|one| one["TargetHealth"]["State"] == "healthy")
+            .then_some(()))
+    });
+    let late = |_| {
+        Failure::new(Exit::WaitTimedOut, "no target became healthy")
+            .next("`quorate lb describe quorate` says why")
+    };
+    tokio::time::timeout(START_LIMIT, healthy)
+        .await
+        .map_err(late)??;
+    Ok(format!("http://127.0.0.1:{port}"))
 }
 
 async fn start(client: &Client) -> Result<Vec<String>, Failure> {
@@ -82,7 +134,7 @@ fn definition() -> Value {
     })
 }
 
-fn urls(task: &Value) -> Vec<String> {
+pub(crate) fn urls(task: &Value) -> Vec<String> {
     let bindings = list(task, "/containers")
         .iter()
         .flat_map(|container| list(container, "/networkBindings"));

@@ -7,7 +7,7 @@ use quorate_api::TaskRoles;
 use quorate_core::documents::definition::features::ContainerFeatures;
 use quorate_core::documents::{ContainerSpec, HealthCheck, Overrides};
 use quorate_core::ids::TaskId;
-use quorate_core::state::{Container, DesiredStatus, PortBinding, Task};
+use quorate_core::state::{Container, PortBinding, Task};
 use quorate_core::{ArnScope, State, StateVersion};
 use quorate_proto::agent as wire;
 use serde_json::{Map, Value};
@@ -143,7 +143,7 @@ fn assignment(state: &State, arn_scope: &ArnScope, task: &Task) -> wire::Assignm
         family: task.definition.family.to_string(),
         revision: task.definition.revision.to_string(),
         fencing_index: task.assigned_index,
-        stop: task.desired == DesiredStatus::Stopped,
+        stop: task.must_stop(),
         network_mode: launch.network_mode.as_str().to_owned(),
         cpu_units: signed(launch.cpu_units),
         memory_mib: signed(launch.memory_mib),

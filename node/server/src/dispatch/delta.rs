@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::State;
 use quorate_core::ids::{InstanceId, SessionId, TaskId};
-use quorate_core::state::{DesiredStatus, InstanceStatus, Task};
+use quorate_core::state::{InstanceStatus, Task};
 
 /// What one stream has carried so far: each task, and whether it was told to stop.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub(super) fn owed_of(
     let mut delta = AssignmentDelta::default();
     for id in tasks {
         let is_its_own = |task: &&Task| task.instance == instance && task.holds_resources();
-        let due = state.task(id).filter(is_its_own).map(must_stop);
+        let due = state.task(id).filter(is_its_own).map(Task::must_stop);
         match (due, sent.0.get(id)) {
             (Some(stop), Some(told)) if stop == *told => {}
             (Some(stop), _) => delta.told.push((*id, stop)),
@@ -60,12 +60,8 @@ pub(super) fn owed_of(
 /// Whether a change of the task at `index` can be owed to its agent. Where it goes on as it was assigned before, the news came from the agent itself.
 pub(super) fn is_news(state: &State, id: &TaskId, index: u64) -> bool {
     state.task(id).is_none_or(|task| {
-        task.assigned_index >= index || must_stop(task) || !task.holds_resources()
+        task.assigned_index >= index || task.must_stop() || !task.holds_resources()
     })
-}
-
-fn must_stop(task: &Task) -> bool {
-    task.desired == DesiredStatus::Stopped
 }
 
 /// How a session stands in the state.

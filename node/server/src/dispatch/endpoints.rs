@@ -1,11 +1,13 @@
-//! Keeps this node's endpoint table current, and sends each agent on the task network what changed in it.
+//! Keeps this node's endpoint table current, and sends each agent on the task network or with a proxy what changed in it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use prost::Message as _;
+use quorate_api::keychain::Keychain;
 use quorate_core::State;
+use quorate_core::ids::InstanceId;
 use quorate_core::network::{Endpoint, EndpointTable, Entry, Key};
 use quorate_proto::agent as wire;
 use quorate_proto::agent::table_entry::Value;
@@ -14,6 +16,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::assignment::PIECE_BYTES;
+use super::balancing;
 
 /// The least time between two updates, so that a burst of entries wakes each agent once.
 const BATCH: Duration = Duration::from_millis(20);
@@ -37,11 +40,21 @@ impl Feed {
     }
 
     /// Its first update is at least as new as this node's state is now.
-    pub(super) fn subscribe(&self, consensus: &Consensus) -> Subscription {
+    pub(super) fn subscribe(
+        &self,
+        consensus: &Consensus,
+        instance: InstanceId,
+        keychain: Option<Arc<Keychain>>,
+    ) -> Subscription {
         let mut table = self.table.subscribe();
         self.refresh(consensus);
         table.mark_changed();
-        Subscription { table, sent: None }
+        Subscription {
+            table,
+            sent: None,
+            instance,
+            keychain,
+        }
     }
 
     fn refresh(&self, consensus: &Consensus) {
@@ -67,6 +80,9 @@ impl Feed {
 pub(super) struct Subscription {
     table: watch::Receiver<EndpointTable>,
     sent: Option<EndpointTable>,
+    instance: InstanceId,
+    /// Absent for an agent that joined without a token, and so gets no certificate's key.
+    keychain: Option<Arc<Keychain>>,
 }
 
 impl Subscription {
@@ -77,7 +93,17 @@ impl Subscription {
             .await
             .expect("the dispatcher outlives its sessions");
         let table = self.table.borrow_and_update().clone();
-        let messages = updates(self.sent.as_ref(), &table);
+        // The keys come and go with the role.
+        let is_ingress = table.is_ingress(self.instance);
+        let sent = self
+            .sent
+            .as_ref()
+            .filter(|sent| sent.is_ingress(self.instance) == is_ingress);
+        let messages = updates(
+            sent,
+            &table,
+            self.keychain.as_deref().filter(|_| is_ingress),
+        );
         self.sent = Some(table);
         messages
     }
@@ -85,14 +111,21 @@ impl Subscription {
 
 /// The messages that turn an agent's copy of `sent` into `table`. Without `sent` they replace whatever the agent has.
 #[must_use]
-fn updates(sent: Option<&EndpointTable>, table: &EndpointTable) -> Vec<wire::TableUpdate> {
+fn updates(
+    sent: Option<&EndpointTable>,
+    table: &EndpointTable,
+    keychain: Option<&Keychain>,
+) -> Vec<wire::TableUpdate> {
     let (empty, mut full) = (EndpointTable::default(), Vec::new());
     let mut last = wire::TableUpdate {
         replaces: sent.is_none(),
         ..wire::TableUpdate::default()
     };
     let mut bytes = 0;
-    for entry in table.changes_since(sent.unwrap_or(&empty)).map(encode) {
+    for entry in table
+        .changes_since(sent.unwrap_or(&empty))
+        .map(|change| encode(change, keychain))
+    {
         if bytes > PIECE_BYTES {
             full.push(wire::TableUpdate {
                 more: true,
@@ -107,7 +140,7 @@ fn updates(sent: Option<&EndpointTable>, table: &EndpointTable) -> Vec<wire::Tab
     full
 }
 
-fn encode((key, entry): (&Key, Option<&Entry>)) -> wire::TableEntry {
+fn encode((key, entry): (&Key, Option<&Entry>), keychain: Option<&Keychain>) -> wire::TableEntry {
     let value = entry.cloned().map(|entry| match entry {
         Entry::Host(offer, subnet) => Value::Host(wire::Host {
             address: offer.host.into(),
@@ -147,6 +180,19 @@ fn encode((key, entry): (&Key, Option<&Entry>)) -> wire::TableEntry {
             includes_instances: rule.includes_instances,
         }),
         Entry::CheckRound(round) => Value::CheckRound(round),
+        Entry::Record(kind, body) => balancing::record(&kind, &body),
+        Entry::Certificate { row, is_used } => {
+            balancing::certificate(&row, keychain.filter(|_| is_used))
+        }
+        Entry::Ingress(one) => balancing::ingress(one),
+        Entry::Targets(owner, targets) => balancing::targets(owner, targets),
+        Entry::Client(one) => Value::Client(wire::ConnectClient {
+            namespace: one.namespace,
+            address: one.address.map_or(0, u32::from),
+            instance_id: one.instance.to_string(),
+        }),
+        Entry::Aliases(all) => balancing::aliases(all),
+        Entry::Drain(index) => Value::Drain(index),
     });
     wire::TableEntry {
         key: key.to_string(),

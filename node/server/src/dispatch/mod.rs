@@ -4,6 +4,7 @@
 //! Nothing here is kept: when a node dies its agents go to another and hear and say everything again.
 
 mod assignment;
+mod balancing;
 mod conversation;
 mod delta;
 mod endpoints;

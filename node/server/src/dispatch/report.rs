@@ -153,7 +153,7 @@ fn time(unix_ms: i64) -> Option<Millis> {
     u64::try_from(unix_ms).ok().filter(|ms| *ms > 0).map(Millis)
 }
 
-fn cut(text: &str, chars: usize) -> String {
+pub(super) fn cut(text: &str, chars: usize) -> String {
     text.chars().take(chars).collect()
 }
 

@@ -157,15 +157,11 @@ impl Session {
     }
 
     async fn welcome(&mut self) -> Result<(), Ending> {
-        let (consensus, state) = (
-            &self.dispatcher.consensus,
-            self.dispatcher.consensus.state(),
-        );
+        let state = self.dispatcher.consensus.state();
+        self.subscribe(&state);
         self.nodes = nodes(&state);
         let instance = state.instance(&self.me.instance);
-        // Also if it gives out no new addresses: its tasks keep theirs, and their rules may change.
         let network = instance.and_then(|one| one.network.as_ref());
-        self.endpoints = network.map(|_| self.dispatcher.endpoints.subscribe(consensus));
         let (arn_scope, me) = (&self.dispatcher.arn_scope, &self.me);
         let welcome = Welcome {
             instance_id: me.instance.to_string(),
@@ -178,12 +174,33 @@ impl Session {
             raft_cluster_id: self.dispatcher.consensus.cluster_id().to_owned(),
             superseded: super::identity::proofs(&self.dispatcher),
             has_network: network.is_some(),
+            has_table: self.endpoints.is_some(),
             network_problem: instance
                 .and_then(|one| one.attributes.get(PROBLEM_ATTRIBUTE).cloned())
                 .unwrap_or_default(),
         };
         tracing::info!(instance = %me.instance, cluster = %me.cluster, incarnation = me.incarnation, "agent registered");
         self.say(welcome).await
+    }
+
+    /// An instance gets the endpoint table while it has a subnet, even one that gives out no new addresses, and once it serves load balancers.
+    fn subscribe(&mut self, state: &State) {
+        let needs_table = state.instance(&self.me.instance).is_some_and(|one| {
+            one.network.is_some() || one.proxy.as_ref().is_some_and(|proxy| proxy.is_serving)
+        });
+        if needs_table && self.endpoints.is_none() {
+            let Dispatcher {
+                endpoints,
+                consensus,
+                keychain,
+                ..
+            } = &*self.dispatcher;
+            self.endpoints = Some(endpoints.subscribe(
+                consensus,
+                self.me.instance,
+                self.me.is_certified.then(|| Arc::clone(keychain)),
+            ));
+        }
     }
 
     /// The full set, as if nothing had been said before.
@@ -218,7 +235,8 @@ impl Session {
             self.start_over().await?;
         }
         let state = self.dispatcher.consensus.state();
-        if news.instance {
+        if news.instance || news.everything {
+            self.subscribe(&state);
             stands(standing(&state, self.me.instance, self.me.session))?;
         }
         if (news.everything || news.nodes) && nodes(&state) != self.nodes {
@@ -262,9 +280,17 @@ impl Session {
                 if let Some(check) = heartbeat.check.take() {
                     self.record_check(&check);
                 }
-                if self.me.awaits_network_version
-                    && self.dispatcher.consensus.state().version() >= StateVersion::NETWORK
-                {
+                let (state, session) = (
+                    self.dispatcher.consensus.state(),
+                    (self.me.instance, self.me.session),
+                );
+                self.record(
+                    heartbeat
+                        .proxy
+                        .take()
+                        .and_then(|status| super::balancing::report(&state, session, status)),
+                );
+                if self.me.awaits_network_version && state.version() >= StateVersion::NETWORK {
                     return Err(Ending::Lapsed);
                 }
                 metrics::counter!("quorate_agent_heartbeats_total").increment(1);
@@ -296,22 +322,15 @@ impl Session {
         let is_recorded = state
             .instance(&self.me.instance)
             .is_none_or(|one| one.runtime_outage.is_none() == error.is_empty());
-        if is_recorded
-            || state.version() < StateVersion::WORKLOADS
-            || !self.health_update.is_terminated()
-        {
+        if is_recorded || state.version() < StateVersion::WORKLOADS {
             return;
         }
-        let item = item(Command::SetRuntimeHealth {
+        self.record(Some(Command::SetRuntimeHealth {
             instance: self.me.instance,
             session: self.me.session,
             error: (!error.is_empty())
                 .then(|| error.chars().take(RUNTIME_ERROR_MAX_CHARS).collect()),
-        });
-        self.health_update = commit(Arc::clone(&self.dispatcher), vec![item])
-            .map(drop)
-            .boxed()
-            .fuse();
+        }));
     }
 
     /// Heartbeats repeat a check too.
@@ -324,6 +343,11 @@ impl Session {
             check.peers_probed,
             &check.problems,
         );
+        self.record(command);
+    }
+
+    /// One command of a heartbeat is in flight at a time. What is skipped comes again with the next heartbeat.
+    fn record(&mut self, command: Option<Command>) {
         if let Some(command) = command.filter(|_| self.health_update.is_terminated()) {
             self.health_update = commit(Arc::clone(&self.dispatcher), vec![item(command)])
                 .map(drop)

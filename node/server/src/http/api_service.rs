@@ -246,7 +246,7 @@ impl ApiService {
         let verified = self.authenticate(parts, &body.bytes, request_id)?;
         let service = Service::named(verified.service)
             .expect("the verifier accepts only the registry's names");
-        (seen.wire_format, seen.service) = (WireFormat::of(service), Some(service));
+        (seen.wire_format, seen.service) = (WireFormat::of(service, parts), Some(service));
         if !is_rest && canonical_path(parts.uri.path()) != "/" {
             return Err(Refusal::no_such_path());
         }

@@ -1,6 +1,8 @@
 //! Service deployments and service revisions as their operations show them.
 
+use quorate_core::balancing::{ShiftStep, WHOLE};
 use quorate_core::ids::DeploymentId;
+use quorate_core::state::PauseStatus;
 use quorate_core::state::{
     Revision, Rollout, RolloutStatus, Service, ServiceDeployment, ServiceStatus, TaskStatus,
 };
@@ -41,12 +43,21 @@ pub(crate) fn whole(state: &State, arn_scope: &ArnScope, one: &ServiceDeployment
     let summary = |id: DeploymentId| {
         let counts = service.map(|service| Counts::of(state, service, Some(id)));
         let counts = counts.unwrap_or_default();
-        json!({
+        let mut shown = json!({
             "arn": arn_scope.service_revision(&one.service, id),
             "requestedTaskCount": counts.wanted,
             "runningTaskCount": counts.running,
             "pendingTaskCount": counts.pending,
-        })
+        });
+        if let Some((production, test)) =
+            service.and_then(|service| weights(state, service, one, id))
+        {
+            (
+                shown["requestedProductionTrafficWeight"],
+                shown["requestedTestTrafficWeight"],
+            ) = (production.into(), test.into());
+        }
+        shown
     };
     let sources: Vec<Value> = one.sources.iter().map(|id| summary(*id)).collect();
     let mut shown = json!({
@@ -59,7 +70,7 @@ pub(crate) fn whole(state: &State, arn_scope: &ArnScope, one: &ServiceDeployment
         "updatedAt": one.updated_at.as_epoch_seconds(),
         "sourceServiceRevisions": sources,
         "targetServiceRevision": summary(one.id),
-        "lifecycleHookDetails": hooks(one),
+        "lifecycleHookDetails": hooks(arn_scope, one),
     });
     add_ends(one, &mut shown);
     if one.status == RolloutStatus::Stopped
@@ -75,13 +86,13 @@ pub(crate) fn whole(state: &State, arn_scope: &ArnScope, one: &ServiceDeployment
         });
     }
     if let Some(service) = service {
-        add_settings(service, one, &mut shown);
+        add_settings(state, service, one, &mut shown);
     }
     shown
 }
 
 /// What belongs to the service and shows in its deployments: settings, breaker, stage.
-fn add_settings(service: &Service, one: &ServiceDeployment, shown: &mut Value) {
+fn add_settings(state: &State, service: &Service, one: &ServiceDeployment, shown: &mut Value) {
     let document = RawObject::of(&service.document);
     shown["deploymentConfiguration"] = json!(configuration(&document, &service.spec));
     let listed = service.deployment(one.id);
@@ -103,23 +114,69 @@ fn add_settings(service: &Service, one: &ServiceDeployment, shown: &mut Value) {
     });
     let rolls = service.status == ServiceStatus::Active && !one.status.is_final();
     if rolls {
-        let is_done = listed.is_some_and(|listed| listed.rollout != Rollout::InProgress);
-        let moves = if is_done { "CLEAN_UP" } else { "SCALE_UP" };
-        let stage = one.waits_at().map_or(moves, |pause| pause.stage.as_str());
+        let is_done = listed.is_some_and(|listed| listed.rollout != Rollout::InProgress)
+            || service.completed == Some(one.id);
+        let plan = state
+            .revision(one.id)
+            .and_then(|revision| revision.spec.balancing.shift.as_ref());
+        let step = plan
+            .zip(listed.and_then(|listed| listed.traffic))
+            .and_then(|(plan, traffic)| plan.step(traffic.position));
+        let moves = if is_done {
+            "CLEAN_UP"
+        } else {
+            step.map_or("SCALE_UP", ShiftStep::stage)
+        };
+        let stage = one
+            .waits_at()
+            .filter(|_| !is_done)
+            .map_or(moves, |pause| pause.stage.shown());
         shown["lifecycleStage"] = stage.into();
     }
 }
 
+/// A revision's percentages of production and test traffic, in a deployment that shifts it.
+fn weights(
+    state: &State,
+    service: &Service,
+    one: &ServiceDeployment,
+    revision: DeploymentId,
+) -> Option<(f64, f64)> {
+    state.revision(one.id)?.spec.balancing.shift.as_ref()?;
+    let (production, has_test) = match service.deployment(one.id).and_then(|listed| listed.traffic)
+    {
+        Some(traffic) => (traffic.production, traffic.has_test),
+        None if one.status == RolloutStatus::Successful || service.completed == Some(one.id) => {
+            (WHOLE, true)
+        }
+        None => (0, false),
+    };
+    let (production, has_test) = if revision == one.id {
+        (production, has_test)
+    } else {
+        (WHOLE - production, !has_test)
+    };
+    Some((
+        f64::from(production) / 10.0,
+        if has_test { 100.0 } else { 0.0 },
+    ))
+}
+
 /// Pauses that the deployment came to, in order.
-fn hooks(one: &ServiceDeployment) -> Vec<Value> {
+fn hooks(arn_scope: &ArnScope, one: &ServiceDeployment) -> Vec<Value> {
     let shown = one.pauses.iter().map(|pause| {
-        json!({
+        let mut shown = json!({
             "hookId": pause.id,
-            "targetType": "PAUSE",
-            "status": pause.status.as_str(),
+            "status": if pause.runs.is_some() && pause.status == PauseStatus::Awaiting { "IN_PROGRESS" } else { pause.status.as_str() },
             "expiresAt": pause.expires_at.as_epoch_seconds(),
             "timeoutAction": if pause.rolls_back { "ROLLBACK" } else { "CONTINUE" },
-        })
+        });
+        match pause.task {
+            Some(task) => shown["targetArn"] = arn_scope.task(&one.service.cluster, task).into(),
+            None if pause.runs.is_none() => shown["targetType"] = "PAUSE".into(),
+            None => {}
+        }
+        shown
     });
     shown.collect()
 }
@@ -141,6 +198,13 @@ pub(crate) fn revision(state: &State, arn_scope: &ArnScope, one: &Revision) -> V
     });
     if let Value::Object(mine) = mine {
         shown.extend(mine);
+    }
+    let routed = one.spec.balancing.targets.iter().filter_map(|target| Some(json!({"targetGroupArn": target.group, "productionListenerRule": target.route.as_ref()?.production})));
+    if let Some(balancers) = Some(routed.collect::<Vec<_>>()).filter(|all| !all.is_empty()) {
+        shown.insert(
+            "resolvedConfiguration".into(),
+            json!({"loadBalancers": balancers}),
+        );
     }
     let (member, value) = launched_on(&one.spec);
     shown.insert(member.into(), value);

@@ -180,7 +180,15 @@ pub(crate) fn configuration<'a>(document: &RawObject<'a>, spec: &ServiceSpec) ->
     shown.put("maximumPercent", spec.maximum_percent);
     shown.put("minimumHealthyPercent", spec.minimum_percent);
     shown.fill("strategy", "ROLLING");
-    shown.fill("bakeTimeInMinutes", 0);
+    let is_rolling = serde_json::to_value(&shown).is_ok_and(|all| all["strategy"] == "ROLLING");
+    shown.fill(
+        "bakeTimeInMinutes",
+        if is_rolling {
+            0
+        } else {
+            crate::ecs::services::traffic::BAKE_MINUTES
+        },
+    );
     let breaker = json!({"enable": false, "rollback": false});
     shown.fill("deploymentCircuitBreaker", breaker);
     shown

@@ -130,7 +130,7 @@ impl<'a> TaskJson<'a> {
             execution_stopped_at: seconds(task.execution_stopped_at),
             group: &task.group,
             health_status: task.health().as_str(),
-            last_status: task.last.as_str(),
+            last_status: task.shown_status().as_str(),
             launch_type: &task.launch_type,
             memory: task.reserved.memory_mib.to_string(),
             overrides: OverridesJson::of(

@@ -1,7 +1,9 @@
 //! CreateService: a service, checked whole, with its first deployment; under an EXTERNAL controller without one.
 
+use super::{load_balancers, traffic};
 use quorate_aws::exception::Exception;
 use quorate_aws::input::{Input, check_client_token};
+use quorate_core::balancing::ShiftPlan;
 use quorate_core::command::{NewDeployment, NewService};
 use quorate_core::documents::{
     Controller, Document, RevisionSpec, Scheduling, ServiceSpec, Tags, tags,
@@ -57,11 +59,14 @@ pub(crate) fn create(cx: &Context<'_>, mut input: Input) -> Result<Intent, Excep
         return known;
     }
     let (mut of_service, of_revision) = split(input);
-    let spec = ServiceSettings::read(&of_service)?.spec()?;
+    let settings = ServiceSettings::read(&of_service)?;
+    let mut spec = settings.spec()?;
+    let has_balancers = asks(&of_revision, load_balancers::MEMBER);
     let deploy = match spec.controller {
         Controller::Ecs => {
             let definition = &create.task_definition;
-            Some(first(cx, cluster, &spec, definition, of_revision)?)
+            let of = (&key, traffic::plan(&of_service)?);
+            Some(first(cx, (cluster, &spec), of, definition, of_revision)?)
         }
         Controller::External => {
             external::check_new(&of_revision)?;
@@ -69,8 +74,13 @@ pub(crate) fn create(cx: &Context<'_>, mut input: Input) -> Result<Intent, Excep
             None
         }
     };
-    // Load balancers are refused above.
-    if asks(&of_service, "role") {
+    spec.hooks = settings.hooks(
+        cx,
+        deploy
+            .as_ref()
+            .and_then(|one| cx.state.definition(&one.spec.definition)),
+    )?;
+    if asks(&of_service, "role") && !has_balancers {
         return Err(Exception::invalid_parameter(
             "A role can be specified only together with loadBalancers.",
         ));
@@ -92,8 +102,8 @@ pub(crate) fn create(cx: &Context<'_>, mut input: Input) -> Result<Intent, Excep
 /// What a new service deploys.
 fn first(
     cx: &Context<'_>,
-    cluster: &Cluster,
-    spec: &ServiceSpec,
+    (cluster, spec): (&Cluster, &ServiceSpec),
+    of: (&ServiceKey, Option<ShiftPlan>),
     definition: &str,
     mut of_revision: Map<String, Value>,
 ) -> Result<NewDeployment, Exception> {
@@ -108,7 +118,7 @@ fn first(
     let is_asked = of_revision.contains_key("launchType");
     let launch = launch(cx, cluster, spec, &mut of_revision)?;
     strategy::check_compatible(definition, &launch, is_asked)?;
-    deployment(cx, definition, launch, &of_revision)
+    deployment(cx, of, definition, launch, &of_revision)
 }
 
 /// The service that this request made before, by its token or without one. What only the state can refuse, `apply` refuses.
@@ -188,6 +198,7 @@ fn launch(
 /// What the request deploys. Its number follows from the request: a retry deploys the same.
 pub(super) fn deployment(
     cx: &Context<'_>,
+    of: (&ServiceKey, Option<ShiftPlan>),
     definition: &TaskDefinition,
     launch: Launch,
     of_revision: &Map<String, Value>,
@@ -202,6 +213,7 @@ pub(super) fn deployment(
             definition: definition.id.clone(),
             launch_type: launch.launch_type,
             strategy: launch.strategy,
+            balancing: load_balancers::balancing(cx, of, definition, of_revision)?,
         },
     })
 }

@@ -29,6 +29,14 @@ const NOT_UPDATED: [(&str, &str); 5] = [
 
 /// Checks what CreateService says of a revision. The rest of it holds until a task set is PRIMARY.
 pub(super) fn check_new(of_revision: &Map<String, Value>) -> Result<(), Exception> {
+    if of_revision
+        .get(super::connect::MEMBER)
+        .is_some_and(|given| given["enabled"] == true)
+    {
+        return Err(Exception::invalid_parameter(
+            "Service Connect is not supported with an EXTERNAL deployment controller.",
+        ));
+    }
     let asked = NOT_CREATED.iter().find(|(one, _)| asks(of_revision, one));
     match asked {
         Some((_, text)) => Err(Exception::invalid_parameter(*text)),
@@ -46,6 +54,12 @@ pub(super) fn check_update(input: &mut Input, is_forced: bool) -> Result<(), Exc
         if let Some(value) = input.take(member) {
             given.insert(member.to_owned(), value);
         }
+    }
+    if given
+        .get(super::connect::MEMBER)
+        .is_some_and(|given| given["enabled"] == true)
+    {
+        return Err(refused("Unable to update Service Connect"));
     }
     match NOT_UPDATED.iter().find(|(one, _)| asks(&given, one)) {
         Some((_, what)) => Err(refused(&format!("Unable to update {what}"))),

@@ -1,11 +1,15 @@
 //! Services: how they are named, and what is done with them and their task sets. What is deployed of them is in `rollouts`.
 
+mod connect;
 mod create;
 mod external;
+pub(super) mod hooks;
+mod load_balancers;
 mod read;
 mod registries;
 mod spec;
 pub(crate) mod task_sets;
+pub(super) mod traffic;
 mod update;
 
 use bytes::Bytes;
@@ -22,6 +26,7 @@ use super::render::service::service;
 use super::{clusters, render};
 use crate::context::{Context, Intent, Outcome};
 
+pub(crate) use self::connect::namespace_name;
 pub(crate) use create::create;
 pub(crate) use read::{describe, list};
 pub(crate) use registries::list_by_namespace;

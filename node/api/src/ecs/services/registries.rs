@@ -94,13 +94,21 @@ pub(crate) fn list_by_namespace(cx: &Context<'_>, input: Input) -> Result<Bytes,
             .deployments
             .iter()
             .filter_map(|one| cx.state.revision(one.id));
+        let mut connects = revisions
+            .clone()
+            .filter_map(|one| one.spec.balancing.connect.as_ref());
+        let is_connected = connects.any(|one| {
+            one.namespace
+                .eq_ignore_ascii_case(text(&namespace.data["Name"]))
+        });
         let mut registries =
             revisions.flat_map(|revision| Registry::of_revision(&revision.document));
         service.status == ServiceStatus::Active
-            && registries.any(|one| {
-                find_service(cx, one.service_id())
-                    .is_ok_and(|found| found.references.contains(&namespace.key))
-            })
+            && (is_connected
+                || registries.any(|one| {
+                    find_service(cx, one.service_id())
+                        .is_ok_and(|found| found.references.contains(&namespace.key))
+                }))
     };
     let mut arns: Vec<String> = cx
         .state

@@ -1,10 +1,13 @@
 //! What a caller says of a service, as the scheduler takes it: checked, with ECS's defaults; and what cannot work yet, refused by name.
 
+use super::hooks::{self, Hook};
+use crate::context::Context;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::unreadable;
 use quorate_core::documents::{
     Breaker, Controller, PauseHook, Propagation, Scheduling, ServiceSpec, Stage, Threshold,
 };
+use quorate_core::state::TaskDefinition;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -15,10 +18,6 @@ use crate::ecs::{refusals, strategy};
 const DESIRED_MAX: i64 = 1_000_000;
 /// More than this many percent mean nothing any more.
 const PERCENT_MAX: i64 = 10_000;
-/// ECS: how long a pause lasts unless the caller says otherwise, and at most.
-const TIMEOUT_MINUTES: i64 = 1440;
-/// ECS: two weeks.
-const TIMEOUT_MINUTES_MAX: i64 = 20_160;
 
 /// Members that belong to a revision; the others hold for the service as a whole.
 pub(super) const OF_REVISION: [&str; 12] = [
@@ -70,52 +69,6 @@ struct Configuration {
     alarms: Option<Switch>,
     early_success_criteria: Option<Switch>,
     lifecycle_hooks: Vec<Hook>,
-    bake_time_in_minutes: Option<i64>,
-    canary_configuration: Map<String, Value>,
-    linear_configuration: Map<String, Value>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Hook {
-    target_type: Option<String>,
-    hook_target_arn: Option<String>,
-    lifecycle_stages: Vec<String>,
-    timeout_configuration: Timeout,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Timeout {
-    action: Option<String>,
-    timeout_in_minutes: Option<i64>,
-}
-
-impl Hook {
-    fn is_pause(&self) -> bool {
-        self.target_type.as_deref() == Some("PAUSE") && self.hook_target_arn.is_none()
-    }
-
-    fn stages(&self) -> Option<Vec<Stage>> {
-        let named = |text: &String| Stage::ALL.into_iter().find(|one| one.as_str() == text);
-        self.lifecycle_stages.iter().map(named).collect()
-    }
-
-    fn parsed(&self) -> Result<PauseHook, Exception> {
-        let stages = self.stages().unwrap_or_default();
-        if stages.is_empty() {
-            return Err(Exception::invalid_parameter(
-                "A lifecycle hook needs at least one stage.",
-            ));
-        }
-        let timeout = &self.timeout_configuration;
-        let minutes = timeout.timeout_in_minutes.unwrap_or(TIMEOUT_MINUTES);
-        Ok(PauseHook {
-            stages,
-            timeout_ms: number("timeoutInMinutes", minutes, TIMEOUT_MINUTES_MAX)? * 60_000,
-            rolls_back: timeout.action.as_deref() != Some("CONTINUE"),
-        })
-    }
 }
 
 #[derive(Default, Deserialize)]
@@ -147,7 +100,7 @@ impl ServiceSettings {
             .map_err(|error| unreadable("input", &error))
     }
 
-    pub(super) fn spec(self) -> Result<ServiceSpec, Exception> {
+    pub(super) fn spec(&self) -> Result<ServiceSpec, Exception> {
         self.refuse_unsupported()?;
         let scheduling = match self.scheduling_strategy.as_deref() {
             Some("DAEMON") => Scheduling::Daemon,
@@ -155,6 +108,13 @@ impl ServiceSettings {
         };
         let controller = self.controller(scheduling)?;
         let desired_count = self.desired(scheduling)?;
+        if self.shifts_traffic()
+            && (scheduling, controller) != (Scheduling::Replica, Controller::Ecs)
+        {
+            return Err(Exception::invalid_parameter(
+                "A deployment strategy other than ROLLING needs the REPLICA scheduling strategy and the ECS deployment controller.",
+            ));
+        }
         let (constraints, strategies) = self.placement.of_service()?;
         if scheduling == Scheduling::Daemon && !strategies.is_empty() {
             return Err(Exception::invalid_parameter(
@@ -195,14 +155,41 @@ impl ServiceSettings {
             },
             managed_tags: self.enable_managed_tags,
             enable_execute_command: self.enable_execute_command,
-            hooks: percent
-                .lifecycle_hooks
-                .iter()
-                .map(Hook::parsed)
-                .collect::<Result<_, _>>()?,
+            hooks: Vec::new(),
         };
         spec.rebalances = rebalances(&spec, self.availability_zone_rebalancing.as_deref())?;
         Ok(spec)
+    }
+
+    fn shifts_traffic(&self) -> bool {
+        !matches!(
+            self.deployment_configuration.strategy.as_deref(),
+            None | Some("ROLLING")
+        )
+    }
+
+    /// The lifecycle hooks, which [`Self::spec`] leaves empty. `deployed` is the service's task definition.
+    pub(super) fn hooks(
+        &self,
+        cx: &Context<'_>,
+        deployed: Option<&TaskDefinition>,
+    ) -> Result<Vec<PauseHook>, Exception> {
+        let hooks = hooks::parse(cx, &self.deployment_configuration.lifecycle_hooks, deployed)?;
+        self.check_stages(&hooks).map(|()| hooks)
+    }
+
+    pub(super) fn check_stages(&self, hooks: &[PauseHook]) -> Result<(), Exception> {
+        if !self.shifts_traffic()
+            && hooks
+                .iter()
+                .flat_map(|hook| &hook.stages)
+                .any(|stage| Stage::OF_TRAFFIC.contains(stage))
+        {
+            return Err(Exception::invalid_parameter(
+                "A lifecycle hook at a traffic stage needs the strategy BLUE_GREEN, CANARY or LINEAR.",
+            ));
+        }
+        Ok(())
     }
 
     /// Who deploys. ECS has no daemons of task sets, and neither breaker nor hooks where nothing is rolled out.
@@ -243,15 +230,12 @@ impl ServiceSettings {
     fn refuse_unsupported(&self) -> Result<(), Exception> {
         let configuration = &self.deployment_configuration;
         let controller = self.deployment_controller.as_ref();
-        let hooks = &configuration.lifecycle_hooks;
         let is_on = |switch: &Option<Switch>| switch.as_ref().is_some_and(|one| one.enable);
-        let is_rolling = matches!(configuration.strategy.as_deref(), None | Some("ROLLING"));
         let asked = [
             (
                 "A deploymentController other than ECS and EXTERNAL",
                 controller.is_some_and(|kind| !matches!(kind.r#type.as_str(), "ECS" | "EXTERNAL")),
             ),
-            ("A deployment strategy other than ROLLING", !is_rolling),
             ("enableExecuteCommand", self.enable_execute_command),
             (
                 "deploymentConfiguration.alarms",
@@ -260,26 +244,6 @@ impl ServiceSettings {
             (
                 "deploymentConfiguration.earlySuccessCriteria",
                 is_on(&configuration.early_success_criteria),
-            ),
-            (
-                "A lifecycle hook of a type other than PAUSE",
-                !hooks.iter().all(Hook::is_pause),
-            ),
-            (
-                "A lifecycle hook at a stage that needs a load balancer",
-                hooks.iter().any(|hook| hook.stages().is_none()),
-            ),
-            (
-                "deploymentConfiguration.bakeTimeInMinutes",
-                configuration.bake_time_in_minutes.unwrap_or(0) != 0,
-            ),
-            (
-                "deploymentConfiguration.canaryConfiguration",
-                !configuration.canary_configuration.is_empty(),
-            ),
-            (
-                "deploymentConfiguration.linearConfiguration",
-                !configuration.linear_configuration.is_empty(),
             ),
         ];
         refuse(&asked)
@@ -295,9 +259,6 @@ pub(super) fn refuse_unsupported_revision(revision: &Map<String, Value>) -> Resu
         Some(Value::Bool(_) | Value::Number(_) | Value::String(_)) => true,
     };
     let text = |member: &str| revision.get(member).and_then(Value::as_str).unwrap_or("");
-    let connects = revision
-        .get("serviceConnectConfiguration")
-        .is_some_and(|given| given["enabled"] == true);
     let asked = [
         (
             "launchType MANAGED_INSTANCES",
@@ -307,8 +268,6 @@ pub(super) fn refuse_unsupported_revision(revision: &Map<String, Value>) -> Resu
             strategy::OTHER_PLATFORM,
             !strategy::is_known_platform(text("platformVersion")),
         ),
-        ("loadBalancers", says("loadBalancers")),
-        ("serviceConnectConfiguration", connects),
         ("vpcLatticeConfigurations", says("vpcLatticeConfigurations")),
         ("gatewayConnectors", says("gatewayConnectors")),
         ("monitoring", says("monitoring")),
@@ -365,7 +324,7 @@ fn breaker(raw: Option<&RawBreaker>) -> Result<Breaker, Exception> {
     })
 }
 
-fn number(what: &str, given: i64, max: i64) -> Result<u64, Exception> {
+pub(super) fn number(what: &str, given: i64, max: i64) -> Result<u64, Exception> {
     let fits = u64::try_from(given).ok().filter(|_| given <= max);
     fits.ok_or_else(|| Exception::invalid_parameter(format!("{what} must be between 0 and {max}.")))
 }

@@ -82,7 +82,7 @@ pub(crate) fn create(cx: &Context<'_>, mut input: Input) -> Result<Intent, Excep
     Ok(Intent::Change(Command::CreateTaskSet(Box::new(
         NewTaskSet {
             service: service.key.clone(),
-            deploy: deployment(cx, definition, launch, &of_revision)?,
+            deploy: deployment(cx, (&service.key, None), definition, launch, &of_revision)?,
             scale,
             external_id: create.external_id,
             token: Some(token).filter(|token| !token.token.is_empty()),

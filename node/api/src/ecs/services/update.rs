@@ -1,5 +1,6 @@
 //! UpdateService: what is said changes, the rest stays; a new deployment where what is deployed changes, or where one is wanted.
 
+use super::{connect, load_balancers, traffic};
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::Input;
 use quorate_core::Command;
@@ -16,8 +17,6 @@ use super::{asks, external, is_empty, named, registries};
 use crate::context::{Context, Intent};
 use crate::ecs::strategy::{self, Said};
 use crate::ecs::{clusters, definitions, launch_volumes, network, refusals, unsupported};
-
-const SERVICE_CONNECT: &str = "serviceConnectConfiguration";
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -51,7 +50,8 @@ pub(crate) fn update(cx: &Context<'_>, mut input: Input) -> Result<Intent, Excep
         }
     };
     let of_service = merged(service, input.object());
-    let mut spec = ServiceSettings::read(&of_service)?.spec()?;
+    let settings = ServiceSettings::read(&of_service)?;
+    let mut spec = settings.spec()?;
     if spec.controller != service.spec.controller {
         return Err(refusals::unsupported("Another deploymentController"));
     }
@@ -62,6 +62,20 @@ pub(crate) fn update(cx: &Context<'_>, mut input: Input) -> Result<Intent, Excep
     if let Some(definition) = running.and_then(|id| cx.state.definition(id)) {
         unsupported::check_sticky_service(definition, &spec)?;
     }
+    if let (Some(revision), None) = (current(cx, service), &deploy) {
+        load_balancers::check_strategy(
+            traffic::plan(&of_service)?.as_ref(),
+            &revision.document.object(),
+        )?;
+    }
+    // Hooks that the request does not name keep the task definitions that their author was allowed to run.
+    let stated = input.object().get("deploymentConfiguration");
+    spec.hooks = match stated.and_then(|given| given.get("lifecycleHooks")) {
+        Some(_) => settings.hooks(cx, running.and_then(|id| cx.state.definition(id)))?,
+        None => settings
+            .check_stages(&service.spec.hooks)
+            .map(|()| service.spec.hooks.clone())?,
+    };
     if spec.scheduling == Scheduling::Daemon {
         spec.desired_count = service.spec.desired_count;
     }
@@ -140,17 +154,18 @@ fn deploys(
     }
     given.remove("taskDefinition");
     // Terraform removes Service Connect by sending it disabled, and expects it to be gone.
-    let drops_connect = given.get(SERVICE_CONNECT).is_some_and(|given| {
-        !is_set(given) && (given.get("enabled").is_none() || all.contains_key(SERVICE_CONNECT))
+    let drops_connect = given.get(connect::MEMBER).is_some_and(|given| {
+        !is_set(given) && (given.get("enabled").is_none() || all.contains_key(connect::MEMBER))
     });
     let loses_connect = drops_connect
-        && given.remove(SERVICE_CONNECT).is_some()
-        && all.remove(SERVICE_CONNECT).is_some();
-    // An empty list removes the registry.
-    let loses_registry =
-        given.get(registries::MEMBER).is_some_and(is_empty) && asks(&all, registries::MEMBER);
+        && given.remove(connect::MEMBER).is_some()
+        && all.remove(connect::MEMBER).is_some();
+    // An empty list removes the registry, or the load balancers.
+    let loses_list = [registries::MEMBER, load_balancers::MEMBER]
+        .iter()
+        .any(|member| given.get(*member).is_some_and(is_empty) && asks(&all, member));
     let differs = loses_connect
-        || loses_registry
+        || loses_list
         || given
             .iter()
             .any(|(member, value)| !is_empty(value) && all.get(member) != Some(value));
@@ -168,7 +183,8 @@ fn deploys(
     }
     let is_asked = launch.launch_type != strategy::LAUNCH_TYPE_DEFAULT;
     strategy::check_compatible(definition, &launch, is_asked)?;
-    deployment(cx, definition, launch, &all).map(Some)
+    let plan = traffic::plan(&merged(service, input.object()))?;
+    deployment(cx, (&service.key, plan), definition, launch, &all).map(Some)
 }
 
 fn current<'a>(cx: &Context<'a>, service: &Service) -> Option<&'a Revision> {

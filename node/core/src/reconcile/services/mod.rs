@@ -8,6 +8,7 @@
 mod balance;
 mod daemon;
 pub(crate) mod explain;
+mod hook_tasks;
 mod launch;
 mod order;
 mod pauses;
@@ -18,6 +19,7 @@ mod replica;
 mod sets;
 mod spread;
 mod throttle;
+mod traffic;
 mod view;
 mod words;
 
@@ -132,8 +134,13 @@ fn decide(
             if !plan.is_turning_back {
                 progress::turns(&service_view, &mut plan);
             }
-            if !plan.is_turning_back {
-                service_view.moves(&mut plan, mint);
+            let is_full = plan.is_turning_back
+                || traffic::stop_abandoned(&service_view, &mut plan)
+                || hook_tasks::start(&service_view, &mut plan, mint);
+            match traffic::green(&service_view) {
+                _ if is_full => {}
+                Some(green) => traffic::moves(&service_view, &green, &mut plan, mint),
+                None => service_view.moves(&mut plan, mint),
             }
         }
     }

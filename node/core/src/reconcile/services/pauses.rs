@@ -1,13 +1,28 @@
-//! Deployments that wait at PAUSE hooks: before their first task, and when all their tasks are healthy.
+//! Deployments that wait at lifecycle hooks.
 
 use super::plan::Plan;
 use super::view::ServiceView;
 use crate::command::Turn;
 use crate::documents::Stage;
-use crate::state::{Deployment, PauseStatus, Rollout, Service, ServiceDeployment, State};
+use crate::state::{Deployment, Pause, PauseStatus, Rollout, Service, ServiceDeployment, State};
 
 /// Stages before the first task of a deployment.
-const BEFORE: [Stage; 2] = [Stage::ReconcileService, Stage::PreScaleUp];
+pub(super) const BEFORE: [Stage; 2] = [Stage::ReconcileService, Stage::PreScaleUp];
+
+/// The pauses of a stage in its current round.
+fn pauses_at<'a>(
+    service: &Service,
+    record: &'a ServiceDeployment,
+    stage: Stage,
+) -> impl Iterator<Item = &'a Pause> + Clone + use<'a> {
+    let round = service
+        .deployment(record.id)
+        .map_or(0, |one| one.round_of(stage));
+    record
+        .pauses
+        .iter()
+        .filter(move |one| (one.stage, one.round) == (stage, round))
+}
 
 /// The first of `stages` that the service's hooks make the deployment wait at and that is not behind it.
 fn gate(service: &Service, record: &ServiceDeployment, stages: &[Stage]) -> Option<Stage> {
@@ -17,7 +32,7 @@ fn gate(service: &Service, record: &ServiceDeployment, stages: &[Stage]) -> Opti
         applies && hooks.any(|hook| hook.stages.contains(stage))
     };
     let waits = |stage: &Stage| {
-        let mut of_stage = record.pauses.iter().filter(|one| one.stage == *stage);
+        let mut of_stage = pauses_at(service, record, *stage);
         let is_new = of_stage.clone().next().is_none() && has_hook(stage);
         is_new || of_stage.any(|one| one.status == PauseStatus::Awaiting)
     };
@@ -45,20 +60,16 @@ pub(super) fn holds(
     service_view: &ServiceView<'_>,
     plan: &mut Plan,
     primary: &Deployment,
-    at: When,
+    stages: &[Stage],
 ) -> bool {
     let Some(record) = service_view.state.service_deployment(primary.id) else {
         return false;
-    };
-    let stages: &[Stage] = match at {
-        When::BeforeTasks => &BEFORE,
-        When::AllHealthy => &[Stage::PostScaleUp],
     };
     let is_open = primary.rollout == Rollout::InProgress && !record.status.is_final();
     let Some(stage) = gate(service_view.service, record, stages).filter(|_| is_open) else {
         return false;
     };
-    let mut awaiting = record.pauses.iter().filter(|one| one.stage == stage);
+    let mut awaiting = pauses_at(service_view.service, record, stage);
     if awaiting.clone().next().is_none() {
         let deployment = primary.id;
         plan.turns.push(Turn::Pause { deployment, stage });
@@ -76,13 +87,4 @@ pub(super) fn holds(
             .for_each(|one| plan.look_at(Some(one.expires_at)));
     }
     true
-}
-
-/// Which of a deployment's stages are asked about.
-#[derive(Clone, Copy)]
-pub(super) enum When {
-    /// Before its first task is started.
-    BeforeTasks,
-    /// When all its tasks are healthy.
-    AllHealthy,
 }

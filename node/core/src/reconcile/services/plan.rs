@@ -6,7 +6,9 @@ use super::TASKS_PER_STEP;
 use super::provisioning::Unplaced;
 use super::view::{Member, ServiceView, Standing};
 use super::words;
-use crate::command::{NewEvent, NewWaiting, ServiceStart, ServiceStep, ServiceStop, Turn};
+use crate::command::{
+    HookStart, NewEvent, NewWaiting, ServiceStart, ServiceStep, ServiceStop, Turn,
+};
 use crate::ids::{DeploymentId, TaskId};
 use crate::mint::Mint;
 use crate::state::health::STEADY_MS;
@@ -23,6 +25,7 @@ pub(super) struct Plan {
     pub(super) start: Vec<ServiceStart>,
     pub(super) stop: Vec<ServiceStop>,
     pub(super) wait: Vec<NewWaiting>,
+    pub(super) hook: Option<Box<HookStart>>,
     pub(super) unplaced: Unplaced,
     pub(super) turns: Vec<Turn>,
     /// A deployment fails or comes back, or the number wanted changes: what should move is seen after that.
@@ -118,6 +121,11 @@ impl Plan {
         }
     }
 
+    /// Drops what a part would say, where the service as a whole speaks for it.
+    pub(super) fn discard_events(&mut self) {
+        self.events.clear();
+    }
+
     /// Takes a part in that is closed.
     pub(super) fn add(&mut self, part: Self) {
         self.start.extend(part.start);
@@ -171,6 +179,7 @@ impl Plan {
             start: self.start,
             stop: self.stop,
             wait: self.wait,
+            hook: self.hook,
             turns: self.turns,
             events: self.events,
             settled: settled

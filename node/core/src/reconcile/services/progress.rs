@@ -1,10 +1,10 @@
 //! What becomes of a service's deployments: failed, rolled back, completed, retired; and of a service that was deleted.
 
-use super::pauses::When;
 use super::plan::Plan;
 use super::view::{Member, ServiceView, Standing};
-use super::{pauses, words};
+use super::{pauses, traffic, words};
 use crate::command::Turn;
+use crate::documents::Stage;
 use crate::ids::DeploymentId;
 use crate::state::health::steady_at;
 use crate::state::{Deployment, Pause, PauseStatus, Rollout, RolloutStatus, Topic};
@@ -36,11 +36,18 @@ pub(super) fn turns(service_view: &ServiceView<'_>, plan: &mut Plan) {
         turn_back(service_view, plan, primary, why);
         return;
     }
-    if pauses::holds(service_view, plan, primary, When::BeforeTasks) {
+    if pauses::holds(service_view, plan, primary, &pauses::BEFORE) {
         return;
     }
     recover(service_view, plan);
-    for old in service_view.service.deployments.iter().skip(1) {
+    let blue = primary.traffic.map(|traffic| traffic.blue);
+    for old in service_view
+        .service
+        .deployments
+        .iter()
+        .skip(1)
+        .filter(|one| Some(one.id) != blue)
+    {
         if !service_view
             .members
             .iter()
@@ -49,10 +56,13 @@ pub(super) fn turns(service_view: &ServiceView<'_>, plan: &mut Plan) {
             plan.turns.push(Turn::Retire(old.id));
         }
     }
+    if blue.is_some() {
+        return traffic::advance(service_view, plan, primary);
+    }
     if !service_view.is_steady() {
         return;
     }
-    if pauses::holds(service_view, plan, primary, When::AllHealthy) {
+    if pauses::holds(service_view, plan, primary, &[Stage::PostScaleUp]) {
         return;
     }
     if primary.rollout == Rollout::InProgress {
@@ -83,6 +93,8 @@ enum Early {
     Asked { is_rollback: bool },
     /// It was told not to go on at a hook, or not told in time.
     Held,
+    /// The task of a hook failed, or did not end in time.
+    HookFailed,
 }
 
 fn ends_early(service_view: &ServiceView<'_>, primary: &Deployment) -> Option<Early> {
@@ -91,11 +103,21 @@ fn ends_early(service_view: &ServiceView<'_>, primary: &Deployment) -> Option<Ea
     }
     let record = service_view.state.service_deployment(primary.id);
     let status = record.map(|record| record.status);
+    // A traffic shift that is past its bake time has nothing to go back to.
+    if status == Some(RolloutStatus::InProgress)
+        && service_view.service.completed == Some(primary.id)
+    {
+        return None;
+    }
     let is_rollback = status == Some(RolloutStatus::RollbackRequested);
     let is_held = |one: &Pause| matches!(one.status, PauseStatus::Failed | PauseStatus::TimedOut);
     let mut pauses = record.into_iter().flat_map(|record| &record.pauses);
-    if is_rollback && pauses.any(is_held) {
-        return Some(Early::Held);
+    if is_rollback && let Some(pause) = pauses.rfind(|one| is_held(one)) {
+        return Some(if pause.runs.is_some() {
+            Early::HookFailed
+        } else {
+            Early::Held
+        });
     }
     if is_rollback || status == Some(RolloutStatus::StopRequested) {
         return Some(Early::Asked { is_rollback });
@@ -113,12 +135,16 @@ fn turn_back(service_view: &ServiceView<'_>, plan: &mut Plan, primary: &Deployme
         Early::Tripped => (TRIPPED, service.spec.breaker.rollback),
         Early::Asked { is_rollback } => (STOPPED, is_rollback),
         Early::Held => (HELD, true),
+        Early::HookFailed => ("The task of a lifecycle hook failed.", true),
     };
     plan.say(match why {
         Early::Tripped => words::tripped(service_view, primary.id),
         Early::Asked { .. } => words::stopped_by_caller(service_view, primary.id),
         Early::Held => words::held(service_view, primary.id),
+        Early::HookFailed => words::hook_failed(service_view, primary.id),
     });
+    // A traffic shift cannot stay halfway.
+    let wants_rollback = wants_rollback || primary.traffic.is_some();
     let is_coming_back = service.rolling_back.is_some();
     let back = service
         .completed
@@ -146,7 +172,9 @@ fn back_reason(why: &Early, to: DeploymentId) -> String {
         Early::Tripped => {
             format!("ECS deployment circuit breaker: rolling back to deploymentId {to}.")
         }
-        Early::Asked { .. } | Early::Held => format!("Rolling back to deploymentId {to}."),
+        Early::Asked { .. } | Early::Held | Early::HookFailed => {
+            format!("Rolling back to deploymentId {to}.")
+        }
     }
 }
 

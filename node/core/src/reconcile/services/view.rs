@@ -99,21 +99,24 @@ impl<'a> ServiceView<'a> {
     /// One of the service's task sets: its tasks alone, and as many as are wanted of it. Nothing protects tasks of one that was deleted
     /// by force.
     pub(super) fn of_set(&self, one: &'a Deployment, set: &TaskSet) -> Self {
+        let mut view = self.of_deployment(one);
+        (view.set, view.desired) = (Some(one.id), self.service.wanted_of(set));
+        if set.is_forced {
+            view.members
+                .iter_mut()
+                .for_each(|one| one.is_protected = false);
+        }
+        view
+    }
+
+    /// The tasks of one deployment, as if the service had no others.
+    pub(super) fn of_deployment(&self, one: &'a Deployment) -> Self {
         let tasks = self.members.iter().filter(|member| member.is_of(one.id));
         let seen = |task| member(self.state, self.service, Some(one.id), task, self.now);
-        let mut members: Vec<Member<'a>> = tasks.map(|known| seen(known.task)).collect();
-        if set.is_forced {
-            members.iter_mut().for_each(|one| one.is_protected = false);
-        }
         Self {
-            state: self.state,
-            service: self.service,
-            policy: self.policy,
-            now: self.now,
-            set: Some(one.id),
-            desired: self.service.wanted_of(set),
             lead: Some(one),
-            members,
+            members: tasks.map(|known| seen(known.task)).collect(),
+            ..*self
         }
     }
 

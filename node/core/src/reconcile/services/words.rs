@@ -9,6 +9,7 @@ use crate::documents::Controller;
 use crate::ids::{DeploymentId, TaskId};
 use crate::placement::{Refusal, Refused, RuleError};
 use crate::state::Membership;
+use crate::state::Task;
 
 /// Ends messages about placement, as in ECS.
 const MORE: &str =
@@ -31,7 +32,19 @@ pub(super) fn moves(service_view: &ServiceView<'_>, plan: &mut Plan) {
         .map(|stop| stop.task)
         .collect();
     for task in sick {
-        let text = format!("(task {task}) failed container health checks.");
+        let text = match service_view
+            .state
+            .task(&task)
+            .and_then(Task::unhealthy_target)
+        {
+            Some((group, health)) => {
+                let reason = health.failure().map_or("", |one| &one.description);
+                format!(
+                    "(task {task}) is unhealthy in (target-group {group}) due to (reason {reason})."
+                )
+            }
+            None => format!("(task {task}) failed container health checks."),
+        };
         plan.say(of(service_view, text));
     }
     not_applied(service_view, plan);
@@ -59,7 +72,10 @@ fn list(tasks: &[TaskId]) -> String {
 /// stoppedReason of a task that its service stops.
 pub(super) fn stop_reason(service_view: &ServiceView<'_>, member: &Member<'_>) -> String {
     match member.standing {
-        Standing::Unhealthy => "Task failed container health checks".to_owned(),
+        Standing::Unhealthy => match member.task.unhealthy_target() {
+            Some((group, _)) => format!("Task failed ELB health checks in (target-group {group})"),
+            None => "Task failed container health checks".to_owned(),
+        },
         Standing::Draining => "Service scheduler: container instance is DRAINING".to_owned(),
         Standing::Staying | Standing::Outdated | Standing::Ending => {
             scaled(service_view, member.task.service.as_ref())
@@ -103,6 +119,39 @@ pub(super) fn rebalanced(service_view: &ServiceView<'_>) -> String {
     let text =
         "has completed rebalancing its tasks across Availability Zones and container instances.";
     of(service_view, text)
+}
+
+pub(super) fn shifted(service_view: &ServiceView<'_>, id: DeploymentId, share: u16) -> String {
+    of(
+        service_view,
+        format!(
+            "(deployment {id}) has {}% of production traffic.",
+            f64::from(share) / 10.0
+        ),
+    )
+}
+
+pub(super) fn hook_failed(service_view: &ServiceView<'_>, id: DeploymentId) -> String {
+    of(
+        service_view,
+        format!("(deployment {id}) deployment failed: the task of a lifecycle hook failed."),
+    )
+}
+
+pub(super) fn hook_started(service_view: &ServiceView<'_>, hook: &str, task: TaskId) -> String {
+    of(
+        service_view,
+        format!("has started (task {task}) for (lifecycle hook {hook})."),
+    )
+}
+
+pub(super) fn hook_not_placed(service_view: &ServiceView<'_>, hook: &str) -> String {
+    of(
+        service_view,
+        format!(
+            "was unable to place the task of (lifecycle hook {hook}): no container instance meets its requirements."
+        ),
+    )
 }
 
 pub(super) fn steady(service_view: &ServiceView<'_>) -> String {

@@ -233,13 +233,20 @@ fn bar(name: &str, of: Option<u64>, desired: u64) -> String {
 }
 
 fn state(progress: &Progress) -> String {
-    match &progress.hook {
-        Some(hook) => format!(
-            "{}, waits at hook {hook} for ContinueServiceDeployment",
-            progress.status
-        ),
-        None => progress.status.clone(),
-    }
+    let traffic = progress.traffic.iter().map(|(stage, percent)| {
+        format!(
+            "{}{stage}, {percent}% of traffic on the new revision",
+            if stage.is_empty() { "" } else { " at " }
+        )
+    });
+    let hook = progress
+        .hook
+        .iter()
+        .map(|hook| format!(", waits at hook {hook} for ContinueServiceDeployment"));
+    std::iter::once(progress.status.clone())
+        .chain(traffic)
+        .chain(hook)
+        .collect()
 }
 
 /// What people are told of a look beside the numbers.
@@ -303,6 +310,10 @@ fn json_lines(target: &Target, view: &View) -> String {
     if let Some(hook) = &progress.hook {
         shown["hookId"] = json!(hook);
     }
+    if let Some((stage, percent)) = &progress.traffic {
+        (shown["lifecycleStage"], shown["productionTrafficWeight"]) =
+            (json!(stage), json!(percent.parse::<f64>().ok()));
+    }
     if let Some(cause) = &view.cause {
         shown["cause"] = json!(cause.what);
     }
@@ -353,6 +364,7 @@ mod tests {
                 healthy: Some(1),
                 failed: 0,
                 hook: None,
+                traffic: None,
             },
             is_news: true,
             events: vec!["(service web) has started 1 tasks: (task 0123).".to_owned()],

@@ -58,6 +58,8 @@ pub(super) struct Progress {
     pub(super) failed: u64,
     /// The lifecycle hook that it waits at.
     pub(super) hook: Option<String>,
+    /// Of a deployment that shifts traffic: its stage, and the new revision's percentage of production traffic.
+    pub(super) traffic: Option<(String, String)>,
 }
 
 /// How it ended.
@@ -186,16 +188,21 @@ impl Watch {
             desired: count("desiredCount"),
             running: count("runningCount"),
             pending: count("pendingCount"),
-            // The cluster has just said that all are.
-            healthy: tasks.map(|healthy| {
-                if is_complete {
-                    count("runningCount")
-                } else {
-                    healthy
-                }
-            }),
+            // The cluster has just said that all are. Before that, a task does not show the health of its targets.
+            healthy: tasks
+                .filter(|_| is_complete || list(&seen.service, "/loadBalancers").is_empty())
+                .map(|healthy| {
+                    if is_complete {
+                        count("runningCount")
+                    } else {
+                        healthy
+                    }
+                }),
             failed: failed.map_or(self.progress.failed, |one| number(one, "failedTasks")),
             hook: hook(&seen.rollout),
+            traffic: seen.rollout["targetServiceRevision"]["requestedProductionTrafficWeight"]
+                .as_f64()
+                .map(|percent| (text(&seen.rollout, "/lifecycleStage"), percent.to_string())),
         }
     }
 

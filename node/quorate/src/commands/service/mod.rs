@@ -1,5 +1,6 @@
 //! `quorate service`: what is to be kept running.
 
+mod expose;
 mod stable;
 mod view;
 mod wanted;
@@ -29,6 +30,8 @@ pub(crate) enum ServiceCommand {
     Create(CreateArgs),
     /// Change a service: what is not said stays
     Update(UpdateArgs),
+    /// Put a service behind a load balancer, and print its URL
+    Expose(expose::ExposeArgs),
     /// List the services of a cluster: tasks, definition, how far its deployment is
     Ls {
         /// Name or ARN of the cluster
@@ -106,6 +109,11 @@ pub(crate) async fn run(command: ServiceCommand, asking: &Asking) -> Result<(), 
             let answer = update(&args, &client).await?;
             settled(&client, answer, &args.wait, asking.output).await
         }
+        ServiceCommand::Expose(args) => show(
+            asking.output,
+            &expose::run(&args, &client).await?,
+            expose::report,
+        ),
         ServiceCommand::Ls { cluster } => show(
             asking.output,
             &all(&client, &cluster).await?,

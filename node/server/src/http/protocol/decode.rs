@@ -29,6 +29,9 @@ pub(crate) struct Decoded {
 
 /// `signed_for` is the service in the request's signature.
 pub(crate) fn decode(signed_for: Service, head: &Parts, body: Bytes) -> Result<Decoded, Exception> {
+    if super::is_json_call(head) {
+        return json(signed_for, &head.headers, body);
+    }
     let protocol = signed_for.protocol();
     let (Some(model), Protocol::Query | Protocol::Ec2Query | Protocol::RestJson) =
         (signed_for.model(), protocol)
@@ -60,9 +63,16 @@ fn json(signed_for: Service, headers: &HeaderMap, body: Bytes) -> Result<Decoded
             "The header X-Amz-Target must name the operation.",
         )
     })?;
-    let named = target
-        .split_once('.')
-        .and_then(|(prefix, name)| Some((Service::with_target_prefix(prefix)?, name)));
+    let named = target.split_once('.').and_then(|(prefix, name)| {
+        Some((
+            if prefix == super::JSON_PREFIX {
+                signed_for
+            } else {
+                Service::with_target_prefix(prefix)?
+            },
+            name,
+        ))
+    });
     let (service, name) = named.ok_or_else(|| Exception::unknown_operation(target))?;
     if service.signing_name() != signed_for.signing_name() {
         let message = format!(

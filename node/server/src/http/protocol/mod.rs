@@ -35,6 +35,8 @@ const INDEX: HeaderName = HeaderName::from_static("x-quorate-index");
 const KEY_ID_MAX: usize = 32;
 
 const FORM: &str = "application/x-www-form-urlencoded";
+/// With this prefix in `X-Amz-Target`, any service is called in JSON 1.1. Quorate's own client speaks nothing else.
+const JSON_PREFIX: &str = "QuorateJson";
 
 /// The wire format of a request and its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -109,8 +111,9 @@ impl From<Refusal> for Answer {
 }
 
 impl WireFormat {
-    pub(super) fn of(service: Service) -> Self {
+    pub(super) fn of(service: Service, head: &Parts) -> Self {
         match service.protocol() {
+            _ if is_json_call(head) => Self::Json,
             Protocol::Json { .. } => Self::Json,
             Protocol::Query => Self::Query,
             Protocol::Ec2Query => Self::Ec2,
@@ -121,7 +124,7 @@ impl WireFormat {
     /// The best guess before a signature is verified, for refusals: the scope that the request claims, else its form.
     pub(super) fn guess(parts: &Parts, service: Option<&str>) -> Self {
         match service.and_then(Service::named) {
-            Some(service) if !foreign::is_cbor(parts) => Self::of(service),
+            Some(service) if !foreign::is_cbor(parts) => Self::of(service, parts),
             _ => foreign::wire_format(parts, service),
         }
     }
@@ -255,4 +258,10 @@ fn claimed_scope(headers: &HeaderMap) -> Option<impl Iterator<Item = &str>> {
     let scope = authorization.strip_prefix("AWS4-HMAC-SHA256 Credential=");
     let scope = scope.or_else(|| Some(authorization.split_once("Credential=")?.1))?;
     Some(scope.split(',').next()?.split('/'))
+}
+
+fn is_json_call(head: &Parts) -> bool {
+    head.headers.get(TARGET).is_some_and(|target| {
+        target.as_bytes().split(|byte| *byte == b'.').next() == Some(JSON_PREFIX.as_bytes())
+    })
 }

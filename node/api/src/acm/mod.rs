@@ -1,0 +1,37 @@
+//! AWS Certificate Manager: certificates for listeners, imported, or issued by the cluster's CA or an ACME directory.
+
+mod certificates;
+mod issuance;
+mod rows;
+
+use quorate_aws::codec::Protocol;
+use quorate_aws::exception::Kind;
+use quorate_core::StateVersion;
+
+pub use self::issuance::{AcmeDirectory, Order};
+pub use self::rows::ProxyCertificate;
+use crate::operation::{ServiceDefinition, embedded_model};
+use crate::untyped::json_operation;
+
+const NAME: &str = "acm";
+const SINCE: StateVersion = StateVersion::BALANCING;
+
+#[rustfmt::skip]
+pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
+    name: NAME,
+    signing_name: NAME,
+    protocol: Protocol::Json { target_prefix: "CertificateManager" },
+    model: embedded_model!(Kind::VALIDATION),
+    needs: crate::access::by_template,
+    operations: &[
+        json_operation!(NAME, write, "ImportCertificate", "{CertificateArn}", certificates::import).since(SINCE),
+        json_operation!(NAME, write, "RequestCertificate", "*", certificates::request).since(SINCE),
+        json_operation!(NAME, read, "DescribeCertificate", "{CertificateArn}", certificates::describe),
+        json_operation!(NAME, read, "GetCertificate", "{CertificateArn}", certificates::get),
+        json_operation!(NAME, list, "ListCertificates", "*", certificates::list),
+        json_operation!(NAME, write, "DeleteCertificate", "{CertificateArn}", certificates::delete).since(SINCE),
+        json_operation!(NAME, write, "AddTagsToCertificate", "{CertificateArn}", certificates::add_tags).since(SINCE),
+        json_operation!(NAME, write, "RemoveTagsFromCertificate", "{CertificateArn}", certificates::remove_tags).since(SINCE),
+        crate::typed::operation!(NAME, list_tags, "ListTagsForCertificate", "{CertificateArn}", rows::find_tagged),
+    ],
+};

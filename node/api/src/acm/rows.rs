@@ -1,0 +1,162 @@
+//! A certificate as it is stored. Its key is encrypted like a secret, and no API returns it.
+
+use quorate_aws::exception::{Exception, Kind};
+use quorate_core::balancing::rows::{CERTIFICATE, key};
+use quorate_core::table::{Row, RowKey};
+use quorate_pki::ServerCertificate;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::context::Context;
+use crate::keychain::Keychain;
+use crate::records::{Encrypted, Record, Resource};
+use crate::untyped::text;
+
+/// Every ingress instance gets the chain in its table.
+const CHAIN_MAX_BYTES: usize = 32 << 10;
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Source {
+    #[default]
+    Imported,
+    ClusterCa,
+    Acme,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Certificate {
+    pub(super) arn: String,
+    pub(super) source: Source,
+    pub(super) names: Vec<String>,
+    pub(super) created_at_s: f64,
+    /// The members of RequestCertificate that DescribeCertificate repeats, and its token.
+    pub(super) requested: Map<String, Value>,
+    pub(super) issued: Option<Issued>,
+    /// Of the ACME account's key, once an order has begun.
+    pub(super) thumbprint: String,
+    /// Why the last order failed.
+    pub(super) failure: Option<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Issued {
+    pub(super) chain: Vec<String>,
+    key: Encrypted,
+    pub(super) subject: String,
+    pub(super) issuer: String,
+    pub(super) serial: String,
+    pub(super) key_algorithm: String,
+    pub(super) not_before_s: i64,
+    pub(super) not_after_s: i64,
+    /// The number of rotations that the cluster's CA had behind it.
+    pub(super) ca_generation: usize,
+}
+
+impl Resource for Certificate {
+    const KIND: &'static str = CERTIFICATE;
+}
+
+pub(super) fn invalid(message: impl Into<String>) -> Exception {
+    Exception::new(Kind::VALIDATION, message.into())
+}
+
+/// Checks a chain and its key, and puts them into the row.
+pub(super) fn install(
+    record: &mut Record<Certificate>,
+    keychain: &Keychain,
+    (chain, key): (&str, &str),
+    ca_generation: usize,
+) -> Result<(), Exception> {
+    if chain.len() > CHAIN_MAX_BYTES {
+        return Err(invalid(format!(
+            "A certificate with its chain has at most {CHAIN_MAX_BYTES} bytes."
+        )));
+    }
+    let ServerCertificate {
+        names,
+        subject,
+        issuer,
+        serial,
+        not_before_s,
+        not_after_s,
+        key_algorithm,
+        chain_pem,
+    } = ServerCertificate::parse(chain, key).map_err(|error| invalid(error.to_string()))?;
+    if record.data.source == Source::Imported {
+        record.data.names = names;
+    }
+    let key = Encrypted::new(keychain, &record.key, key);
+    record.data.issued = Some(Issued {
+        chain: chain_pem,
+        key,
+        subject,
+        issuer,
+        serial,
+        key_algorithm,
+        not_before_s,
+        not_after_s,
+        ca_generation,
+    });
+    record.data.failure = None;
+    Ok(())
+}
+
+pub(super) fn find(cx: &Context<'_>, arn: &str) -> Result<Record<Certificate>, Exception> {
+    let found = key(arn)
+        .and_then(|key| Record::<Certificate>::get(cx.state, &key.id))
+        .filter(|one| one.data.arn == arn);
+    found.ok_or_else(|| {
+        Exception::new(
+            Kind::ResourceNotFound,
+            format!("Could not find certificate {arn}."),
+        )
+    })
+}
+
+pub(super) fn find_tagged(
+    cx: &Context<'_>,
+    input: &Map<String, Value>,
+) -> Result<RowKey, Exception> {
+    Ok(find(cx, text(&input["CertificateArn"]))?.key)
+}
+
+/// What a proxy gets of a certificate.
+#[derive(Default)]
+pub struct ProxyCertificate {
+    /// Its ARN.
+    pub arn: String,
+    /// In lower case.
+    pub names: Vec<String>,
+    /// Empty until it is issued.
+    pub chain_pem: String,
+    /// Empty without a keychain.
+    pub key_pem: String,
+    /// Set if proxies answer ACME challenges for its names.
+    pub acme_thumbprint: String,
+}
+
+impl ProxyCertificate {
+    /// With a keychain the key is decrypted.
+    #[must_use]
+    pub fn of(row: &Row, keychain: Option<&Keychain>) -> Self {
+        let Certificate {
+            arn,
+            names,
+            issued,
+            thumbprint,
+            ..
+        } = Record::<Certificate>::of(row).data;
+        let key = issued
+            .as_ref()
+            .zip(keychain)
+            .and_then(|(issued, keychain)| issued.key.decrypt(keychain, &row.key).ok());
+        Self {
+            arn,
+            names,
+            chain_pem: issued.map(|one| one.chain.concat()).unwrap_or_default(),
+            key_pem: key.unwrap_or_default(),
+            acme_thumbprint: thumbprint,
+        }
+    }
+}

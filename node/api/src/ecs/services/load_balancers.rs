@@ -1,0 +1,243 @@
+//! `loadBalancers`: the target groups of a revision's tasks, and which of two a traffic shift uses.
+
+use quorate_aws::exception::Exception;
+use quorate_core::balancing::rows::{GROUP, LISTENER, RULE};
+use quorate_core::balancing::{Balancing, Route, ShiftPlan, TargetSpec};
+use quorate_core::documents::{NetworkMode, Protocol};
+use quorate_core::ids::ServiceKey;
+use quorate_core::state::{ServiceStatus, TaskDefinition};
+use serde_json::{Map, Value};
+
+use super::connect;
+use crate::context::Context;
+use crate::elbv2::{self, Stored};
+use crate::untyped::{items, text};
+
+pub(super) const MEMBER: &str = "loadBalancers";
+const GROUPS_MAX: usize = 5;
+
+fn invalid(message: String) -> Exception {
+    Exception::invalid_parameter(message)
+}
+
+/// How traffic reaches a new revision. `strategy` is absent for ROLLING.
+pub(super) fn balancing(
+    cx: &Context<'_>,
+    (key, strategy): (&ServiceKey, Option<ShiftPlan>),
+    definition: &TaskDefinition,
+    of_revision: &Map<String, Value>,
+) -> Result<Balancing, Exception> {
+    let service = cx
+        .state
+        .service(key)
+        .filter(|one| one.status == ServiceStatus::Active);
+    let blue = service
+        .and_then(|one| cx.state.revision(one.completed?))
+        .map(|one| &one.spec.balancing);
+    let given = of_revision.get(MEMBER).map(items).unwrap_or_default();
+    if given.len() > GROUPS_MAX {
+        return Err(invalid(format!(
+            "load balancers can have at most {GROUPS_MAX} items."
+        )));
+    }
+    check_strategy(strategy.as_ref(), of_revision)?;
+    // The first deployment of a service has no traffic to take over.
+    let shift = strategy.filter(|_| blue.is_some());
+    let mut balancing = Balancing {
+        is_alternate: blue.is_some_and(|one| one.is_alternate) != shift.is_some(),
+        shift,
+        ..Balancing::default()
+    };
+    for item in given {
+        let mut target = target(cx, definition, item)?;
+        if let Some(route) = &mut target.route
+            && (live_group(cx, blue, &target.group, route) == target.group)
+                == balancing.shift.is_some()
+        {
+            std::mem::swap(&mut target.group, &mut route.other_group);
+        }
+        if balancing
+            .targets
+            .iter()
+            .any(|other| other.group == target.group)
+        {
+            return Err(invalid(format!(
+                "The target group {} is named twice.",
+                target.group
+            )));
+        }
+        balancing.targets.push(target);
+    }
+    connect::add(cx, key, definition, of_revision, &mut balancing)?;
+    Ok(balancing)
+}
+
+pub(super) fn check_strategy(
+    strategy: Option<&ShiftPlan>,
+    of_revision: &Map<String, Value>,
+) -> Result<(), Exception> {
+    if strategy.is_some()
+        && of_revision
+            .get(MEMBER)
+            .map(items)
+            .unwrap_or_default()
+            .iter()
+            .any(|one| one["advancedConfiguration"].is_null())
+    {
+        return Err(invalid("advancedConfiguration field is required for all loadBalancers when using a deployment strategy that shifts traffic.".to_owned()));
+    }
+    Ok(())
+}
+
+/// The one of two groups that serves production when no shift is in progress.
+fn live_group(cx: &Context<'_>, blue: Option<&Balancing>, primary: &str, route: &Route) -> String {
+    let pair = [route.other_group.as_str(), primary];
+    let of_blue = blue
+        .into_iter()
+        .flat_map(|one| &one.targets)
+        .map(|one| one.group.as_str())
+        .find(|group| pair.contains(group));
+    let rule = rule(cx, &route.production).ok();
+    let weight = |group: &&str| {
+        rule.iter()
+            .flat_map(elbv2::forwarded)
+            .find(|(arn, _)| arn == group)
+            .map(|(_, weight)| weight)
+    };
+    of_blue
+        .or(pair.into_iter().max_by_key(weight))
+        .unwrap_or(primary)
+        .to_owned()
+}
+
+/// A rule, or the listener of a default rule.
+fn rule(cx: &Context<'_>, arn: &str) -> Result<Stored, Exception> {
+    let found = elbv2::listener_of_default(cx, arn).or_else(|| {
+        [RULE, LISTENER]
+            .iter()
+            .find_map(|kind| elbv2::find(cx, kind, arn).ok())
+    });
+    found.ok_or_else(|| invalid(format!("The listener rule {arn} does not exist.")))
+}
+
+fn group(cx: &Context<'_>, definition: &TaskDefinition, arn: &str) -> Result<Stored, Exception> {
+    let group = elbv2::find(cx, GROUP, arn).map_err(|_| invalid(format!("Unable to assume role and validate the specified targetGroupArn. The target group {arn} does not exist.")))?;
+    let (kind, mode) = (
+        text(&group.data["TargetType"]),
+        definition.spec.network_mode,
+    );
+    if mode == NetworkMode::None || (kind == "ip") != (mode == NetworkMode::Awsvpc) {
+        return Err(invalid(format!(
+            "The provided target group {arn} has target type {kind}, which is incompatible with the {} network mode specified in the task definition.",
+            mode.as_str()
+        )));
+    }
+    Ok(group)
+}
+
+fn target(
+    cx: &Context<'_>,
+    definition: &TaskDefinition,
+    item: &Value,
+) -> Result<TargetSpec, Exception> {
+    if !text(&item["loadBalancerName"]).is_empty() {
+        return Err(Exception::unsupported(
+            "loadBalancerName (a Classic Load Balancer)",
+        ));
+    }
+    let (arn, name) = (text(&item["targetGroupArn"]), text(&item["containerName"]));
+    let primary = group(cx, definition, arn)?;
+    let container = definition
+        .spec
+        .containers
+        .iter()
+        .find(|one| one.name == name);
+    let container = container.ok_or_else(|| {
+        invalid(format!(
+            "The container {name} does not exist in the task definition."
+        ))
+    })?;
+    let protocols: &[Protocol] = match text(&primary.data["Protocol"]) {
+        "UDP" => &[Protocol::Udp],
+        "TCP_UDP" => &[Protocol::Tcp, Protocol::Udp],
+        _ => &[Protocol::Tcp],
+    };
+    let mapping = container.ports.iter().find(|one| {
+        item["containerPort"] == one.container_port && protocols.contains(&one.protocol)
+    });
+    let mapping = mapping.ok_or_else(|| {
+        invalid(format!(
+            "The container {name} did not have a container port {} defined.",
+            item["containerPort"]
+        ))
+    })?;
+    let advanced = Some(&item["advancedConfiguration"]).filter(|given| !given.is_null());
+    let route = advanced
+        .map(|given| route(cx, definition, &primary, given))
+        .transpose()?;
+    if route.is_none() && elbv2::balancers_of(cx, &primary.key).is_empty() {
+        return Err(invalid(format!(
+            "The target group with targetGroupArn {arn} does not have an associated load balancer."
+        )));
+    }
+    Ok(TargetSpec {
+        group: arn.to_owned(),
+        container: name.to_owned(),
+        container_port: mapping.container_port,
+        protocol: mapping.protocol,
+        route,
+    })
+}
+
+fn route(
+    cx: &Context<'_>,
+    definition: &TaskDefinition,
+    primary: &Stored,
+    given: &Value,
+) -> Result<Route, Exception> {
+    let (other_group, production) = (
+        text(&given["alternateTargetGroupArn"]),
+        text(&given["productionListenerRule"]),
+    );
+    if other_group.is_empty() || production.is_empty() {
+        return Err(invalid(
+            "advancedConfiguration needs alternateTargetGroupArn and productionListenerRule."
+                .to_owned(),
+        ));
+    }
+    let other = group(cx, definition, other_group)?;
+    if other.key == primary.key || other.data["Protocol"] != primary.data["Protocol"] {
+        return Err(invalid(
+            "alternateTargetGroupArn must be another target group with the same protocol."
+                .to_owned(),
+        ));
+    }
+    let resolve = |arn: &str| {
+        let rule = rule(cx, arn)?;
+        if !elbv2::forwarded(&rule)
+            .any(|(group, _)| group == other_group || primary.data["TargetGroupArn"] == group)
+        {
+            return Err(invalid(format!(
+                "The listener rule {arn} forwards to neither of the service's target groups."
+            )));
+        }
+        Ok(text(
+            rule.data
+                .get("RuleArn")
+                .unwrap_or(&rule.data["ListenerArn"]),
+        )
+        .to_owned())
+    };
+    let test = Some(text(&given["testListenerRule"])).filter(|arn| !arn.is_empty());
+    let route = Route {
+        other_group: other_group.to_owned(),
+        production: resolve(production)?,
+        test: test.map(resolve).transpose()?,
+    };
+    if route.test.as_ref() == Some(&route.production) {
+        return Err(invalid(
+            "testListenerRule must differ from productionListenerRule.".to_owned(),
+        ));
+    }
+    Ok(route)
+}

@@ -1,0 +1,93 @@
+//! Quorate's own operations for load balancing: the domain of balancers' names, the ACME directory, and the ingress instances.
+
+use quorate_aws::exception::Exception;
+use quorate_core::State;
+use quorate_core::balancing::ProxyRole;
+use quorate_core::network::ADDRESS_ATTRIBUTE;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::context::Context;
+use crate::records::{Changes, Record, Resource};
+use crate::untyped::Response;
+
+const ID: &str = "cluster";
+const DEFAULT_DOMAIN: &str = "elb.internal";
+/// Leaves room for a balancer's label.
+const DOMAIN_MAX_BYTES: usize = 200;
+const URL_MAX_BYTES: usize = 1024;
+const ROOTS_MAX_BYTES: usize = 16 << 10;
+
+/// What the operator configured. In a request, an absent member stays and an empty one is reset.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub(crate) struct Settings {
+    domain: Option<String>,
+    /// The URL of the ACME directory that issues requested certificates.
+    pub(crate) acme_directory: Option<String>,
+    /// The roots that its own TLS certificate is verified with, in PEM, in place of the machine's.
+    pub(crate) acme_roots: Option<String>,
+}
+
+impl Resource for Settings {
+    const KIND: &'static str = "quorate:load-balancing";
+}
+
+impl Settings {
+    pub(crate) fn of(state: &State) -> Self {
+        Record::<Self>::get(state, ID)
+            .map(|record| record.data)
+            .unwrap_or_default()
+    }
+
+    pub(super) fn domain(&self) -> &str {
+        self.domain.as_deref().unwrap_or(DEFAULT_DOMAIN)
+    }
+}
+
+pub(crate) fn configure(cx: &Context<'_>, given: Settings, changes: &mut Changes) -> Response {
+    let mut record =
+        Record::get(cx.state, ID).unwrap_or_else(|| Record::new(ID, Settings::default()));
+    let settings = &mut record.data;
+    let domain = given.domain.map(|domain| domain.to_lowercase());
+    for (stored, given) in [
+        (&mut settings.domain, domain),
+        (&mut settings.acme_directory, given.acme_directory),
+        (&mut settings.acme_roots, given.acme_roots),
+    ] {
+        *stored = given.or(stored.take()).filter(|text| !text.is_empty());
+    }
+    let wrong = if settings.domain().len() > DOMAIN_MAX_BYTES
+        || !crate::cloudmap::is_dns_name(settings.domain())
+    {
+        format!("domain must be a DNS name of at most {DOMAIN_MAX_BYTES} characters.")
+    } else if settings.acme_directory.as_ref().is_some_and(|url| {
+        !url.starts_with("https://")
+            || url.len() > URL_MAX_BYTES
+            || !url.bytes().all(|byte| byte.is_ascii_graphic())
+    }) {
+        format!("acmeDirectory must be an https URL of at most {URL_MAX_BYTES} characters.")
+    } else if settings.acme_roots.as_ref().is_some_and(|pem| {
+        pem.len() > ROOTS_MAX_BYTES
+            || !pem.contains("BEGIN CERTIFICATE")
+            || pem.contains("PRIVATE KEY")
+    }) {
+        format!("acmeRoots must be certificates in PEM, of at most {ROOTS_MAX_BYTES} bytes.")
+    } else {
+        changes.put(&record);
+        return Ok(render(cx, &record.data));
+    };
+    Err(Exception::invalid_parameter(wrong))
+}
+
+pub(crate) fn describe(cx: &Context<'_>, _: Value) -> Response {
+    Ok(render(cx, &Settings::of(cx.state)))
+}
+
+fn render(cx: &Context<'_>, settings: &Settings) -> Value {
+    let instances = cx.state.ingress_instances().map(|one| json!({
+        "instanceId": one.id.to_string(), "hostname": one.hostname, "address": one.attribute(ADDRESS_ATTRIBUTE),
+        "agentConnected": one.connected, "checksTargets": one.proxy_role() == ProxyRole::Checker,
+    }));
+    json!({"domain": settings.domain(), "acmeDirectory": settings.acme_directory, "ingressInstances": instances.collect::<Value>()})
+}

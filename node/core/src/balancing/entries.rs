@@ -1,0 +1,156 @@
+//! Load balancing's part of the endpoint table.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use super::rows::{self, RegisteredTarget};
+use super::{ProxyRole, TargetHealth, TaskTarget};
+use crate::ids::InstanceId;
+use crate::network::{Endpoint, Entry, host_address};
+use crate::state::{Health, Instance, InstanceStatus, State, Task};
+use crate::table::Row;
+
+/// An address and port in a group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Target {
+    /// See [`TargetSpec::group`](super::TargetSpec::group).
+    pub group: String,
+    /// Where proxies connect to.
+    pub address: Ipv4Addr,
+    /// The port at that address.
+    pub port: u16,
+    /// The replicated verdict.
+    pub is_healthy: bool,
+    /// The description of each checker's failure, or the empty text. A checker reports what differs from this.
+    pub votes: BTreeMap<InstanceId, String>,
+}
+
+impl Target {
+    /// Where a task's target is reached; `None` if the port is not published.
+    #[must_use]
+    pub fn of(endpoint: &Endpoint, target: &TaskTarget) -> Option<Self> {
+        let spec = &target.spec;
+        let port = endpoint.ports.iter().find(|one| {
+            (&one.container, one.container_port, one.protocol)
+                == (&spec.container, spec.container_port, spec.protocol)
+        })?;
+        let mut found = Self::new(
+            &spec.group,
+            (endpoint.address, port.port),
+            &target.health.clone().unwrap_or_default(),
+        );
+        found.is_healthy |= target.health.is_none() && endpoint.is_healthy;
+        Some(found)
+    }
+
+    fn new(group: &str, (address, port): (Ipv4Addr, u16), health: &TargetHealth) -> Self {
+        let votes = health.votes.iter().map(|(checker, vote)| {
+            (
+                *checker,
+                vote.as_ref()
+                    .map(|one| one.description.clone())
+                    .unwrap_or_default(),
+            )
+        });
+        Self {
+            group: group.to_owned(),
+            address,
+            port,
+            is_healthy: health.status == Health::Healthy,
+            votes: votes.collect(),
+        }
+    }
+}
+
+/// An instance that serves load balancers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IngressInstance {
+    /// Its id.
+    pub instance: InstanceId,
+    /// Where clients reach it.
+    pub address: Option<Ipv4Addr>,
+    /// It votes on the health of targets.
+    pub is_checker: bool,
+    /// It is ACTIVE, its agent is connected and its proxy runs.
+    pub is_available: bool,
+    /// The ARNs of the balancers that it cannot serve.
+    pub failed_balancers: Vec<String>,
+    /// The listeners' ports that its tasks hold.
+    pub contested_ports: Vec<u16>,
+}
+
+/// A task that resolves the aliases of a namespace.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConnectClient {
+    /// The namespace's name.
+    pub namespace: String,
+    /// The task's own address. Without one it cannot be told apart from other containers of its machine.
+    pub address: Option<Ipv4Addr>,
+    /// Its instance.
+    pub instance: InstanceId,
+}
+
+pub(crate) fn ingress(instance: &Instance) -> Option<Entry> {
+    let proxy = instance
+        .proxy
+        .as_ref()
+        .filter(|proxy| proxy.role != ProxyRole::None)?;
+    let problems = &proxy.status.problems;
+    Some(Entry::Ingress(IngressInstance {
+        instance: instance.id,
+        address: host_address(instance),
+        is_checker: proxy.role == ProxyRole::Checker,
+        is_available: instance.connected
+            && instance.status == InstanceStatus::Active
+            && !problems.contains_key(""),
+        failed_balancers: problems.keys().cloned().collect(),
+        contested_ports: instance.contested_ports().map(|one| one.port).collect(),
+    }))
+}
+
+pub(crate) fn targets(task: &Task, endpoint: &Endpoint) -> Option<Entry> {
+    let targets: Vec<Target> = task
+        .targets
+        .iter()
+        .filter_map(|one| Target::of(endpoint, one))
+        .collect();
+    (!targets.is_empty()).then(|| Entry::Targets(task.id.to_string(), targets))
+}
+
+pub(crate) fn client(state: &State, task: &Task) -> Option<Entry> {
+    let member = task.service.as_ref().filter(|_| task.holds_resources())?;
+    let connect = state
+        .revision(member.deployment)?
+        .spec
+        .balancing
+        .connect
+        .as_ref()?;
+    Some(Entry::Client(ConnectClient {
+        namespace: connect.namespace.clone(),
+        address: task.address(),
+        instance: task.instance,
+    }))
+}
+
+pub(crate) fn of_row(state: &State, row: &Row) -> Option<Entry> {
+    match row.key.kind.as_str() {
+        rows::BALANCER | rows::LISTENER | rows::RULE | rows::GROUP => {
+            Some(Entry::Record(row.key.kind.clone(), row.value.body.clone()))
+        }
+        rows::CERTIFICATE => Some(Entry::Certificate {
+            row: Box::new(row.clone()),
+            is_used: state.table().referrer(&row.key).is_some(),
+        }),
+        rows::TARGET => {
+            let one = crate::network::rows::parse::<RegisteredTarget>(row)
+                .filter(|one| one.drains_until.is_none())?;
+            let of_instance = || host_address(state.instance(&one.id.parse().ok()?)?);
+            let address = one.id.parse().ok().or_else(of_instance)?;
+            Some(Entry::Targets(
+                row.key.id.clone(),
+                vec![Target::new(&one.group, (address, one.port), &one.health)],
+            ))
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,45 @@
+//! Load balancing as the scheduler sees it: targets and their health, the proxies on instances, traffic shifts and Service Connect.
+//!
+//! Balancers, listeners, rules and target groups are rows of the generic table. A task's targets are part of the task.
+
+mod connect;
+pub(crate) mod entries;
+mod proxy;
+pub mod rows;
+mod target;
+mod traffic;
+
+use serde::{Deserialize, Serialize};
+
+pub use connect::{Alias, AliasSpec, AppProtocol, Connect};
+pub use entries::{ConnectClient, IngressInstance, Target};
+pub use proxy::{Proxy, ProxyRole, ProxyStatus};
+pub use target::{CheckFailure, Drain, TargetHealth, TargetSpec, TaskTarget};
+pub use traffic::{Route, ShiftPlan, ShiftStep, Traffic, WHOLE};
+
+/// Marks an instance for ingress, unless its value is `false`.
+pub const INGRESS_ATTRIBUTE: &str = "quorate.ingress";
+/// The agent of an instance with this attribute can run the proxy.
+pub const PROXY_CAPABILITY: &str = "quorate.capability.proxy";
+
+/// How traffic reaches the tasks of one service revision.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Balancing {
+    /// Of `loadBalancers`, then of Service Connect.
+    pub targets: Vec<TargetSpec>,
+    /// `serviceConnectConfiguration`, if it is enabled.
+    pub connect: Option<Connect>,
+    /// Flips with each traffic shift, so that blue and green are in different Service Connect groups.
+    pub is_alternate: bool,
+    /// Set if its deployment shifts traffic instead of replacing tasks.
+    pub shift: Option<ShiftPlan>,
+}
+
+impl Balancing {
+    /// Whether the revision uses none of this.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}

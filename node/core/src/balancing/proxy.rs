@@ -1,0 +1,122 @@
+//! The proxy of one instance: what the leader assigned to it, and what it reported.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use serde::{Deserialize, Serialize};
+
+use super::PROXY_CAPABILITY;
+use crate::ids::TaskId;
+use crate::state::{HostPort, Instance, InstanceStatus, State, Task};
+
+/// What an instance does for load balancers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ProxyRole {
+    /// Nothing.
+    #[default]
+    None,
+    /// It serves every listener.
+    Ingress,
+    /// It also votes on the health of targets.
+    Checker,
+}
+
+/// See the module.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Proxy {
+    /// Assigned by the leader.
+    pub role: ProxyRole,
+    /// The listeners' ports. Placement gives them to no task.
+    pub ports: BTreeSet<HostPort>,
+    /// It has or had a role, and has not reported since that its last connection closed.
+    pub is_serving: bool,
+    /// Its agent was silent for `lost-after` and has not registered since. No stop waits for it.
+    pub is_lost: bool,
+    /// Its newest report.
+    pub status: ProxyStatus,
+}
+
+/// What a proxy says about itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProxyStatus {
+    /// It sends no new request to a task whose drain began at or before this log index.
+    pub drained_through: u64,
+    /// The draining tasks to which it still has requests or connections.
+    pub busy: BTreeSet<TaskId>,
+    /// By the ARN of a balancer, or under the empty text for all of them.
+    pub problems: BTreeMap<String, String>,
+    /// The floating addresses that it holds.
+    pub floating: BTreeSet<Ipv4Addr>,
+}
+
+impl Instance {
+    /// Its role for load balancers.
+    #[must_use]
+    pub fn proxy_role(&self) -> ProxyRole {
+        self.proxy
+            .as_ref()
+            .map_or(ProxyRole::None, |proxy| proxy.role)
+    }
+
+    /// Whether a listener has reserved the port.
+    #[must_use]
+    pub fn is_listener_port(&self, port: &HostPort) -> bool {
+        self.proxy
+            .as_ref()
+            .is_some_and(|proxy| proxy.ports.contains(port))
+    }
+
+    /// The listeners' ports that tasks held first.
+    pub fn contested_ports(&self) -> impl Iterator<Item = &HostPort> {
+        self.proxy
+            .iter()
+            .flat_map(|proxy| proxy.ports.intersection(&self.reserved.ports))
+    }
+
+    /// Whether its proxy may send requests to the task, so that the task's stop waits for it.
+    #[must_use]
+    pub fn may_proxy_to(&self, task: &Task) -> bool {
+        let proxy = self.proxy.as_deref();
+        let is_live =
+            self.status != InstanceStatus::Inactive && !proxy.is_some_and(|one| one.is_lost);
+        is_live
+            && task.targets.iter().any(|target| match target.health {
+                Some(_) => proxy.is_some_and(|one| one.is_serving),
+                None => self.network.is_some() && self.attributes.contains_key(PROXY_CAPABILITY),
+            })
+    }
+
+    /// Whether its proxy has confirmed that it no longer uses a draining task.
+    #[must_use]
+    pub fn has_drained(&self, task: &Task) -> bool {
+        self.proxy
+            .as_ref()
+            .zip(task.drain)
+            .is_some_and(|(proxy, drain)| {
+                proxy.status.drained_through >= drain.index && !proxy.status.busy.contains(&task.id)
+            })
+    }
+}
+
+impl State {
+    /// The instances that serve load balancers.
+    pub fn ingress_instances(&self) -> impl Iterator<Item = &Instance> {
+        self.instances()
+            .filter(|one| one.proxy_role() != ProxyRole::None)
+    }
+
+    /// Whether every proxy that may use a draining task has confirmed.
+    #[must_use]
+    pub fn is_drained(&self, task: &Task) -> bool {
+        self.instances()
+            .all(|one| !one.may_proxy_to(task) || one.has_drained(task))
+    }
+
+    /// The tasks that wait for proxies before they stop, in the order in which they began to.
+    pub fn draining_tasks(&self) -> impl DoubleEndedIterator<Item = &Task> {
+        self.index
+            .draining
+            .iter()
+            .filter_map(|(_, id)| self.task(id))
+    }
+}

@@ -1,0 +1,171 @@
+//! A task as a member of a target group, the health that the proxies agree on, and the drain before it stops.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Route, rows};
+use crate::documents::Protocol;
+use crate::ids::InstanceId;
+use crate::state::{DesiredStatus, Health, Task, TaskStatus};
+use crate::time::Millis;
+
+/// Registers a port of each task of a revision.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TargetSpec {
+    /// The ARN of a target group, or the name of a Service Connect group.
+    pub group: String,
+    /// The container's name.
+    pub container: String,
+    /// The port in the container.
+    pub container_port: u16,
+    /// That of the port mapping.
+    pub protocol: Protocol,
+    /// `advancedConfiguration`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub route: Option<Route>,
+}
+
+/// One membership of a task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskTarget {
+    /// What is registered, without the route.
+    pub spec: TargetSpec,
+    /// Absent for Service Connect, which goes by the containers' health.
+    pub health: Option<TargetHealth>,
+}
+
+impl TaskTarget {
+    pub(crate) fn new(spec: &TargetSpec) -> Self {
+        Self {
+            health: rows::key(&spec.group).map(|_| TargetHealth::default()),
+            spec: TargetSpec {
+                route: None,
+                ..spec.clone()
+            },
+        }
+    }
+}
+
+/// Why a health check failed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckFailure {
+    /// ELB's reason code, such as `Target.Timeout`.
+    pub reason: String,
+    /// The same for people.
+    pub description: String,
+}
+
+/// The health of a target. It is unhealthy only if most checkers say so, so one proxy with a broken network replaces no task.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TargetHealth {
+    /// The newest verdict of each checker; `None` is healthy.
+    pub votes: BTreeMap<InstanceId, Option<CheckFailure>>,
+    /// `Unknown` until the first vote. It stays as it is while there are no votes.
+    pub status: Health,
+    /// When `status` changed.
+    pub since: Millis,
+}
+
+impl TargetHealth {
+    /// One of the failures that the checkers report.
+    #[must_use]
+    pub fn failure(&self) -> Option<&CheckFailure> {
+        self.votes.values().flatten().next()
+    }
+
+    /// Derives `status` after `votes` changed.
+    pub(crate) fn count_votes(&mut self, now: Millis) {
+        let status = match (self.votes.values().flatten().count(), self.votes.len()) {
+            (_, 0) => self.status,
+            (failed, all) if failed * 2 > all => Health::Unhealthy,
+            _ => Health::Healthy,
+        };
+        if status != self.status {
+            (self.status, self.since) = (status, now);
+        }
+    }
+}
+
+/// The time between a task leaving its target groups and its agent being told to stop it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Drain {
+    /// The log index at which it left them.
+    pub index: u64,
+    /// After this the stop no longer waits for a proxy that is connected but does not confirm.
+    pub deadline: Millis,
+    /// When all proxies had confirmed.
+    pub released_at: Option<Millis>,
+}
+
+impl Task {
+    /// Whether it has left its target groups, and proxies may still be using it.
+    #[must_use]
+    pub fn is_draining(&self) -> bool {
+        self.holds_resources() && self.drain.is_some_and(|drain| drain.released_at.is_none())
+    }
+
+    /// Whether its agent is to stop it.
+    #[must_use]
+    pub fn must_stop(&self) -> bool {
+        self.desired == DesiredStatus::Stopped && !self.is_draining()
+    }
+
+    /// `lastStatus` as the API shows it: a task with targets passes through DEACTIVATING and STOPPING.
+    #[must_use]
+    pub fn shown_status(&self) -> TaskStatus {
+        match self.drain.filter(|_| self.holds_resources()) {
+            Some(Drain {
+                released_at: None, ..
+            }) => TaskStatus::Deactivating,
+            Some(_) => TaskStatus::Stopping,
+            None => self.last,
+        }
+    }
+
+    /// Its target groups, each with its health there.
+    pub fn target_healths(&self) -> impl Iterator<Item = (&str, &TargetHealth)> {
+        self.targets
+            .iter()
+            .filter_map(|one| Some((one.spec.group.as_str(), one.health.as_ref()?)))
+    }
+
+    /// The first target group in which it is unhealthy.
+    #[must_use]
+    pub fn unhealthy_target(&self) -> Option<(&str, &TargetHealth)> {
+        self.target_healths()
+            .find(|(_, health)| health.status == Health::Unhealthy)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_majority_makes_a_target_unhealthy() {
+        let mut health = TargetHealth::default();
+        let mut vote = |checker, is_healthy: bool| {
+            let failure = CheckFailure {
+                reason: String::new(),
+                description: String::new(),
+            };
+            health.votes.insert(
+                InstanceId::from_u128(checker),
+                (!is_healthy).then_some(failure),
+            );
+            health.count_votes(Millis(1));
+            health.status == Health::Healthy
+        };
+        assert_eq!(
+            [
+                vote(1, true),
+                vote(2, false),
+                vote(3, true),
+                vote(3, false),
+                vote(2, true)
+            ],
+            [true, true, true, false, true]
+        );
+    }
+}

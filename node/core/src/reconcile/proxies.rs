@@ -1,0 +1,115 @@
+//! Which instances serve load balancers and check targets, and which draining tasks may stop.
+
+use std::collections::BTreeSet;
+
+use super::{Liveness, Policy};
+use crate::balancing::{INGRESS_ATTRIBUTE, PROXY_CAPABILITY, ProxyRole, rows};
+use crate::command::{Command, ProxyAssignment};
+use crate::ids::InstanceId;
+use crate::state::{Instance, InstanceStatus, State, Task};
+use crate::time::Millis;
+
+/// Three votes outweigh one broken proxy, and bound the log entries that one change of health causes.
+const CHECKERS_MAX: usize = 3;
+/// Bounds the work of one pass, and the size of its command.
+const RELEASES_MAX: usize = 500;
+/// Leaves room in a pass for the steps of services.
+const ASSIGNMENTS_MAX: usize = 100;
+
+pub(super) fn owed(state: &State, heard: &Liveness, policy: &Policy, now: Millis) -> Vec<Command> {
+    // Assignments cost a walk over all instances, so they wait for a pass that asks for liveness.
+    let mut owed = if heard.office_ms > 0 {
+        assignments(state, heard, policy)
+    } else {
+        Vec::new()
+    };
+    let is_drained = |task: &&Task| {
+        // A new leader first gives every proxy the time to reconnect.
+        let is_overdue = heard.knows_silence_of(policy.lost_after_ms)
+            && task.drain.is_some_and(|drain| drain.deadline <= now);
+        is_overdue || state.is_drained(task)
+    };
+    let tasks: Vec<_> = state
+        .draining_tasks()
+        .filter(is_drained)
+        .take(RELEASES_MAX)
+        .map(|task| task.id)
+        .collect();
+    owed.extend((!tasks.is_empty()).then_some(Command::ReleaseTasks { tasks }));
+    owed
+}
+
+fn assignments(state: &State, heard: &Liveness, policy: &Policy) -> Vec<Command> {
+    let ingress = ingress(state);
+    let mut candidates: Vec<&Instance> = ingress
+        .iter()
+        .copied()
+        .filter(|one| can_check(one))
+        .collect();
+    candidates.sort_by_key(|one| one.proxy_role() != ProxyRole::Checker);
+    candidates.truncate(CHECKERS_MAX);
+    let ingress: BTreeSet<InstanceId> = ingress.iter().map(|one| one.id).collect();
+    let (ports, no_ports) = (rows::listener_ports(state), BTreeSet::new());
+    let is_any_draining = state.draining_tasks().next().is_some();
+    let assignment = |instance: &Instance| {
+        let (role, ports) = match ingress.contains(&instance.id) {
+            true if candidates.iter().any(|one| one.id == instance.id) => {
+                (ProxyRole::Checker, &ports)
+            }
+            true => (ProxyRole::Ingress, &ports),
+            false if instance.proxy.is_some() || is_any_draining && instance.network.is_some() => {
+                (ProxyRole::None, &no_ports)
+            }
+            false => return None,
+        };
+        let current = instance
+            .proxy
+            .as_ref()
+            .map_or((ProxyRole::None, &no_ports, false), |one| {
+                (one.role, &one.ports, one.is_lost)
+            });
+        let is_lost = current.2 || heard.silence_ms(&instance.id) >= policy.lost_after_ms;
+        (current != (role, ports, is_lost)).then(|| {
+            Command::AssignProxy(ProxyAssignment {
+                instance: instance.id,
+                session: instance.session,
+                role,
+                ports: ports.clone(),
+                is_lost,
+            })
+        })
+    };
+    state
+        .instances()
+        .filter_map(assignment)
+        .take(ASSIGNMENTS_MAX)
+        .collect()
+}
+
+/// The marked instances. If none is marked: those on the task network, because they reach every task, or else all.
+fn ingress(state: &State) -> Vec<&Instance> {
+    if !rows::has_any(state) {
+        return Vec::new();
+    }
+    let is_capable = |one: &&Instance| {
+        one.status != InstanceStatus::Inactive
+            && one.attributes.contains_key(PROXY_CAPABILITY)
+            && one.attribute(INGRESS_ATTRIBUTE) != Some("false")
+    };
+    let rank = |one: &Instance| match one.attribute(INGRESS_ATTRIBUTE) {
+        Some(_) => 2,
+        None => u8::from(one.network.is_some()),
+    };
+    let mut capable: Vec<&Instance> = state.instances().filter(is_capable).collect();
+    let best = capable.iter().map(|one| rank(one)).max();
+    capable.retain(|one| Some(rank(one)) == best);
+    capable
+}
+
+fn can_check(instance: &Instance) -> bool {
+    instance.connected
+        && instance
+            .proxy
+            .as_ref()
+            .is_none_or(|proxy| !proxy.status.problems.contains_key(""))
+}

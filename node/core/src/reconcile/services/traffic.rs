@@ -1,0 +1,114 @@
+//! A deployment that shifts traffic: blue and green are both kept at the desired count while green goes through its steps.
+
+use super::plan::Plan;
+use super::view::{ServiceView, Standing};
+use super::{pauses, replica, words};
+use crate::balancing::{ShiftStep, Traffic};
+use crate::command::Turn;
+use crate::mint::Mint;
+use crate::state::Deployment;
+
+/// The tasks of green alone, once it may have any.
+pub(super) fn green<'a>(service_view: &ServiceView<'a>) -> Option<(ServiceView<'a>, Traffic)> {
+    let (green, traffic) = service_view.service.green()?;
+    service_view.lead.filter(|lead| lead.id == green.id)?;
+    Some((service_view.of_deployment(green), traffic))
+}
+
+/// Takes the next step, if the current one is over and all of green's tasks are healthy.
+pub(super) fn advance(service_view: &ServiceView<'_>, plan: &mut Plan, primary: &Deployment) {
+    let revision = service_view.state.revision(primary.id);
+    let (Some((green, traffic)), Some(steps)) = (
+        green(service_view),
+        revision.and_then(|one| one.spec.balancing.shift.as_ref()),
+    ) else {
+        return;
+    };
+    let Some(step) = steps.step(traffic.position) else {
+        return;
+    };
+    if let ShiftStep::Hooks(stage) = step
+        && pauses::holds(service_view, plan, primary, &[stage])
+    {
+        return;
+    }
+    let due = traffic.since.plus_ms(steps.duration_ms(step));
+    if due > service_view.now {
+        return plan.look_at(Some(due));
+    }
+    // Tasks of an abandoned deployment are in green's target group, and would get its traffic.
+    let is_shared = abandoned(service_view).any(|one| one.standing != Standing::Ending);
+    if is_shared || (green.staying().filter(|one| one.is_healthy).count() as u64) < green.desired {
+        return;
+    }
+    let position = traffic.position + 1;
+    plan.turns.push(Turn::Shift {
+        deployment: primary.id,
+        position,
+    });
+    plan.is_turning_back = true;
+    if let Some(ShiftStep::Shift(share)) = steps.step(position) {
+        plan.say(words::shifted(service_view, primary.id, share));
+    }
+}
+
+/// Starts and stops tasks of green, and replaces those that blue loses.
+pub(super) fn moves(
+    service_view: &ServiceView<'_>,
+    (green, traffic): &(ServiceView<'_>, Traffic),
+    plan: &mut Plan,
+    mint: &mut Mint,
+) {
+    replica::moves(green, plan, mint);
+    let service = service_view.service;
+    let mut serving = service
+        .deployments
+        .iter()
+        .filter(|one| one.traffic.is_none());
+    // Where a rolling deployment was replaced halfway, its tasks and blue's serve together and are left as they are.
+    let (Some(blue), None) = (
+        serving.next().filter(|one| one.id == traffic.blue),
+        serving.next(),
+    ) else {
+        return;
+    };
+    if !plan.start.is_empty() {
+        // Blue's tasks are placed in the room that these leave.
+        plan.has_more = true;
+        return;
+    }
+    let mut part = plan.part();
+    replica::moves(&service_view.of_deployment(blue), &mut part, mint);
+    part.discard_events();
+    plan.add(part);
+}
+
+/// Stops the tasks of deployments that get no traffic any more; whether there were any.
+pub(super) fn stop_abandoned(service_view: &ServiceView<'_>, plan: &mut Plan) -> bool {
+    let mut is_any = false;
+    for member in abandoned(service_view).filter(|one| one.standing != Standing::Ending) {
+        if member.is_protected {
+            plan.look_at(member.task.protected_until);
+        } else {
+            is_any |= plan.stop(service_view, member);
+        }
+    }
+    plan.has_more |= is_any;
+    is_any
+}
+
+fn abandoned<'v, 'a>(
+    service_view: &'v ServiceView<'a>,
+) -> impl Iterator<Item = &'v super::view::Member<'a>> {
+    let deployments = service_view
+        .service
+        .deployments
+        .iter()
+        .filter(|one| service_view.service.is_abandoned(one));
+    deployments.flat_map(|one| {
+        service_view
+            .members
+            .iter()
+            .filter(|member| member.is_of(one.id))
+    })
+}

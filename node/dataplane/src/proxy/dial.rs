@@ -1,0 +1,143 @@
+//! Opens connections to targets, if security groups allow them.
+
+use std::io;
+use std::net::{SocketAddr, SocketAddrV4};
+use std::time::Duration;
+
+use rustls::pki_types::ServerName;
+use socket2::{Domain, Socket, Type};
+use tokio::io::AsyncWriteExt;
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::time::timeout;
+use tokio_util::either::Either;
+
+use super::group::Settings;
+use super::{PROXY_MARK, Shared, tls};
+use crate::security::{Party, TCP, UDP};
+
+/// Allows for one lost SYN.
+const CONNECT_LIMIT: Duration = Duration::from_millis(2500);
+/// How long a machine may leave data unacknowledged before it counts as dead.
+const ACKNOWLEDGEMENT_LIMIT: Duration = Duration::from_secs(3);
+/// How many targets one request or connection tries.
+pub(super) const ATTEMPTS_MAX: usize = 3;
+
+pub(super) type Stream = Either<TcpStream, Box<tokio_rustls::client::TlsStream<TcpStream>>>;
+
+/// On whose behalf a connection is opened.
+pub(super) struct Origin<'a> {
+    /// The balancer, or the Service Connect client. Absent for the checks of a group that no listener uses.
+    pub(super) party: Option<&'a Party>,
+    /// The two ends of the client's connection, for the PROXY protocol.
+    pub(super) client: Option<(SocketAddrV4, SocketAddrV4)>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Options {
+    pub(super) is_tls: bool,
+    pub(super) is_http2: bool,
+    pub(super) sends_proxy_header: bool,
+    /// The kernel's limit also ends a connection whose target is alive but does not read, so it suits only requests that fit a window.
+    pub(super) detects_dead_machine: bool,
+}
+
+impl Options {
+    pub(super) fn of(settings: &Settings) -> Self {
+        Self {
+            is_tls: settings.is_tls,
+            is_http2: settings.is_http2,
+            sends_proxy_header: settings.sends_proxy_header,
+            detects_dead_machine: false,
+        }
+    }
+}
+
+pub(super) fn check_groups(
+    shared: &Shared,
+    target: SocketAddrV4,
+    origin: &Origin<'_>,
+    kind: Type,
+) -> io::Result<()> {
+    let protocol = if kind == Type::DGRAM { UDP } else { TCP };
+    match origin.party.is_none_or(|party| {
+        shared
+            .policy
+            .read()
+            .reaches(party, *target.ip(), protocol, target.port())
+    }) {
+        true => Ok(()),
+        false => Err(io::Error::new(
+            io::ErrorKind::PermissionDenied,
+            format!(
+                "no security group rule lets the load balancer reach port {}",
+                target.port()
+            ),
+        )),
+    }
+}
+
+/// An unconnected socket for a target.
+pub(super) fn socket(
+    shared: &Shared,
+    target: SocketAddrV4,
+    origin: &Origin<'_>,
+    kind: Type,
+) -> io::Result<Socket> {
+    check_groups(shared, target, origin, kind)?;
+    let socket = Socket::new(Domain::IPV4, kind.nonblocking(), None)?;
+    if shared.policy.read().is_task(*target.ip()) {
+        // Without the right to mark, this machine is not on the task network, and the connection fails by itself.
+        let _ = socket.set_mark(PROXY_MARK);
+    }
+    Ok(socket)
+}
+
+pub(super) async fn connect(
+    shared: &Shared,
+    target: SocketAddrV4,
+    origin: &Origin<'_>,
+    how: Options,
+) -> io::Result<Stream> {
+    let socket = socket(shared, target, origin, Type::STREAM)?;
+    socket.set_tcp_nodelay(true)?;
+    socket.set_tcp_user_timeout(how.detects_dead_machine.then_some(ACKNOWLEDGEMENT_LIMIT))?;
+    let connected = async {
+        let mut stream = TcpSocket::from_std_stream(socket.into())
+            .connect(SocketAddr::V4(target))
+            .await?;
+        if how.sends_proxy_header {
+            stream
+                .write_all(&proxy_header(origin.client, Type::STREAM))
+                .await?;
+        }
+        if !how.is_tls {
+            return Ok(Either::Left(stream));
+        }
+        Ok(Either::Right(Box::new(
+            tls::connector(how.is_http2)
+                .connect(ServerName::from(*target.ip()), stream)
+                .await?,
+        )))
+    };
+    timeout(CONNECT_LIMIT, connected)
+        .await
+        .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the connection timed out"))?
+}
+
+/// Version 2 of the PROXY protocol. Without a client it is the LOCAL command.
+pub(super) fn proxy_header(client: Option<(SocketAddrV4, SocketAddrV4)>, kind: Type) -> Vec<u8> {
+    const SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
+    let Some((from, to)) = client else {
+        return [SIGNATURE, &[0x20, 0, 0, 0]].concat();
+    };
+    let family = if kind == Type::DGRAM { 0x12 } else { 0x11 };
+    [
+        SIGNATURE,
+        &[0x21, family, 0, 12],
+        &from.ip().octets(),
+        &to.ip().octets(),
+        &from.port().to_be_bytes(),
+        &to.port().to_be_bytes(),
+    ]
+    .concat()
+}

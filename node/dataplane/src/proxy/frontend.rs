@@ -1,0 +1,315 @@
+//! A listener or a Service Connect alias, compiled into what a connection needs. A change of configuration replaces it as a whole.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderValue, StatusCode};
+use quorate_proto::agent as wire;
+use tokio_rustls::TlsAcceptor;
+
+use super::group::{Group, evenly, hash};
+use super::records::{self, Balancer, Listener, Records, Redirect};
+use super::rules::{Condition, Router};
+use super::targets::Targets;
+use super::tls::{self, HTTP1, HTTP2};
+use crate::security::{Party, Policy};
+
+pub(super) enum Action {
+    Forward(Forward),
+    Redirect(Redirect),
+    Fixed(StatusCode, HeaderValue, Bytes),
+}
+
+#[derive(Default)]
+pub(super) struct Forward {
+    /// Without those of weight 0.
+    groups: Vec<(Arc<Group>, u32)>,
+    /// How many seconds a client stays with a group.
+    pub(super) stickiness_s: Option<u32>,
+    turn: AtomicU64,
+}
+
+impl Forward {
+    fn new(groups: impl Iterator<Item = (Arc<Group>, u32)>, stickiness_s: Option<u32>) -> Self {
+        Self {
+            groups: groups.filter(|(_, weight)| *weight > 0).collect(),
+            stickiness_s,
+            turn: 0.into(),
+        }
+    }
+
+    /// The group with the token, or else one by weight.
+    pub(super) fn choose(&self, token: Option<u64>) -> Option<&Arc<Group>> {
+        match self
+            .groups
+            .iter()
+            .find(|(group, _)| self.groups.len() == 1 || Some(group.token) == token)
+        {
+            Some((group, _)) => Some(group),
+            None => self.at(evenly(self.turn.fetch_add(1, Ordering::Relaxed))),
+        }
+    }
+
+    /// For a protocol without cookies.
+    pub(super) fn choose_for(&self, client: IpAddr) -> Option<&Arc<Group>> {
+        self.stickiness_s.map_or_else(
+            || self.choose(None),
+            |_| self.at(evenly(hash(&client.to_string()))),
+        )
+    }
+
+    fn at(&self, fraction: f64) -> Option<&Arc<Group>> {
+        let mut left =
+            fraction * f64::from(self.groups.iter().map(|(_, weight)| weight).sum::<u32>());
+        let found = self.groups.iter().find(|(_, weight)| {
+            left -= f64::from(*weight);
+            left < 0.0
+        });
+        found.map(|(group, _)| group)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ForwardedFor {
+    Append { with_port: bool },
+    Preserve,
+    Remove,
+}
+
+/// What only a balancer's listener has.
+pub(super) struct Ingress {
+    pub(super) party: Party,
+    is_internal: bool,
+    pub(super) forwarded_for: ForwardedFor,
+    pub(super) drops_invalid_headers: bool,
+    pub(super) logs: bool,
+    pub(super) port: HeaderValue,
+    /// The thumbprint of the ACME account, by the names that it orders certificates for.
+    pub(super) challenges: Arc<BTreeMap<String, String>>,
+}
+
+pub(super) struct Frontend {
+    /// Of the balancer or the alias.
+    pub(super) name: String,
+    pub(super) port: u16,
+    pub(super) is_http: bool,
+    pub(super) has_http2: bool,
+    pub(super) tls: Option<TlsAcceptor>,
+    /// Zero is none, for all three.
+    pub(super) idle_limit: Duration,
+    pub(super) request_limit: Duration,
+    pub(super) age_limit: Duration,
+    pub(super) router: Router<Action>,
+    pub(super) ingress: Option<Ingress>,
+}
+
+/// Compiles listeners.
+pub(super) struct Compiler<'a> {
+    pub(super) records: &'a Records,
+    pub(super) targets: &'a mut Targets,
+    /// Where this instance's connections to targets come from.
+    pub(super) source: Ipv4Addr,
+    pub(super) challenges: Arc<BTreeMap<String, String>>,
+    /// A balancer of each group that a compiled listener forwards to.
+    pub(super) users: BTreeMap<String, Party>,
+}
+
+impl Compiler<'_> {
+    /// The listener, and what keeps it from serving all its names.
+    pub(super) fn listener(
+        &mut self,
+        balancer: &Balancer,
+        listener: &Listener,
+    ) -> (Frontend, Option<String>) {
+        let (attributes, records, is_http) = (
+            &balancer.attributes,
+            self.records,
+            listener.protocol.starts_with("HTTP"),
+        );
+        let subnets = balancer
+            .availability_zones
+            .iter()
+            .map(|zone| zone.subnet_id.clone())
+            .filter(|id| id.starts_with("subnet-"));
+        let party = Party {
+            address: self.source,
+            groups: balancer.security_groups.clone(),
+            subnets: subnets.collect(),
+            is_instance: true,
+        };
+        let rules = records.rules_of(listener).into_iter().filter_map(|rule| {
+            Some((
+                rule.conditions
+                    .iter()
+                    .map(Condition::parse)
+                    .collect::<Option<_>>()?,
+                self.action(&rule.actions, &party),
+            ))
+        });
+        let router = Router::new(
+            rules.collect(),
+            self.action(&listener.default_actions, &party),
+        );
+        let arns = listener
+            .certificates
+            .iter()
+            .chain(&listener.more_certificates);
+        let certificates: Vec<_> = arns
+            .filter_map(|one| {
+                records
+                    .certificates
+                    .get(one.certificate_arn.rsplit('/').next()?)
+                    .cloned()
+            })
+            .collect();
+        let problem = certificates.iter().find_map(|one| {
+            Some(format!(
+                "the certificate {} {}",
+                one.arn,
+                one.key.as_ref().err()?
+            ))
+        });
+        let has_http2 = attributes.is_on("routing.http2.enabled");
+        let alpn: &[&[u8]] = match listener.alpn_policy.first().map_or("", String::as_str) {
+            _ if is_http && has_http2 => &[HTTP2, HTTP1],
+            _ if is_http => &[HTTP1],
+            "HTTP1Only" => &[HTTP1],
+            "HTTP2Only" => &[HTTP2],
+            "HTTP2Optional" => &[HTTP1, HTTP2],
+            "HTTP2Preferred" => &[HTTP2, HTTP1],
+            _ => &[],
+        };
+        let idle_s = attributes
+            .get("idle_timeout.timeout_seconds")
+            .or(listener.attributes.get("tcp.idle_timeout.seconds"));
+        let frontend = Frontend {
+            name: balancer.load_balancer_name.clone(),
+            port: listener.port,
+            is_http,
+            has_http2,
+            tls: (!listener.certificates.is_empty())
+                .then(|| tls::acceptor(certificates, &listener.ssl_policy, alpn)),
+            idle_limit: Duration::from_secs(idle_s.unwrap_or(60)),
+            request_limit: Duration::ZERO,
+            age_limit: Duration::from_secs(
+                attributes.get("client_keep_alive.seconds").unwrap_or(0),
+            ),
+            router,
+            ingress: Some(Ingress {
+                party,
+                is_internal: balancer.scheme == "internal",
+                forwarded_for: match attributes.text("routing.http.xff_header_processing.mode") {
+                    "preserve" => ForwardedFor::Preserve,
+                    "remove" => ForwardedFor::Remove,
+                    _ => ForwardedFor::Append {
+                        with_port: attributes.is_on("routing.http.xff_client_port.enabled"),
+                    },
+                },
+                drops_invalid_headers: attributes
+                    .is_on("routing.http.drop_invalid_header_fields.enabled"),
+                logs: attributes.is_on("access_logs.s3.enabled"),
+                port: listener.port.into(),
+                challenges: Arc::clone(&self.challenges),
+            }),
+        };
+        (frontend, problem)
+    }
+
+    fn action(&mut self, actions: &[records::Action], party: &Party) -> Action {
+        match actions.first() {
+            Some(records::Action {
+                redirect_config: Some(redirect),
+                ..
+            }) => Action::Redirect(redirect.clone()),
+            Some(records::Action {
+                fixed_response_config: Some(fixed),
+                ..
+            }) => Action::Fixed(
+                fixed
+                    .status_code
+                    .parse()
+                    .unwrap_or(StatusCode::SERVICE_UNAVAILABLE),
+                fixed
+                    .content_type
+                    .as_ref()
+                    .and_then(|kind| format!("{kind}; charset=utf-8").parse().ok())
+                    .unwrap_or(HeaderValue::from_static("text/plain; charset=utf-8")),
+                fixed.message_body.clone().into(),
+            ),
+            Some(records::Action {
+                forward_config: Some(forward),
+                ..
+            }) => {
+                self.users.extend(
+                    forward
+                        .target_groups
+                        .iter()
+                        .map(|one| (one.target_group_arn.clone(), party.clone())),
+                );
+                let (groups, stickiness) = (
+                    forward.target_groups.iter(),
+                    &forward.target_group_stickiness_config,
+                );
+                Action::Forward(Forward::new(
+                    groups.map(|one| (self.targets.group(&one.target_group_arn), one.weight)),
+                    stickiness.enabled.then_some(stickiness.duration_seconds),
+                ))
+            }
+            _ => Action::Forward(Forward::default()),
+        }
+    }
+}
+
+impl Frontend {
+    pub(super) fn of_alias(alias: &wire::Alias, targets: &mut Targets) -> Self {
+        // A group alone has the alias to itself, whatever its deployment's share.
+        let groups = alias.groups.iter().map(|(name, weight)| {
+            (
+                targets.group(name),
+                if alias.groups.len() == 1 { 1 } else { *weight },
+            )
+        });
+        Self {
+            name: alias.name.clone(),
+            port: alias.port as u16,
+            is_http: alias.protocol() != wire::alias::Protocol::Tcp,
+            has_http2: true,
+            tls: None,
+            idle_limit: Duration::from_secs(alias.idle_timeout_s.into()),
+            request_limit: Duration::from_secs(alias.request_timeout_s.into()),
+            age_limit: Duration::ZERO,
+            router: Router::new(Vec::new(), Action::Forward(Forward::new(groups, None))),
+            ingress: None,
+        }
+    }
+
+    /// Whether the balancer's scheme and security groups let the client in.
+    pub(super) fn admits(&self, policy: &Policy, client: Ipv4Addr, protocol: u32) -> bool {
+        let Some(Ingress {
+            party, is_internal, ..
+        }) = &self.ingress
+        else {
+            return true;
+        };
+        if !is_internal && party.groups.is_empty() {
+            return true;
+        }
+        let from = policy.party(client);
+        let is_shared_range = client.octets()[0] == 100 && client.octets()[1] & 0xc0 == 64;
+        let is_inside =
+            client.is_private() || is_shared_range || from.is_instance || policy.is_task(client);
+        (is_inside || !is_internal) && policy.admits(&from, party, protocol, self.port)
+    }
+
+    /// The action of a listener without rules.
+    pub(super) fn forward(&self) -> Option<&Forward> {
+        match &self.router.default {
+            Action::Forward(forward) => Some(forward),
+            Action::Redirect(_) | Action::Fixed(..) => None,
+        }
+    }
+}

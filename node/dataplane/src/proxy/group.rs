@@ -1,0 +1,381 @@
+//! A target group at run time: its settings, its targets, and the choice of one for a request.
+
+use std::net::{IpAddr, SocketAddrV4};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::health::Checks;
+use super::pool::Pool;
+use super::records::TargetGroup;
+use super::telemetry::GroupMetrics;
+use crate::security::Party;
+
+/// How long a target that could not be connected to is passed over, while there are others.
+const EJECTION: Duration = Duration::from_secs(5);
+/// The deregistration delay of a Service Connect group.
+const CONNECT_DRAIN_S: u64 = 30;
+
+/// FNV-1a. Every proxy must derive the same value, also across releases, because cookies hold it.
+pub(super) fn hash(text: &str) -> u64 {
+    text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+    })
+}
+
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(super) enum Stickiness {
+    #[default]
+    None,
+    /// The proxy's cookie lasts this many seconds. With a name, it is set only together with that cookie of the application.
+    Cookie(u32, Option<String>),
+    SourceAddress,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Settings {
+    /// Absent for Service Connect.
+    pub(super) record: Option<TargetGroup>,
+    /// The balancer that forwards to it, as whom health checks connect.
+    pub(super) balancer: Option<Party>,
+    pub(super) is_tls: bool,
+    pub(super) is_http2: bool,
+    pub(super) sends_proxy_header: bool,
+    pub(super) stickiness: Stickiness,
+    is_least_outstanding: bool,
+    slow_start: Duration,
+}
+
+impl Settings {
+    pub(super) fn of(record: &TargetGroup, balancer: Option<Party>) -> Self {
+        let attributes = &record.attributes;
+        let seconds = |kind: &str| {
+            attributes
+                .get(&format!("stickiness.{kind}.duration_seconds"))
+                .unwrap_or(0)
+        };
+        Self {
+            balancer,
+            is_tls: matches!(record.protocol.as_str(), "HTTPS" | "TLS"),
+            is_http2: matches!(record.protocol_version.as_str(), "HTTP2" | "GRPC"),
+            sends_proxy_header: attributes.is_on("proxy_protocol_v2.enabled"),
+            stickiness: match attributes.text("stickiness.type") {
+                _ if !attributes.is_on("stickiness.enabled") => Stickiness::None,
+                "source_ip" => Stickiness::SourceAddress,
+                kind => Stickiness::Cookie(
+                    seconds(kind),
+                    (kind == "app_cookie").then(|| {
+                        attributes
+                            .text("stickiness.app_cookie.cookie_name")
+                            .to_owned()
+                    }),
+                ),
+            },
+            is_least_outstanding: attributes.text("load_balancing.algorithm.type")
+                == "least_outstanding_requests",
+            slow_start: Duration::from_secs(
+                attributes.get("slow_start.duration_seconds").unwrap_or(0),
+            ),
+            record: Some(record.clone()),
+        }
+    }
+
+    /// Those of a Service Connect group.
+    pub(super) fn of_alias(is_http2: bool) -> Self {
+        Self {
+            is_http2,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn drain_limit(&self) -> Duration {
+        let stated = self.record.as_ref().and_then(|record| {
+            record
+                .attributes
+                .get("deregistration_delay.timeout_seconds")
+        });
+        Duration::from_secs(stated.unwrap_or(CONNECT_DRAIN_S))
+    }
+}
+
+/// One target.
+pub(super) struct Backend {
+    /// The id of its task or row.
+    pub(super) owner: String,
+    pub(super) address: SocketAddrV4,
+    /// Stands for it in cookies.
+    pub(super) token: u64,
+    pub(super) checks: Mutex<Checks>,
+    pub(super) pool: Pool,
+    /// Cancelled when it leaves its group.
+    pub(super) removed: CancellationToken,
+    /// Cancelled when its deregistration delay is over.
+    pub(super) expired: CancellationToken,
+    is_routable: AtomicBool,
+    leases: AtomicUsize,
+    times: Mutex<Times>,
+}
+
+#[derive(Default)]
+struct Times {
+    healthy_since: Option<Instant>,
+    ejected_until: Option<Instant>,
+}
+
+impl Backend {
+    pub(super) fn new(owner: &str, address: SocketAddrV4, is_healthy: bool) -> Self {
+        Self {
+            owner: owner.to_owned(),
+            address,
+            token: hash(owner),
+            checks: Mutex::new(Checks::new(is_healthy, Instant::now())),
+            pool: Pool::default(),
+            removed: CancellationToken::new(),
+            expired: CancellationToken::new(),
+            is_routable: is_healthy.into(),
+            leases: 0.into(),
+            times: Mutex::default(),
+        }
+    }
+
+    /// Changes what is known of its health.
+    pub(super) fn update(&self, change: impl FnOnce(&mut Checks)) {
+        let mut checks = self.checks.lock();
+        change(&mut checks);
+        match (
+            self.is_routable
+                .swap(checks.is_healthy(), Ordering::Relaxed),
+            checks.is_healthy(),
+        ) {
+            (false, true) => {
+                *self.times.lock() = Times {
+                    healthy_since: Some(Instant::now()),
+                    ejected_until: None,
+                }
+            }
+            (true, false) => self.pool.clear(),
+            _ => {}
+        }
+    }
+
+    pub(super) fn eject(&self) {
+        self.times.lock().ejected_until = Some(Instant::now() + EJECTION);
+        self.pool.clear();
+    }
+
+    pub(super) fn is_routable(&self) -> bool {
+        self.is_routable.load(Ordering::Relaxed)
+    }
+
+    /// Its requests and connections in progress.
+    pub(super) fn load(&self) -> usize {
+        self.leases.load(Ordering::SeqCst)
+    }
+
+    fn is_ejected(&self) -> bool {
+        self.times
+            .lock()
+            .ejected_until
+            .is_some_and(|until| until > Instant::now())
+    }
+
+    /// During its slow start a target takes a share of its turns that grows from none to all. `draw` is between 0 and 1.
+    fn takes_turn(&self, slow_start: Duration, draw: f64) -> bool {
+        slow_start.is_zero()
+            || self
+                .times
+                .lock()
+                .healthy_since
+                .is_none_or(|since| since.elapsed() >= slow_start.mul_f64(draw))
+    }
+}
+
+/// The use of a target. Its drain waits until all are dropped.
+pub(super) struct Lease(Arc<Backend>);
+
+impl std::ops::Deref for Lease {
+    type Target = Arc<Backend>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        self.0.leases.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+/// What a client would like to stay with.
+#[derive(Clone, Copy)]
+pub(super) enum Affinity {
+    None,
+    Token(u64),
+    Client(IpAddr),
+}
+
+/// The `turn`th number of a sequence that covers 0 to 1 evenly at every length.
+pub(super) fn evenly(turn: u64) -> f64 {
+    (turn.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 11) as f64 / (1_u64 << 53) as f64
+}
+
+pub(super) struct Group {
+    pub(super) name: String,
+    pub(super) token: u64,
+    pub(super) settings: ArcSwap<Settings>,
+    pub(super) metrics: GroupMetrics,
+    /// A target is leased and removed under this lock, so none is leased after its removal.
+    members: Mutex<Members>,
+}
+
+#[derive(Default)]
+struct Members {
+    backends: Vec<Arc<Backend>>,
+    next: usize,
+    turn: u64,
+}
+
+impl Group {
+    pub(super) fn new(name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            token: hash(name),
+            settings: ArcSwap::default(),
+            metrics: GroupMetrics::new(name),
+            members: Mutex::default(),
+        }
+    }
+
+    pub(super) fn insert(&self, backend: Arc<Backend>) {
+        self.members.lock().backends.push(backend);
+    }
+
+    pub(super) fn remove(&self, backend: &Arc<Backend>) {
+        self.members
+            .lock()
+            .backends
+            .retain(|other| !Arc::ptr_eq(other, backend));
+        backend.removed.cancel();
+        backend.pool.clear();
+    }
+
+    pub(super) fn backends(&self) -> Vec<Arc<Backend>> {
+        self.members.lock().backends.clone()
+    }
+
+    /// A healthy target that is not among those `tried`, by their tokens.
+    pub(super) fn pick(
+        &self,
+        settings: &Settings,
+        affinity: Affinity,
+        tried: &[u64],
+    ) -> Option<Lease> {
+        let mut members = self.members.lock();
+        members.turn += 1;
+        let Members {
+            backends,
+            next,
+            turn,
+        } = &mut *members;
+        let (first, draw) = (*next % backends.len().max(1), evenly(*turn));
+        let healthy = (first..backends.len())
+            .chain(0..first)
+            .filter(|at| backends[*at].is_routable() && !tried.contains(&backends[*at].token));
+        let reachable = healthy.clone().filter(|at| !backends[*at].is_ejected());
+        let preferred = match affinity {
+            Affinity::None => None,
+            Affinity::Token(token) => reachable.clone().find(|at| backends[*at].token == token),
+            Affinity::Client(address) => {
+                let client = hash(&address.to_string());
+                reachable.clone().max_by_key(|at| {
+                    (backends[*at].token ^ client).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+                })
+            }
+        };
+        let chosen = preferred.or_else(|| {
+            let mut ready = reachable
+                .clone()
+                .filter(|at| backends[*at].takes_turn(settings.slow_start, draw));
+            let found = if settings.is_least_outstanding {
+                ready.min_by_key(|at| backends[*at].load())
+            } else {
+                ready.next()
+            };
+            found
+                .or_else(|| reachable.clone().next())
+                .or_else(|| healthy.clone().next())
+                .inspect(|at| *next = at + 1)
+        })?;
+        backends[chosen].leases.fetch_add(1, Ordering::SeqCst);
+        Some(Lease(Arc::clone(&backends[chosen])))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    fn group(healthy: [bool; 3]) -> Group {
+        let group = Group::new("g");
+        for (port, is_healthy) in (0..).zip(healthy) {
+            group.insert(Arc::new(Backend::new(
+                &port.to_string(),
+                SocketAddrV4::new([10, 0, 0, 1].into(), port),
+                is_healthy,
+            )));
+        }
+        group
+    }
+
+    fn shares(group: &Group, settings: &Settings) -> [usize; 3] {
+        let picked: Vec<u16> = (0..300)
+            .map(|_| {
+                group
+                    .pick(settings, Affinity::None, &[])
+                    .unwrap()
+                    .address
+                    .port()
+            })
+            .collect();
+        [0, 1, 2].map(|port| picked.iter().filter(|one| **one == port).count())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_target_gets_a_growing_share_and_an_ejected_one_none() {
+        let (group, settings) = (
+            group([true, true, false]),
+            Settings {
+                slow_start: Duration::from_secs(100),
+                ..Settings::default()
+            },
+        );
+        assert_eq!(shares(&group, &settings), [150, 150, 0]);
+        group.backends()[2].update(|checks| checks.set_replicated(true));
+        tokio::time::advance(Duration::from_secs(20)).await;
+        assert!((10..50).contains(&shares(&group, &settings)[2]));
+        tokio::time::advance(Duration::from_secs(80)).await;
+        assert_eq!(shares(&group, &settings), [100; 3]);
+        group.backends()[0].eject();
+        assert_eq!(shares(&group, &settings), [0, 150, 150]);
+    }
+
+    #[tokio::test]
+    async fn least_outstanding_requests_passes_over_a_busy_target() {
+        let (group, settings) = (
+            group([true; 3]),
+            Settings {
+                is_least_outstanding: true,
+                ..Settings::default()
+            },
+        );
+        let _busy = group.pick(&settings, Affinity::Token(hash("1")), &[]);
+        assert_eq!(shares(&group, &settings), [150, 0, 150]);
+    }
+}

@@ -1,0 +1,239 @@
+//! Active health checks. Every ingress instance checks every target and routes by its own verdict, so it needs no control plane for that.
+
+use std::net::SocketAddrV4;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::{CONTENT_TYPE, HOST, TE, USER_AGENT};
+use http::{Request, Version};
+use http_body_util::BodyExt;
+use tokio::time::{Instant, timeout};
+
+use super::Shared;
+use super::dial::{self, Origin};
+use super::group::{Backend, Settings};
+use super::pool::{Payload, Sender};
+use super::records::TargetGroup;
+
+/// A target that was never healthy is checked this often, so that a deployment does not wait a whole interval for each task.
+const FIRST_CHECKS_EVERY: Duration = Duration::from_secs(1);
+/// A gRPC message without content.
+const EMPTY_MESSAGE: &[u8] = &[0; 5];
+
+/// ELB's reason code, and its description.
+pub(super) type Failure = (&'static str, String);
+
+/// What is known of one target's health. Pure.
+pub(super) struct Checks {
+    /// The cluster's verdict, which counts until this proxy has one.
+    is_replicated_healthy: bool,
+    pub(super) verdict: Option<Result<(), Failure>>,
+    was_healthy: bool,
+    /// The number of results in a row that contradict the verdict.
+    streak: u32,
+    counted_at: Instant,
+    /// Absent while a check runs.
+    due_at: Option<Instant>,
+}
+
+impl Checks {
+    pub(super) fn new(is_healthy: bool, now: Instant) -> Self {
+        Self {
+            is_replicated_healthy: is_healthy,
+            verdict: None,
+            was_healthy: is_healthy,
+            streak: 0,
+            counted_at: now,
+            due_at: Some(now),
+        }
+    }
+
+    pub(super) fn is_healthy(&self) -> bool {
+        self.verdict
+            .as_ref()
+            .map_or(self.is_replicated_healthy, Result::is_ok)
+    }
+
+    pub(super) fn set_replicated(&mut self, is_healthy: bool) {
+        // The scheduler may now stop the tasks that this one replaces.
+        if is_healthy && !self.is_replicated_healthy && !self.is_healthy() {
+            (self.verdict, self.streak) = (None, 0);
+        }
+        self.is_replicated_healthy = is_healthy;
+    }
+
+    /// Whether a check is to start now.
+    pub(super) fn begin(&mut self, now: Instant) -> bool {
+        self.due_at.take_if(|at| *at <= now).is_some()
+    }
+
+    fn record(&mut self, result: Result<(), Failure>, group: &TargetGroup, began: Instant) {
+        let interval = Duration::from_secs(group.health_check_interval_seconds);
+        let needed = match (&result, &self.verdict) {
+            (Ok(()), Some(Err(_))) if self.was_healthy => group.healthy_threshold_count,
+            (Ok(()), _) | (Err(_), Some(Err(_))) => 0,
+            (Err(_), _) => group.unhealthy_threshold_count,
+        };
+        // The early checks of a new target count against it no faster than the interval.
+        if self.was_healthy || began >= self.counted_at + interval {
+            (self.streak, self.counted_at) = (self.streak + 1, began);
+        }
+        if self.streak >= needed {
+            self.was_healthy |= result.is_ok();
+            self.streak = 0;
+            // The first failure stays, so that changing details write nothing to the Raft log.
+            if result.is_ok() || !matches!(self.verdict, Some(Err(_))) {
+                self.verdict = Some(result);
+            }
+        }
+        self.due_at = Some(
+            began
+                + if self.was_healthy {
+                    interval
+                } else {
+                    FIRST_CHECKS_EVERY
+                },
+        );
+    }
+}
+
+/// Runs one check and records its result.
+pub(super) async fn check(shared: Arc<Shared>, settings: Arc<Settings>, backend: Arc<Backend>) {
+    let (Some(group), began) = (&settings.record, Instant::now()) else {
+        return;
+    };
+    let address = SocketAddrV4::new(
+        *backend.address.ip(),
+        group
+            .health_check_port
+            .parse()
+            .unwrap_or(backend.address.port()),
+    );
+    let result = timeout(
+        Duration::from_secs(group.health_check_timeout_seconds),
+        probe(&shared, &settings, group, address),
+    )
+    .await;
+    let result = result.unwrap_or_else(|_| Err(("Target.Timeout", "Request timed out".to_owned())));
+    backend.update(|checks| checks.record(result, group, began));
+}
+
+async fn probe(
+    shared: &Shared,
+    settings: &Settings,
+    group: &TargetGroup,
+    address: SocketAddrV4,
+) -> Result<(), Failure> {
+    let failed = |error: &dyn std::fmt::Display| {
+        (
+            "Target.FailedHealthChecks",
+            format!("Health checks failed: {error}"),
+        )
+    };
+    let how = dial::Options {
+        is_tls: group.health_check_protocol == "HTTPS",
+        ..dial::Options::of(settings)
+    };
+    let origin = Origin {
+        party: settings.balancer.as_ref(),
+        client: None,
+    };
+    let stream = dial::connect(shared, address, &origin, how)
+        .await
+        .map_err(|error| failed(&error))?;
+    if group.health_check_protocol == "TCP" {
+        return Ok(());
+    }
+    let mut sender = Sender::handshake(stream, settings.is_http2)
+        .await
+        .map_err(|error| failed(&error))?;
+    let (path, grpc_codes) = (&group.health_check_path, group.matcher.get("GrpcCode"));
+    let mut request = Request::builder().header(USER_AGENT, "ELB-HealthChecker/2.0");
+    request = match settings.is_http2 {
+        true => request.version(Version::HTTP_2).uri(format!(
+            "{}://{address}{path}",
+            if how.is_tls { "https" } else { "http" }
+        )),
+        false => request.uri(path).header(HOST, address.to_string()),
+    };
+    let request = match grpc_codes {
+        Some(_) => request
+            .method("POST")
+            .header(CONTENT_TYPE, "application/grpc")
+            .header(TE, "trailers")
+            .body(Payload::fixed(EMPTY_MESSAGE)),
+        None => request.body(Payload::default()),
+    };
+    let (head, mut body) = sender
+        .send(request.map_err(|error| failed(&error))?)
+        .await
+        .map_err(|error| failed(error.error()))?
+        .into_parts();
+    let (mut code, mut headers) = (head.status.as_u16(), head.headers);
+    if grpc_codes.is_some() {
+        while !headers.contains_key("grpc-status")
+            && let Some(Ok(frame)) = body.frame().await
+        {
+            headers = frame.into_trailers().unwrap_or_default();
+        }
+        code = headers
+            .get("grpc-status")
+            .and_then(|value| value.to_str().ok()?.parse().ok())
+            .unwrap_or(code);
+    }
+    match group.matcher.values().any(|codes| is_among(code, codes)) {
+        true => Ok(()),
+        false => Err((
+            "Target.ResponseCodeMismatch",
+            format!("Health checks failed with these codes: [{code}]"),
+        )),
+    }
+}
+
+/// `codes` is like `200,300-399`.
+fn is_among(code: u16, codes: &str) -> bool {
+    codes.split(',').any(|part| {
+        let (first, last) = part.split_once('-').unwrap_or((part, part));
+        first.trim().parse().is_ok_and(|first: u16| first <= code)
+            && last.trim().parse().is_ok_and(|last: u16| code <= last)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The verdict after each result, with checks as early as they are due: `+` healthy, `-` unhealthy, `?` none.
+    fn verdicts(results: &str) -> String {
+        let group = TargetGroup {
+            health_check_interval_seconds: 2,
+            healthy_threshold_count: 3,
+            unhealthy_threshold_count: 2,
+            ..TargetGroup::default()
+        };
+        let mut checks = Checks::new(false, Instant::now());
+        let next = |result| {
+            let now = checks.due_at.expect("no check runs");
+            checks.record(
+                if result == '+' {
+                    Ok(())
+                } else {
+                    Err(("", String::new()))
+                },
+                &group,
+                now,
+            );
+            checks
+                .verdict
+                .as_ref()
+                .map_or('?', |verdict| if verdict.is_ok() { '+' } else { '-' })
+        };
+        results.chars().map(next).collect()
+    }
+
+    #[test]
+    fn thresholds_count_results_in_a_row_and_a_new_target_needs_one_success() {
+        assert_eq!(verdicts("------+"), "????--+");
+        assert_eq!(verdicts("+-+--++-+++"), "++++------+");
+    }
+}

@@ -1,0 +1,449 @@
+//! The proxy: load balancers' listeners and Service Connect's aliases, served from the endpoint table.
+//!
+//! ```text
+//! table --> records --> frontend (rules, TLS) <-- connection --> http --> forward --> pool --> dial --> target
+//!       --> targets --> group (choice, leases) <-- health
+//! ```
+
+mod connection;
+mod dial;
+mod forward;
+mod frontend;
+mod group;
+mod headers;
+mod health;
+mod http;
+mod names;
+mod pool;
+mod records;
+mod rules;
+mod sockets;
+mod targets;
+mod telemetry;
+mod tls;
+mod udp;
+mod watched;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::FutureExt;
+use parking_lot::RwLock;
+use quorate_proto::agent::table_entry::Value;
+use quorate_proto::agent::{Aliases, Ingress, ProxyStatus, Verdict};
+use socket2::Socket;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use self::frontend::Compiler;
+use self::group::Settings;
+pub(crate) use self::names::ProxiedNames;
+use self::records::{Balancer, Records};
+use self::sockets::{Port, Purpose, Sockets};
+use self::targets::Targets;
+use self::telemetry::AccessLog;
+use crate::floating::FloatingAddress;
+use crate::security::Policy;
+use crate::table::{Change, Table, gateway};
+
+/// The firewall sends connections to [`VIRTUAL_RANGE`] to this port of the gateway.
+pub const CONNECT_PORT: u16 = 6575;
+/// Where the addresses of Service Connect aliases are.
+pub const VIRTUAL_RANGE: &str = "240.0.0.0/5";
+/// On connections to tasks. The firewall gives them the source address that tasks admit.
+pub const PROXY_MARK: u32 = 0x0001_0000;
+const CONNECTIONS_MAX: usize = 100_000;
+const CHECKS_EVERY: Duration = Duration::from_millis(200);
+const MAINTENANCE_EVERY: Duration = Duration::from_millis(500);
+
+/// What connections need of the proxy. Whoever takes both locks takes `policy` first.
+struct Shared {
+    policy: RwLock<Policy>,
+    names: Arc<RwLock<ProxiedNames>>,
+    access_log: AccessLog,
+    seats: Arc<Semaphore>,
+    /// Cancelled when a successor has taken over.
+    retired: CancellationToken,
+    /// The same, without a lock.
+    is_retired: AtomicBool,
+}
+
+type Candidacy = (Arc<AtomicBool>, AbortOnDropHandle<io::Result<Infallible>>);
+
+pub(crate) struct Proxy {
+    shared: Arc<Shared>,
+    records: Records,
+    targets: Targets,
+    sockets: Sockets,
+    /// By their keys in the table.
+    ingress: BTreeMap<String, Ingress>,
+    aliases: BTreeMap<String, Aliases>,
+    /// What is wrong with the configuration, by the ARN of the balancer.
+    problems: BTreeMap<String, String>,
+    /// Or why this machine cannot hold the address.
+    floating: BTreeMap<Ipv4Addr, Result<Candidacy, String>>,
+    verdicts: Vec<Verdict>,
+    checked_at: Instant,
+    maintained_at: Instant,
+}
+
+impl Proxy {
+    pub(crate) fn new(directory: &Path, inherited: Vec<Socket>) -> Self {
+        let shared = Shared {
+            policy: RwLock::default(),
+            names: Arc::default(),
+            access_log: AccessLog::new(directory),
+            seats: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            retired: CancellationToken::new(),
+            is_retired: false.into(),
+        };
+        let mut sockets = Sockets::default();
+        sockets.inherited = inherited;
+        Self {
+            shared: Arc::new(shared),
+            records: Records::default(),
+            targets: Targets::default(),
+            sockets,
+            ingress: BTreeMap::new(),
+            aliases: BTreeMap::new(),
+            problems: BTreeMap::new(),
+            floating: BTreeMap::new(),
+            verdicts: Vec::new(),
+            checked_at: Instant::now(),
+            maintained_at: Instant::now(),
+        }
+    }
+
+    pub(crate) fn names(&self) -> Arc<RwLock<ProxiedNames>> {
+        Arc::clone(&self.shared.names)
+    }
+
+    pub(crate) fn sockets(&self) -> impl Iterator<Item = &Socket> {
+        self.sockets.all()
+    }
+
+    /// New targets come first and removed ones last, so that a group that is in use is never empty in between.
+    pub(crate) fn apply(&mut self, changes: &[Change], table: &Table) {
+        self.shared.policy.write().apply(changes, table);
+        let (own, mut is_stale, mut removed) = (
+            table.local().map(|local| &local.instance_id),
+            false,
+            Vec::new(),
+        );
+        for change @ Change { key, old, new } in changes {
+            match (new.as_ref().or(old.as_ref()), new.is_some()) {
+                (Some(Value::Targets(targets)), true) => self.targets.set(key, Some(targets)),
+                (Some(Value::Targets(_)), false) => removed.push(key),
+                (Some(Value::Client(client)), true) if own == Some(&client.instance_id) => drop(
+                    self.shared
+                        .names
+                        .write()
+                        .clients
+                        .insert(key.clone(), client.clone()),
+                ),
+                (Some(Value::Client(_)), _) => drop(self.shared.names.write().clients.remove(key)),
+                (Some(Value::Ingress(one)), is_new) => {
+                    is_stale |= set(&mut self.ingress, key, is_new.then_some(one));
+                }
+                (Some(Value::Aliases(all)), is_new) => {
+                    is_stale |= set(&mut self.aliases, key, is_new.then_some(all));
+                }
+                (Some(Value::Local(_) | Value::Host(_)), _) => is_stale = true,
+                _ => is_stale |= self.records.apply(change),
+            }
+        }
+        if is_stale {
+            self.configure(table);
+        }
+        removed
+            .into_iter()
+            .for_each(|key| self.targets.set(key, None));
+    }
+
+    fn configure(&mut self, table: &Table) {
+        let own_gateway = table.own().map(|own| gateway(own.subnet));
+        self.problems.clear();
+        let mut wanted = table
+            .ingress()
+            .map(|own| self.listeners(table, own))
+            .unwrap_or_default();
+        let tcp = |address| Port {
+            address,
+            is_udp: false,
+        };
+        wanted.extend(
+            own_gateway
+                .filter(|_| !self.aliases.is_empty())
+                .map(|address| {
+                    (
+                        tcp(SocketAddrV4::new(address, CONNECT_PORT)),
+                        Purpose::Aliases,
+                    )
+                }),
+        );
+        if let Some(address) = table
+            .local()
+            .filter(|_| !wanted.is_empty())
+            .and_then(|local| local.metrics_address.parse().ok())
+        {
+            wanted.entry(tcp(address)).or_insert(Purpose::Metrics);
+        }
+        {
+            let (policy, mut names) = (self.shared.policy.read(), self.shared.names.write());
+            names.task_subnet = table.own().map(|own| own.subnet);
+            names.set_balancers(&self.records, &self.ingress, &policy);
+            names.set_aliases(
+                self.aliases.values().flat_map(|all| &all.aliases),
+                &mut self.targets,
+            );
+        }
+        self.sockets.configure(&self.shared, wanted);
+    }
+
+    /// Compiles every listener. Of two that want one port, the older gets it.
+    fn listeners(&mut self, table: &Table, own: &Ingress) -> BTreeMap<Port, Purpose> {
+        let (records, addresses) = (&self.records, Addresses::of(table, own));
+        let ordered = records
+            .certificates
+            .values()
+            .filter(|one| !one.acme_thumbprint.is_empty());
+        let challenges = ordered
+            .flat_map(|one| {
+                one.names
+                    .iter()
+                    .map(|name| (name.clone(), one.acme_thumbprint.clone()))
+            })
+            .collect();
+        let source = addresses.gateway.unwrap_or(addresses.instance);
+        let mut compiler = Compiler {
+            records,
+            targets: &mut self.targets,
+            source,
+            challenges: Arc::new(challenges),
+            users: BTreeMap::new(),
+        };
+        let (mut wanted, mut listeners) =
+            (BTreeMap::new(), Vec::from_iter(records.listeners.values()));
+        listeners.sort_by_key(|one| one.created_at);
+        for (balancer, listener) in listeners
+            .into_iter()
+            .filter_map(|one| Some((records.balancer_of(one)?, one)))
+        {
+            let (frontend, mut problem) = compiler.listener(balancer, listener);
+            let purpose = Purpose::Listener(balancer.load_balancer_arn.clone(), Arc::new(frontend));
+            for is_udp in [false, true].into_iter().filter(|is_udp| {
+                listener.protocol == "TCP_UDP" || (listener.protocol == "UDP") == *is_udp
+            }) {
+                for address in addresses.of_listener(balancer, is_udp) {
+                    match wanted
+                        .entry(Port {
+                            address: SocketAddrV4::new(address, listener.port),
+                            is_udp,
+                        })
+                        .or_insert_with(|| purpose.clone())
+                    {
+                        Purpose::Listener(owner, other) if *owner != balancer.load_balancer_arn => {
+                            problem = Some(format!(
+                                "port {} is taken by the load balancer {}; give one of them a floating address",
+                                listener.port, other.name
+                            ));
+                        }
+                        _ => {}
+                    }
+                }
+            }
+            self.problems
+                .extend(problem.map(|problem| (balancer.load_balancer_arn.clone(), problem)));
+        }
+        let mut users = compiler.users;
+        let mut stale: BTreeMap<String, _> = self
+            .targets
+            .groups()
+            .map(|group| (group.name.clone(), Arc::clone(group)))
+            .collect();
+        for record in records.groups.values() {
+            stale.remove(&record.target_group_arn);
+            self.targets
+                .group(&record.target_group_arn)
+                .settings
+                .store(Arc::new(Settings::of(
+                    record,
+                    users.remove(&record.target_group_arn),
+                )));
+        }
+        stale
+            .into_values()
+            .filter(|group| group.settings.load().record.is_some())
+            .for_each(|group| group.settings.store(Arc::default()));
+        // The gateway's port belongs to the resolver of tasks.
+        if !records.balancers.is_empty() && Some(addresses.outside()) != addresses.gateway {
+            wanted
+                .entry(Port {
+                    address: SocketAddrV4::new(addresses.outside(), crate::DNS_PORT),
+                    is_udp: true,
+                })
+                .or_insert(Purpose::Dns);
+        }
+        wanted
+    }
+
+    /// Does what is due, and says how the proxy stands. `table` has been applied.
+    pub(crate) fn tick(&mut self, table: &Table) -> ProxyStatus {
+        let (now, own) = (
+            Instant::now(),
+            table
+                .ingress()
+                .filter(|_| !self.shared.retired.is_cancelled()),
+        );
+        if now >= self.checked_at + CHECKS_EVERY {
+            (self.verdicts, self.checked_at) = (
+                own.map(|own| self.targets.check(&self.shared, own, now))
+                    .unwrap_or_default(),
+                now,
+            );
+        }
+        let is_due = now >= self.maintained_at + MAINTENANCE_EVERY;
+        if is_due {
+            self.maintained_at = now;
+            self.targets.maintain(now);
+            self.sockets.retry(&self.shared);
+            telemetry::upkeep();
+        }
+        let mut problems: BTreeMap<_, _> = self
+            .problems
+            .clone()
+            .into_iter()
+            .chain(self.sockets.problems())
+            .filter(|_| own.is_some())
+            .collect();
+        let floating = self.float(own.is_some(), is_due, &mut problems);
+        ProxyStatus {
+            drained_through: table.drain(),
+            busy: self.targets.busy(now),
+            problems,
+            floating,
+            is_serving: own.is_some() || self.has_connections(),
+            verdicts: self.verdicts.clone(),
+        }
+    }
+
+    /// Competes for the floating address of each balancer whose ports are open here, and returns those that it holds.
+    fn float(
+        &mut self,
+        is_ingress: bool,
+        retries: bool,
+        problems: &mut BTreeMap<String, String>,
+    ) -> Vec<u32> {
+        let closed: BTreeSet<String> = self
+            .sockets
+            .problems()
+            .map(|(balancer, _)| balancer)
+            .collect();
+        let balancers = self
+            .records
+            .balancers
+            .values()
+            .filter(|one| is_ingress && !closed.contains(&one.load_balancer_arn));
+        let wanted: BTreeMap<_, _> = balancers
+            .filter_map(|one| Some((one.floating_address?, &one.load_balancer_arn)))
+            .collect();
+        self.floating
+            .retain(|address, state| wanted.contains_key(address) && (state.is_ok() || !retries));
+        let mut held = Vec::new();
+        for (address, balancer) in wanted {
+            let state = self.floating.entry(address).or_insert_with(|| {
+                let floating = FloatingAddress::open(address).map_err(|error| error.to_string())?;
+                Ok((
+                    floating.is_held(),
+                    AbortOnDropHandle::new(tokio::spawn(floating.run())),
+                ))
+            });
+            if let Ok((_, task)) = state
+                && let Some(Ok(Err(error))) = task.now_or_never()
+            {
+                *state = Err(error.to_string());
+            }
+            match state {
+                Ok((is_held, _)) => {
+                    held.extend(is_held.load(Ordering::Relaxed).then_some(address.to_bits()));
+                }
+                Err(error) => drop(problems.insert(
+                    balancer.clone(),
+                    format!("cannot hold the floating address: {error}"),
+                )),
+            }
+        }
+        held
+    }
+
+    fn has_connections(&self) -> bool {
+        self.shared.seats.available_permits() < CONNECTIONS_MAX
+    }
+
+    /// Leaves new connections, health checks and floating addresses to a successor.
+    pub(crate) fn retire(&mut self) {
+        self.sockets.retire();
+        self.shared.is_retired.store(true, Ordering::Relaxed);
+        self.shared.retired.cancel();
+    }
+
+    /// Whether it is retired and its last connection has closed.
+    pub(crate) fn is_done(&self) -> bool {
+        self.shared.retired.is_cancelled() && !self.has_connections()
+    }
+}
+
+/// Returns whether the map changed.
+fn set<T: Clone + PartialEq>(map: &mut BTreeMap<String, T>, key: &str, value: Option<&T>) -> bool {
+    let old = match value {
+        Some(value) => map.insert(key.to_owned(), value.clone()),
+        None => map.remove(key),
+    };
+    old.as_ref() != value
+}
+
+/// Where an ingress instance listens.
+struct Addresses {
+    /// The agent's `ingress-address`.
+    configured: Ipv4Addr,
+    instance: Ipv4Addr,
+    gateway: Option<Ipv4Addr>,
+}
+
+impl Addresses {
+    fn of(table: &Table, own: &Ingress) -> Self {
+        Self {
+            configured: table
+                .local()
+                .map_or(0, |local| local.ingress_address)
+                .into(),
+            instance: own.address.into(),
+            gateway: table.own().map(|own| gateway(own.subnet)),
+        }
+    }
+
+    fn outside(&self) -> Ipv4Addr {
+        if self.configured.is_unspecified() {
+            self.instance
+        } else {
+            self.configured
+        }
+    }
+
+    /// UDP names each address, because a reply has to leave from the one that the client sent to.
+    fn of_listener(&self, balancer: &Balancer, is_udp: bool) -> BTreeSet<Ipv4Addr> {
+        match balancer.floating_address {
+            Some(address) => [address].into(),
+            None if self.configured.is_unspecified() && !is_udp => [self.configured].into(),
+            None => [self.outside()].into_iter().chain(self.gateway).collect(),
+        }
+    }
+}

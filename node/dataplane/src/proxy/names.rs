@@ -1,0 +1,152 @@
+//! The names that lead to a proxy: those of balancers, and the Service Connect aliases that a client can see.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use quorate_proto::agent::{Alias, ConnectClient, Ingress};
+use tokio_util::sync::CancellationToken;
+
+use super::frontend::Frontend;
+use super::group::Settings;
+use super::records::Records;
+use super::targets::Targets;
+use crate::security::Policy;
+
+pub(super) struct ServedAlias {
+    pub(super) frontend: Arc<ArcSwap<Frontend>>,
+    pub(super) closed: CancellationToken,
+}
+
+#[derive(Default)]
+pub(crate) struct ProxiedNames {
+    /// For clients outside, and for tasks.
+    balancers: HashMap<String, [Vec<Ipv4Addr>; 2]>,
+    /// By namespace and name.
+    addresses: HashMap<(String, String), Ipv4Addr>,
+    aliases: HashMap<(String, SocketAddrV4), ServedAlias>,
+    /// This instance's tasks that are in a namespace, by their key in the table.
+    pub(super) clients: BTreeMap<String, ConnectClient>,
+    pub(super) task_subnet: Option<ipnet::Ipv4Net>,
+}
+
+impl ProxiedNames {
+    pub(super) fn for_outsider(&self, name: &str) -> Option<Vec<Ipv4Addr>> {
+        self.balancers
+            .get(name)
+            .map(|addresses| addresses[0].clone())
+    }
+
+    pub(crate) fn for_task(&self, name: &str, client: IpAddr) -> Option<Vec<Ipv4Addr>> {
+        let alias = self
+            .namespaces(client)
+            .find_map(|namespace| self.addresses.get(&(namespace.to_owned(), name.to_owned())));
+        alias.map(|address| vec![*address]).or_else(|| {
+            self.balancers
+                .get(name)
+                .map(|addresses| addresses[1].clone())
+        })
+    }
+
+    pub(super) fn alias(&self, client: IpAddr, destination: SocketAddrV4) -> Option<&ServedAlias> {
+        self.namespaces(client)
+            .find_map(|namespace| self.aliases.get(&(namespace.to_owned(), destination)))
+    }
+
+    /// A task with an address has its own. Other containers share those of this instance's tasks that have no address.
+    fn namespaces(&self, client: IpAddr) -> impl Iterator<Item = &str> {
+        let own = match client {
+            IpAddr::V4(address)
+                if self.task_subnet.is_some_and(|subnet| {
+                    subnet.contains(&address) && address != crate::gateway(subnet)
+                }) =>
+            {
+                address.to_bits()
+            }
+            _ => 0,
+        };
+        self.clients
+            .values()
+            .filter(move |one| one.address == own)
+            .map(|one| one.namespace.as_str())
+    }
+
+    /// A balancer's name leads to the instances that can serve it, or to all if none can. Tasks get gateways, so that they keep their identity.
+    pub(super) fn set_balancers(
+        &mut self,
+        records: &Records,
+        ingress: &BTreeMap<String, Ingress>,
+        policy: &Policy,
+    ) {
+        let entries = records.balancers.values().map(|balancer| {
+            let listeners = records
+                .listeners
+                .values()
+                .filter(|one| one.load_balancer_arn == balancer.load_balancer_arn);
+            let ports: Vec<u32> = listeners.map(|one| one.port.into()).collect();
+            let can_serve = |one: &&Ingress| {
+                one.is_available
+                    && !one.failed_balancers.contains(&balancer.load_balancer_arn)
+                    && !one.contested_ports.iter().any(|port| ports.contains(port))
+            };
+            let has_any = ingress.values().any(|one| can_serve(&one));
+            let serving = ingress
+                .values()
+                .filter(|one| one.address != 0 && (!has_any || can_serve(one)));
+            let addresses = match balancer.floating_address {
+                Some(address) => [vec![address], vec![address]],
+                None => serving
+                    .map(|one| {
+                        (
+                            Ipv4Addr::from(one.address),
+                            policy
+                                .gateway_of(&one.instance_id)
+                                .unwrap_or(one.address.into()),
+                        )
+                    })
+                    .unzip::<_, _, Vec<_>, Vec<_>>()
+                    .into(),
+            };
+            (balancer.dns_name.clone(), addresses)
+        });
+        self.balancers = entries.collect();
+    }
+
+    /// Connections to an alias that stays get its new groups.
+    pub(super) fn set_aliases<'a>(
+        &mut self,
+        all: impl Iterator<Item = &'a Alias>,
+        targets: &mut Targets,
+    ) {
+        let mut old = std::mem::take(&mut self.aliases);
+        self.addresses.clear();
+        for alias in all {
+            let is_http2 = alias.protocol() == quorate_proto::agent::alias::Protocol::Http2;
+            alias.groups.keys().for_each(|name| {
+                targets
+                    .group(name)
+                    .settings
+                    .store(Arc::new(Settings::of_alias(is_http2)));
+            });
+            let (key, frontend) = (
+                (
+                    alias.namespace.clone(),
+                    SocketAddrV4::new(alias.address.into(), alias.port as u16),
+                ),
+                Arc::new(Frontend::of_alias(alias, targets)),
+            );
+            let served = old.remove(&key).unwrap_or_else(|| ServedAlias {
+                frontend: Arc::new(ArcSwap::new(Arc::clone(&frontend))),
+                closed: CancellationToken::new(),
+            });
+            served.frontend.store(frontend);
+            self.addresses.insert(
+                (alias.namespace.clone(), alias.name.clone()),
+                alias.address.into(),
+            );
+            self.aliases.insert(key, served);
+        }
+        old.into_values().for_each(|gone| gone.closed.cancel());
+    }
+}

@@ -1,0 +1,156 @@
+//! All groups and their targets as the table lists them, and the targets that have left it but are still in use.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddrV4;
+use std::sync::Arc;
+
+use quorate_proto::agent::{self as wire, Verdict};
+use tokio::time::Instant;
+
+use super::group::{Backend, Group};
+use super::{Shared, health};
+
+/// Of one report. The rest follow once these are recorded.
+const VERDICTS_MAX: usize = 200;
+
+struct Member {
+    group: Arc<Group>,
+    backend: Arc<Backend>,
+    /// As in the table.
+    votes: BTreeMap<String, String>,
+}
+
+#[derive(Default)]
+pub(super) struct Targets {
+    groups: BTreeMap<String, Arc<Group>>,
+    /// By their entry's key in the table.
+    members: BTreeMap<String, Vec<Member>>,
+    /// Each with the end of its deregistration delay.
+    draining: Vec<(Arc<Backend>, Instant)>,
+}
+
+impl Targets {
+    pub(super) fn group(&mut self, name: &str) -> Arc<Group> {
+        Arc::clone(
+            self.groups
+                .entry(name.to_owned())
+                .or_insert_with(|| Arc::new(Group::new(name))),
+        )
+    }
+
+    pub(super) fn groups(&self) -> impl Iterator<Item = &Arc<Group>> {
+        self.groups.values()
+    }
+
+    /// Replaces the targets of one entry.
+    pub(super) fn set(&mut self, key: &str, entry: Option<&wire::Targets>) {
+        let mut old = self.members.remove(key).unwrap_or_default();
+        for (owner, target) in entry
+            .iter()
+            .flat_map(|entry| entry.targets.iter().map(|target| (&entry.owner, target)))
+        {
+            let (group, address) = (
+                self.group(&target.group),
+                SocketAddrV4::new(target.address.into(), target.port as u16),
+            );
+            let backend = match old
+                .iter()
+                .position(|one| Arc::ptr_eq(&one.group, &group) && one.backend.address == address)
+            {
+                Some(known) => old.swap_remove(known).backend,
+                None => {
+                    let backend = Arc::new(Backend::new(owner, address, target.is_healthy));
+                    group.insert(Arc::clone(&backend));
+                    backend
+                }
+            };
+            backend.update(|checks| checks.set_replicated(target.is_healthy));
+            self.members
+                .entry(key.to_owned())
+                .or_default()
+                .push(Member {
+                    group,
+                    backend,
+                    votes: target.votes.clone(),
+                });
+        }
+        for Member { group, backend, .. } in old {
+            group.remove(&backend);
+            self.draining.push((
+                backend,
+                Instant::now() + group.settings.load().drain_limit(),
+            ));
+        }
+    }
+
+    /// Ends the drains that are over, and returns the owners of the others.
+    pub(super) fn busy(&mut self, now: Instant) -> Vec<String> {
+        for (backend, _) in self
+            .draining
+            .extract_if(.., |(backend, until)| backend.load() == 0 || *until <= now)
+        {
+            backend.expired.cancel();
+            backend.pool.clear();
+        }
+        self.draining
+            .iter()
+            .map(|(backend, _)| backend.owner.clone())
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .collect()
+    }
+
+    /// Starts the checks that are due. Returns the verdicts that differ from this instance's votes, if it is a checker.
+    pub(super) fn check(
+        &self,
+        shared: &Arc<Shared>,
+        own: &wire::Ingress,
+        now: Instant,
+    ) -> Vec<Verdict> {
+        let mut verdicts = Vec::new();
+        for Member {
+            group,
+            backend,
+            votes,
+        } in self.members.values().flatten()
+        {
+            let (settings, mut checks) = (group.settings.load_full(), backend.checks.lock());
+            if settings.record.is_some() && checks.begin(now) {
+                tokio::spawn(health::check(
+                    Arc::clone(shared),
+                    settings,
+                    Arc::clone(backend),
+                ));
+            }
+            let Some(verdict) = checks
+                .verdict
+                .as_ref()
+                .filter(|_| own.is_checker && verdicts.len() < VERDICTS_MAX)
+            else {
+                continue;
+            };
+            if votes.get(&own.instance_id).map(String::is_empty) != Some(verdict.is_ok()) {
+                let (reason, description) = verdict.clone().err().unwrap_or_default();
+                verdicts.push(Verdict {
+                    owner: backend.owner.clone(),
+                    group: group.name.clone(),
+                    reason: reason.to_owned(),
+                    description,
+                });
+            }
+        }
+        verdicts
+    }
+
+    /// Closes idle connections, updates the gauges, and forgets groups that nothing refers to.
+    pub(super) fn maintain(&mut self, now: Instant) {
+        for group in self.groups.values() {
+            let backends = group.backends();
+            backends.iter().for_each(|backend| backend.pool.expire(now));
+            group.metrics.set_gauges(&backends);
+        }
+        self.groups.retain(|_, group| {
+            Arc::strong_count(group) > 1 || group.settings.load().record.is_some()
+        });
+    }
+}

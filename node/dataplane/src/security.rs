@@ -1,0 +1,172 @@
+//! Security groups for proxied traffic. Pure.
+//!
+//! A task's firewall admits every proxy, because it cannot see on whose behalf a connection comes. The proxy applies the rules instead.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+use quorate_proto::agent::Rule;
+use quorate_proto::agent::table_entry::Value;
+
+use crate::table::{Change, Table};
+
+pub(crate) const TCP: u32 = 6;
+pub(crate) const UDP: u32 = 17;
+
+/// One end of a connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Party {
+    pub(crate) address: Ipv4Addr,
+    /// Without any, nothing is filtered.
+    pub(crate) groups: Vec<String>,
+    pub(crate) subnets: Vec<String>,
+    /// It counts as part of every VPC.
+    pub(crate) is_instance: bool,
+}
+
+/// The real addresses that a rule admits. A VPC may use the task network's range; its subnets then mean their tasks, not whoever has such an
+/// address.
+#[must_use]
+pub fn real_range(rule: &Rule, task_network: Option<Ipv4Net>) -> Option<Ipv4Net> {
+    let is_nominal = |cidr: &Ipv4Net| {
+        !rule.labels.is_empty()
+            && !rule.includes_instances
+            && task_network.is_some_and(|range| range.contains(cidr))
+    };
+    rule.cidr?.net().filter(|cidr| !is_nominal(cidr))
+}
+
+#[derive(Default)]
+pub(crate) struct Policy {
+    /// By group, then by key.
+    rules: HashMap<String, BTreeMap<String, Rule>>,
+    tasks: HashMap<Ipv4Addr, Party>,
+    /// The address and the gateway of each instance on the task network, by its id.
+    hosts: BTreeMap<String, (Ipv4Addr, Ipv4Addr)>,
+    range: Option<Ipv4Net>,
+    bridge: Option<Ipv4Net>,
+}
+
+impl Policy {
+    pub(crate) fn apply(&mut self, changes: &[Change], table: &Table) {
+        // Removals first: an address may pass from one task to another.
+        for Change { key, old, .. } in changes {
+            match old {
+                Some(Value::Rule(rule)) => drop(
+                    self.rules
+                        .get_mut(&rule.group)
+                        .map(|rules| rules.remove(key)),
+                ),
+                Some(Value::Interface(one)) => drop(self.tasks.remove(&one.address.into())),
+                Some(Value::Host(_)) => drop(self.hosts.remove(key)),
+                _ => {}
+            }
+        }
+        for Change { key, new, .. } in changes {
+            match new {
+                Some(Value::Rule(rule)) => drop(
+                    self.rules
+                        .entry(rule.group.clone())
+                        .or_default()
+                        .insert(key.clone(), rule.clone()),
+                ),
+                Some(Value::Interface(one)) => {
+                    // A subnet that the cluster does not know can have any id, also that of a group.
+                    let subnets = Vec::from_iter(
+                        Some(one.subnet_id.clone()).filter(|id| id.starts_with("subnet-")),
+                    );
+                    self.tasks.insert(
+                        one.address.into(),
+                        Party {
+                            address: one.address.into(),
+                            groups: one.groups.clone(),
+                            subnets,
+                            is_instance: false,
+                        },
+                    );
+                }
+                Some(Value::Host(host)) => {
+                    let gateway = host
+                        .subnet
+                        .and_then(|subnet| subnet.net())
+                        .map(crate::gateway);
+                    self.hosts.extend(
+                        gateway.map(|gateway| (key.clone(), (host.address.into(), gateway))),
+                    );
+                }
+                _ => {}
+            }
+        }
+        (self.range, self.bridge) = (
+            table.own().map(|own| own.range),
+            table.local().and_then(|local| local.bridge?.net()),
+        );
+    }
+
+    pub(crate) fn gateway_of(&self, instance: &str) -> Option<Ipv4Addr> {
+        self.hosts.get(instance).map(|(_, gateway)| *gateway)
+    }
+
+    pub(crate) fn is_task(&self, address: Ipv4Addr) -> bool {
+        self.tasks.contains_key(&address)
+    }
+
+    pub(crate) fn party(&self, address: Ipv4Addr) -> Party {
+        self.tasks.get(&address).cloned().unwrap_or_else(|| Party {
+            address,
+            groups: Vec::new(),
+            subnets: Vec::new(),
+            is_instance: address.is_loopback()
+                || self.bridge.is_some_and(|bridge| bridge.contains(&address))
+                || self
+                    .hosts
+                    .values()
+                    .any(|(host, gateway)| address == *host || address == *gateway),
+        })
+    }
+
+    /// Whether the groups of `to` let `from` in.
+    pub(crate) fn admits(&self, from: &Party, to: &Party, protocol: u32, port: u16) -> bool {
+        self.has_rule(to, false, from, (protocol, port.into()))
+    }
+
+    /// Whether `from` may open a connection to a target. Only a task with an address of its own has groups to refer to, so only it is filtered.
+    pub(crate) fn reaches(&self, from: &Party, target: Ipv4Addr, protocol: u32, port: u16) -> bool {
+        self.tasks.get(&target).is_none_or(|to| {
+            self.has_rule(from, true, to, (protocol, port.into()))
+                && self.admits(from, to, protocol, port)
+        })
+    }
+
+    fn has_rule(
+        &self,
+        own: &Party,
+        is_egress: bool,
+        peer: &Party,
+        (protocol, port): (u32, u32),
+    ) -> bool {
+        let mut rules = own
+            .groups
+            .iter()
+            .filter_map(|group| self.rules.get(group))
+            .flat_map(BTreeMap::values);
+        own.groups.is_empty()
+            || rules.any(|rule| {
+                let has_port = rule.protocol.is_none_or(|number| {
+                    number == protocol
+                        && rule
+                            .from
+                            .is_none_or(|from| (from..=rule.to.unwrap_or(from)).contains(&port))
+                });
+                let has_peer = || {
+                    real_range(rule, self.range).is_some_and(|cidr| cidr.contains(&peer.address))
+                        || rule.labels.iter().any(|label| {
+                            peer.groups.contains(label) || peer.subnets.contains(label)
+                        })
+                        || rule.includes_instances && peer.is_instance
+                };
+                rule.is_egress == is_egress && has_port && has_peer()
+            })
+    }
+}

@@ -1,0 +1,78 @@
+//! What each data-plane process reports, in a file of its own. During an upgrade two processes have connections.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use prost::Message;
+use quorate_proto::agent::ProxyStatus;
+
+const PREFIX: &str = "status.";
+
+/// This process's file. It is removed with the value.
+pub(crate) struct StatusFile {
+    path: PathBuf,
+    written: Option<ProxyStatus>,
+}
+
+impl StatusFile {
+    pub(crate) fn new(directory: &Path) -> Self {
+        Self {
+            path: directory.join(format!("{PREFIX}{}", std::process::id())),
+            written: None,
+        }
+    }
+
+    /// A write that fails is tried again with the next call. Meanwhile the agent reports the older status, which delays stops but is safe.
+    pub(crate) fn write(&mut self, status: ProxyStatus) {
+        let draft = self
+            .path
+            .with_file_name(format!("draft.{}", std::process::id()));
+        if self.written.as_ref() != Some(&status)
+            && fs::write(&draft, status.encode_to_vec())
+                .and_then(|()| fs::rename(&draft, &self.path))
+                .is_ok()
+        {
+            self.written = Some(status);
+        }
+    }
+}
+
+impl Drop for StatusFile {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+/// The status of all processes together; `None` if none runs. Files of processes that `is_alive` denies are removed.
+#[must_use]
+pub fn read_status(directory: &Path, is_alive: impl Fn(u32) -> bool) -> Option<ProxyStatus> {
+    let statuses = fs::read_dir(directory).ok()?.flatten().filter_map(|entry| {
+        if !is_alive(
+            entry
+                .file_name()
+                .to_str()?
+                .strip_prefix(PREFIX)?
+                .parse()
+                .ok()?,
+        ) {
+            let _ = fs::remove_file(entry.path());
+            return None;
+        }
+        // What cannot be read confirms nothing.
+        Some(
+            fs::read(entry.path())
+                .ok()
+                .and_then(|bytes| ProxyStatus::decode(&bytes[..]).ok())
+                .unwrap_or_default(),
+        )
+    });
+    statuses.reduce(|mut all, mut one| {
+        all.drained_through = all.drained_through.min(one.drained_through);
+        all.is_serving |= one.is_serving;
+        all.busy.append(&mut one.busy);
+        all.problems.append(&mut one.problems);
+        all.floating.append(&mut one.floating);
+        all.verdicts.append(&mut one.verdicts);
+        all
+    })
+}

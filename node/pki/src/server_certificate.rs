@@ -1,0 +1,153 @@
+//! Certificates that load balancers present: checked on import, and requested for new keys.
+
+use rcgen::{CertificateParams, DistinguishedName};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+use x509_parser::extensions::GeneralName;
+use x509_parser::prelude::{FromDer, X509Certificate};
+use x509_parser::public_key::PublicKey;
+
+use crate::{NODE_NAME, PrivateKey, provider};
+
+/// What a chain's first certificate says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServerCertificate {
+    /// Its DNS names, or else its common name.
+    pub names: Vec<String>,
+    /// The subject's distinguished name.
+    pub subject: String,
+    /// The issuer's.
+    pub issuer: String,
+    /// In hex, with colons.
+    pub serial: String,
+    /// In epoch seconds.
+    pub not_before_s: i64,
+    /// In epoch seconds.
+    pub not_after_s: i64,
+    /// As ACM names it, such as `RSA_2048`.
+    pub key_algorithm: String,
+    /// The chain in PEM, without anything else that the input held.
+    pub chain_pem: Vec<String>,
+}
+
+/// Why a certificate cannot be served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CertificateError {
+    /// It is not PEM, or not X.509.
+    #[error("The certificate or its chain is not in PEM format.")]
+    Certificate,
+    /// It is not PEM, is encrypted, or of a kind that rustls does not sign with.
+    #[error(
+        "The private key is not supported. Use an unencrypted PEM key: RSA of 2048 to 4096 bits, P-256 or P-384."
+    )]
+    Key,
+    /// They do not belong together.
+    #[error("The private key does not match the public key in the certificate.")]
+    Mismatch,
+}
+
+impl ServerCertificate {
+    /// Checks that a proxy can serve the chain with the key.
+    pub fn parse(chain_pem: &str, key_pem: &str) -> Result<Self, CertificateError> {
+        let chain: Vec<_> = CertificateDer::pem_slice_iter(chain_pem.as_bytes())
+            .collect::<Result<_, _>>()
+            .map_err(|_| CertificateError::Certificate)?;
+        let parsed: Vec<_> = chain
+            .iter()
+            .map(|der| X509Certificate::from_der(der))
+            .collect::<Result<_, _>>()
+            .map_err(|_| CertificateError::Certificate)?;
+        let (_, leaf) = parsed.first().ok_or(CertificateError::Certificate)?;
+        let key =
+            PrivateKeyDer::from_pem_slice(key_pem.as_bytes()).map_err(|_| CertificateError::Key)?;
+        let key = provider()
+            .key_provider
+            .load_private_key(key)
+            .map_err(|_| CertificateError::Key)?;
+        CertifiedKey::new(chain.clone(), key)
+            .keys_match()
+            .map_err(|error| match error {
+                rustls::Error::InconsistentKeys(_) => CertificateError::Mismatch,
+                _ => CertificateError::Certificate,
+            })?;
+        let key_algorithm = match leaf
+            .public_key()
+            .parsed()
+            .map(|key| (matches!(key, PublicKey::RSA(_)), key.key_size()))
+        {
+            Ok((true, bits @ (2048 | 3072 | 4096))) => format!("RSA_{bits}"),
+            Ok((false, 256)) => "EC_prime256v1".to_owned(),
+            Ok((false, 384)) => "EC_secp384r1".to_owned(),
+            _ => return Err(CertificateError::Key),
+        };
+        Ok(Self {
+            names: names(leaf),
+            subject: leaf.subject().to_string(),
+            issuer: leaf.issuer().to_string(),
+            serial: leaf.raw_serial_as_string(),
+            not_before_s: leaf.validity().not_before.timestamp(),
+            not_after_s: leaf.validity().not_after.timestamp(),
+            key_algorithm,
+            chain_pem: chain.iter().map(to_pem).collect(),
+        })
+    }
+}
+
+fn names(certificate: &X509Certificate<'_>) -> Vec<String> {
+    let extension = certificate.subject_alternative_name().ok().flatten();
+    let mut names: Vec<String> = extension
+        .iter()
+        .flat_map(|one| &one.value.general_names)
+        .filter_map(|name| match name {
+            GeneralName::DNSName(name) => Some(name.to_lowercase()),
+            _ => None,
+        })
+        .collect();
+    if names.is_empty() {
+        names.extend(
+            certificate
+                .subject()
+                .iter_common_name()
+                .filter_map(|name| name.as_str().ok())
+                .map(str::to_lowercase),
+        );
+    }
+    names
+}
+
+/// A certificate in PEM.
+#[must_use]
+pub fn to_pem(certificate: &CertificateDer<'_>) -> String {
+    pem::encode_config(
+        &pem::Pem::new("CERTIFICATE", certificate.to_vec()),
+        pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF),
+    )
+}
+
+/// Whether a certificate for this name could pass for that of a node.
+#[must_use]
+pub fn is_reserved_name(name: &str) -> bool {
+    name.rsplit('.').next() == NODE_NAME.rsplit('.').next()
+}
+
+impl PrivateKey {
+    /// PKCS#8 in PEM.
+    #[must_use]
+    pub fn pem(&self) -> String {
+        self.pair.serialize_pem()
+    }
+
+    /// PKCS#8 in DER.
+    #[must_use]
+    pub fn der(&self) -> Vec<u8> {
+        self.pair.serialize_der()
+    }
+
+    /// A certificate signing request in DER.
+    pub fn signing_request(&self, names: &[String]) -> Result<Vec<u8>, rcgen::Error> {
+        let mut params = CertificateParams::new(names)?;
+        params.distinguished_name = DistinguishedName::new();
+        Ok(params.serialize_request(&self.pair)?.der().to_vec())
+    }
+}
