@@ -1,10 +1,12 @@
 name: leader-kill
-description: The leader is killed. Another node has to lead within seconds, no call that was answered may be lost, and no task may notice.
+description: The leader is killed. Another node has to lead within seconds, no call that was answered may be lost, and no task or request through a balancer may notice.
 steadyState:
   - probe: api
     tolerate: 10s
   - probe: members
   - probe: services
+  - probe: balancer
+    tolerate: 1ms
 actions:
   kill:
     actionId: cp:node-kill

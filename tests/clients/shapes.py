@@ -39,13 +39,13 @@ SCALARS = {
 
 session = botocore.session.get_session()
 # Whose answers are judged.
-SERVICES = {"ecs", "sts", "ec2", "ssm", "secretsmanager", "servicediscovery"}
+SERVICES = {"acm", "elasticloadbalancing", "ecs", "sts", "ec2", "ssm", "secretsmanager", "servicediscovery"}
 
 
 @functools.cache
 def model_of(service):
     """Read when it is needed: EC2's has four megabytes."""
-    return session.get_service_model(service)
+    return session.get_service_model("elbv2" if service == "elasticloadbalancing" else service)
 
 
 def walk(value, shape, at):

@@ -173,11 +173,11 @@ impl IdentityStore for Memory {
 struct Member(Ipv4Addr);
 
 impl NetworkMember for Member {
-    fn offer(&self) -> NetworkOffer {
-        NetworkOffer {
+    fn offer(&self) -> Option<NetworkOffer> {
+        Some(NetworkOffer {
             host: self.0.into(),
             ..NetworkOffer::default()
-        }
+        })
     }
 
     fn receive(&self, _: TableUpdate) {}

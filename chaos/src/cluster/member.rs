@@ -68,6 +68,12 @@ pub struct Member {
 }
 
 impl Member {
+    /// The `quorate` binary that it runs.
+    #[must_use]
+    pub fn binary(&self) -> &Path {
+        &self.invocation.program
+    }
+
     /// Whether its process runs (a paused one does).
     #[must_use]
     pub fn is_alive(&self) -> bool {

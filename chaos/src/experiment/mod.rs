@@ -136,6 +136,8 @@ pub enum Look {
     Members,
     /// Every service runs what it wants.
     Services,
+    /// Requests through a load balancer reach a service that the probe creates.
+    Balancer,
     /// A command of the shell ends with 0.
     Command {
         /// The command.
@@ -149,6 +151,7 @@ impl std::fmt::Display for Look {
             Self::Api { .. } => f.write_str("api"),
             Self::Members => f.write_str("members"),
             Self::Services => f.write_str("services"),
+            Self::Balancer => f.write_str("balancer"),
             Self::Command { run } => write!(f, "command {run:?}"),
         }
     }

@@ -351,12 +351,13 @@ impl Reader {
             ("api", None) => Look::Api { within },
             ("members", None) => Look::Members,
             ("services", None) => Look::Services,
+            ("balancer", None) => Look::Balancer,
             ("command", Some(run)) => Look::Command { run: run.value.0 },
             ("command", None) => {
                 self.wrong(line, "probe command needs `run`, a command of the shell that ends with 0 when all is well");
                 return None;
             }
-            (known @ ("api" | "members" | "services"), Some(_)) => {
+            (known @ ("api" | "members" | "services" | "balancer"), Some(_)) => {
                 self.wrong(
                     line,
                     format!("probe {known} runs no command; write `probe: command`"),
@@ -368,7 +369,10 @@ impl Reader {
                     line,
                     format!(
                         "there is no probe {unknown}; {}",
-                        suggestion(unknown, ["api", "members", "services", "command"])
+                        suggestion(
+                            unknown,
+                            ["api", "members", "services", "balancer", "command"]
+                        )
                     ),
                 );
                 return None;

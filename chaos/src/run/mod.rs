@@ -3,6 +3,7 @@
 //! Faults are done on a thread that may wait, while clients go on calling on this one.
 
 mod arena;
+mod balancer;
 mod faults;
 mod guard;
 mod probes;

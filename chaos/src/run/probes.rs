@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::balancer::Balancer;
 use crate::cluster::{Cluster, Role};
 pub(super) use crate::experiment::Look;
 use crate::experiment::Probe;
@@ -47,11 +48,12 @@ impl Watch {
     pub(super) fn start(&self, directory: &Path) -> JoinHandle<()> {
         let (watch, directory) = (self.clone(), directory.to_owned());
         tokio::spawn(async move {
+            let mut balancer = None;
             loop {
                 for index in 0..watch.each(|all| all.len()) {
                     let look = watch.each(|all| all[index].probe.look.clone());
                     let begun = Instant::now();
-                    let said = timeout(LOOK_LIMIT, take(&look, &directory))
+                    let said = timeout(LOOK_LIMIT, take(&look, &directory, &mut balancer))
                         .await
                         .unwrap_or_else(|_| Err(format!("no answer within {LOOK_LIMIT:?}")));
                     watch.each(|all| all[index].heard(said, begun));
@@ -141,7 +143,11 @@ impl Standing {
 }
 
 /// One look.
-async fn take(look: &Look, directory: &Path) -> Result<(), String> {
+async fn take(
+    look: &Look,
+    directory: &Path,
+    balancer: &mut Option<Balancer>,
+) -> Result<(), String> {
     // The file is written whole each time a member changes, so that this is the cluster as it is.
     let mut cluster = Cluster::open(directory).map_err(|error| error.to_string())?;
     match look {
@@ -153,6 +159,19 @@ async fn take(look: &Look, directory: &Path) -> Result<(), String> {
         Look::Services => services(&cluster)
             .await
             .map_err(|error| error.to_string())?,
+        Look::Balancer => match balancer {
+            Some(balancer) => balancer.send_requests(&cluster).await,
+            None => {
+                balancer
+                    .insert(
+                        Balancer::create(&cluster, LOOK_LIMIT)
+                            .await
+                            .map_err(|error| error.to_string())?,
+                    )
+                    .send_requests(&cluster)
+                    .await
+            }
+        },
         Look::Command { run } => command(&cluster, run).await,
     }
 }

@@ -54,6 +54,8 @@ pub struct HostView {
     pub containers: Arc<Vec<ContainerView>>,
     /// What its DNS server answers; absent if it is not on the task network.
     pub dns: Option<crate::world::machine::Answers>,
+    /// What its proxy may send new requests to.
+    pub routes: Option<crate::world::machine::Routes>,
 }
 
 /// One container as it really is.

@@ -48,6 +48,8 @@ enum Benchmark {
     Api(How),
     /// Throughput beside a plain vxlan link, set-up time, and the time and work that a change takes to reach the machines
     Network(How),
+    /// The load balancer beside nginx and HAProxy
+    Proxy(How),
     /// The time of one decision over 20 policies
     Policy,
 }
@@ -92,6 +94,7 @@ async fn main() -> ExitCode {
         | Benchmark::Containers(how)
         | Benchmark::Api(how)
         | Benchmark::Network(how)
+        | Benchmark::Proxy(how)
             if how.tls =>
         {
             Err(anyhow::anyhow!(
@@ -110,6 +113,7 @@ async fn main() -> ExitCode {
         }
         Benchmark::Containers(how) => containers::containers(&how.options()).await,
         Benchmark::Network(how) => network::network(&how.options()),
+        Benchmark::Proxy(how) => quorate_tests::bench::proxy::proxy(&how.options()),
         Benchmark::Policy => policy::policy(),
         Benchmark::Api(how) => api::api(&how.options()).await,
     };

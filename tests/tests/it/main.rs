@@ -2,6 +2,7 @@
 
 mod agent;
 mod bad_input;
+mod balancer;
 mod capacity;
 mod chaos;
 mod compatibility;

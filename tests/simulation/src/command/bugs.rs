@@ -89,6 +89,7 @@ fn world(arguments: &Arguments, bug: Bug, seed: u64) -> Plan {
         | Bug::StepsNotCounted
         | Bug::HealthyFromStart
         | Bug::DrainedTakesTasks => plan.with_services(),
+        Bug::StopsBeforeDrain => plan.with_balancers(),
         _ => plan,
     }
 }

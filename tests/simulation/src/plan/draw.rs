@@ -257,6 +257,17 @@ impl Plan {
         self
     }
 
+    /// The same world with services that are behind a load balancer.
+    #[must_use]
+    pub fn with_balancers(self) -> Self {
+        let mut plan = self.with_services();
+        plan.mix
+            .services
+            .iter_mut()
+            .for_each(|mix| mix.is_balanced = true);
+        plan
+    }
+
     /// The same world without services, whatever its seed says.
     #[must_use]
     pub fn without_services(mut self) -> Self {

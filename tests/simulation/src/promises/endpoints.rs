@@ -63,6 +63,7 @@ mod tests {
         let mut stage = Stage::new();
         stage.forge_instances(|instance| instance.hostname = "h0".into());
         let host = |answers: &[(String, Ipv4Addr)]| HostView {
+            routes: None,
             number: 0,
             clone_of: None,
             has_agent: true,

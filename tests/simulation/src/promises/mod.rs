@@ -10,6 +10,7 @@ mod claims;
 mod contact;
 mod convergence;
 mod decided;
+mod drain;
 mod durability;
 mod endpoints;
 mod lease;

@@ -177,6 +177,10 @@ rows! {
     "The same in the state: a revision is new and the highest, and stays what it was",
     "ECS, RegisterTaskDefinition: revision",
     "Revisions that were deleted";
+    "I17 drain", |_| super::drain::Drained,
+    "No task is told to stop while a live proxy may still send it new requests",
+    "ECS, task lifecycle: DEACTIVATING; ELB, deregistration delay",
+    "Proxies whose agents were silent for lost-after; drains past their deadline; worlds in which a machine was copied";
 }
 
 #[cfg(test)]

@@ -16,6 +16,9 @@ pub(super) struct Truth {
     containers: BTreeMap<String, Container>,
     by_task: BTreeSet<(TaskId, String)>,
     healed_us: Option<u64>,
+    /// By host. Empty once a machine was copied, because a copy confirms for its original.
+    pub(super) routes: BTreeMap<u32, crate::world::machine::Routes>,
+    has_seen_a_copy: bool,
 }
 
 /// A container that is, or was.
@@ -31,6 +34,15 @@ pub(super) struct Container {
 }
 
 impl Truth {
+    pub(super) fn take_routes(&mut self, hosts: &[crate::moment::HostView]) {
+        self.has_seen_a_copy |= hosts.iter().any(|host| host.clone_of.is_some());
+        self.routes = hosts
+            .iter()
+            .filter(|_| !self.has_seen_a_copy)
+            .filter_map(|host| Some((host.number, host.routes.clone()?)))
+            .collect();
+    }
+
     /// Hosts on which an agent runs.
     pub(super) fn hosts(&self) -> impl Iterator<Item = u32> {
         self.agents.keys().copied()

@@ -82,6 +82,7 @@ impl Watch {
         let at_us =
             u64::try_from(moment.at.as_micros()).expect("a run is shorter than 584,000 years");
         self.look_at_hosts(moment.at, &moment.hosts);
+        self.truth.take_routes(&moment.hosts);
         let events = self.history.after(self.taken);
         self.taken += events.len();
         let (answers, others): (Vec<_>, Vec<_>) = events

@@ -58,11 +58,9 @@ impl Api for Gate {
 
 /// The call as a listener hands it over, with the deadline counted from when it arrives.
 fn gateway_call(call: &Call) -> gateway::Call {
-    let service = if call.service == "quorate" {
-        Service::Quorate
-    } else {
-        Service::Ecs
-    };
+    let service = Service::all()
+        .find(|one| one.name() == call.service)
+        .unwrap_or(Service::Ecs);
     gateway::Call {
         service,
         operation: call.operation.to_owned(),

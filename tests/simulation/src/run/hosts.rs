@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use quorate_agent::{
     Addresses, AgentError, Clock, Connect, Environment, Identity, IdentityStore, run_in,
 };
+use quorate_core::balancing::PROXY_CAPABILITY;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -164,6 +165,7 @@ impl Host {
             has_agent: self.shared.now.lock().life.is_some(),
             containers: self.shared.machine.view(),
             dns: self.shared.machine.dns_answers(),
+            routes: self.shared.machine.routes(),
         }
     }
 
@@ -252,6 +254,11 @@ impl Host {
             ),
         ];
         let attributes = attributes.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let proxy = self
+            .shared
+            .machine
+            .dns_answers()
+            .map(|_| (PROXY_CAPABILITY.to_owned(), String::new()));
         quorate_agent::Host {
             cluster: "default".to_owned(),
             hostname: format!("h{}", self.shared.clone_of.unwrap_or(self.shared.number)),
@@ -260,7 +267,7 @@ impl Host {
             gpus: BTreeSet::new(),
             reserved_ports: BTreeSet::new(),
             listening: |_| BTreeSet::new(),
-            attributes: BTreeMap::from(attributes),
+            attributes: BTreeMap::from_iter(attributes.into_iter().chain(proxy)),
             docker_version: String::new(),
             dynamic_ports: None,
         }

@@ -12,6 +12,7 @@ use serde_json::json;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use super::balancer::TargetGroups;
 use super::known::Known;
 use super::mix::{Mix, pick};
 use super::wish::{Kind, Wish, Wishing};
@@ -44,6 +45,7 @@ pub async fn client(
         rng: SmallRng::seed_from_u64(seed),
         known: Known::default(),
         wishes: 0,
+        groups: None,
         caller: Caller {
             api,
             history,
@@ -68,6 +70,7 @@ struct Client {
     rng: SmallRng,
     known: Known,
     wishes: u32,
+    groups: Option<TargetGroups>,
     caller: Caller,
 }
 
@@ -87,9 +90,22 @@ impl Client {
     async fn next(&mut self, stop: &CancellationToken) {
         self.wishes += 1;
         let mark = format!("w{}-{}", self.number, self.wishes);
-        let Some(wish) = self.wish(&mark) else {
+        if self.groups.is_none()
+            && self
+                .mix
+                .services
+                .as_ref()
+                .is_some_and(|mix| mix.is_balanced)
+        {
+            let node = *pick(&mut self.rng, &self.caller.api.nodes());
+            self.groups = TargetGroups::create(&*self.caller.api, self.number, node).await;
+        }
+        let Some(mut wish) = self.wish(&mark) else {
             return;
         };
+        self.groups
+            .iter()
+            .for_each(|groups| groups.attach(&mut wish));
         if self.rng.random_ratio(1, WATCHED_ONE_IN) {
             let watching = self.watch(&mark);
             tokio::join!(watching, self.pursue(wish, &mark, stop));

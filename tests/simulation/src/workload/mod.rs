@@ -4,6 +4,7 @@
 //! Every wish is marked, so that what came of it can be counted: `startedBy` names the wish behind a task, the tag `attempt` the call behind a
 //! revision. Clients tell each other nothing; they find what others made by listing it.
 
+mod balancer;
 mod client;
 mod known;
 mod look;

@@ -98,6 +98,9 @@ pub struct ServiceMix {
     pub ill: Vec<String>,
     /// How often each kind of wish is drawn, against the others.
     pub weights: Vec<(ServiceKind, u32)>,
+    /// Services are behind a load balancer.
+    #[serde(default)]
+    pub is_balanced: bool,
 }
 
 impl ServiceMix {
@@ -139,6 +142,7 @@ impl ServiceMix {
             percents: kept,
             ill_one_in: *pick(rng, &[3, 8]),
             weights: weights(rng),
+            is_balanced: rng.random_ratio(1, 2),
         }
     }
 

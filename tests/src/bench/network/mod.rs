@@ -7,64 +7,15 @@ use std::io::Read as _;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, anyhow};
-use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::Options;
+use super::figure::{Figure, conclude};
 use super::report::median;
 use crate::hosts::{Hosts, SERVER, address};
 
 /// A port that the group `db` opens to the group `app`.
 const IPERF_PORT: &str = "8081";
-
-/// One measurement and its goal.
-#[derive(Debug, Serialize)]
-struct Figure {
-    name: String,
-    value: f64,
-    unit: &'static str,
-    at_least: Option<f64>,
-    at_most: Option<f64>,
-}
-
-impl Figure {
-    fn new(name: impl Into<String>, value: f64, unit: &'static str) -> Self {
-        Self {
-            name: name.into(),
-            value,
-            unit,
-            at_least: None,
-            at_most: None,
-        }
-    }
-
-    fn at_most(self, limit: f64) -> Self {
-        Self {
-            at_most: Some(limit),
-            ..self
-        }
-    }
-
-    fn is_met(&self) -> bool {
-        self.at_least.is_none_or(|limit| self.value >= limit)
-            && self.at_most.is_none_or(|limit| self.value <= limit)
-    }
-
-    fn print(&self) {
-        let goal = self
-            .at_least
-            .map(|limit| format!("at least {limit}"))
-            .or(self.at_most.map(|limit| format!("at most {limit}")));
-        let verdict = if self.is_met() { "met" } else { "MISSED" };
-        let goal = goal
-            .map(|goal| format!("must be {goal}   {verdict}"))
-            .unwrap_or_default();
-        println!(
-            "{:<60}{:>10.2} {:<8}{goal}",
-            self.name, self.value, self.unit
-        );
-    }
-}
 
 /// Returns whether every goal is met.
 ///
@@ -80,12 +31,7 @@ pub fn network(options: &Options) -> Result<bool> {
     };
     let figures = std::thread::scope(|scope| scope.spawn(run).join())
         .map_err(|_| anyhow!("a step failed"))??;
-    if options.json {
-        println!("{}", json!({"benchmark": "network", "figures": figures}));
-    } else {
-        figures.iter().for_each(Figure::print);
-    }
-    Ok(figures.iter().all(Figure::is_met))
+    Ok(conclude("network", &figures, options))
 }
 
 async fn measure(options: &Options) -> Result<Vec<Figure>> {
@@ -147,10 +93,7 @@ fn throughput(hosts: &Hosts, db: &Value, app: &Value, rounds: usize) -> Result<V
             median(pairs.iter().map(|pair| pair.1)),
             "Gbit/s",
         ),
-        Figure {
-            at_least: Some(0.8),
-            ..ratio
-        },
+        ratio.at_least(0.8),
     ])
 }
 

@@ -1,45 +1,92 @@
-//! A machine's copy of the endpoint table, and what its DNS server would answer. Both outlast the agent, as on a real machine.
+//! A machine's copy of the endpoint table, what its DNS server would answer, and which tasks its proxy would send requests to. All of it
+//! outlasts the agent, as on a real machine.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use quorate_agent::NetworkMember;
-use quorate_dataplane::{Names, Table};
-use quorate_proto::agent::{NetworkOffer, TableUpdate};
+use quorate_dataplane::{LOCAL_KEY, Names, Table};
+use quorate_proto::agent::table_entry::Value;
+use quorate_proto::agent::{
+    Local, NetworkOffer, ProxyStatus, TableEntry, TableUpdate, Targets, Verdict,
+};
 
-/// The address of each task in DNS, by the task's id.
+/// The address of each task that DNS answers with.
 pub type Answers = Arc<BTreeMap<String, Ipv4Addr>>;
+/// The instance that a proxy serves load balancers as, and the tasks that it may send new requests to.
+pub type Routes = Arc<(String, BTreeSet<String>)>;
+
+#[derive(Default)]
+struct Replica {
+    instance_id: String,
+    table: Table,
+    names: Names,
+    answers: Answers,
+    routes: Option<Routes>,
+    /// Tasks that have left the table. Their last requests end after one heartbeat.
+    busy: Vec<String>,
+}
 
 pub(super) struct Dns {
     host: Ipv4Addr,
-    state: Mutex<(Table, Names, Answers)>,
+    replica: Mutex<Replica>,
 }
 
 impl Dns {
     pub(super) fn new(host: Ipv4Addr) -> Self {
         Self {
             host,
-            state: Mutex::default(),
+            replica: Mutex::default(),
         }
     }
 
     pub(super) fn answers(&self) -> Answers {
-        Arc::clone(&self.state.lock().2)
+        Arc::clone(&self.replica.lock().answers)
+    }
+
+    pub(super) fn routes(&self) -> Option<Routes> {
+        self.replica.lock().routes.clone()
     }
 }
 
+fn targets(table: &Table) -> impl Iterator<Item = &Targets> {
+    table.values().filter_map(|value| match value {
+        Value::Targets(targets) => Some(targets),
+        _ => None,
+    })
+}
+
 impl NetworkMember for Dns {
-    fn offer(&self) -> NetworkOffer {
-        NetworkOffer {
+    fn offer(&self) -> Option<NetworkOffer> {
+        Some(NetworkOffer {
             host: self.host.into(),
             ..NetworkOffer::default()
-        }
+        })
     }
 
-    fn receive(&self, update: TableUpdate) {
-        let (table, names, answers) = &mut *self.state.lock();
+    fn registered(&self, instance_id: &str, _: bool) {
+        instance_id.clone_into(&mut self.replica.lock().instance_id);
+    }
+
+    fn receive(&self, mut update: TableUpdate) {
+        let Replica {
+            instance_id,
+            table,
+            names,
+            answers,
+            routes,
+            busy,
+        } = &mut *self.replica.lock();
+        let local = Local {
+            instance_id: instance_id.clone(),
+            ..Local::default()
+        };
+        update.entries.push(TableEntry {
+            key: LOCAL_KEY.to_owned(),
+            value: Some(Value::Local(local)),
+        });
         names.apply(&table.apply(update));
         *answers = Arc::new(
             names
@@ -47,5 +94,37 @@ impl NetworkMember for Dns {
                 .map(|(_, task, address)| (task.to_owned(), address))
                 .collect(),
         );
+        let now: BTreeSet<String> = targets(table).map(|one| one.owner.clone()).collect();
+        busy.extend(
+            routes
+                .iter()
+                .flat_map(|before| before.1.difference(&now).cloned()),
+        );
+        *routes = table
+            .ingress()
+            .map(|own| Arc::new((own.instance_id.clone(), now)));
+    }
+
+    /// Every target passes its check.
+    fn proxy_status(&self) -> Option<ProxyStatus> {
+        let Replica { table, busy, .. } = &mut *self.replica.lock();
+        let own = table.ingress();
+        let verdicts = targets(table).flat_map(|all| {
+            let unvoted = all.targets.iter().filter(|one| {
+                own.is_some_and(|own| own.is_checker && !one.votes.contains_key(&own.instance_id))
+            });
+            unvoted.map(|one| Verdict {
+                owner: all.owner.clone(),
+                group: one.group.clone(),
+                ..Verdict::default()
+            })
+        });
+        Some(ProxyStatus {
+            drained_through: table.drain(),
+            busy: std::mem::take(busy),
+            is_serving: own.is_some(),
+            verdicts: verdicts.collect(),
+            ..ProxyStatus::default()
+        })
     }
 }

@@ -21,7 +21,7 @@ use super::clocks::WallClock;
 use crate::moment::ContainerView;
 use crate::trace::{Event, Trace};
 
-pub use dns::Answers;
+pub use dns::{Answers, Routes};
 pub use engine::Engine;
 
 /// Exit codes of containers that a signal ended.
@@ -146,6 +146,12 @@ impl Machine {
     #[must_use]
     pub fn dns_answers(&self) -> Option<Answers> {
         self.dns.as_ref().map(|dns| dns.answers())
+    }
+
+    /// What its proxy may send new requests to, if it serves load balancers.
+    #[must_use]
+    pub fn routes(&self) -> Option<Routes> {
+        self.dns.as_ref()?.routes()
     }
 
     /// Its wall clock.

@@ -23,6 +23,7 @@ impl Stage {
             id: DeploymentId(self.next as u64),
             document: Document::default(),
             spec: RevisionSpec {
+                balancing: Default::default(),
                 definition: "web:1".parse().unwrap(),
                 launch_type: "EXTERNAL".into(),
                 strategy: Vec::new(),
@@ -151,6 +152,7 @@ impl Stage {
     fn bare_step(&self, name: &str) -> ServiceStep {
         let service = self.service(name);
         ServiceStep {
+            hook: None,
             key: key(name),
             seen_steps: service.steps,
             seen_mark: service.step_mark,
