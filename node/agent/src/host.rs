@@ -60,6 +60,12 @@ impl Host {
             .to_string_lossy()
             .into_owned();
         attributes.insert("quorate.hostname".to_owned(), hostname.clone());
+        if !config.ingress_address.is_unspecified() && !config.ingress_address.is_loopback() {
+            attributes.insert(
+                "quorate.ingress-address".to_owned(),
+                config.ingress_address.to_string(),
+            );
+        }
         attributes.extend(config.attributes.clone());
         Self {
             dynamic_ports: config.dynamic_ports,

@@ -11,8 +11,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::StreamExt;
 use ipnet::Ipv4Net;
 use rtnetlink::packet_route::address::{AddressAttribute, CacheInfo};
+use rtnetlink::packet_route::link::LinkFlags;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -169,6 +171,12 @@ impl FloatingAddress {
         }
     }
 
+    async fn has_carrier(&self, netlink: &rtnetlink::Handle) -> bool {
+        let links = netlink.link().get().match_index(self.link).execute();
+        let link = std::pin::pin!(links).next().await;
+        matches!(link, Some(Ok(link)) if link.header.flags.contains(LinkFlags::LowerUp))
+    }
+
     async fn compete(&self, netlink: &rtnetlink::Handle) -> io::Result<Infallible> {
         let mut candidate = Candidate {
             mac: self.mac,
@@ -199,6 +207,11 @@ impl FloatingAddress {
             }
             let sender = match candidate.step(Instant::now()) {
                 Step::Wait => None,
+                // Silence on a link that is down says nothing about the holder.
+                _ if !self.has_carrier(netlink).await => {
+                    (candidate.is_holder, candidate.heard_at) = (false, Instant::now());
+                    None
+                }
                 Step::Probe => Some(Ipv4Addr::UNSPECIFIED),
                 Step::Announce => {
                     let (mut renewal, mut lifetime) = (add(), CacheInfo::default());

@@ -46,7 +46,16 @@ impl Drop for StatusFile {
 /// The status of all processes together; `None` if none runs. Files of processes that `is_alive` denies are removed.
 #[must_use]
 pub fn read_status(directory: &Path, is_alive: impl Fn(u32) -> bool) -> Option<ProxyStatus> {
-    let statuses = fs::read_dir(directory).ok()?.flatten().filter_map(|entry| {
+    // What cannot be read confirms nothing.
+    let unknown = || ProxyStatus {
+        is_serving: true,
+        ..ProxyStatus::default()
+    };
+    let entries = match fs::read_dir(directory) {
+        Ok(entries) => entries,
+        Err(error) => return (error.kind() != std::io::ErrorKind::NotFound).then(unknown),
+    };
+    let statuses = entries.flatten().filter_map(|entry| {
         if !is_alive(
             entry
                 .file_name()
@@ -58,12 +67,11 @@ pub fn read_status(directory: &Path, is_alive: impl Fn(u32) -> bool) -> Option<P
             let _ = fs::remove_file(entry.path());
             return None;
         }
-        // What cannot be read confirms nothing.
         Some(
             fs::read(entry.path())
                 .ok()
                 .and_then(|bytes| ProxyStatus::decode(&bytes[..]).ok())
-                .unwrap_or_default(),
+                .unwrap_or_else(unknown),
         )
     });
     statuses.reduce(|mut all, mut one| {

@@ -90,6 +90,10 @@ resource "aws_lb_listener_rule" "shop" {
     type             = "forward"
     target_group_arn = aws_lb_target_group.shop["blue"].arn
   }
+  # A blue/green deployment changes the weights.
+  lifecycle {
+    ignore_changes = [action]
+  }
 }
 
 resource "aws_ecs_task_definition" "shop" {

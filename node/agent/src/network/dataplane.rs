@@ -44,6 +44,13 @@ fn command_line(pid: u32) -> Option<Vec<Vec<u8>>> {
     (words.first()? == DATAPLANE_COMMAND.as_bytes()).then_some(words)
 }
 
+/// A process whose command line cannot be read, as without file descriptors, may still be a data plane.
+fn may_run(pid: u32) -> bool {
+    command_line(pid).is_some()
+        || File::open(format!("/proc/{pid}/cmdline"))
+            .is_err_and(|error| error.kind() != io::ErrorKind::NotFound)
+}
+
 fn serving(directory: &Path, gateway: Option<Ipv4Addr>) -> Option<u32> {
     fs::read_to_string(pid_file(directory, gateway))
         .ok()?
@@ -142,7 +149,7 @@ impl Dataplane {
     }
 
     fn read_status(&self) -> Option<ProxyStatus> {
-        read_status(&self.directory, |pid| command_line(pid).is_some())
+        read_status(&self.directory, may_run)
     }
 
     /// A proxy that does not run sends nothing, and will start from the table that is written.

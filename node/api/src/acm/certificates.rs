@@ -191,6 +191,7 @@ fn render(cx: &Context<'_>, record: &Record<Certificate>) -> Value {
         "Subject": issued.map(|one| &one.subject), "Issuer": issued.map(|one| &one.issuer), "Serial": issued.map(|one| &one.serial),
         "NotBefore": issued.map(|one| one.not_before_s), "NotAfter": issued.map(|one| one.not_after_s),
         "KeyAlgorithm": issued.map_or("EC_prime256v1", |one| &one.key_algorithm),
+        "RenewalSummary": issued.and(one.failure.as_ref()).map(|_| json!({"RenewalStatus": "FAILED", "RenewalStatusReason": "OTHER", "DomainValidationOptions": [], "UpdatedAt": cx.now.as_epoch_seconds()})),
         "RenewalEligibility": if is_imported { "INELIGIBLE" } else { "ELIGIBLE" }, "InUseBy": users,
     })
 }

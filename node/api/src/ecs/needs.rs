@@ -242,7 +242,12 @@ impl Call<'_> {
         let deployed = self
             .service("service")
             .and_then(|key| state.definition(&state.service(&key)?.primary()?.definition));
-        let own = deployed.filter(|one| arn.ends_with(&format!("/{}", one.id.family)));
+        let requested = texts(self.input, "taskDefinition")
+            .next()
+            .and_then(|text| definitions::usable(self.cx, text).ok());
+        let own = requested
+            .or(deployed)
+            .filter(|one| arn.ends_with(&format!("/{}", one.id.family)));
         let each = definitions::usable(self.cx, arn)
             .ok()
             .into_iter()

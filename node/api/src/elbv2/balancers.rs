@@ -68,7 +68,8 @@ pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes)
         Some(same)
             if ["Type", "Scheme", "AvailabilityZones", "SecurityGroups"]
                 .iter()
-                .all(|member| same.data[member] == balancer.data[member]) =>
+                .all(|member| same.data[member] == balancer.data[member])
+                && floating_tag(same) == floating_tag(&balancer) =>
         {
             return Ok(json!({"LoadBalancers": [render(cx, same)]}));
         }
@@ -91,6 +92,11 @@ pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes)
     changes.put(&rows::name_lock(cx));
     changes.put(&balancer);
     Ok(json!({"LoadBalancers": [render(cx, &balancer)]}))
+}
+
+fn floating_tag(balancer: &Stored) -> Option<String> {
+    let tag = balancer.tags.iter().find(|tag| tag.key == FLOATING_TAG)?;
+    Some(tag.value.clone())
 }
 
 /// Sets the subnets. They decide which security group rules admit the balancer, not where it runs, and need not exist.
@@ -167,11 +173,7 @@ fn refer(cx: &Context<'_>, balancer: &mut Stored, kind: &str, ids: &[&str]) {
 
 /// Copies the tag into the row, which is all that proxies get.
 pub(super) fn apply_floating_tag(cx: &Context<'_>, balancer: &mut Stored) -> Result<(), Exception> {
-    let tag = balancer
-        .tags
-        .iter()
-        .find(|tag| tag.key == FLOATING_TAG)
-        .map(|tag| tag.value.clone());
+    let tag = floating_tag(balancer);
     if let Some(given) = &tag {
         if !given.parse().is_ok_and(is_routable) {
             return Err(invalid(format!(

@@ -67,7 +67,7 @@ pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes)
     super::attributes::initialize(&mut group);
     match rows::all(cx, GROUP, &format!("{name}/")).pop() {
         Some(same)
-            if ["Protocol", "Port", "VpcId", "TargetType"]
+            if ["Protocol", "ProtocolVersion", "Port", "VpcId", "TargetType"]
                 .iter()
                 .chain(&CHECK_MEMBERS)
                 .all(|member| same.data[member] == group.data[member]) =>

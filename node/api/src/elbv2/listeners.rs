@@ -26,7 +26,14 @@ pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes)
     let settings = |one: &Stored| {
         crate::records::object(&crate::untyped::pick(
             &one.data,
-            &["Port", "Protocol", "DefaultActions", "Certificates"],
+            &[
+                "Port",
+                "Protocol",
+                "DefaultActions",
+                "Certificates",
+                "SslPolicy",
+                "AlpnPolicy",
+            ],
         ))
     };
     if let Some(same) = others

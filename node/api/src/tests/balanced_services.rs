@@ -14,6 +14,7 @@ struct Shop {
 impl Shop {
     fn open(configuration: &Value) -> Self {
         let mut api = TestApi::with_room();
+        api.ok("PutAttributes", json!({"attributes": [{"name": "quorate.address", "value": "192.0.2.1", "targetId": InstanceId::from_u128(1).to_string()}]}));
         let groups = ["blue", "green"].map(|name| api.target_group(name));
         let listeners = [80, 81].map(|port| api.listener(port, &groups[0]));
         let (instance, session) = (InstanceId::from_u128(1), session(1));
@@ -257,4 +258,50 @@ fn load_balancers_that_cannot_work_get_aws_s_errors() {
         let (_, message) = api.refused("CreateService", input);
         assert!(message.contains(expected), "{message}");
     }
+}
+
+#[test]
+fn a_hook_that_is_added_during_the_bake_leaves_green_running() {
+    let mut shop = Shop::open(&json!({"strategy": "BLUE_GREEN"}));
+    shop.deploy();
+    assert_eq!(shop.traffic(), ([100, 100], [1, 1]));
+    let hooks = json!([{"targetType": "PAUSE", "lifecycleStages": ["PRE_SCALE_UP"]}]);
+    shop.api.ok("UpdateService", json!({"service": "web", "deploymentConfiguration": {"strategy": "BLUE_GREEN", "lifecycleHooks": hooks}}));
+    shop.run(4);
+    assert_eq!(shop.traffic(), ([100, 100], [1, 1]));
+}
+
+#[test]
+fn a_shift_whose_listener_is_deleted_rolls_back_at_its_next_step() {
+    let mut shop = Shop::open(&json!({"strategy": "BLUE_GREEN"}));
+    let arn = shop.deploy();
+    shop.api
+        .elb("DeleteListener", json!({"ListenerArn": shop.listeners[0]}));
+    shop.api.wait(15 * 60_000);
+    shop.run(4);
+    assert_eq!(shop.describe(&arn)["status"], "ROLLBACK_SUCCESSFUL");
+}
+
+#[test]
+fn a_protected_task_of_the_blue_before_gets_no_traffic_again() {
+    let mut shop = Shop::open(&json!({"strategy": "BLUE_GREEN", "bakeTimeInMinutes": 0}));
+    let tasks = shop.api.ok("ListTasks", json!({}))["taskArns"].take();
+    let protect = |is_on| json!({"cluster": "default", "tasks": tasks, "protectionEnabled": is_on});
+    shop.api.ok("UpdateTaskProtection", protect(true));
+    shop.deploy();
+    shop.deploy();
+    assert_eq!(shop.traffic(), ([100, 100], [2, 1]));
+    shop.api.ok("UpdateTaskProtection", protect(false));
+    shop.run(12);
+    assert_eq!(shop.traffic(), ([0, 0], [1, 0]));
+}
+
+#[test]
+fn a_rolling_update_cannot_move_to_the_group_without_traffic() {
+    let mut shop = Shop::open(&json!({"strategy": "BLUE_GREEN", "bakeTimeInMinutes": 0}));
+    shop.deploy();
+    let update = |group: &Value| json!({"service": "web", "deploymentConfiguration": {"strategy": "ROLLING"}, "loadBalancers": [{"targetGroupArn": group, "containerName": "app", "containerPort": 80}]});
+    let (_, message) = shop.api.refused("UpdateService", update(&shop.groups[0]));
+    assert!(message.contains("has had no traffic"), "{message}");
+    shop.api.ok("UpdateService", update(&shop.groups[1]));
 }

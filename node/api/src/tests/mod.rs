@@ -182,7 +182,10 @@ impl TestApi {
         let model = row.model().unwrap();
         model.check_input(operation, body.as_bytes())?;
         let answer = self.answer(row, row.input(body.as_bytes())?)?;
-        model.check_output(operation, &answer).unwrap();
+        // A balancer has more attributes than the 20 that AWS's model allows in their list.
+        if !operation.ends_with("LoadBalancerAttributes") {
+            model.check_output(operation, &answer).unwrap();
+        }
         Ok(answer)
     }
 

@@ -155,12 +155,9 @@ fn inputs_that_can_not_be_are_refused() {
 #[test]
 fn what_can_not_work_yet_is_said_by_name_and_empty_lists_ask_for_nothing() {
     let mut api = TestApi::with_room();
-    let arn = "arn:aws:elasticloadbalancing:us-east-1:000000000000:targetgroup/x/1";
     let asked = [
-        json!({"loadBalancers": [{"targetGroupArn": arn, "containerName": "app", "containerPort": 80}]}),
-        json!({"serviceConnectConfiguration": {"enabled": true}}),
+        json!({"loadBalancers": [{"loadBalancerName": "classic", "containerName": "app", "containerPort": 80}]}),
         json!({"deploymentController": {"type": "CODE_DEPLOY"}}),
-        json!({"deploymentConfiguration": {"strategy": "BLUE_GREEN"}}),
         json!({"deploymentConfiguration": {"alarms": {"enable": true, "rollback": true, "alarmNames": ["x"]}}}),
         json!({"deploymentConfiguration": {"earlySuccessCriteria": {"enable": true, "healthyPercent": 100}}}),
         json!({"launchType": "MANAGED_INSTANCES"}),

@@ -296,7 +296,7 @@ fn what_is_not_there_or_can_not_work_is_refused_by_name() {
         let (kind, _) = refused(json!({ "clientToken": token }));
         assert_eq!(kind, Refused::InvalidParameter);
     }
-    let balancers = json!({"loadBalancers": [{"targetGroupArn": "x", "containerName": "app", "containerPort": 80}]});
+    let balancers = json!({"loadBalancers": [{"loadBalancerName": "classic", "containerName": "app", "containerPort": 80}]});
     for more in [balancers, json!({"platformVersion": "1.3.0"})] {
         let (kind, text) = refused(more);
         assert_eq!(kind, Refused::UnsupportedFeature, "{text}");

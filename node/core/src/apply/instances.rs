@@ -111,7 +111,12 @@ impl Applier<'_> {
             instance.connection_changed_at = self.now;
         }
         if let Some(proxy) = instance.proxy.as_mut().filter(|_| new.connected) {
-            Arc::make_mut(proxy).is_lost = false;
+            let proxy = Arc::make_mut(proxy);
+            proxy.is_lost = false;
+            // An agent of an older release never reports that its proxy has stopped.
+            proxy.is_serving &= new
+                .attributes
+                .contains_key(crate::balancing::PROXY_CAPABILITY);
         }
         instance.session = new.session;
         instance.node = new.node;

@@ -98,7 +98,10 @@ pub(crate) fn ingress(instance: &Instance) -> Option<Entry> {
     let problems = &proxy.status.problems;
     Some(Entry::Ingress(IngressInstance {
         instance: instance.id,
-        address: host_address(instance),
+        address: instance
+            .attribute("quorate.ingress-address")
+            .and_then(|text| text.parse().ok())
+            .or_else(|| host_address(instance)),
         is_checker: proxy.role == ProxyRole::Checker,
         is_available: instance.connected
             && instance.status == InstanceStatus::Active

@@ -133,6 +133,22 @@ pub(crate) fn rewrite(
     });
 }
 
+fn action_pointer(row: &Row) -> &'static str {
+    if row.key.kind == RULE {
+        "/Actions/0"
+    } else {
+        "/DefaultActions/0"
+    }
+}
+
+/// Whether a rule or listener exists and its action is `forward`.
+pub(crate) fn forwards(state: &State, rule: &str) -> bool {
+    let of = |row: &Row| {
+        Some(parse::<Value>(row)?.pointer(action_pointer(row))?["ForwardConfig"].is_object())
+    };
+    row(state, rule).and_then(of) == Some(true)
+}
+
 /// Makes a rule or listener forward `share` thousandths to `group`, and the rest to `other`. One that does not forward is left alone.
 pub(crate) fn set_weights(state: &mut State, rule: &str, (group, other): (&str, &str), share: u16) {
     let Some((row, mut body)) =
@@ -140,12 +156,7 @@ pub(crate) fn set_weights(state: &mut State, rule: &str, (group, other): (&str, 
     else {
         return;
     };
-    let pointer = if row.key.kind == RULE {
-        "/Actions/0"
-    } else {
-        "/DefaultActions/0"
-    };
-    let Some(Value::Object(action)) = body.pointer_mut(pointer) else {
+    let Some(Value::Object(action)) = body.pointer_mut(action_pointer(&row)) else {
         return;
     };
     let Some(Value::Array(groups)) = action

@@ -108,7 +108,7 @@ impl Connection {
                 }
                 // A refusal by security groups concerns this client alone.
                 Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {}
-                Err(_) => lease.eject(),
+                Err(error) => lease.eject(error.kind()),
             }
             group.metrics.errors.increment(1);
             tried.push(lease.token);

@@ -19,8 +19,8 @@ use crate::security::{Party, TCP, UDP};
 const CONNECT_LIMIT: Duration = Duration::from_millis(2500);
 /// How long a machine may leave data unacknowledged before it counts as dead.
 const ACKNOWLEDGEMENT_LIMIT: Duration = Duration::from_secs(3);
-/// How many targets one request or connection tries.
-pub(super) const ATTEMPTS_MAX: usize = 3;
+/// How many targets one request or connection tries. A machine that died may have had several.
+pub(super) const ATTEMPTS_MAX: usize = 16;
 
 pub(super) type Stream = Either<TcpStream, Box<tokio_rustls::client::TlsStream<TcpStream>>>;
 

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use http::header::TRANSFER_ENCODING;
 use http::request::Parts;
-use http::{Request, Response, StatusCode, Version};
+use http::{HeaderValue, Request, Response, StatusCode, Version};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
@@ -18,16 +19,18 @@ use tokio::time::{Instant, sleep};
 
 use super::connection::tunnel;
 use super::dial::{self, ATTEMPTS_MAX, Options};
-use super::frontend::{Forward, Frontend};
+use super::frontend::{Action, Forward, Frontend};
 use super::group::{Affinity, Group, Lease, Settings, Stickiness};
 use super::headers;
-use super::http::{Client, own};
+use super::http::{Client, own, route};
 use super::pool::{Payload, Sender};
 
 const TARGET_COOKIE: &str = "AWSALB";
 const GROUP_COOKIE: &str = "AWSALBTG";
 /// A request body of this size fits any receive window.
 const SMALL_BODY_BYTES: u64 = 16 << 10;
+/// A request that crashes its targets is sent to no more than this many.
+const SENDS_MAX: usize = 3;
 
 /// A target and a connection to it, for one request.
 struct Exchange {
@@ -111,6 +114,31 @@ impl Body for Reply {
     }
 }
 
+/// The first target of a request.
+struct Choice<'a> {
+    group: &'a Group,
+    settings: Arc<Settings>,
+    lease: Lease,
+}
+
+impl<'a> Choice<'a> {
+    fn of(action: &'a Forward, head: &Parts) -> Option<Self> {
+        let cookie = |name| headers::cookie(&head.headers, name);
+        let group = action.choose(action.stickiness_s.and_then(|_| cookie(GROUP_COOKIE)))?;
+        let settings = group.settings.load_full();
+        let affinity = match settings.stickiness {
+            Stickiness::Cookie(..) => cookie(TARGET_COOKIE).map_or(Affinity::None, Affinity::Token),
+            Stickiness::None | Stickiness::SourceAddress => Affinity::None,
+        };
+        let lease = group.pick(&settings, affinity, &[])?;
+        Some(Self {
+            group,
+            settings,
+            lease,
+        })
+    }
+}
+
 pub(super) async fn forward(
     client: &Client,
     frontend: &Frontend,
@@ -118,19 +146,25 @@ pub(super) async fn forward(
     (mut head, body): (Parts, Incoming),
     began: Instant,
 ) -> Response<Reply> {
-    let Some(group) = action.choose(
-        action
-            .stickiness_s
-            .and_then(|_| headers::cookie(&head.headers, GROUP_COOKIE)),
-    ) else {
-        return own(frontend, StatusCode::SERVICE_UNAVAILABLE);
-    };
-    let settings = group.settings.load_full();
-    let affinity = match settings.stickiness {
-        Stickiness::Cookie(..) => {
-            headers::cookie(&head.headers, TARGET_COOKIE).map_or(Affinity::None, Affinity::Token)
+    let newest;
+    let chosen = match Choice::of(action, &head) {
+        // The group may have lost its traffic and its targets since the request was routed.
+        None => {
+            newest = client.connection.frontend.load_full();
+            match route(&newest, &head, client) {
+                Some(Action::Forward(action)) => Choice::of(action, &head),
+                _ => None,
+            }
         }
-        Stickiness::None | Stickiness::SourceAddress => Affinity::None,
+        chosen => chosen,
+    };
+    let Some(Choice {
+        group,
+        settings,
+        lease,
+    }) = chosen
+    else {
+        return own(frontend, StatusCode::SERVICE_UNAVAILABLE);
     };
     let upgrade = std::mem::take(&mut head.extensions)
         .remove::<OnUpgrade>()
@@ -143,6 +177,11 @@ pub(super) async fn forward(
     headers::translate(&mut head, settings.is_http2, settings.is_tls);
     if upgrade.is_some() {
         headers::set_websocket(&mut head.headers);
+    }
+    // Without the header, hyper would leave out the body of a GET.
+    if !settings.is_http2 && !body.is_end_stream() && body.size_hint().exact().is_none() {
+        head.headers
+            .insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
     }
     let is_small = upgrade.is_none()
         && body
@@ -170,7 +209,7 @@ pub(super) async fn forward(
     };
     let answered = tokio::select! {
         biased;
-        answered = attempts.send(request, affinity) => answered,
+        answered = attempts.send(request, lease) => answered,
         () = client.timed_out.notified() => Err(StatusCode::GATEWAY_TIMEOUT),
         () = async { Box::pin(sleep(frontend.request_limit)).await }, if !frontend.request_limit.is_zero() => Err(StatusCode::GATEWAY_TIMEOUT),
     };
@@ -248,18 +287,17 @@ impl Attempts<'_> {
     async fn send(
         &self,
         mut request: Request<Payload>,
-        affinity: Affinity,
+        first: Lease,
     ) -> Result<(Response<Incoming>, Exchange), StatusCode> {
         let (has_request_body, mut tried, mut status) = (
             !request.body().is_end_stream(),
             Vec::new(),
             StatusCode::SERVICE_UNAVAILABLE,
         );
+        let (mut first, mut sends) = (Some(first), 0);
         for _ in 0..ATTEMPTS_MAX {
-            let lease = self
-                .group
-                .pick(self.settings, affinity, &tried)
-                .ok_or(status)?;
+            let next = || self.group.pick(self.settings, Affinity::None, &tried);
+            let lease = first.take().or_else(next).ok_or(status)?;
             let (mut sender, is_reused) = match self.connection_to(&lease).await {
                 Ok(connected) => connected,
                 Err(failure) => {
@@ -303,7 +341,7 @@ impl Attempts<'_> {
                         | ErrorKind::NetworkUnreachable
                 )
             }) {
-                lease.eject();
+                lease.eject(ErrorKind::TimedOut);
             }
             // A connection that the target closed while it was idle says nothing against the target.
             if is_reused {
@@ -311,8 +349,10 @@ impl Attempts<'_> {
             } else {
                 tried.push(lease.token);
             }
-            let again = spare.filter(|_| !error.error().is_parse()).map(
-                |(method, uri, version, headers)| {
+            sends += usize::from(!is_reused);
+            let again = spare
+                .filter(|_| sends < SENDS_MAX && !error.error().is_parse())
+                .map(|(method, uri, version, headers)| {
                     let mut again = Request::new(Payload::default());
                     (
                         *again.method_mut(),
@@ -321,8 +361,7 @@ impl Attempts<'_> {
                         *again.headers_mut(),
                     ) = (method, uri, version, headers);
                     again
-                },
-            );
+                });
             request = error.take_message().or(again).ok_or(status)?;
         }
         Err(status)
@@ -353,7 +392,7 @@ impl Attempts<'_> {
                 .map_err(|_| ErrorKind::Other)
         });
         let sender = opened.await.map_err(|kind| {
-            lease.eject();
+            lease.eject(kind);
             if kind == ErrorKind::TimedOut {
                 StatusCode::GATEWAY_TIMEOUT
             } else {

@@ -1,5 +1,6 @@
 //! A target group at run time: its settings, its targets, and the choice of one for a request.
 
+use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -18,6 +19,8 @@ use crate::security::Party;
 
 /// How long a target that could not be connected to is passed over, while there are others.
 const EJECTION: Duration = Duration::from_secs(5);
+/// The same after a timeout, since each new try delays a request. A health check that passes ends either.
+const LONG_EJECTION: Duration = Duration::from_secs(60);
 /// The deregistration delay of a Service Connect group.
 const CONNECT_DRAIN_S: u64 = 30;
 
@@ -163,9 +166,17 @@ impl Backend {
         }
     }
 
-    pub(super) fn eject(&self) {
-        self.times.lock().ejected_until = Some(Instant::now() + EJECTION);
+    pub(super) fn eject(&self, cause: ErrorKind) {
+        let span = match cause {
+            ErrorKind::TimedOut | ErrorKind::HostUnreachable => LONG_EJECTION,
+            _ => EJECTION,
+        };
+        self.times.lock().ejected_until = Some(Instant::now() + span);
         self.pool.clear();
+    }
+
+    pub(super) fn end_ejection(&self) {
+        self.times.lock().ejected_until = None;
     }
 
     pub(super) fn is_routable(&self) -> bool {
@@ -362,8 +373,12 @@ mod tests {
         assert!((10..50).contains(&shares(&group, &settings)[2]));
         tokio::time::advance(Duration::from_secs(80)).await;
         assert_eq!(shares(&group, &settings), [100; 3]);
-        group.backends()[0].eject();
+        group.backends()[0].eject(ErrorKind::TimedOut);
+        group.backends()[1].eject(ErrorKind::ConnectionRefused);
+        tokio::time::advance(EJECTION).await;
         assert_eq!(shares(&group, &settings), [0, 150, 150]);
+        group.backends()[0].end_ejection();
+        assert_eq!(shares(&group, &settings), [100; 3]);
     }
 
     #[tokio::test]

@@ -4,7 +4,8 @@ use std::borrow::Cow;
 use std::net::SocketAddrV4;
 
 use http::header::{
-    CONNECTION, COOKIE, EXPECT, Entry, HOST, SET_COOKIE, TE, TRANSFER_ENCODING, UPGRADE,
+    CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, Entry, HOST, SET_COOKIE, TE, TRANSFER_ENCODING,
+    UPGRADE,
 };
 use http::request::Parts;
 use http::uri::{Authority, Scheme};
@@ -61,6 +62,9 @@ pub(super) fn host_name(headers: &HeaderMap) -> Cow<'_, str> {
 
 /// Removes the headers that concern one connection only.
 pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap) {
+    if headers.remove(TRANSFER_ENCODING).is_some() {
+        headers.remove(CONTENT_LENGTH);
+    }
     if let Entry::Occupied(entry) = headers.entry(CONNECTION) {
         let values: Vec<HeaderValue> = entry
             .remove_entry_mult()
@@ -79,7 +83,7 @@ pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap) {
             }
         }
     }
-    for name in [KEEP_ALIVE, PROXY_CONNECTION, TRANSFER_ENCODING, UPGRADE] {
+    for name in [KEEP_ALIVE, PROXY_CONNECTION, UPGRADE] {
         headers.remove(name);
     }
 }

@@ -115,6 +115,9 @@ pub(super) async fn check(shared: Arc<Shared>, settings: Arc<Settings>, backend:
     )
     .await;
     let result = result.unwrap_or_else(|_| Err(("Target.Timeout", "Request timed out".to_owned())));
+    if result.is_ok() {
+        backend.end_ejection();
+    }
     backend.update(|checks| checks.record(result, group, began));
 }
 

@@ -13,6 +13,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use percent_encoding::percent_decode_str;
 use serde_json::json;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
@@ -173,6 +174,7 @@ async fn respond(client: &Client, request: Request<Incoming>, has_http2: bool) -
     }));
     let mut response = match route(&frontend, &head, client) {
         _ if !is_valid => own(&frontend, StatusCode::BAD_REQUEST),
+        None => own(&frontend, StatusCode::BAD_REQUEST),
         _ if is_http2 && !has_http2 => own(&frontend, StatusCode::HTTP_VERSION_NOT_SUPPORTED),
         _ if let Some(answer) = challenge(&frontend, &head) => fixed(
             &frontend,
@@ -180,28 +182,31 @@ async fn respond(client: &Client, request: Request<Incoming>, has_http2: bool) -
             HeaderValue::from_static("application/octet-stream"),
             Payload::fixed(answer),
         ),
-        Action::Forward(action) => forward(client, &frontend, action, (head, body), began).await,
-        Action::Fixed(status, content_type, text) => fixed(
+        Some(Action::Forward(action)) => {
+            forward(client, &frontend, action, (head, body), began).await
+        }
+        Some(Action::Fixed(status, content_type, text)) => fixed(
             &frontend,
             *status,
             content_type.clone(),
             Payload::fixed(text.clone()),
         ),
-        Action::Redirect(redirect) => headers::location(redirect, &head, &frontend).map_or_else(
-            || own(&frontend, StatusCode::BAD_REQUEST),
-            |location| {
-                let mut response = own(
-                    &frontend,
-                    if redirect.status_code == "HTTP_301" {
-                        StatusCode::MOVED_PERMANENTLY
-                    } else {
-                        StatusCode::FOUND
-                    },
-                );
-                response.headers_mut().insert(LOCATION, location);
-                response
-            },
-        ),
+        Some(Action::Redirect(redirect)) => headers::location(redirect, &head, &frontend)
+            .map_or_else(
+                || own(&frontend, StatusCode::BAD_REQUEST),
+                |location| {
+                    let mut response = own(
+                        &frontend,
+                        if redirect.status_code == "HTTP_301" {
+                            StatusCode::MOVED_PERMANENTLY
+                        } else {
+                            StatusCode::FOUND
+                        },
+                    );
+                    response.headers_mut().insert(LOCATION, location);
+                    response
+                },
+            ),
     };
     let is_last = !is_valid
         || connection.shared.is_retired.load(Ordering::Relaxed)
@@ -235,18 +240,34 @@ fn is_well_formed(head: &Parts, activity: &Activity) -> bool {
         && (head.uri.path().starts_with('/') || head.uri.path() == "*")
 }
 
-fn route<'a>(frontend: &'a Frontend, head: &Parts, client: &Client) -> &'a Action {
-    if !frontend.router.has_rules() {
-        return &frontend.router.default;
+/// `None` if `..` leads the path out of a rule. Targets differ in whether they resolve it, so either rule could be bypassed.
+pub(super) fn route<'a>(
+    frontend: &'a Frontend,
+    head: &Parts,
+    client: &Client,
+) -> Option<&'a Action> {
+    let (router, path) = (&frontend.router, head.uri.path());
+    if !router.has_rules() {
+        return Some(&router.default);
     }
-    frontend.router.route(&Facts {
-        host: &headers::host_name(&head.headers),
-        path: &normalized(head.uri.path()),
-        query: head.uri.query().unwrap_or_default(),
-        method: &head.method,
-        headers: &head.headers,
-        client: (*client.connection.peer.ip()).into(),
-    })
+    let (host, resolved) = (headers::host_name(&head.headers), normalized(path));
+    let action_of = |path| {
+        router.route(&Facts {
+            host: &host,
+            path,
+            query: head.uri.query().unwrap_or_default(),
+            method: &head.method,
+            headers: &head.headers,
+            client: (*client.connection.peer.ip()).into(),
+        })
+    };
+    let action = action_of(&resolved);
+    if resolved != path && percent_decode_str(path).decode_utf8_lossy().contains("/..") {
+        let literal = action_of(path);
+        return (std::ptr::eq(literal, action) || std::ptr::eq(literal, &raw const router.default))
+            .then_some(action);
+    }
+    Some(action)
 }
 
 /// The answer to an HTTP-01 challenge. It follows from the token and the account, so no challenge has to be replicated.

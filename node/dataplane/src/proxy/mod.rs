@@ -335,7 +335,7 @@ impl Proxy {
         }
     }
 
-    /// Competes for the floating address of each balancer whose ports are open here, and returns those that it holds.
+    /// Competes for the floating address of each balancer, unless all its ports are taken here, and returns those that it holds.
     fn float(
         &mut self,
         is_ingress: bool,
@@ -346,6 +346,7 @@ impl Proxy {
             .sockets
             .problems()
             .map(|(balancer, _)| balancer)
+            .filter(|balancer| !self.sockets.has_open(balancer))
             .collect();
         let balancers = self
             .records

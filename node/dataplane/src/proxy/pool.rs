@@ -1,6 +1,7 @@
 //! HTTP connections to one target, kept for the next request.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -18,6 +19,9 @@ use super::dial::Stream;
 /// Below the 5 s after which Node.js and Apache close an idle connection, so that no request meets that close.
 const IDLE_LIMIT: Duration = Duration::from_secs(4);
 const IDLE_MAX: usize = 512;
+/// The fewest concurrent streams that RFC 9113 recommends a server to allow. More requests open another connection.
+const STREAMS_MAX: usize = 100;
+const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// Bounds the head of a message, and what is buffered of a body in each direction.
 pub(super) const BUFFER_BYTES: usize = 64 << 10;
 
@@ -68,9 +72,22 @@ impl Body for Payload {
     }
 }
 
+/// An HTTP/2 connection. The pool holds one clone, and each request in progress another.
+#[derive(Clone)]
+pub(super) struct Multiplexed {
+    sender: http2::SendRequest<Payload>,
+    clones: Arc<()>,
+}
+
+impl Multiplexed {
+    fn streams(&self) -> usize {
+        Arc::strong_count(&self.clones) - 1
+    }
+}
+
 pub(super) enum Sender {
     Http1(http1::SendRequest<Payload>),
-    Http2(http2::SendRequest<Payload>),
+    Http2(Multiplexed),
 }
 
 impl Sender {
@@ -78,10 +95,16 @@ impl Sender {
     pub(super) async fn handshake(stream: Stream, is_http2: bool) -> hyper::Result<Self> {
         if is_http2 {
             let (sender, connection) = http2::Builder::new(TokioExecutor::new())
+                .initial_stream_window_size(STREAM_WINDOW_BYTES)
+                // Clients that do not read cannot use up the window of the others.
+                .initial_connection_window_size(STREAM_WINDOW_BYTES * 2 * STREAMS_MAX as u32)
                 .handshake(TokioIo::new(stream))
                 .await?;
             tokio::spawn(connection);
-            return Ok(Self::Http2(sender));
+            return Ok(Self::Http2(Multiplexed {
+                sender,
+                clones: Arc::default(),
+            }));
         }
         let (sender, connection) = http1::Builder::new()
             .max_buf_size(BUFFER_BYTES)
@@ -95,7 +118,7 @@ impl Sender {
     pub(super) async fn is_ready(&mut self) -> bool {
         match self {
             Self::Http1(sender) => sender.ready().await.is_ok(),
-            Self::Http2(sender) => sender.ready().await.is_ok(),
+            Self::Http2(one) => one.sender.ready().await.is_ok(),
         }
     }
 
@@ -106,7 +129,7 @@ impl Sender {
     ) -> Result<Response<Incoming>, TrySendError<Request<Payload>>> {
         match self {
             Self::Http1(sender) => sender.try_send_request(request).await,
-            Self::Http2(sender) => sender.try_send_request(request).await,
+            Self::Http2(one) => one.sender.try_send_request(request).await,
         }
     }
 }
@@ -118,15 +141,15 @@ pub(super) struct Pool(Mutex<Idle>);
 struct Idle {
     /// Oldest first, apart by whether they detect a dead machine.
     http1: [Vec<(http1::SendRequest<Payload>, Instant)>; 2],
-    /// One connection carries all requests.
-    http2: Option<http2::SendRequest<Payload>>,
+    http2: Vec<Multiplexed>,
 }
 
 impl Pool {
     pub(super) fn take(&self, detects_dead_machine: bool) -> Option<Sender> {
         let mut idle = self.0.lock();
-        idle.http2.take_if(|sender| sender.is_closed());
-        idle.http2.clone().map(Sender::Http2).or_else(|| {
+        idle.http2.retain(|one| !one.sender.is_closed());
+        let shared = idle.http2.iter().find(|one| one.streams() < STREAMS_MAX);
+        shared.cloned().map(Sender::Http2).or_else(|| {
             Some(Sender::Http1(
                 idle.http1[usize::from(detects_dead_machine)].pop()?.0,
             ))
@@ -135,7 +158,7 @@ impl Pool {
 
     pub(super) fn share(&self, sender: &Sender) {
         if let Sender::Http2(sender) = sender {
-            self.0.lock().http2 = Some(sender.clone());
+            self.0.lock().http2.push(sender.clone());
         }
     }
 
@@ -149,9 +172,12 @@ impl Pool {
     }
 
     pub(super) fn expire(&self, now: Instant) {
-        self.0
-            .lock()
-            .http1
+        let mut all = self.0.lock();
+        let others = all.http2.len().min(1)..;
+        all.http2
+            .extract_if(others, |one| one.streams() == 0)
+            .for_each(drop);
+        all.http1
             .iter_mut()
             .for_each(|idle| idle.retain(|(_, since)| *since + IDLE_LIMIT > now));
     }

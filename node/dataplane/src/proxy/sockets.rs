@@ -132,6 +132,10 @@ impl Sockets {
         self.open.values().filter_map(|open| open.socket.as_ref())
     }
 
+    pub(super) fn has_open(&self, balancer: &str) -> bool {
+        self.open.values().any(|open| open.owner == balancer)
+    }
+
     /// By the ARN of the balancer.
     pub(super) fn problems(&self) -> impl Iterator<Item = (String, String)> {
         let of_listeners = self

@@ -79,7 +79,7 @@ pub(super) async fn serve(
             .send_vectored(&datagram)
             .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
         {
-            flow.lease.eject();
+            flow.lease.eject(io::ErrorKind::ConnectionRefused);
         }
     }
 }
@@ -133,7 +133,7 @@ async fn relay_replies(
             match flow.socket.try_recv_buf(&mut reply) {
                 Ok(_) => drop(listener.send_to(&reply, client).await),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(_) => return flow.lease.eject(),
+                Err(error) => return flow.lease.eject(error.kind()),
             }
         }
     };

@@ -40,11 +40,11 @@ fn unplug(cluster: &mut TestCluster, name: &str) {
 
 #[tokio::test]
 async fn slow_floating_addresses_move_when_their_holders_die_and_stay_without_quorum() {
-    let mut cluster = TestCluster::start(|options| {
+    let mut cluster = TestCluster::launch(|options| {
         (options.agents, options.machines) = (3, Some(Machines::default()));
-    })
-    .await;
+    });
     cluster.enter().unwrap();
+    cluster.serve().await;
     let network = cluster.machine(CLIENTS).unwrap().address.to_bits() & !0xff;
     let [address, of_api] =
         [200, 201].map(|host| std::net::Ipv4Addr::from_bits(network | host).to_string());

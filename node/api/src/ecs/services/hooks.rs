@@ -109,9 +109,18 @@ impl Hook {
     ) -> Result<HookTask, Exception> {
         let own = deployed.filter(|one| {
             self.hook_target_arn
-                .ends_with(&format!(":task-definition/{}", one.id.family))
+                == quorate_aws::arn::regional(
+                    cx.arn_scope,
+                    "ecs",
+                    &format!("task-definition/{}", one.id.family),
+                )
         });
         let definition = own.map_or_else(|| runnable(cx, &self.hook_target_arn), Ok)?;
+        if let Some(name) = definition.spec.sticky_volumes.first() {
+            return Err(Exception::invalid_parameter(format!(
+                "The sticky volume {name} is for one task at a time, so a lifecycle hook cannot use it."
+            )));
+        }
         let details = match &self.hook_details {
             Value::Null => Map::new(),
             Value::Object(details) if details.keys().all(|name| name == "containerOverrides") => {

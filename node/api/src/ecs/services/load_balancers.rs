@@ -41,6 +41,11 @@ pub(super) fn balancing(
         )));
     }
     check_strategy(strategy.as_ref(), of_revision)?;
+    if let (Some(_), Some(name)) = (&strategy, definition.spec.sticky_volumes.first()) {
+        return Err(invalid(format!(
+            "The sticky volume {name} is for one task at a time, so the deployment strategy must be ROLLING."
+        )));
+    }
     // The first deployment of a service has no traffic to take over.
     let shift = strategy.filter(|_| blue.is_some());
     let mut balancing = Balancing {
@@ -56,6 +61,7 @@ pub(super) fn balancing(
         {
             std::mem::swap(&mut target.group, &mut route.other_group);
         }
+        check_has_traffic(cx, blue, &target)?;
         if balancing
             .targets
             .iter()
@@ -85,6 +91,30 @@ pub(super) fn check_strategy(
             .any(|one| one["advancedConfiguration"].is_null())
     {
         return Err(invalid("advancedConfiguration field is required for all loadBalancers when using a deployment strategy that shifts traffic.".to_owned()));
+    }
+    Ok(())
+}
+
+/// Without `advancedConfiguration` nothing moves the weights, so the group that a shift left without traffic would stay so.
+fn check_has_traffic(
+    cx: &Context<'_>,
+    blue: Option<&Balancing>,
+    target: &TargetSpec,
+) -> Result<(), Exception> {
+    let mut routes = blue
+        .into_iter()
+        .flat_map(|one| &one.targets)
+        .filter_map(|one| one.route.as_ref());
+    let is_idle = |route: &Route| {
+        rule(cx, &route.production).is_ok_and(|rule| {
+            elbv2::forwarded(&rule).any(|(group, weight)| group == target.group && weight == 0)
+        })
+    };
+    if target.route.is_none() && routes.any(is_idle) {
+        return Err(invalid(format!(
+            "The target group {} has had no traffic since the last deployment. Name the group that has it, or keep advancedConfiguration.",
+            target.group
+        )));
     }
     Ok(())
 }

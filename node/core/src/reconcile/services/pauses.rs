@@ -7,7 +7,14 @@ use crate::documents::Stage;
 use crate::state::{Deployment, Pause, PauseStatus, Rollout, Service, ServiceDeployment, State};
 
 /// Stages before the first task of a deployment.
-pub(super) const BEFORE: [Stage; 2] = [Stage::ReconcileService, Stage::PreScaleUp];
+const BEFORE: [Stage; 2] = [Stage::ReconcileService, Stage::PreScaleUp];
+
+/// The stages before PRIMARY's first task. Once a traffic shift is past them, a hook that is added must not take its tasks away.
+pub(super) fn before(service: &Service, primary: &Deployment) -> &'static [Stage] {
+    let is_past = primary.traffic.is_some_and(|one| one.position > 0)
+        || service.completed == Some(primary.id);
+    if is_past { &[] } else { &BEFORE }
+}
 
 /// The pauses of a stage in its current round.
 fn pauses_at<'a>(
@@ -45,7 +52,7 @@ pub(super) fn lead<'a>(state: &State, service: &'a Service) -> Option<&'a Deploy
     let record = state.service_deployment(primary.id);
     let waits = primary.rollout == Rollout::InProgress
         && record.is_some_and(|record| {
-            !record.status.is_final() && gate(service, record, &BEFORE).is_some()
+            !record.status.is_final() && gate(service, record, before(service, primary)).is_some()
         });
     if waits {
         let before = service.completed.filter(|id| *id != primary.id)?;

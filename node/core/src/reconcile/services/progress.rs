@@ -36,7 +36,12 @@ pub(super) fn turns(service_view: &ServiceView<'_>, plan: &mut Plan) {
         turn_back(service_view, plan, primary, why);
         return;
     }
-    if pauses::holds(service_view, plan, primary, &pauses::BEFORE) {
+    if pauses::holds(
+        service_view,
+        plan,
+        primary,
+        pauses::before(service_view.service, primary),
+    ) {
         return;
     }
     recover(service_view, plan);
@@ -90,11 +95,14 @@ enum Early {
     /// The circuit breaker says so.
     Tripped,
     /// A caller wants it to end, or to be rolled back.
-    Asked { is_rollback: bool },
+    Asked {
+        is_rollback: bool,
+    },
     /// It was told not to go on at a hook, or not told in time.
     Held,
     /// The task of a hook failed, or did not end in time.
     HookFailed,
+    Unroutable,
 }
 
 fn ends_early(service_view: &ServiceView<'_>, primary: &Deployment) -> Option<Early> {
@@ -122,6 +130,9 @@ fn ends_early(service_view: &ServiceView<'_>, primary: &Deployment) -> Option<Ea
     if is_rollback || status == Some(RolloutStatus::StopRequested) {
         return Some(Early::Asked { is_rollback });
     }
+    if primary.traffic.is_some() && !traffic::is_routable(service_view.state, primary) {
+        return Some(Early::Unroutable);
+    }
     let spec = &service_view.service.spec;
     let limit = spec.breaker.threshold.failures(spec.desired_count);
     (spec.breaker.enabled && service_view.service.failures(primary) >= limit)
@@ -136,12 +147,17 @@ fn turn_back(service_view: &ServiceView<'_>, plan: &mut Plan, primary: &Deployme
         Early::Asked { is_rollback } => (STOPPED, is_rollback),
         Early::Held => (HELD, true),
         Early::HookFailed => ("The task of a lifecycle hook failed.", true),
+        Early::Unroutable => (
+            "A target group or listener rule of the traffic shift is gone, or the rule does not forward.",
+            true,
+        ),
     };
     plan.say(match why {
         Early::Tripped => words::tripped(service_view, primary.id),
         Early::Asked { .. } => words::stopped_by_caller(service_view, primary.id),
         Early::Held => words::held(service_view, primary.id),
         Early::HookFailed => words::hook_failed(service_view, primary.id),
+        Early::Unroutable => words::unroutable(service_view, primary.id),
     });
     // A traffic shift cannot stay halfway.
     let wants_rollback = wants_rollback || primary.traffic.is_some();
@@ -172,7 +188,7 @@ fn back_reason(why: &Early, to: DeploymentId) -> String {
         Early::Tripped => {
             format!("ECS deployment circuit breaker: rolling back to deploymentId {to}.")
         }
-        Early::Asked { .. } | Early::Held | Early::HookFailed => {
+        Early::Asked { .. } | Early::Held | Early::HookFailed | Early::Unroutable => {
             format!("Rolling back to deploymentId {to}.")
         }
     }

@@ -185,6 +185,16 @@ pub(super) fn tell_if_blocked(
         );
         return;
     }
+    let awaits_check = service_view.staying().any(|one| {
+        one.task.started_at.is_some()
+            && one
+                .task
+                .target_healths()
+                .any(|(_, target)| target.status == crate::state::Health::Unknown)
+    });
+    if awaits_check && service_view.state.ingress_instances().next().is_none() {
+        return plan.say_about(service_view, Topic::Blocked, words::unchecked(service_view));
+    }
     let moves = !plan.start.is_empty() || !plan.stop.is_empty() || service_view.ending_count() > 0;
     let is_told = plan.wants_room || plan.is_unplaceable;
     let has_hope = is_told || service_view.staying().any(|one| !one.is_healthy);

@@ -3,16 +3,30 @@
 use super::plan::Plan;
 use super::view::{ServiceView, Standing};
 use super::{pauses, replica, words};
-use crate::balancing::{ShiftStep, Traffic};
+use crate::balancing::{ShiftStep, Traffic, rows};
 use crate::command::Turn;
 use crate::mint::Mint;
-use crate::state::Deployment;
+use crate::state::{Deployment, State};
 
 /// The tasks of green alone, once it may have any.
 pub(super) fn green<'a>(service_view: &ServiceView<'a>) -> Option<(ServiceView<'a>, Traffic)> {
     let (green, traffic) = service_view.service.green()?;
     service_view.lead.filter(|lead| lead.id == green.id)?;
     Some((service_view.of_deployment(green), traffic))
+}
+
+/// Whether the groups and rules that a deployment's shift needs are there.
+pub(super) fn is_routable(state: &State, green: &Deployment) -> bool {
+    let targets = state
+        .revision(green.id)
+        .into_iter()
+        .flat_map(|one| &one.spec.balancing.targets);
+    let mut routed = targets.filter_map(|target| Some((&target.group, target.route.as_ref()?)));
+    routed.all(|(group, route)| {
+        rows::exists(state, group)
+            && rows::exists(state, &route.other_group)
+            && rows::forwards(state, &route.production)
+    })
 }
 
 /// Takes the next step, if the current one is over and all of green's tasks are healthy.
@@ -64,7 +78,7 @@ pub(super) fn moves(
     let mut serving = service
         .deployments
         .iter()
-        .filter(|one| one.traffic.is_none());
+        .filter(|one| one.traffic.is_none() && !is_abandoned(service_view, one));
     // Where a rolling deployment was replaced halfway, its tasks and blue's serve together and are left as they are.
     let (Some(blue), None) = (
         serving.next().filter(|one| one.id == traffic.blue),
@@ -97,6 +111,21 @@ pub(super) fn stop_abandoned(service_view: &ServiceView<'_>, plan: &mut Plan) ->
     is_any
 }
 
+/// Also the blue of the shift before, whose last tasks are in the target groups that green now uses.
+fn is_abandoned(service_view: &ServiceView<'_>, one: &Deployment) -> bool {
+    let side = |id| {
+        service_view
+            .state
+            .revision(id)
+            .map(|one| one.spec.balancing.is_alternate)
+    };
+    let service = service_view.service;
+    service.is_abandoned(one)
+        || service.green().is_some_and(|(green, traffic)| {
+            ![green.id, traffic.blue].contains(&one.id) && side(one.id) == side(green.id)
+        })
+}
+
 fn abandoned<'v, 'a>(
     service_view: &'v ServiceView<'a>,
 ) -> impl Iterator<Item = &'v super::view::Member<'a>> {
@@ -104,7 +133,7 @@ fn abandoned<'v, 'a>(
         .service
         .deployments
         .iter()
-        .filter(|one| service_view.service.is_abandoned(one));
+        .filter(|one| is_abandoned(service_view, one));
     deployments.flat_map(|one| {
         service_view
             .members

@@ -199,6 +199,22 @@ pub(super) fn blocked(service_view: &ServiceView<'_>) -> String {
     )
 }
 
+pub(super) fn unroutable(service_view: &ServiceView<'_>, id: DeploymentId) -> String {
+    of(
+        service_view,
+        format!(
+            "was unable to shift traffic to (deployment {id}) because a target group or a forwarding listener rule is missing."
+        ),
+    )
+}
+
+pub(super) fn unchecked(service_view: &ServiceView<'_>) -> String {
+    of(
+        service_view,
+        "is waiting for its targets to become healthy, but no container instance serves load balancers. Check the agents and the attribute quorate.ingress.",
+    )
+}
+
 pub(super) fn given_up(service_view: &ServiceView<'_>, id: DeploymentId) -> String {
     let text = format!(
         "was unable to start tasks because (deployment {id}) failed. Start a new deployment of the service and try again."
