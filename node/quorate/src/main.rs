@@ -220,7 +220,7 @@ enum Command {
     Server(Box<server::ServerArgs>),
     /// Run an agent: it runs tasks on this machine
     Agent(Box<agent::AgentArgs>),
-    /// Serve DNS from the endpoint table in a directory. Agents start it
+    /// Serve DNS and load balancers from the endpoint table in a directory. Agents start it
     #[command(name = quorate_agent::DATAPLANE_COMMAND, hide = true)]
     Dataplane {
         directory: std::path::PathBuf,

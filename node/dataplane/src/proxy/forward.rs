@@ -152,7 +152,9 @@ pub(super) async fn forward(
         None => {
             newest = client.connection.frontend.load_full();
             match route(&newest, &head, client) {
-                Some(Action::Forward(action)) => Choice::of(action, &head),
+                Some(Action::Forward(action)) if !std::ptr::eq(frontend, &raw const *newest) => {
+                    Choice::of(action, &head)
+                }
                 _ => None,
             }
         }

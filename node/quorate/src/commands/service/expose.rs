@@ -168,12 +168,12 @@ fn group_name(service: &Value, target_type: &str, port: u16) -> String {
 /// The URL has the first line to itself.
 pub(super) fn report(answer: &Value) -> String {
     let start = if answer["deploys"] == true {
-        "A deployment replaces the tasks with ones that are targets. "
+        "It answers once the deployment that has just begun has a healthy task. "
     } else {
         ""
     };
     escape::lines(&format!(
-        "{}\n{start}`quorate lb describe {}` shows their health.\n",
+        "{}\n{start}`quorate lb describe {}` shows the targets.\n",
         text(answer, "/url"),
         text(answer, "/loadBalancerName")
     ))
