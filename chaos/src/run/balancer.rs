@@ -6,12 +6,14 @@ use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::time::Duration;
 
+use quorate_judge::history::Recorder;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::cluster::{Cluster, Role};
+use crate::workload::{Caller, insist, revision};
 
 const NAME: &str = "chaos-probe";
 /// Of one look, at each instance.
@@ -29,6 +31,7 @@ impl Balancer {
     /// Every step can be repeated.
     pub(super) async fn create(
         cluster: &Cluster,
+        recorder: &Recorder,
         limit: Duration,
     ) -> Result<Self, Box<dyn Error + Send + Sync>> {
         let nodes: Vec<&str> = cluster
@@ -58,20 +61,22 @@ impl Balancer {
         elb("CreateListener", json!({"LoadBalancerArn": balancer, "Protocol": "HTTP", "Port": port, "DefaultActions": [{"Type": "forward", "TargetGroupArn": group}]})).await?;
         if client
             .call("DescribeServices", json!({"services": [NAME]}))
-            .await?["services"][0]
-            .is_null()
+            .await?["services"][0]["status"]
+            != "ACTIVE"
         {
+            // The history must hold the writes of every service that the run sees.
+            let caller = Caller::new(cluster, recorder)?;
             let binary = cluster.members().first().map(|member| member.binary());
             let container = json!({"name": "app", "image": "none", "command": [binary, "sample-app"], "memory": 64, "portMappings": [{"containerPort": 8080}]});
-            client
-                .call(
-                    "RegisterTaskDefinition",
-                    json!({"family": NAME, "containerDefinitions": [container]}),
-                )
-                .await?;
+            let definition = insist(
+                &caller,
+                "RegisterTaskDefinition",
+                json!({"family": NAME, "containerDefinitions": [container]}),
+            )
+            .await?;
             let balancers =
                 json!([{"targetGroupArn": group, "containerName": "app", "containerPort": 8080}]);
-            client.call("CreateService", json!({"serviceName": NAME, "taskDefinition": NAME, "desiredCount": 2, "loadBalancers": balancers})).await?;
+            insist(&caller, "CreateService", json!({"serviceName": NAME, "taskDefinition": revision(&definition), "desiredCount": 2, "loadBalancers": balancers})).await?;
         }
         Ok(Self { port })
     }

@@ -112,7 +112,7 @@ impl<'a> Run<'a> {
 
     /// Does it all. What goes wrong stands in the history. Gives whether the run came to its end, so that a last look makes sense.
     pub async fn carry_out(mut self) -> bool {
-        let looking = self.watch.start(&self.directory);
+        let looking = self.watch.start(&self.directory, self.recorder.clone());
         let has_ended = match self.well_within(STEADY_LIMIT).await {
             Ok(()) => self.hurt_and_heal().await,
             Err(trouble) => {

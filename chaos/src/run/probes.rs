@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_client::ClientError;
+use quorate_judge::history::Recorder;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -45,7 +46,7 @@ impl Watch {
     }
 
     /// Looks until the task is aborted.
-    pub(super) fn start(&self, directory: &Path) -> JoinHandle<()> {
+    pub(super) fn start(&self, directory: &Path, recorder: Recorder) -> JoinHandle<()> {
         let (watch, directory) = (self.clone(), directory.to_owned());
         tokio::spawn(async move {
             let mut balancer = None;
@@ -53,9 +54,12 @@ impl Watch {
                 for index in 0..watch.each(|all| all.len()) {
                     let look = watch.each(|all| all[index].probe.look.clone());
                     let begun = Instant::now();
-                    let said = timeout(LOOK_LIMIT, take(&look, &directory, &mut balancer))
-                        .await
-                        .unwrap_or_else(|_| Err(format!("no answer within {LOOK_LIMIT:?}")));
+                    let said = timeout(
+                        LOOK_LIMIT,
+                        take(&look, &directory, &recorder, &mut balancer),
+                    )
+                    .await
+                    .unwrap_or_else(|_| Err(format!("no answer within {LOOK_LIMIT:?}")));
                     watch.each(|all| all[index].heard(said, begun));
                 }
                 sleep(LOOK_EVERY).await;
@@ -146,6 +150,7 @@ impl Standing {
 async fn take(
     look: &Look,
     directory: &Path,
+    recorder: &Recorder,
     balancer: &mut Option<Balancer>,
 ) -> Result<(), String> {
     // The file is written whole each time a member changes, so that this is the cluster as it is.
@@ -164,7 +169,7 @@ async fn take(
             None => {
                 balancer
                     .insert(
-                        Balancer::create(&cluster, LOOK_LIMIT)
+                        Balancer::create(&cluster, recorder, LOOK_LIMIT)
                             .await
                             .map_err(|error| error.to_string())?,
                     )

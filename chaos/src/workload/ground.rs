@@ -63,7 +63,7 @@ impl Ground {
 }
 
 /// `family:revision` of a definition that was just registered.
-pub(super) fn revision(registered: &Value) -> String {
+pub(crate) fn revision(registered: &Value) -> String {
     let arn = &registered["taskDefinition"]["taskDefinitionArn"];
     let arn = arn.as_str().unwrap_or_default();
     arn.rsplit('/').next().unwrap_or_default().to_owned()
@@ -79,7 +79,11 @@ pub(super) fn definition(family: &str) -> Value {
 }
 
 /// Calls one node after the other until it is done.
-async fn insist(caller: &Caller, operation: &'static str, body: Value) -> Result<Value, NotReady> {
+pub(crate) async fn insist(
+    caller: &Caller,
+    operation: &'static str,
+    body: Value,
+) -> Result<Value, NotReady> {
     let begun = Instant::now();
     let mut place = 0;
     loop {

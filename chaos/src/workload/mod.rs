@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 pub use caller::{Caller, Outcome};
+pub(crate) use ground::{insist, revision};
 pub use last_look::{come_to_rest, last_look};
 pub use sweep::sweep;
 
