@@ -75,6 +75,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "quorate-agent",
             "quorate-client",
             "quorate-chaos",
+            "quorate-dataplane",
             "quorate-pki",
         ],
     ),
@@ -141,7 +142,13 @@ const MODULES: &[(&str, &[&str])] = &[
 const LIBRARIES: &[(&str, &[&str])] = &[
     ("openraft", &["node/raft/"]),
     ("sled", &["node/raft/src/storage/"]),
-    ("rtnetlink", &["node/agent/src/network/netlink.rs"]),
+    (
+        "rtnetlink",
+        &[
+            "node/agent/src/network/netlink.rs",
+            "node/dataplane/src/floating.rs",
+        ],
+    ),
     ("hickory_proto", &["node/dataplane/src/dns/"]),
     (
         "hyper",
@@ -150,7 +157,9 @@ const LIBRARIES: &[(&str, &[&str])] = &[
             "node/client/",
             "node/agent/src/metadata/",
             "node/agent/src/s3.rs",
+            "node/dataplane/src/proxy/",
             "node/quorate/src/sample_app",
+            "tests/tests/it/balancer/",
         ],
     ),
     (

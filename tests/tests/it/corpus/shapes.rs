@@ -214,6 +214,7 @@ impl Walk<'_> {
             Some("integer" | "long" | "double" | "timestamp") => {
                 shape["min"].as_i64().unwrap_or(1).into()
             }
+            Some("blob") => "eA==".into(),
             Some("boolean") => true.into(),
             Some("list") => json!([]),
             _ => json!({}),
