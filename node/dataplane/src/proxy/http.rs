@@ -1,7 +1,7 @@
 //! A client's HTTP connection: its limits, the checks of each request, and the action of the rule that matches.
 
 use std::convert::Infallible;
-use std::pin::pin;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -10,12 +10,12 @@ use http::header::{CONNECTION, CONTENT_TYPE, LOCATION, TRANSFER_ENCODING, USER_A
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
+use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
 use percent_encoding::percent_decode_str;
 use serde_json::json;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
@@ -27,6 +27,8 @@ use super::rules::{Facts, normalized};
 use super::watched::{Activity, Watched};
 use super::{headers, telemetry};
 
+/// The first bytes of the connection preface.
+const HTTP2_START: &[u8] = b"PRI ";
 const STREAMS_MAX: u32 = 128;
 /// How long after the idle timeout the connection stays open, for the 504 of a request that was waiting.
 const LAST_RESPONSE_LIMIT: Duration = Duration::from_secs(1);
@@ -48,21 +50,11 @@ pub(super) async fn serve(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
 ) {
     let (stream, activity) = Watched::new(stream, true);
-    let mut builder = auto::Builder::new(TokioExecutor::new());
+    let mut stream = BufReader::with_capacity(HTTP2_START.len(), stream);
     let (idle_limit, has_http2) = {
         let frontend = connection.frontend.load();
         (frontend.idle_limit, frontend.has_http2)
     };
-    builder
-        .http1()
-        .timer(TokioTimer::new())
-        .header_read_timeout(Some(idle_limit).filter(|limit| !limit.is_zero()))
-        .max_buf_size(BUFFER_BYTES)
-        .writev(false);
-    builder
-        .http2()
-        .max_concurrent_streams(STREAMS_MAX)
-        .max_header_list_size(BUFFER_BYTES as u32);
     let address = connection
         .peer
         .ip()
@@ -77,12 +69,49 @@ pub(super) async fn serve(
         is_http2: false.into(),
         opened_at: Instant::now(),
     });
-    let service = service_fn(|request: Request<Incoming>| {
-        let client = Arc::clone(&client);
+    let is_http2 = tokio::select! {
+        start = stream.fill_buf() => start.is_ok_and(|start| start == HTTP2_START),
+        _ = client.until_ending() => return,
+    };
+    let (stream, served) = (TokioIo::new(stream), Arc::clone(&client));
+    let service = service_fn(move |request: Request<Incoming>| {
+        let client = Arc::clone(&served);
         // Boxed, so that an idle connection does not hold the memory of a request.
         Box::pin(async move { Ok::<_, Infallible>(respond(&client, request, has_http2).await) })
     });
-    let mut serving = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+    // Not hyper-util's automatic choice, with which every HTTP/1 connection is as large as one of HTTP/2.
+    if is_http2 {
+        let serving = http2::Builder::new(TokioExecutor::new())
+            .max_concurrent_streams(STREAMS_MAX)
+            .max_header_list_size(BUFFER_BYTES as u32)
+            .serve_connection(stream, service);
+        tokio::spawn(drive(
+            client,
+            Box::pin(serving),
+            http2::Connection::graceful_shutdown,
+        ));
+    } else {
+        let serving = http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(Some(idle_limit).filter(|limit| !limit.is_zero()))
+            .max_buf_size(BUFFER_BYTES)
+            .writev(false)
+            .serve_connection(stream, service)
+            .with_upgrades();
+        tokio::spawn(drive(
+            client,
+            Box::pin(serving),
+            http1::UpgradeableConnection::graceful_shutdown,
+        ));
+    }
+}
+
+/// Runs a connection until it ends, and shuts it down at its limits.
+async fn drive<C: Future>(
+    client: Arc<Client>,
+    mut serving: Pin<Box<C>>,
+    shut_down: fn(Pin<&mut C>),
+) {
     // A task of its own, so that a request does not poll the timers.
     let watching = Arc::clone(&client);
     let mut ending = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(async move {
@@ -93,7 +122,7 @@ pub(super) async fn serve(
         _ = serving.as_mut() => return,
         is_idle = &mut ending => is_idle.unwrap_or(true),
     };
-    serving.as_mut().graceful_shutdown();
+    shut_down(serving.as_mut());
     let expired = async {
         if !is_idle {
             client.idle().await;

@@ -35,7 +35,7 @@ pub fn proxy(options: &Options) -> Result<bool> {
         setup.nginx(port)?,
         setup.haproxy(port)?,
     ];
-    let (rounds, seconds) = (0..options.pairs(), if options.quick { 1 } else { 5 });
+    let (rounds, seconds) = (0..options.pairs(), if options.quick { 3 } else { 5 });
     let mut figures = Vec::new();
     for (listener, scheme) in ["http", "https"].into_iter().enumerate() {
         let round = |_| {
@@ -111,7 +111,10 @@ fn wrk(server: &Server, scheme: &str, port: u16, seconds: u32) -> Result<Run> {
         String::from_utf8_lossy(&output.stdout),
     );
     ensure!(
-        output.status.success() && !text.contains("Non-2xx") && !text.contains("Socket errors"),
+        output.status.success()
+            && !text.contains(" 0 requests in")
+            && !text.contains("Non-2xx")
+            && !text.contains("Socket errors"),
         "requests to {} failed:\n{text}",
         server.name
     );
