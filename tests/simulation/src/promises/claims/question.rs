@@ -204,7 +204,7 @@ fn task(task: &Task) -> Value {
         .collect();
     json!([
         task.id.to_string(),
-        task.last.as_str(),
+        task.shown_status().as_str(),
         task.desired.as_str(),
         task.version,
         task.definition.to_string(),
