@@ -6,6 +6,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "proto/agent.proto",
             "proto/balancing.proto",
             "proto/machine.proto",
+            "proto/monitoring.proto",
             "proto/network.proto",
             "proto/peer.proto",
         ],
@@ -13,6 +14,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     )?;
     tonic_prost_build::configure()
         .bytes(".quorate.peer.v1")
+        .bytes(".quorate.monitoring.v1")
         // Maps go out in the order of their keys: the same message is the same bytes, whoever made it.
         .btree_map(".")
         .compile_fds(files)?;

@@ -163,6 +163,19 @@ need_opentofu() {
     export QUORATE_TOFU="$home/env/bin/tofu" TF_CLI_CONFIG_FILE="$home/tofurc"
 }
 
+# The plugin that `aws ecs execute-command` starts. Its package would bring a third aws CLI.
+need_session_manager() {
+    local home="$cache/session-manager"
+    if [ ! -x "$home/bin/session-manager-plugin" ]; then
+        command -v micromamba >/dev/null || fail "micromamba is missing; it installs the Session Manager plugin"
+        echo "installing the Session Manager plugin" >&2
+        rm -rf "$home"
+        micromamba create -q -y --no-deps -p "$home" -c conda-forge aws-session-manager-plugin=1.2.398 >&2 ||
+            fail "the Session Manager plugin could not be installed"
+    fi
+    export QUORATE_SESSION_MANAGER="$home/bin/session-manager-plugin"
+}
+
 need_nextest() {
     cargo nextest --version >/dev/null 2>&1 && return
     echo "installing cargo-nextest" >&2

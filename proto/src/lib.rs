@@ -14,6 +14,11 @@ pub mod machine {
     tonic::include_proto!("quorate.machine.v1");
 }
 
+/// Logs, metrics and exec sessions.
+pub mod monitoring {
+    tonic::include_proto!("quorate.monitoring.v1");
+}
+
 /// Node and node.
 pub mod peer {
     tonic::include_proto!("quorate.peer.v1");

@@ -270,6 +270,8 @@ fn spec(
             .collect(),
         restart_policy: options.restart_policy.clone(),
         is_ordered: setup.is_ordered,
+        service: assignment.service_name.clone(),
+        multiline_pattern: options.multiline_pattern.clone(),
         sticky_volumes: setup
             .options
             .volumes

@@ -44,6 +44,8 @@ pub struct Config {
     pub docker_host: Option<String>,
     /// How long the containers of an ended task stay after its end, so that their logs can be read; 0s removes them at once.
     pub cleanup_wait: Span,
+    /// Disk space for container output that nodes have not confirmed yet, in MiB.
+    pub log_buffer_mib: u32,
     /// When an image is pulled.
     pub image_pull_behavior: PullBehavior,
     /// An image that this agent pulled is removed after no container has used it for this long.
@@ -88,6 +90,7 @@ impl Default for Config {
             dynamic_ports: None,
             docker_host: None,
             cleanup_wait: CLEANUP_WAIT,
+            log_buffer_mib: 512,
             image_pull_behavior: PullBehavior::Default,
             image_cleanup_age: Span(Duration::from_secs(24 * 60 * 60)),
             image_cleanup_disk_percent: 85,

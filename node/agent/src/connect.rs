@@ -25,6 +25,17 @@ const PING_WAIT: Duration = Duration::from_millis(1250);
 /// Bytes that a node may have in flight. The answer to a ping waits after them, so this decides the slowest link that works: about 250 kbit/s.
 const WINDOW_BYTES: u32 = 32 << 10;
 
+/// What a connection carries.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Purpose {
+    /// Heartbeats and assignments: a dead node must be noticed at once.
+    Control,
+    /// Logs or an exec session: a ping may wait after much data.
+    Bulk,
+}
+
+const BULK_PING: Duration = Duration::from_secs(20);
+
 /// What carries a conversation with one node.
 pub type Wire = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Status>;
 
@@ -47,7 +58,11 @@ impl Connect {
     /// By TCP.
     #[must_use]
     pub fn tcp() -> Self {
-        Self::new(|address| tcp(address.to_owned()))
+        Self::tcp_for(Purpose::Control)
+    }
+
+    pub(crate) fn tcp_for(purpose: Purpose) -> Self {
+        Self::new(move |address| tcp(address.to_owned(), purpose))
     }
 
     /// By anything that opens a wire to an address. An agent waits a second for it, and then drops the future.
@@ -71,8 +86,8 @@ impl Connect {
     }
 }
 
-async fn tcp(address: String) -> Result<Wire, Status> {
-    let channel = endpoint(&address)?
+async fn tcp(address: String, purpose: Purpose) -> Result<Wire, Status> {
+    let channel = endpoint(&address, purpose)?
         .connect_timeout(CONNECT_WAIT)
         .tcp_nodelay(true)
         .connect()
@@ -87,6 +102,7 @@ pub(crate) async fn tls(
     address: &str,
     trust: Trust,
     credential: Credential,
+    purpose: Purpose,
 ) -> Result<Wire, Status> {
     let stream = Box::pin(quorate_pki::connect(address, trust, Some(&credential))).await;
     let mut stream = Some(stream.map_err(|error| Status::unavailable(error.to_string()))?);
@@ -99,18 +115,24 @@ pub(crate) async fn tls(
                 .ok_or(io::Error::from(io::ErrorKind::NotConnected)),
         )
     });
-    let channel = endpoint(address)?.connect_with_connector(connector).await;
+    let channel = endpoint(address, purpose)?
+        .connect_with_connector(connector)
+        .await;
     Ok(BoxCloneSyncService::new(
         channel.map_err(status)?.map_err(status),
     ))
 }
 
-fn endpoint(address: &str) -> Result<Endpoint, Status> {
+fn endpoint(address: &str, purpose: Purpose) -> Result<Endpoint, Status> {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(status)?;
+    let (window_bytes, ping_every, ping_wait) = match purpose {
+        Purpose::Control => (Some(WINDOW_BYTES), PING_EVERY, PING_WAIT),
+        Purpose::Bulk => (None, BULK_PING, BULK_PING),
+    };
     Ok(endpoint
-        .initial_stream_window_size(WINDOW_BYTES)
-        .http2_keep_alive_interval(PING_EVERY)
-        .keep_alive_timeout(PING_WAIT)
+        .initial_stream_window_size(window_bytes)
+        .http2_keep_alive_interval(ping_every)
+        .keep_alive_timeout(ping_wait)
         .keep_alive_while_idle(true))
 }
 

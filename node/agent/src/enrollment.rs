@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
 use crate::config::{AgentError, Config};
-use crate::connect::{self, Connect, Wire};
+use crate::connect::{self, Connect, Purpose, Wire};
 use crate::durable;
 use crate::identity::{self, Identity};
 
@@ -155,11 +155,11 @@ impl Enrollment {
         }
     }
 
-    pub(crate) fn connect(self) -> Connect {
-        let this = Arc::new(self);
+    pub(crate) fn connect(self: &Arc<Self>, purpose: Purpose) -> Connect {
+        let this = Arc::clone(self);
         let open = move |address: &str| {
             let (this, address) = (Arc::clone(&this), address.to_owned());
-            async move { this.open_wire(&address).await }
+            async move { this.open_wire(&address, purpose).await }
         };
         Connect::new(open).with_timeout(OPEN_TIMEOUT)
     }
@@ -195,11 +195,17 @@ impl Enrollment {
         }
     }
 
-    async fn open_wire(&self, address: &str) -> Result<Wire, Status> {
+    async fn open_wire(&self, address: &str, purpose: Purpose) -> Result<Wire, Status> {
         let reply = self.certify(address).await?;
         let credential =
             Credential::new(reply.chain.into_iter().map(Into::into).collect(), &self.key);
-        connect::tls(address, Trust::Authorities(reply.authorities), credential).await
+        connect::tls(
+            address,
+            Trust::Authorities(reply.authorities),
+            credential,
+            purpose,
+        )
+        .await
     }
 
     async fn certify(&self, address: &str) -> Result<CertifyReply, Status> {
@@ -208,6 +214,7 @@ impl Enrollment {
             address,
             Trust::Authorities(known.authorities.clone()),
             Credential::new(self.key.self_signed(), &self.key),
+            Purpose::Control,
         )
         .await?;
         let reply = MachinesClient::new(wire)

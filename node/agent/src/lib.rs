@@ -4,7 +4,7 @@
 //! `plan` decides and is pure; `observe` and `assigned` are what it decides from; `session` talks, `runtime` does, `agent` is the
 //! loop around them, and `start` puts it on a real machine. [`run_in`] is the same loop in surroundings of one's own choice.
 //! Without a control plane the tasks go on, and the rules of essential containers and stop timeouts hold.
-//! Nothing of the control plane's own crates is used here but `quorate-proto` and `quorate-pki`.
+//! Nothing of the control plane's own crates is used here but `quorate-proto`, `quorate-pki` and `quorate-logstore`.
 
 mod addresses;
 mod agent;
@@ -20,6 +20,7 @@ mod host;
 mod identity;
 mod launch;
 mod metadata;
+mod monitor;
 mod network;
 mod node_client;
 mod observe;

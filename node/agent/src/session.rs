@@ -22,6 +22,7 @@ use crate::config::AgentError;
 use crate::connect::Connect;
 use crate::host::Host;
 use crate::identity::Identity;
+use crate::monitor::Contact;
 use crate::network::NetworkMember;
 use crate::node_client::Pending;
 use crate::runtime::{Port, TaskId};
@@ -83,6 +84,8 @@ pub(crate) struct Session {
     pub(crate) runtime_error: watch::Receiver<Option<String>>,
     pub(crate) requests: mpsc::Receiver<Pending>,
     pub(crate) network: Option<Arc<dyn NetworkMember>>,
+    /// Tells logs and metrics which node has accepted the agent.
+    pub(crate) contact: Option<watch::Sender<Option<Contact>>>,
 }
 
 /// What one stream has carried that is not complete yet.
@@ -220,6 +223,12 @@ impl Session {
         };
         info!(node = %address, instance = %welcome.instance_id, incarnation = welcome.incarnation, "registered");
         self.learn(welcome.nodes.as_ref());
+        if let Some(contact) = &self.contact {
+            contact.send_replace(Some(Contact {
+                address: address.to_owned(),
+                token: self.identity.registration_token().to_owned(),
+            }));
+        }
         if let Some(network) = &self.network {
             if !welcome.network_problem.is_empty() {
                 warn!(

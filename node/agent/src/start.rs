@@ -11,11 +11,12 @@ use crate::addresses::Addresses;
 use crate::agent::{Environment, Services, run_with};
 use crate::clock::Clock;
 use crate::config::{AgentError, Config, RuntimeChoice, TaskNetworkChoice};
-use crate::connect::Connect;
+use crate::connect::{Connect, Purpose};
 use crate::enrollment::Enrollment;
 use crate::host::{self, Host};
 use crate::identity::{DataDir, Identity};
 use crate::metadata::Endpoint;
+use crate::monitor::Monitor;
 use crate::network::ProxyOnly;
 use crate::network::{self, TaskNetwork};
 use crate::runtime::choice::{self, Selected};
@@ -53,14 +54,19 @@ pub async fn run(
     check(&config)?;
     let directory = DataDir::open(&config.data_dir)?;
     let mut identity = Identity::load(directory.identity())?;
-    let enrollment = Enrollment::open(directory.path(), token, &identity)?;
+    let enrollment = Enrollment::open(directory.path(), token, &identity)?.map(Arc::new);
     enrollment
         .as_ref()
         .inspect(|enrollment| enrollment.complete(&mut config));
     let has_key = enrollment.is_some();
+    let connect = |purpose| {
+        enrollment
+            .as_ref()
+            .map_or_else(|| Connect::tcp_for(purpose), |one| one.connect(purpose))
+    };
     let nodes = (
         Addresses::new(config.nodes.clone())?,
-        enrollment.map_or_else(Connect::tcp, Enrollment::connect),
+        connect(Purpose::Control),
     );
     let recorded = identity
         .runtime()
@@ -77,22 +83,15 @@ pub async fn run(
         return Ok(());
     };
     let selected = selected?;
-    let metadata = Endpoint::open(
-        directory.path(),
-        config.metadata_port.map(u16::from),
-        has_key,
-    )?;
-    let metadata_port = metadata.0.port();
-    let services = Services {
-        metadata: Some(metadata),
-        proxy: Some(Arc::new(ProxyOnly::new(&config).map_err(|error| {
-            AgentError::Config(format!("resolv-conf: {error}"))
-        })?)),
-        s3,
-    };
+    let (mut services, metadata_port) = services(&config, has_key, s3)?;
     match selected {
         Selected::Docker(docker) => {
             identity.record_runtime(RuntimeChoice::Docker)?;
+            services.monitor = Some(Monitor::new(
+                &config,
+                docker.access(),
+                connect(Purpose::Bulk),
+            ));
             let mut environment = here(*docker, &config, nodes, identity);
             if let Err(why) =
                 Box::pin(join_network(&mut environment, &config, metadata_port)).await?
@@ -108,6 +107,11 @@ pub async fn run(
             if !process.has_limits() {
                 warn!("no cgroup can be made here: processes run without limits of memory and CPU");
             }
+            services.monitor = Some(Monitor::new(
+                &config,
+                process.access(),
+                connect(Purpose::Bulk),
+            ));
             let mut environment = here(process, &config, nodes, identity);
             without_network(
                 &config,
@@ -117,6 +121,29 @@ pub async fn run(
             Box::pin(run_with(environment, services, shutdown, turn)).await
         }
     }
+}
+
+/// Those that do not depend on the runtime, and the port of the metadata endpoint.
+fn services(config: &Config, has_key: bool, s3: Option<S3>) -> Result<(Services, u16), AgentError> {
+    let metadata = Endpoint::open(
+        &config.data_dir,
+        config.metadata_port.map(u16::from),
+        has_key,
+    )?;
+    let (port, proxy) = (
+        metadata.0.port(),
+        ProxyOnly::new(config)
+            .map_err(|error| AgentError::Config(format!("resolv-conf: {error}")))?,
+    );
+    Ok((
+        Services {
+            metadata: Some(metadata),
+            proxy: Some(Arc::new(proxy)),
+            s3,
+            monitor: None,
+        },
+        port,
+    ))
 }
 
 /// The inner error says why the instance stays off the task network.
@@ -173,6 +200,11 @@ fn check(config: &Config) -> Result<(), AgentError> {
     {
         return Err(AgentError::Config(
             "task-mtu must be between 576 and 65000".to_owned(),
+        ));
+    }
+    if config.log_buffer_mib == 0 {
+        return Err(AgentError::Config(
+            "log-buffer-mib must be at least 1".to_owned(),
         ));
     }
     if config.image_cleanup_disk_percent > 100 {
@@ -268,9 +300,11 @@ fn here<R: Runtime>(
 ) -> Environment<R> {
     let mut host = Host::measure(config, runtime.version());
     let of_agent = [
+        "com.amazonaws.ecs.capability.logging-driver.awslogs",
         "com.amazonaws.ecs.capability.task-iam-role",
         "ecs.capability.container-ordering",
         "ecs.capability.container-restart-policy",
+        "ecs.capability.execute-command",
         "quorate.capability.proxy",
         "quorate.capability.runtime-health",
         "quorate.capability.secrets",

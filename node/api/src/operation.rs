@@ -11,6 +11,7 @@ use serde_json::{Map, Value};
 
 use crate::access::Need;
 use crate::context::{Context, Intent, Outcome};
+use crate::monitoring::Monitoring;
 
 /// One service.
 pub(crate) struct ServiceDefinition {
@@ -63,6 +64,8 @@ pub struct Operation {
 
 /// Renders a response from the state.
 pub type ReadFn = fn(&Context<'_>, Input) -> Result<Bytes, Exception>;
+/// Reads or writes logs or metrics.
+pub type MonitoringFn = fn(&Context<'_>, &dyn Monitoring, Input) -> Result<Bytes, Exception>;
 type WriteFn = fn(&Context<'_>, Input) -> Result<Intent, Exception>;
 type MembershipFn = fn(&Context<'_>, &Members, Input) -> Result<Intent, Exception>;
 type RespondFn = fn(&Context<'_>, &Outcome) -> Result<Bytes, Exception>;
@@ -73,6 +76,8 @@ pub enum Handler {
     Read(ReadFn),
     /// The same for a read that may take seconds of CPU time.
     ExpensiveRead(ReadFn),
+    /// The same for an operation on logs or metrics. It blocks while nodes are asked.
+    Monitoring(MonitoringFn),
     /// On the called node, without a barrier. It must not depend on the state.
     Local(ReadFn),
     /// On the leader: validates the request, then renders the outcome.
@@ -122,17 +127,21 @@ impl Operation {
         format!("{}:{}", self.service, self.name)
     }
 
-    /// Whether the audit log records it when it is allowed: writes, and reads that hand out credentials or the whole state.
+    /// Whether the audit log records it when it is allowed: writes, and reads that hand out credentials, a session or the whole state.
     #[must_use]
     pub fn is_audited(&self) -> bool {
-        self.kind() == Kind::Write || matches!(self.name, "AssumeRole" | "SaveBackup")
+        self.kind() == Kind::Write
+            || matches!(
+                self.name,
+                "AssumeRole" | "SaveBackup" | "ExecuteCommand" | "ForwardPort"
+            )
     }
 
     /// Which node has to answer.
     #[must_use]
     pub fn kind(&self) -> Kind {
         match self.handler {
-            Handler::Read(_) | Handler::ExpensiveRead(_) => Kind::Read,
+            Handler::Read(_) | Handler::ExpensiveRead(_) | Handler::Monitoring(_) => Kind::Read,
             Handler::Write(..) | Handler::Membership(..) => Kind::Write,
             Handler::Local(_) | Handler::Nodes | Handler::Upgrade => Kind::Here,
         }

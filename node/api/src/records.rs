@@ -152,6 +152,11 @@ impl Changes {
         self.0.puts.push((record.key.part(part), value(data)));
     }
 
+    /// Fails the request if the resource changes meanwhile. Its parts can then be written as records of their own.
+    pub(crate) fn expect<T>(&mut self, record: &Record<T>) {
+        self.0.expected.push((record.key.clone(), record.version));
+    }
+
     /// Deletes a part, under the same condition as [`put_part`](Self::put_part).
     pub(crate) fn delete_part<T>(&mut self, record: &Record<T>, part: &str) {
         self.0.deletes.push(record.key.part(part));

@@ -12,15 +12,19 @@ use serde_json::{Map, Value};
 use crate::access::Need;
 use crate::context::Context;
 use crate::operation::{Operation, ServiceDefinition};
-use crate::{acm, admin, cloudmap, ec2, ecs, elbv2, iam, scheduler, secrets, ssm, sts};
+use crate::{
+    acm, admin, cloudmap, cloudwatch, ec2, ecs, elbv2, iam, logs, scheduler, secrets, ssm, sts,
+};
 
 /// Every service.
 const SERVICES: &[&ServiceDefinition] = &[
     &acm::SERVICE,
+    &cloudwatch::SERVICE,
     &ec2::SERVICE,
     &ecs::SERVICE,
     &elbv2::SERVICE,
     &iam::SERVICE,
+    &logs::SERVICE,
     &admin::SERVICE,
     &scheduler::SERVICE,
     &secrets::SERVICE,
@@ -66,7 +70,7 @@ impl Service {
 
     /// The service whose `X-Amz-Target` starts with `prefix`.
     pub fn with_target_prefix(prefix: &str) -> Option<Self> {
-        Self::all().find(|one| matches!(one.protocol(), Protocol::Json { target_prefix } if target_prefix == prefix))
+        Self::all().find(|one| matches!(one.protocol(), Protocol::Json { target_prefix } | Protocol::QueryCompatible { target_prefix } if target_prefix == prefix))
     }
 
     /// Its name in the registry.

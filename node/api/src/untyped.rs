@@ -16,7 +16,7 @@ use crate::context::{Context, Intent};
 use crate::records::Changes;
 use crate::typed;
 
-/// A row of the registry, as `typed::operation!` makes one. KIND is `read`, `list` or `write`.
+/// A row of the registry, as `typed::operation!` makes one. KIND is `read`, `list`, `write`, or `monitor` and `monitor_list` for logs and metrics.
 macro_rules! json_operation {
     ($service:expr, write, $name:literal, $resource:literal, $handler:expr) => {
         $crate::operation::Operation::new(
@@ -29,6 +29,28 @@ macro_rules! json_operation {
             ),
         )
         .since(quorate_core::StateVersion::NETWORK)
+    };
+    ($service:expr, monitor, $name:literal, $resource:literal, $handler:expr) => {
+        $crate::operation::Operation::new(
+            $service,
+            $name,
+            $resource,
+            $crate::Handler::Monitoring(|cx, nodes, input| {
+                $crate::untyped::read(cx, input, |cx, request| $handler(cx, nodes, request))
+            }),
+        )
+    };
+    ($service:expr, monitor_list, $name:literal, $resource:literal, $handler:expr) => {
+        $crate::operation::Operation::new(
+            $service,
+            $name,
+            $resource,
+            $crate::Handler::Monitoring(|cx, nodes, input| {
+                $crate::untyped::list(cx, input, |cx, request, paging| {
+                    $handler(cx, nodes, request, paging)
+                })
+            }),
+        )
     };
     ($service:expr, $adapter:ident, $name:literal, $resource:literal, $handler:expr) => {
         $crate::operation::Operation::new(
@@ -125,7 +147,7 @@ impl Request {
 pub(crate) fn read(
     cx: &Context<'_>,
     input: Input,
-    handler: fn(&Context<'_>, &Request) -> Response,
+    handler: impl FnOnce(&Context<'_>, &Request) -> Response,
 ) -> Result<Bytes, Exception> {
     typed::read(cx, input, |cx, members| {
         let request = Request::new(members);
@@ -136,7 +158,7 @@ pub(crate) fn read(
 pub(crate) fn list(
     cx: &Context<'_>,
     input: Input,
-    handler: fn(&Context<'_>, &Request, &Paging) -> Response,
+    handler: impl FnOnce(&Context<'_>, &Request, &Paging) -> Response,
 ) -> Result<Bytes, Exception> {
     typed::list(cx, input, |cx, members, paging| {
         let request = Request::new(members);
@@ -146,6 +168,9 @@ pub(crate) fn list(
             "MaxItems",
             "PageSize",
             "Marker",
+            "MaxRecords",
+            "limit",
+            "nextToken",
         ]);
         request.finish(handler(cx, &request, paging)?)
     })

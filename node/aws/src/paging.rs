@@ -21,7 +21,14 @@ pub const PAGE_MAX: usize = 100;
 const SEAL_BYTES: usize = 16;
 
 /// The paging members, as ECS spells them and as other services do.
-const MAX_RESULTS: [&str; 4] = ["maxResults", "MaxResults", "MaxItems", "PageSize"];
+const MAX_RESULTS: [&str; 6] = [
+    "maxResults",
+    "MaxResults",
+    "MaxItems",
+    "MaxRecords",
+    "PageSize",
+    "limit",
+];
 const NEXT_TOKEN: [&str; 3] = ["nextToken", "NextToken", "Marker"];
 
 /// Which page a caller asks for.

@@ -18,6 +18,7 @@ mod identity;
 mod message;
 mod pages;
 mod profile;
+mod session;
 mod sign;
 mod tls;
 mod wait;
@@ -30,6 +31,7 @@ pub use events::{EventQuery, Events, ToldEvent};
 pub use identity::Identity;
 pub use pages::DESCRIBED_AT_ONCE;
 pub use profile::with_profile;
+pub use session::{SessionEvent, SessionInput, SessionOutput, TerminalSize};
 pub use wait::{TaskStatus, WaitError};
 
 /// A fresh `clientToken`: 128 random bits, so that a call that carries it can be repeated without running twice.

@@ -158,7 +158,9 @@ impl Message {
             body_sha256: sha256_hex(&body),
             body,
             // So it is with every operation of the ECS model.
-            is_read: operation.starts_with("List") || operation.starts_with("Describe"),
+            is_read: ["List", "Describe", "Read"]
+                .iter()
+                .any(|verb| operation.starts_with(verb)),
         }
     }
 

@@ -16,6 +16,7 @@ pub mod history;
 pub mod ids;
 pub mod members;
 pub mod mint;
+pub mod monitoring;
 pub mod network;
 pub mod node_health;
 pub mod placement;

@@ -147,6 +147,24 @@ impl Table {
             .map(|(_, row)| row.as_ref())
     }
 
+    /// The parts of a resource whose names start with `prefix`, in name order.
+    pub fn parts<'a>(
+        &'a self,
+        of: &RowKey,
+        prefix: &str,
+    ) -> impl Iterator<Item = &'a Row> + use<'a> {
+        let first = of.part(prefix);
+        let rows = self
+            .rows
+            .range(first.clone()..)
+            .map(|(_, row)| row.as_ref());
+        rows.take_while(move |row| {
+            (&row.key.kind, &row.key.id) == (&first.kind, &first.id)
+                && row.key.part.starts_with(&first.part)
+        })
+        .filter(|row| !row.key.part.is_empty())
+    }
+
     /// The rows of one kind that refer to `to`, in id order.
     pub fn referrers_of_kind<'a>(
         &'a self,

@@ -28,8 +28,10 @@ impl StateVersion {
     pub const NETWORK: Self = Self(4);
     /// Adds load balancers, certificates, traffic shifts, hook tasks and Service Connect.
     pub const BALANCING: Self = Self(5);
+    /// Adds log groups, metric alarms and deployment alarms. Every node stores logs and metrics.
+    pub const MONITORING: Self = Self(6);
     /// The newest that this program knows.
-    pub const NEWEST: Self = Self(if cfg!(feature = "next-version") { 6 } else { 5 });
+    pub const NEWEST: Self = Self(if cfg!(feature = "next-version") { 7 } else { 6 });
 }
 
 impl Default for StateVersion {

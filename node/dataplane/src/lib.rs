@@ -16,6 +16,7 @@ mod proxy;
 mod security;
 mod status;
 mod table;
+mod traffic;
 
 pub use dns::{Names, name_servers};
 pub use floating::FloatingAddress;
@@ -25,3 +26,4 @@ pub use proxy::{CONNECT_PORT, PROXY_MARK, VIRTUAL_RANGE};
 pub use security::real_range;
 pub use status::read_status;
 pub use table::{Change, LOCAL_KEY, OwnNetwork, Table, gateway};
+pub use traffic::take_traffic;

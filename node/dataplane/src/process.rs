@@ -109,6 +109,7 @@ pub async fn run(directory: &Path) -> io::Result<()> {
         }
         status.write(follower.proxy.tick(&follower.table));
     }
+    follower.proxy.flush_traffic();
     drop((follower, status));
     if let Some(drain) = dns_drain.or(serving.map(|serving| tokio::spawn(serving.drain()))) {
         drain.await?;

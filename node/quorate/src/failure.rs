@@ -46,6 +46,18 @@ impl Failure {
         }
     }
 
+    /// Passes on the exit code of a command in a container, without a message.
+    pub(crate) fn pass_on(code: i64) -> Result<(), Self> {
+        match code {
+            0 => Ok(()),
+            _ => Err(Self::with_code(code.try_into().unwrap_or(u8::MAX), "")),
+        }
+    }
+
+    pub(crate) fn is_silent(&self) -> bool {
+        self.what.is_empty() && self.source.is_none()
+    }
+
     pub(crate) fn because(mut self, source: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         self.source = Some(source.into());
         self

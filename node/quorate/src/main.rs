@@ -15,6 +15,7 @@ mod sample_app;
 mod settings;
 mod signals;
 mod supervisor;
+mod target;
 mod unit;
 
 use std::io::Write as _;
@@ -53,10 +54,11 @@ Examples:
   quorate status                  nodes and clusters at a glance
   quorate task run web --count 3 --wait
   quorate deploy web --image registry.example/web:2
+  quorate logs web -f
 
 Exit codes: 0 ok, 1 failed, 2 usage, 3 not found, 4 wait timed out, 6 not authorised, 7 no leader or unreachable,
 64 configuration, 73 data directory, 74 disk holds less than promised, 98 port taken, 130 interrupted.
-`quorate deploy` has its own: see its --help.";
+`quorate deploy` has its own: see its --help. `exec` and `task run --attach` pass on the container's.";
 
 #[derive(Debug, Subcommand)]
 enum Command {
@@ -112,6 +114,34 @@ enum Command {
     Deploy {
         #[command(flatten)]
         args: deploy::DeployArgs,
+        #[command(flatten)]
+        asking: Asking,
+    },
+    /// Show the output of a service's tasks, or of one task
+    Logs {
+        #[command(flatten)]
+        args: commands::logs::LogsArgs,
+        #[command(flatten)]
+        asking: Asking,
+    },
+    /// Run a command in a container, and exit with its code
+    Exec {
+        #[command(flatten)]
+        args: commands::exec::ExecArgs,
+        #[command(flatten)]
+        access: access::Access,
+    },
+    /// Forward local ports to a container
+    PortForward {
+        #[command(flatten)]
+        args: commands::port_forward::PortForwardArgs,
+        #[command(flatten)]
+        access: access::Access,
+    },
+    /// Show the CPU, memory and network use of services, tasks and instances
+    Top {
+        #[command(flatten)]
+        args: commands::top::TopArgs,
         #[command(flatten)]
         asking: Asking,
     },
@@ -242,6 +272,7 @@ fn main() -> ExitCode {
     }
     match run(Cli::parse().command) {
         Ok(()) => ExitCode::SUCCESS,
+        Err(failure) if failure.is_silent() => ExitCode::from(failure.code),
         Err(failure) => {
             // Not `eprintln!`, which panics where nobody reads it any more.
             let _ = writeln!(
@@ -290,6 +321,12 @@ async fn run_small(command: Command) -> Result<(), Failure> {
         Command::Task { command, asking } => task::run(command, &asking).await,
         Command::Service { command, asking } => service::run(command, &asking).await,
         Command::Deploy { args, asking } => deploy::run(&args, &asking).await,
+        Command::Logs { args, asking } => commands::logs::run(&args, &asking).await,
+        Command::Exec { args, access } => commands::exec::run(&args, &access.client()?).await,
+        Command::PortForward { args, access } => {
+            commands::port_forward::run(args, access.client()?).await
+        }
+        Command::Top { args, asking } => commands::top::run(&args, &asking).await,
         Command::Cluster { command, asking } => cluster::run(command, &asking).await,
         Command::Instance { command, asking } => instance::run(command, &asking).await,
         Command::Key { command, asking } => key::run(command, &asking).await,

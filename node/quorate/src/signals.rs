@@ -36,6 +36,15 @@ impl Endings {
     }
 }
 
+/// Drops `work` at the first signal, and then fails with exit code 130.
+pub(crate) async fn unless_interrupted<T>(
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let finished =
+        until_told(async |token| token.run_until_cancelled(Box::pin(work)).await).await?;
+    finished.unwrap_or_else(|| Err(Failure::new(Exit::Interrupted, "interrupted")))
+}
+
 /// Runs `work` with a token that the first signal cancels; the second ends the process with exit code 130.
 pub(crate) async fn until_told<T>(
     work: impl AsyncFnOnce(CancellationToken) -> T,

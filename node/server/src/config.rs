@@ -57,6 +57,8 @@ pub struct Config {
     pub tls_name: Vec<String>,
     /// Disk space for the audit log, in MiB.
     pub audit_mib: u64,
+    /// Disk space for the logs of tasks, in MiB.
+    pub logs_mib: u64,
     /// A silent instance loses its tasks after this long.
     pub lost_after: Span,
     /// A service's task without a health check counts as healthy after running this long.
@@ -117,6 +119,7 @@ impl Default for Config {
             tls_key: None,
             tls_name: Vec::new(),
             audit_mib: 256,
+            logs_mib: 4096,
             lost_after: Span::from_millis(Policy::default().lost_after_ms),
             healthy_after: Span::from_millis(Policy::default().healthy_after_ms),
             moves_per_minute: Policy::default().moves_per_minute,
@@ -214,6 +217,9 @@ impl Config {
                 "tls-name",
                 "must be at most 100 DNS names or IP addresses, without a port",
             ));
+        }
+        if !(1..=1 << 30).contains(&self.logs_mib) {
+            return Err(("logs-mib", "must be between 1 and 1073741824"));
         }
         if self.audit_mib == 0 {
             return Err(("audit-mib", "must be at least one"));

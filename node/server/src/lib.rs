@@ -20,6 +20,7 @@ mod first_key;
 mod founding;
 mod joining;
 mod listeners;
+mod monitoring;
 mod node;
 mod released;
 mod security;

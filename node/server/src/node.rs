@@ -30,6 +30,7 @@ use crate::http::health::{self, Check, Checks};
 use crate::http::{self, Handlers, HttpConfig};
 use crate::joining::{self, JoinError};
 use crate::listeners::{self, BeginError, Listeners};
+use crate::monitoring::{self, Monitor};
 use crate::security::{self, ApiIdentity, AuditLog, Security, store};
 use crate::services::NodeServices;
 use crate::telemetry::{Metrics, TelemetryError};
@@ -39,6 +40,8 @@ use crate::{entropy, first_key, founding};
 const LAG_READY_MAX: u64 = 5_000;
 /// Where consensus has its files, below the data directory.
 pub(crate) const CONSENSUS: &str = "consensus";
+/// Where the logs of tasks are.
+const LOGS: &str = "logs";
 /// How often a node asks itself whether it is alive: often enough for whoever ends what is silent for some seconds.
 const TURN: Duration = Duration::from_millis(500);
 /// How long the last listeners may take to finish what they are at.
@@ -169,7 +172,6 @@ pub async fn run(
         config.policy(),
         Arc::clone(&keychain),
     );
-    services.gateway().attach(Arc::clone(&security));
     let node = Node::open(&config, services, listeners, metrics, &keychain, security);
     let ended = tokio::select! {
         () = stop.cancelled() => None,
@@ -281,6 +283,7 @@ struct Node {
     api: TaskTracker,
     services: NodeServices,
     security: Arc<Security>,
+    monitor: Arc<Monitor>,
     /// Ends the listener for nodes and agents, and that for health.
     last_stop: CancellationToken,
     last: TaskTracker,
@@ -295,18 +298,32 @@ impl Node {
         keychain: &Arc<Keychain>,
         security: Arc<Security>,
     ) -> Self {
+        let directory = config.data_dir.join(LOGS);
+        let settings = monitoring::Settings {
+            directory,
+            limit_bytes: config.logs_mib << 20,
+            arn_scope: config.realm(),
+            keychain: Arc::clone(keychain),
+            connect: security.connect(),
+        };
+        let last_stop = CancellationToken::new();
+        let monitor = Monitor::new(services.consensus().clone(), settings, last_stop.clone());
+        services
+            .gateway()
+            .attach(Arc::clone(&security), Arc::clone(&monitor));
         let node = Self {
             api_stop: CancellationToken::new(),
+            monitor,
             api: TaskTracker::new(),
             services,
             security,
-            last_stop: CancellationToken::new(),
+            last_stop,
             last: TaskTracker::new(),
         };
         node.serve_peers(listeners.peer);
         node.api.spawn(http::serve(
             listeners.api,
-            http_config(config, &node.security),
+            http_config(config, &node),
             handlers(node.services.gateway()),
             node.api_stop.clone(),
         ));
@@ -319,7 +336,7 @@ impl Node {
         );
         node.last.spawn(health::serve(
             listeners.health,
-            metrics,
+            metrics.with(Arc::clone(&node.monitor)),
             checks,
             node.last_stop.clone(),
         ));
@@ -369,10 +386,11 @@ impl Node {
         }
     }
 
-    /// The background work: security, backups, and the alarm when nobody leads.
+    /// The background work: security, logs and metrics, backups, and the alarm when nobody leads.
     fn watch_over(&self, config: &Config, keychain: &Arc<Keychain>) {
         let (consensus, data_dir) = (self.services.consensus().clone(), config.data_dir.clone());
         self.spawn(Arc::clone(&self.security).monitor(consensus.clone()));
+        self.spawn(Box::pin(Arc::clone(&self.monitor).run()));
         if let Some(directory) = config.backup_dir.clone() {
             let schedule = Schedule {
                 directory,
@@ -389,7 +407,7 @@ impl Node {
     fn serve_peers(&self, listener: TcpListener) {
         let serving = security::serve_peers(
             listener,
-            self.services.routes(),
+            self.monitor.routes(self.services.routes()),
             Arc::clone(&self.security),
             Handle::current(),
             self.last_stop.clone(),
@@ -444,12 +462,13 @@ fn keychain(config: &Config, is_first: bool) -> Result<Keychain, KeyFileError> {
     Ok(keychain.with_keys_in_settings(!config.access_key.is_empty()))
 }
 
-fn http_config(config: &Config, security: &Arc<Security>) -> HttpConfig {
+fn http_config(config: &Config, node: &Node) -> HttpConfig {
     HttpConfig {
         region: config.region.clone(),
         account: config.account.clone(),
         access_keys: config.access_key.clone(),
-        security: Some(Arc::clone(security)),
+        security: Some(Arc::clone(&node.security)),
+        monitor: Some(Arc::clone(&node.monitor)),
     }
 }
 

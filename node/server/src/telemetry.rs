@@ -35,7 +35,15 @@ const COUNTS: [f64; 11] = [
 ];
 
 /// What people read beside the name, where they choose a figure.
-const GAUGES: [(&str, &str); 18] = [
+const GAUGES: [(&str, &str); 20] = [
+    (
+        "quorate_logs_disk_bytes",
+        "What the logs of tasks occupy on this node's disk.",
+    ),
+    (
+        "quorate_metric_series",
+        "CloudWatch metrics in this node's memory.",
+    ),
     (
         "quorate_insecure_access_accepted",
         "1 while this node accepts plain HTTP, agents without a token, or nodes without TLS.",
@@ -94,7 +102,23 @@ const GAUGES: [(&str, &str); 18] = [
         "When a backup by the clock was last good, in Unix time.",
     ),
 ];
-const COUNTERS: [(&str, &str); 13] = [
+const COUNTERS: [(&str, &str); 17] = [
+    (
+        "quorate_logs_evicted_events_total",
+        "Log events that this node deleted to stay within its disk limit.",
+    ),
+    (
+        "quorate_logs_damaged_blocks_total",
+        "Times that a block of logs could not be read.",
+    ),
+    (
+        "quorate_logs_refused_total",
+        "Batches of log events that could not be stored on two nodes.",
+    ),
+    (
+        "quorate_metric_points_dropped_total",
+        "Points that were dropped at the limit on series.",
+    ),
     (
         "quorate_leader_changes_total",
         "Times that the leader was lost or found; an election is both.",
@@ -167,6 +191,7 @@ pub enum TelemetryError {
 pub struct Metrics {
     handle: PrometheusHandle,
     process: Arc<Process>,
+    monitor: Option<Arc<crate::monitoring::Monitor>>,
 }
 
 impl Metrics {
@@ -180,6 +205,7 @@ impl Metrics {
         Ok(Self {
             handle,
             process: Arc::new(Process::begin()),
+            monitor: None,
         })
     }
 
@@ -190,13 +216,26 @@ impl Metrics {
         Self {
             handle,
             process: Arc::new(Process::begin()),
+            monitor: None,
         }
     }
 
     /// The text that Prometheus scrapes.
     pub fn render(&self) -> String {
         self.process.record();
-        self.handle.render()
+        let of_tasks = self
+            .monitor
+            .as_ref()
+            .map(|monitor| monitor.render_for_prometheus());
+        self.handle.render() + &of_tasks.unwrap_or_default()
+    }
+
+    /// Adds the use of tasks.
+    pub(crate) fn with(self, monitor: Arc<crate::monitoring::Monitor>) -> Self {
+        Self {
+            monitor: Some(monitor),
+            ..self
+        }
     }
 
     /// Folds recorded samples into buckets; to be called every few seconds, or they pile up until the next scrape.

@@ -10,6 +10,7 @@ mod etcd;
 pub mod failover;
 mod figure;
 mod load;
+pub mod logs;
 pub mod network;
 mod pairs;
 pub mod policy;

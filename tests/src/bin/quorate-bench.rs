@@ -50,6 +50,8 @@ enum Benchmark {
     Network(How),
     /// The load balancer beside nginx and HAProxy
     Proxy(How),
+    /// Collecting beside `docker logs`, searching beside `zstd | grep`, and writes during a flood
+    Logs(How),
     /// The time of one decision over 20 policies
     Policy,
 }
@@ -95,6 +97,7 @@ async fn main() -> ExitCode {
         | Benchmark::Api(how)
         | Benchmark::Network(how)
         | Benchmark::Proxy(how)
+        | Benchmark::Logs(how)
             if how.tls =>
         {
             Err(anyhow::anyhow!(
@@ -114,6 +117,7 @@ async fn main() -> ExitCode {
         Benchmark::Containers(how) => containers::containers(&how.options()).await,
         Benchmark::Network(how) => network::network(&how.options()),
         Benchmark::Proxy(how) => quorate_tests::bench::proxy::proxy(&how.options()),
+        Benchmark::Logs(how) => quorate_tests::bench::logs::logs(&how.options()).await,
         Benchmark::Policy => policy::policy(),
         Benchmark::Api(how) => api::api(&how.options()).await,
     };

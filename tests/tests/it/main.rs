@@ -19,6 +19,7 @@ mod load;
 mod membership;
 mod monitoring;
 mod network;
+mod observability;
 mod overload;
 mod packaging;
 mod restart;

@@ -193,7 +193,7 @@ async fn every_node_is_replaced_by_a_newer_one_and_a_disk_is_lost_while_calls_ar
     eventually("the state has the new version", CHANGE_LIMIT, || async {
         let ecs = client(&cluster);
         let plan = ecs.call_quorate("DescribeUpgrade", json!({})).await.ok()?;
-        (plan["stateVersion"] == 6).then_some(())
+        (plan["stateVersion"] == 7).then_some(())
     })
     .await;
     lose_the_leader(&mut cluster, &load).await;

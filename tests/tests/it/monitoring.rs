@@ -30,7 +30,7 @@ fn alerts_fire_when_they_should_and_not_before() {
 async fn every_figure_that_is_asked_for_is_there() {
     let mut cluster = TestCluster::start(|options| options.agents = 1).await;
     let any = cluster.any();
-    any.register_sleeper("figures").await;
+    any.run(&any.register_sleeper("figures").await, 1).await;
     any.refused("DeleteCluster", json!({"cluster": "nobody"}))
         .await;
 

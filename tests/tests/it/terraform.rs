@@ -51,7 +51,7 @@ async fn a_stack_is_applied_updated_imported_and_destroyed() {
         tempfile::tempdir().expect("a temporary directory"),
     );
     let folder = folder.path();
-    for file in ["main.tf", "network.tf", "balancer.tf"] {
+    for file in ["main.tf", "network.tf", "balancer.tf", "monitoring.tf"] {
         fs::copy(client("terraform").join(file), folder.join(file))
             .expect("the stack can be copied");
     }

@@ -21,15 +21,23 @@ const CRATES: &[(&str, &[&str])] = &[
         &[
             "quorate-bugs",
             "quorate-dataplane",
+            "quorate-logstore",
             "quorate-pki",
             "quorate-proto",
         ],
     ),
     ("quorate-dataplane", &["quorate-proto"]),
+    ("quorate-logstore", &["quorate-proto"]),
     ("quorate-aws", &["quorate-core"]),
     (
         "quorate-api",
-        &["quorate-aws", "quorate-core", "quorate-pki"],
+        &[
+            "quorate-aws",
+            "quorate-core",
+            "quorate-logstore",
+            "quorate-pki",
+            "quorate-proto",
+        ],
     ),
     (
         "quorate-raft",
@@ -42,6 +50,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "quorate-aws",
             "quorate-bugs",
             "quorate-core",
+            "quorate-logstore",
             "quorate-pki",
             "quorate-proto",
             "quorate-raft",
@@ -150,6 +159,15 @@ const LIBRARIES: &[(&str, &[&str])] = &[
         ],
     ),
     ("hickory_proto", &["node/dataplane/src/dns/"]),
+    ("zstd", &["node/logstore/"]),
+    ("ciborium", &["node/aws/src/codec/"]),
+    (
+        "tokio_tungstenite",
+        &[
+            "node/server/src/http/data_channel/",
+            "node/client/src/session.rs",
+        ],
+    ),
     (
         "hyper",
         &[

@@ -23,6 +23,7 @@ use crate::config::AgentError;
 use crate::gpus;
 use crate::launch::Launcher;
 use crate::metadata::{Query, TaskView};
+use crate::monitor::Monitor;
 use crate::observe::Observed;
 use crate::plan::{Action, Keep, plan};
 use crate::report::Reporter;
@@ -58,6 +59,7 @@ enum Done {
 struct Agent<R> {
     runtime: Arc<R>,
     launcher: Arc<Launcher<R>>,
+    monitor: Option<Arc<Monitor>>,
     zone: Option<String>,
     /// Set while the runtime is down. Nothing is started meanwhile.
     runtime_error: watch::Sender<Option<String>>,
@@ -259,12 +261,19 @@ impl<R: Runtime> Agent<R> {
         let cancel = CancellationToken::new();
         self.cancels.insert(spec.tag.key.clone(), cancel.clone());
         let (launcher, key) = (self.launcher.clone(), spec.tag.key.clone());
+        let monitored = self
+            .monitor
+            .clone()
+            .map(|monitor| (monitor, spec.tag.clone()));
         self.work.spawn(async move {
             let result = match equipped {
                 Ok(()) if is_restart => Box::pin(launcher.restart(spec, &cancel)).await,
                 Ok(()) => Box::pin(launcher.start(spec, &cancel)).await,
                 Err(too_few) => Err(too_few),
             };
+            if let Some(((monitor, tag), started)) = monitored.zip(result.as_ref().ok()) {
+                monitor.note_start(tag, started.runtime_id.clone(), now);
+            }
             Done::Started(key, result)
         });
     }
@@ -295,9 +304,13 @@ impl<R: Runtime> Agent<R> {
         };
         debug!(container = %key, "removing");
         container.is_being_removed = true;
-        let runtime = self.runtime.clone();
-        self.work
-            .spawn(async move { Done::Removed(key, runtime.remove(&id).await) });
+        let (runtime, monitor) = (self.runtime.clone(), self.monitor.clone());
+        self.work.spawn(async move {
+            if let Some(monitor) = monitor {
+                monitor.collected(&id).await;
+            }
+            Done::Removed(key, runtime.remove(&id).await)
+        });
     }
 
     fn look(&mut self) {
@@ -384,6 +397,9 @@ impl<R: Runtime> Agent<R> {
     }
 
     fn absorb(&mut self, listing: Vec<Sighting>, began: Instant) {
+        self.monitor
+            .iter()
+            .for_each(|monitor| monitor.note_listing(&listing, began));
         for key in self.observed.absorb(listing, began, self.clock.wall_ms()) {
             let container = self.observed.container(&key);
             if let Some(health) = container.and_then(|container| container.health.as_ref()) {

@@ -20,6 +20,7 @@ use crate::host::Host;
 use crate::identity::Identity;
 use crate::launch::Launcher;
 use crate::metadata::{self, Endpoint, Listening};
+use crate::monitor::Monitor;
 use crate::network::ProxyOnly;
 use crate::node_client::NodeClient;
 use crate::observe::Observed;
@@ -38,6 +39,7 @@ const REPORTS: usize = 4;
 pub(crate) struct Services {
     pub(crate) metadata: Option<(Endpoint, mpsc::UnboundedReceiver<Listening>)>,
     pub(crate) s3: Option<S3>,
+    pub(crate) monitor: Option<Arc<Monitor>>,
     /// Used unless the runtime is on the task network.
     pub(crate) proxy: Option<Arc<ProxyOnly>>,
 }
@@ -111,6 +113,13 @@ pub(crate) async fn run_with<R: Runtime>(
     let (heard_by, heard) = mpsc::channel(INBOX);
     let (reports, reports_out) = mpsc::channel(REPORTS);
     let mut observed = Observed::new(identity.instance_id().to_owned());
+    // Owns the tasks that end with the agent.
+    let (mut servers, monitor) = (JoinSet::new(), services.monitor);
+    if let Some(monitor) = &monitor {
+        monitor.note_listing(&found, began);
+        let running = Arc::clone(monitor).run();
+        servers.spawn(async move { match running.await {} });
+    }
     observed.absorb(found, began, clock.wall_ms());
     // The first turn fills it, before the session speaks.
     let (own_ports, own_ports_out) = watch::channel(BTreeMap::new());
@@ -121,8 +130,6 @@ pub(crate) async fn run_with<R: Runtime>(
     let (runtime_error, runtime_error_out) = watch::channel(None);
     let (runtime, (node, requests)) = (Arc::new(runtime), NodeClient::new());
     let (queries, queries_out) = mpsc::channel(INBOX);
-    // Owns the tasks that end with the agent.
-    let mut servers = JoinSet::new();
     let mut endpoint = None;
     if let Some((opened, listeners)) = services.metadata {
         let opened = endpoint.insert(Arc::new(opened));
@@ -154,6 +161,7 @@ pub(crate) async fn run_with<R: Runtime>(
         runtime_error: runtime_error_out,
         requests,
         network,
+        contact: monitor.as_ref().map(|monitor| monitor.contact.clone()),
     };
     let agent = Agent {
         launcher: Arc::new(Launcher {
@@ -164,6 +172,7 @@ pub(crate) async fn run_with<R: Runtime>(
         }),
         runtime,
         zone,
+        monitor,
         runtime_error,
         failed_listings: 0,
         released: BTreeSet::new(),

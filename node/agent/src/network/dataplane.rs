@@ -25,7 +25,7 @@ use crate::config::Config;
 /// The first argument with which the agent's own binary must run [`quorate_dataplane::run`] on the second, with as many threads as the third says.
 pub const DATAPLANE_COMMAND: &str = "dataplane";
 /// In the data directory.
-pub(super) const DIRECTORY: &str = "network";
+pub(crate) const DIRECTORY: &str = "network";
 const OWN_BINARY: &str = "/proc/self/exe";
 const START_LIMIT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(10);

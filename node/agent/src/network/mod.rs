@@ -2,7 +2,7 @@
 //!
 //! Nothing here is needed for traffic to flow: the kernel forwards and filters, and the data plane resolves, while no agent runs.
 
-mod dataplane;
+pub(crate) mod dataplane;
 mod firewall;
 #[cfg(test)]
 mod firewall_tests;

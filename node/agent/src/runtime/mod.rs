@@ -3,6 +3,7 @@
 //!
 //! A runtime remembers: every container carries a [`Tag`], and what `list` finds is all that an agent knows after its own death.
 
+pub(crate) mod access;
 pub(crate) mod choice;
 mod docker;
 mod health;
@@ -10,6 +11,7 @@ mod interface;
 pub mod options;
 mod output;
 pub(crate) mod process;
+pub(crate) mod session_io;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -152,6 +154,12 @@ pub struct Tag {
     /// Containers of its task wait for each other, so the runtime may list only some of them.
     #[serde(default)]
     pub is_ordered: bool,
+    /// The service that started its task; may be empty.
+    #[serde(default)]
+    pub service: String,
+    /// A line of its output that matches this begins a log event. Empty: every line is one.
+    #[serde(default)]
+    pub multiline_pattern: String,
 }
 
 /// How a container reaches the network.

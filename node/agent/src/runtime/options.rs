@@ -38,6 +38,7 @@ ecs_structs! {
         linux_parameters: LinuxParameters,
         log_configuration: Option<LogConfiguration>,
         mount_points: Vec<MountPoint>,
+        multiline_pattern: String,
         pseudo_terminal: bool,
         repository_credentials: Option<RepositoryCredentials>,
         restart_policy: Option<RestartPolicy>,

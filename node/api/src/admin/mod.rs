@@ -28,7 +28,7 @@ use crate::context::Context;
 use crate::ecs::unsupported;
 use crate::iam::presets;
 use crate::operation::Handler::{
-    self, ExpensiveRead, Local, Membership, Nodes, Read, Upgrade, Write,
+    self, ExpensiveRead, Local, Membership, Monitoring, Nodes, Read, Upgrade, Write,
 };
 use crate::operation::{Operation, ServiceDefinition};
 use crate::security::{machines, operations, tokens};
@@ -75,6 +75,9 @@ const OPERATIONS: &[Operation] = &[
     row("SaveBackup", "*", Read(permission_only)),
     row("ReadPastState", "*", Local(permission_only)),
     row("DescribeTaskOutput", "task/{cluster}/{tasks}", Read(output::describe)),
+    row("ReadTaskLogs", "cluster/{cluster}", Monitoring(crate::logs::tasks::read)),
+    row("DescribeUsage", "cluster/{cluster}", Monitoring(crate::cloudwatch::usage::describe)),
+    row("ForwardPort", "task/{cluster}/{task}", Read(crate::ecs::execute::forward_port)),
     row("ListVolumes", "cluster/{cluster}", Read(volumes::list)),
     row("ReleaseVolume", "cluster/{cluster}", Write(volumes::release, volumes::released)).since(StateVersion::WORKLOADS),
     row("StartNetworkCheck", "*", handler!(write, network::start_check)).since(StateVersion::NETWORK),

@@ -1,38 +1,212 @@
-//! ExecuteCommand, which needs a channel into the container that Quorate does not have: it says so, after what ECS itself would refuse. For the same reason nothing
-//! is started with `enableExecuteCommand`.
+//! ExecuteCommand, and Quorate's own ForwardPort. Both only issue a token; the session begins when a client shows it on the data channel.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use quorate_aws::exception::{Exception, Kind};
-use quorate_aws::input::Input;
-use serde::Deserialize;
+use quorate_aws::input::{Input, check_length};
+use quorate_core::state::{Container, ContainerStatus, Sealed, Task};
+use quorate_core::{Millis, StateVersion, version};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use super::{clusters, tasks};
-use crate::context::Context;
+use crate::context::{Context, json_body};
+use crate::entropy;
+use crate::keychain::Keychain;
+use crate::untyped::derived_id;
+
+/// The path of the data channel, which the session's id follows. The listener puts the address that the client used before it.
+pub const DATA_CHANNEL_PATH: &str = "/v1/data-channel/";
+/// The attribute of an agent that can open sessions.
+const CAPABILITY: &str = "ecs.capability.execute-command";
+const TOKEN_NAME: &str = "exec session";
+const TOKEN_MS: u64 = 60_000;
+const COMMAND_CHARS_MAX: usize = 16 << 10;
+
+/// What a token allows.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Grant {
+    /// An agent opens each session only once.
+    pub session_id: String,
+    /// Where the task runs.
+    pub instance_id: String,
+    /// The task.
+    pub task_id: String,
+    /// The container's name.
+    pub container: String,
+    /// Empty for a forwarded port.
+    pub command: Vec<String>,
+    /// 0 for a command.
+    pub port: u16,
+    /// To be shown to the user when the session starts; may be empty.
+    pub notice: String,
+    expires_at: Millis,
+}
+
+impl Grant {
+    /// `None` for a token that is forged or has expired.
+    #[must_use]
+    pub fn open(keychain: &Keychain, token: &str, now: Millis) -> Option<Self> {
+        let sealed = Sealed {
+            with: keychain.fingerprint().to_owned(),
+            bytes: URL_SAFE_NO_PAD.decode(token).ok()?,
+        };
+        serde_json::from_str::<Self>(&keychain.open(TOKEN_NAME, &sealed).ok()?)
+            .ok()
+            .filter(|grant| now < grant.expires_at)
+    }
+}
 
 #[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct ExecuteCommandRequest {
+#[serde(default)]
+struct Request {
     cluster: Option<String>,
     task: String,
     container: Option<String>,
+    command: String,
+    interactive: bool,
+    port: u16,
 }
 
-/// ExecuteCommand.
-pub(crate) fn refuse(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
-    let asked: ExecuteCommandRequest = input.read()?;
-    let cluster = clusters::existing(cx, asked.cluster.as_deref())?;
-    let id = tasks::find(cx, cluster, &asked.task)?;
-    let task = id.and_then(|id| cx.state.task(&id));
-    let task = task.ok_or_else(Exception::task_not_found)?;
-    if let Some(name) = &asked.container
-        && !task.containers.iter().any(|one| one.name == *name)
-    {
-        return Err(Exception::invalid_parameter(format!(
-            "The task has no container {name:?}."
-        )));
+pub(crate) fn execute_command(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
+    let request: Request = input.read()?;
+    let (task, container) = target(cx, &request)?;
+    if !request.interactive {
+        return Err(Exception::invalid_parameter(
+            "Interactive is the only mode supported currently.",
+        ));
     }
-    Err(Exception::new(
-        Kind::UnsupportedFeature,
-        "ExecuteCommand is not supported by Quorate yet: use docker exec on the task's container instance.",
+    check_length("command", &request.command, COMMAND_CHARS_MAX)?;
+    let command = shlex::split(&request.command)
+        .filter(|words| !words.is_empty() && !request.command.contains('\0'));
+    let command = command.ok_or_else(|| {
+        Exception::invalid_parameter(
+            "The command is empty, or has an unclosed quote or a NUL character.",
+        )
+    })?;
+    Ok(json_body(&json!({
+        "clusterArn": cx.arn_scope.cluster(&task.cluster), "taskArn": cx.arn_scope.task(&task.cluster, task.id),
+        "containerArn": cx.arn_scope.container(&task.cluster, task.id, container.id), "containerName": container.name,
+        "interactive": true, "session": session(cx, task, container, command, 0)?,
+    })))
+}
+
+/// A token for one TCP connection.
+pub(crate) fn forward_port(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
+    let request: Request = input.read()?;
+    if request.port == 0 {
+        return Err(Exception::invalid_parameter(
+            "port must be between 1 and 65535.",
+        ));
+    }
+    let (task, container) = target(cx, &request)?;
+    Ok(json_body(
+        &json!({"session": session(cx, task, container, Vec::new(), request.port)?}),
     ))
+}
+
+/// The container that a request means, if it does not have to name one: the only one, or the one that maps the port.
+pub(super) fn implied_container(task: &Task, port: u16) -> Option<&Container> {
+    match &task.containers[..] {
+        [only] => Some(only),
+        all => all.iter().find(|one| {
+            one.bindings
+                .iter()
+                .any(|binding| binding.container_port == port)
+        }),
+    }
+}
+
+fn target<'a>(cx: &Context<'a>, request: &Request) -> Result<(&'a Task, &'a Container), Exception> {
+    let cluster = clusters::existing(cx, request.cluster.as_deref())?;
+    let task = tasks::find(cx, cluster, &request.task)?
+        .and_then(|id| cx.state.task(&id))
+        .ok_or_else(Exception::task_not_found)?;
+    let container = match &request.container {
+        Some(name) => task
+            .containers
+            .iter()
+            .find(|one| one.name == *name)
+            .ok_or_else(|| format!("The task has no container {name:?}.")),
+        None => implied_container(task, request.port).ok_or_else(|| {
+            "For tasks containing multiple containers, you must specify a container name."
+                .to_owned()
+        }),
+    };
+    let container = container.map_err(Exception::invalid_parameter)?;
+    if !task.enable_execute_command {
+        return Err(Exception::invalid_parameter(
+            "The execute command failed because execute command was not enabled when the task was run or the execute command agent isn't running. Wait and try again or run a new task with execute command enabled and try again.",
+        ));
+    }
+    Ok((task, container))
+}
+
+fn session(
+    cx: &Context<'_>,
+    task: &Task,
+    container: &Container,
+    command: Vec<String>,
+    port: u16,
+) -> Result<Value, Exception> {
+    version::admit(cx.state, StateVersion::MONITORING)
+        .map_err(|why| Exception::new(Kind::UnsupportedFeature, why.to_string()))?;
+    let instance = cx.state.instance(&task.instance);
+    let obstacle = [
+        (
+            container.status != ContainerStatus::Running || !task.holds_resources(),
+            "the container is not running",
+        ),
+        (
+            !instance.is_some_and(|one| one.connected),
+            "the agent of the task's instance is not connected",
+        ),
+        (
+            instance.is_some_and(|one| one.attribute(CAPABILITY).is_none()),
+            "the agent of the task's instance is too old; upgrade it",
+        ),
+    ];
+    if let Some((_, why)) = obstacle.iter().find(|(applies, _)| *applies) {
+        return Err(Exception::new(
+            Kind::TargetNotConnected,
+            format!("The execute command failed: {why}."),
+        ));
+    }
+    let grant = Grant {
+        session_id: derived_id("ecs-execute-command", cx.request),
+        instance_id: task.instance.to_string(),
+        task_id: task.id.to_string(),
+        container: container.name.clone(),
+        command,
+        port,
+        notice: notice(cx, task),
+        expires_at: cx.now.plus_ms(TOKEN_MS),
+    };
+    let token = URL_SAFE_NO_PAD.encode(
+        cx.keychain
+            .seal(TOKEN_NAME, &json!(grant).to_string(), entropy::bytes())
+            .bytes,
+    );
+    Ok(
+        json!({"sessionId": grant.session_id, "streamUrl": format!("{DATA_CHANNEL_PATH}{}", grant.session_id), "tokenValue": token}),
+    )
+}
+
+/// Says so if the cluster asks for what sessions do not have.
+fn notice(cx: &Context<'_>, task: &Task) -> String {
+    let document = cx
+        .state
+        .cluster(&task.cluster)
+        .map(|cluster| Value::Object(cluster.document.object()))
+        .unwrap_or_default();
+    let configuration = &document["configuration"]["executeCommandConfiguration"];
+    if configuration["logging"] == "OVERRIDE"
+        || configuration["kmsKeyId"]
+            .as_str()
+            .is_some_and(|id| !id.is_empty())
+    {
+        return "The cluster's executeCommandConfiguration is not applied: this session is not recorded, and not encrypted with KMS.".to_owned();
+    }
+    String::new()
 }

@@ -211,7 +211,6 @@ impl LaunchRequest {
                 strategy::OTHER_PLATFORM,
                 !strategy::is_known_platform(&self.platform_version),
             ),
-            ("enableExecuteCommand", self.enable_execute_command),
         ];
         match asked.into_iter().find(|(_, asked)| *asked) {
             Some((what, _)) => Err(refusals::unsupported(what)),

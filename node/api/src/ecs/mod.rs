@@ -8,7 +8,7 @@ mod cluster_update;
 pub(crate) mod clusters;
 pub(crate) mod definitions;
 mod deletion;
-mod execute;
+pub mod execute;
 pub(crate) mod instances;
 pub(crate) mod launch;
 mod launch_volumes;
@@ -84,7 +84,7 @@ const OPERATIONS: &[Operation] = &[
     row("ListTasks", "container-instance/{cluster}/{containerInstance}", Read(tasks::list)),
     row("UpdateTaskProtection", "task/{cluster}/{tasks}", Write(protection::update, protection::updated)),
     row("GetTaskProtection", "task/{cluster}/{tasks}", Read(protection::describe)),
-    row("ExecuteCommand", "task/{cluster}/{task}", Read(execute::refuse)),
+    row("ExecuteCommand", "task/{cluster}/{task}", Read(execute::execute_command)),
     // Services.
     row("CreateService", "service/{cluster}/{serviceName}", Write(services::create, services::changed)),
     row("UpdateService", "service/{cluster}/{service}", Write(services::update, services::changed)),

@@ -59,6 +59,9 @@ pub(crate) fn of(cx: &Context<'_>, operation: &Operation, input: &Members) -> Ve
             call.add_launch(&mut needs);
             needs.extend(super::services::hooks::targets(input).flat_map(|arn| call.of_hook(arn)));
         }
+        "ExecuteCommand" | "ForwardPort" => {
+            needs.iter_mut().for_each(|need| call.add_container(need));
+        }
         _ => {}
     }
     needs
@@ -214,6 +217,32 @@ impl Call<'_> {
         self.add_cluster(&mut need, Some(&key.cluster));
         need.keys.add("ecs:service", self.cx.arn_scope.service(key));
         need
+    }
+
+    /// Adds the container that a session would be opened in.
+    fn add_container(&self, need: &mut Need) {
+        let port = self
+            .input
+            .get("port")
+            .and_then(Value::as_u64)
+            .and_then(|port| port.try_into().ok())
+            .unwrap_or(0);
+        let implied = || {
+            let id = self
+                .cx
+                .arn_scope
+                .parse_task(texts(self.input, "task").next()?)
+                .ok()?
+                .id;
+            Some(
+                super::execute::implied_container(self.cx.state.task(&id)?, port)?
+                    .name
+                    .as_str(),
+            )
+        };
+        if let Some(name) = texts(self.input, "container").next().or_else(implied) {
+            need.keys.add("ecs:container-name", name);
+        }
     }
 
     /// A launch needs its roles. Without an execution role that exists, the caller also needs the task's secrets.

@@ -187,7 +187,7 @@ fn set_check(request: &Request, group: &mut Value) -> Result<(), Exception> {
 
 fn render(cx: &Context<'_>, group: &Stored) -> Value {
     let mut shown = rows::shown(group);
-    shown["LoadBalancerArns"] = rows::balancers_of(cx, &group.key)
+    shown["LoadBalancerArns"] = rows::balancers_of(cx.state, &group.key)
         .iter()
         .map(|key| rows::arn_of(cx, key))
         .collect();
@@ -199,7 +199,7 @@ pub(super) fn describe(cx: &Context<'_>, request: &Request, paging: &Paging) -> 
         .unwrap_or_else(|| rows::all(cx, GROUP, ""));
     if let Some(arn) = request.text("LoadBalancerArn") {
         let balancer = find(cx, BALANCER, arn)?;
-        found.retain(|group| rows::balancers_of(cx, &group.key).contains(&balancer.key));
+        found.retain(|group| rows::balancers_of(cx.state, &group.key).contains(&balancer.key));
     }
     rows::page(paging, "TargetGroups", found, |one| render(cx, one))
 }
@@ -216,7 +216,7 @@ pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes)
     let Some(group) = rows::unless_missing(find(cx, GROUP, arn))? else {
         return Ok(json!({}));
     };
-    if !rows::balancers_of(cx, &group.key).is_empty() {
+    if !rows::balancers_of(cx.state, &group.key).is_empty() {
         return Err(error(
             "ResourceInUseException",
             format!("Target group '{arn}' is currently in use by a listener or a rule"),

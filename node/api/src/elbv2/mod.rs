@@ -8,7 +8,7 @@ mod balancers;
 mod conditions;
 mod groups;
 mod listeners;
-mod rows;
+pub(crate) mod rows;
 mod rules;
 pub(crate) mod settings;
 mod tags;

@@ -93,10 +93,10 @@ pub(super) fn balancer_key(key: &RowKey) -> RowKey {
 }
 
 /// The balancers that forward to a group, without repeats.
-pub(crate) fn balancers_of(cx: &Context<'_>, group: &RowKey) -> Vec<RowKey> {
+pub(crate) fn balancers_of(state: &quorate_core::State, group: &RowKey) -> Vec<RowKey> {
     let referrers = [LISTENER, RULE]
         .into_iter()
-        .flat_map(|kind| cx.state.table().referrers_of_kind(group, kind));
+        .flat_map(|kind| state.table().referrers_of_kind(group, kind));
     referrers
         .map(|row| balancer_key(&row.key))
         .collect::<std::collections::BTreeSet<_>>()

@@ -80,6 +80,7 @@ fn policy(access: Access, cluster_arn: Option<String>) -> Value {
         "quorate:Describe*",
         "quorate:ListVolumes",
         "quorate:ListEndpoints",
+        "quorate:ReadTaskLogs",
         "quorate:WatchEvents",
     ];
     let mut global = vec![
@@ -100,6 +101,13 @@ fn policy(access: Access, cluster_arn: Option<String>) -> Value {
             "acm:DescribeCertificate",
             "acm:GetCertificate",
             "acm:List*",
+            "cloudwatch:Describe*",
+            "cloudwatch:Get*",
+            "cloudwatch:List*",
+            "logs:Describe*",
+            "logs:FilterLogEvents",
+            "logs:Get*",
+            "logs:List*",
             "elasticloadbalancing:Describe*",
             "quorate:DescribeLoadBalancing",
             "ssm:Describe*",
@@ -151,6 +159,8 @@ fn policy(access: Access, cluster_arn: Option<String>) -> Value {
                 "ecs:*",
                 "quorate:Describe*",
                 "quorate:*Volume*",
+                "quorate:ForwardPort",
+                "quorate:ReadTaskLogs",
                 "quorate:ListEndpoints",
                 "quorate:WatchEvents",
             ];

@@ -82,6 +82,18 @@ impl TaskRoles<'_> {
         task: &Task,
         references: impl IntoIterator<Item = &'r String>,
     ) -> Result<(), Exception> {
+        let needs = references
+            .into_iter()
+            .map(|reference| task_secrets::need(self.state, self.arn_scope, reference));
+        self.check_execution_role(task, needs)
+    }
+
+    /// Refuses what the task's execution role may not do, if it has one.
+    pub(crate) fn check_execution_role(
+        &self,
+        task: &Task,
+        needs: impl Iterator<Item = Need>,
+    ) -> Result<(), Exception> {
         let Some(role) = roles_of(self.state, task)
             .execution
             .map(|reference| self.assume(&reference))
@@ -91,10 +103,7 @@ impl TaskRoles<'_> {
             return Ok(());
         };
         let rights = Rights::of(self.state, self.arn_scope, &role);
-        for need in references
-            .into_iter()
-            .map(|reference| task_secrets::need(self.state, self.arn_scope, reference))
-        {
+        for need in needs {
             let mut keys = rights.keys.clone();
             add_environment(&mut keys, self.arn_scope, self.now);
             keys.add("aws:SecureTransport", "true");

@@ -11,11 +11,6 @@ use super::*;
 /// What the table says beside the name.
 fn note(operation: &'static str) -> (&'static str, String) {
     match find("ecs", operation) {
-        Ok(_) if operation == "ExecuteCommand" => (
-            "refuses",
-            "`UnsupportedFeatureException`, and so do RunTask, StartTask and services with `enableExecuteCommand`: use `docker exec`"
-                .to_owned(),
-        ),
         Ok(_) if operation == "SubmitAttachmentStateChanges" => (
             "works",
             "answered by any node; an attachment follows its task, so any change is refused"
@@ -101,29 +96,4 @@ fn what_only_agents_of_ecs_call_says_what_to_run_instead() {
         .unwrap_err();
     assert_eq!(exception.kind(), Refused::UnsupportedFeature);
     assert!(exception.message().contains("quorate agent"), "{exception}");
-}
-
-#[test]
-fn a_command_in_a_container_is_refused_by_name_and_before_that_for_what_is_wrong_with_it() {
-    let mut api = TestApi::with_room();
-    let ran = api.ok("RunTask", json!({"taskDefinition": "web"}));
-    let task = &ran["tasks"][0]["taskArn"];
-    let exec = |task: &Value| json!({"task": task, "command": "sh", "interactive": true});
-    let (kind, text) = api.refused("ExecuteCommand", exec(task));
-    assert_eq!(kind, Refused::UnsupportedFeature);
-    assert!(text.contains("docker exec"), "{text}");
-    let mut elsewhere = exec(task);
-    elsewhere["container"] = json!("none");
-    assert_eq!(
-        api.refused("ExecuteCommand", elsewhere).0,
-        Refused::InvalidParameter
-    );
-    let nobody = exec(&json!("0".repeat(32)));
-    assert_eq!(
-        api.refused("ExecuteCommand", nobody),
-        (
-            Refused::InvalidParameter,
-            "The referenced task was not found.".to_owned()
-        )
-    );
 }

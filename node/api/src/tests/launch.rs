@@ -241,7 +241,6 @@ fn what_cannot_work_yet_is_refused_and_empty_lists_ask_for_nothing() {
     for wish in [
         json!({"launchType": "MANAGED_INSTANCES"}),
         json!({"platformVersion": "1.3.0"}),
-        json!({"enableExecuteCommand": true}),
     ] {
         assert_eq!(
             api.refused("RunTask", run(wish.clone())).0,

@@ -8,13 +8,17 @@ mod balanced_services;
 mod balancers;
 mod capacity;
 mod cloud_map;
+mod cloudwatch;
 mod clusters;
 mod coverage;
 mod definitions;
+mod exec;
 mod explain;
 mod forecast;
 mod instances;
 mod launch;
+mod local_node;
+mod logs;
 mod members;
 mod network;
 mod other_services;
@@ -51,7 +55,7 @@ use quorate_core::{
 };
 use serde_json::{Value, json};
 
-use crate::Handler::{ExpensiveRead, Local, Membership, Nodes, Read, Upgrade, Write};
+use crate::Handler::{ExpensiveRead, Local, Membership, Monitoring, Nodes, Read, Upgrade, Write};
 use crate::ecs::{model, refusals};
 use crate::keychain::Keychain;
 use crate::*;
@@ -73,6 +77,8 @@ pub(crate) struct TestApi {
     pub(crate) members: Members,
     /// Follows the state entry by entry.
     endpoints: EndpointTable,
+    /// Opened by the first call that needs it.
+    stores: std::cell::OnceCell<local_node::Stores>,
 }
 
 impl TestApi {
@@ -99,6 +105,7 @@ impl TestApi {
             history: History::new(HistoryLimits::default()),
             policy: Policy::default(),
             endpoints: EndpointTable::default(),
+            stores: std::cell::OnceCell::new(),
             members: Members {
                 cluster_id: "c0ffee".to_owned(),
                 leader: NodeId(1),
@@ -109,7 +116,7 @@ impl TestApi {
             },
         };
         let raise = Raise {
-            to: StateVersion::BALANCING,
+            to: StateVersion::MONITORING,
             members: Vec::new(),
         };
         let create = Command::CreateCluster {
@@ -239,6 +246,7 @@ impl TestApi {
                 let outcome = self.execute(intent)?;
                 show(&self.context(row), &outcome)
             }
+            Monitoring(handler) => handler(&self.context(row), self, input),
             Nodes | Upgrade => unreachable!("{} needs no state", row.name),
         }?;
         Ok(serde_json::from_slice(&answer).unwrap())

@@ -158,10 +158,8 @@ fn what_can_not_work_yet_is_said_by_name_and_empty_lists_ask_for_nothing() {
     let asked = [
         json!({"loadBalancers": [{"loadBalancerName": "classic", "containerName": "app", "containerPort": 80}]}),
         json!({"deploymentController": {"type": "CODE_DEPLOY"}}),
-        json!({"deploymentConfiguration": {"alarms": {"enable": true, "rollback": true, "alarmNames": ["x"]}}}),
         json!({"deploymentConfiguration": {"earlySuccessCriteria": {"enable": true, "healthyPercent": 100}}}),
         json!({"launchType": "MANAGED_INSTANCES"}),
-        json!({"enableExecuteCommand": true}),
     ];
     for more in asked {
         let (kind, text) = api.refused("CreateService", create(more.clone()));

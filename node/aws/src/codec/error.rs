@@ -77,20 +77,23 @@ impl<'a> ErrorResponse<'a> {
         )
     }
 
-    /// rpc-v2-cbor: a map of the name and the message (RFC 8949).
+    /// rpc-v2-cbor.
     pub fn cbor(&self) -> Bytes {
-        let mut bytes = vec![0xa2];
-        for text in ["__type", &self.name, "message", &self.message] {
-            // Major type 3 with a 32-bit length.
-            bytes.push(0x7a);
-            bytes.extend(
-                u32::try_from(text.len())
-                    .expect("a message is short")
-                    .to_be_bytes(),
-            );
-            bytes.extend(text.as_bytes());
-        }
-        bytes.into()
+        let members = [("__type", &self.name), ("message", &self.message)];
+        super::cbor::to_bytes(&ciborium::Value::Map(
+            members
+                .map(|(name, text)| (name.into(), text.as_str().into()))
+                .into(),
+        ))
+    }
+
+    /// The header `x-amzn-query-error`, from which clients of a service that began with AWS Query take the error's code.
+    pub fn query_header(&self) -> String {
+        let (code, status) = self.xml_code("ValidationError");
+        format!(
+            "{code};{}",
+            if status >= 500 { "Receiver" } else { "Sender" }
+        )
     }
 
     fn write(&self, xml: &mut Document, code: &str) {

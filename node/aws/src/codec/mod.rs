@@ -2,6 +2,7 @@
 //!
 //! AWS JSON 1.1 is already in that form. Decoding drops unknown members and validates nothing; [`Model`](crate::model::Model) does that next.
 
+pub mod cbor;
 pub mod error;
 pub mod query;
 pub mod rest_json;
@@ -20,6 +21,11 @@ pub enum Protocol {
     },
     /// AWS Query: a form in, XML out.
     Query,
+    /// AWS Query, AWS JSON 1.0 or rpc-v2-cbor, as the client chooses. Errors carry their Query code in a header.
+    QueryCompatible {
+        /// What stands before the dot in `X-Amz-Target`, and after `/service/` in the path of CBOR.
+        target_prefix: &'static str,
+    },
     /// EC2's variant of AWS Query.
     Ec2Query,
     /// REST JSON. Method and path name the operation.

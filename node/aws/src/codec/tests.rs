@@ -36,7 +36,7 @@ fn decode(model: &Model, protocol: Protocol, case: &Value) -> Value {
     let (operation, body) = (text(case, "operation"), text(case, "body").as_bytes());
     match protocol {
         Protocol::Json { .. } => model::parse(body).unwrap(),
-        Protocol::Query | Protocol::Ec2Query => {
+        Protocol::Query | Protocol::QueryCompatible { .. } | Protocol::Ec2Query => {
             let form = Form::parse(body).unwrap();
             assert_eq!(form.action(), Some(operation));
             form.decode(model, protocol, operation).unwrap()
@@ -63,7 +63,7 @@ fn encode(model: &Model, protocol: Protocol, case: &Value) -> Vec<Value> {
         |(status, body): (u16, bytes::Bytes)| json!([status, String::from_utf8_lossy(&body)]);
     let success = match protocol {
         Protocol::Json { .. } => (200, output.to_string().into()),
-        Protocol::Query | Protocol::Ec2Query => (
+        Protocol::Query | Protocol::QueryCompatible { .. } | Protocol::Ec2Query => (
             200,
             xml::encode(model, protocol, operation, output, "id").unwrap(),
         ),
@@ -75,7 +75,7 @@ fn encode(model: &Model, protocol: Protocol, case: &Value) -> Vec<Value> {
         let body = error.to_string();
         let error = ErrorResponse::new(Some(model), 400, body.as_bytes());
         match protocol {
-            Protocol::Query => error.query("id"),
+            Protocol::Query | Protocol::QueryCompatible { .. } => error.query("id"),
             Protocol::Ec2Query => error.ec2("id"),
             Protocol::Json { .. } | Protocol::RestJson => (error.status(), body.into()),
         }

@@ -250,6 +250,7 @@ impl Applier<'_> {
             Command::PlaceTasks(step) => self.place_tasks(step),
             Command::Transact(transaction) => {
                 self.state.table.transact(transaction)?;
+                self.stir_alarm_watchers(transaction);
                 Ok(Reply::Transaction(transaction.response.clone()))
             }
             Command::SetRuntimeHealth {

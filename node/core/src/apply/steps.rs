@@ -11,11 +11,13 @@ use crate::command::{
 };
 use crate::events::Action;
 use crate::ids::{ClusterName, DeploymentId, InstanceId, ServiceKey, TaskId};
+use crate::monitoring::ALARM;
 use crate::state::health::was_steady;
 use crate::state::{
     Deployment, EVENTS_KEPT, Membership, Rollback, Rollout, RolloutStatus, Said, Service,
     ServiceEvent, ServiceStatus, Stability, StopCode, Task, Topic,
 };
+use crate::table::Transaction;
 
 /// Which instance came closest to taking a task goes back and forth with whatever else is placed: so many words about it are not repeated.
 const PLACEMENTS_REMEMBERED: usize = 8;
@@ -407,6 +409,39 @@ impl Applier<'_> {
         service.look_at = Some(service.look_at.map_or(self.now, |at| at.min(self.now)));
         self.touch(Change::Service(key.clone()));
         self.put_service(service);
+    }
+
+    /// Makes the services look again whose deployment is watching an alarm that a transaction has changed.
+    pub(super) fn stir_alarm_watchers(&mut self, transaction: &Transaction) {
+        let changed = transaction
+            .puts
+            .iter()
+            .map(|(key, _)| key)
+            .chain(&transaction.deletes);
+        let names: Vec<&String> = changed
+            .filter(|key| key.kind == ALARM)
+            .map(|key| &key.id)
+            .collect();
+        if names.is_empty() {
+            return;
+        }
+        let watchers = self.state.services().filter(|service| {
+            service
+                .spec
+                .alarms
+                .iter()
+                .flat_map(|alarms| &alarms.names)
+                .any(|name| names.contains(&name))
+                && service
+                    .primary()
+                    .is_some_and(|primary| primary.rollout == Rollout::InProgress)
+        });
+        for key in watchers
+            .map(|service| service.key.clone())
+            .collect::<Vec<_>>()
+        {
+            self.stir_service(&key);
+        }
     }
 
     /// A task is lost to its service: told to stop, ended or no longer healthy.

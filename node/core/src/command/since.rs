@@ -21,6 +21,8 @@ impl Command {
             Command::StepService(step) if step.healthy_after_ms.is_some() => {
                 StateVersion::WORKLOADS
             }
+            Command::CreateService(new) if new.spec.alarms.is_some() => StateVersion::MONITORING,
+            Command::UpdateService(new) if new.spec.alarms.is_some() => StateVersion::MONITORING,
             Command::CreateService(new) if needs_balancing(&new.spec, new.deploy.as_ref()) => {
                 StateVersion::BALANCING
             }

@@ -261,6 +261,9 @@ pub struct ServiceSpec {
     /// Its PAUSE hooks.
     #[serde(default)]
     pub hooks: Vec<PauseHook>,
+    /// The alarms that end a deployment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alarms: Option<crate::monitoring::DeploymentAlarms>,
 }
 
 impl ServiceSpec {

@@ -9,7 +9,8 @@ use crate::documents::{
     DefinitionSpec, Document, FeatureCache, Features, Launch, NetworkMode, Overrides, Tags,
 };
 use crate::ids::DefinitionId;
-use crate::table::Table;
+use crate::monitoring::{AWSLOGS_CAPABILITY, LOG_GROUP};
+use crate::table::{RowKey, Table};
 use crate::time::Millis;
 
 /// Where a revision is in its life.
@@ -86,6 +87,17 @@ impl TaskDefinition {
             "taskRoleArn" => !(exists(&features.roles.task) && has_attribute(TASK_ROLE_CAPABILITY)),
             _ => true,
         });
+        let awslogs = features
+            .containers
+            .iter()
+            .filter_map(|one| one.awslogs.as_ref());
+        for log in awslogs.filter(|log| {
+            !log.creates_group && table.get(&RowKey::new(LOG_GROUP, &log.group)).is_none()
+        }) {
+            if has_attribute(AWSLOGS_CAPABILITY) && !members.contains(&log.missing_group.as_str()) {
+                members.push(&log.missing_group);
+            }
+        }
         members
     }
 

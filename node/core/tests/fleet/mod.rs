@@ -335,6 +335,7 @@ impl Fleet {
             },
             rebalances: !desired.is_multiple_of(3),
             hooks: hooks(percent, desired),
+            alarms: None,
             ..ServiceSpec::default()
         };
         let active = self

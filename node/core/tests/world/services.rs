@@ -60,6 +60,7 @@ fn spec() -> impl Strategy<Value = ServiceSpec> {
         minimum_percent: 100,
         maximum_percent: 200,
         rebalances: !is_daemon,
+        alarms: None,
         hooks: vec![PauseHook {
             runs: None,
             stages: Stage::ALL.to_vec(),

@@ -219,9 +219,11 @@ pub(super) async fn forward(
         Ok(answered) => answered,
         Err(status) => return own(frontend, status),
     };
-    group
-        .metrics
-        .count_response(response.status(), began.elapsed());
+    let took = began.elapsed();
+    group.metrics.count_response(response.status(), took);
+    if let Some(tally) = &frontend.tally {
+        tally.count(&group.name, response.status().as_u16(), took);
+    }
     *response.version_mut() = Version::HTTP_11;
     let headers = response.headers_mut();
     headers::remove_hop_by_hop(headers);

@@ -17,6 +17,7 @@ use super::rules::{Condition, Router};
 use super::targets::Targets;
 use super::tls::{self, HTTP1, HTTP2};
 use crate::security::{Party, Policy};
+use crate::traffic::{Tallies, Tally};
 
 pub(super) enum Action {
     Forward(Forward),
@@ -95,6 +96,8 @@ pub(super) struct Ingress {
 pub(super) struct Frontend {
     /// Of the balancer or the alias.
     pub(super) name: String,
+    /// Absent for Service Connect.
+    pub(super) tally: Option<Arc<Tally>>,
     pub(super) port: u16,
     pub(super) is_http: bool,
     pub(super) has_http2: bool,
@@ -109,6 +112,7 @@ pub(super) struct Frontend {
 
 /// Compiles listeners.
 pub(super) struct Compiler<'a> {
+    pub(super) tallies: &'a mut Tallies,
     pub(super) records: &'a Records,
     pub(super) targets: &'a mut Targets,
     /// Where this instance's connections to targets come from.
@@ -188,6 +192,7 @@ impl Compiler<'_> {
             .or(listener.attributes.get("tcp.idle_timeout.seconds"));
         let frontend = Frontend {
             name: balancer.load_balancer_name.clone(),
+            tally: Some(self.tallies.of(&balancer.load_balancer_arn)),
             port: listener.port,
             is_http,
             has_http2,
@@ -275,6 +280,7 @@ impl Frontend {
         });
         Self {
             name: alias.name.clone(),
+            tally: None,
             port: alias.port as u16,
             is_http: alias.protocol() != wire::alias::Protocol::Tcp,
             has_http2: true,

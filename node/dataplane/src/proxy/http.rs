@@ -181,6 +181,9 @@ fn fixed(
     body: Payload,
 ) -> Response<Reply> {
     telemetry::count_own_response(&frontend.name, status);
+    if let Some(tally) = &frontend.tally {
+        tally.count("", status.as_u16(), Duration::ZERO);
+    }
     let mut response = Response::new(Reply::from(body));
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, content_type);

@@ -53,6 +53,7 @@ use self::telemetry::AccessLog;
 use crate::floating::FloatingAddress;
 use crate::security::Policy;
 use crate::table::{Change, Table, gateway};
+use crate::traffic::Tallies;
 
 /// The firewall sends connections to [`VIRTUAL_RANGE`] to this port of the gateway.
 pub const CONNECT_PORT: u16 = 6575;
@@ -82,6 +83,7 @@ pub(crate) struct Proxy {
     shared: Arc<Shared>,
     records: Records,
     targets: Targets,
+    tallies: Tallies,
     sockets: Sockets,
     /// By their keys in the table.
     ingress: BTreeMap<String, Ingress>,
@@ -111,6 +113,7 @@ impl Proxy {
             shared: Arc::new(shared),
             records: Records::default(),
             targets: Targets::default(),
+            tallies: Tallies::new(directory),
             sockets,
             ingress: BTreeMap::new(),
             aliases: BTreeMap::new(),
@@ -224,6 +227,7 @@ impl Proxy {
             .collect();
         let source = addresses.gateway.unwrap_or(addresses.instance);
         let mut compiler = Compiler {
+            tallies: &mut self.tallies,
             records,
             targets: &mut self.targets,
             source,
@@ -310,6 +314,9 @@ impl Proxy {
                 now,
             );
         }
+        if self.tallies.is_due(now) {
+            self.flush_traffic();
+        }
         let is_due = now >= self.maintained_at + MAINTENANCE_EVERY;
         if is_due {
             self.maintained_at = now;
@@ -333,6 +340,20 @@ impl Proxy {
             is_serving: own.is_some() || self.has_connections(),
             verdicts: self.verdicts.clone(),
         }
+    }
+
+    /// Hands the counts of responses to the agent.
+    pub(crate) fn flush_traffic(&mut self) {
+        self.tallies.flush(|name| {
+            let group = self.targets.groups().find(|group| group.name == name);
+            group.map_or(0, |group| {
+                group
+                    .backends()
+                    .iter()
+                    .filter(|one| one.is_routable())
+                    .count()
+            })
+        });
     }
 
     /// Competes for the floating address of each balancer, unless all its ports are taken here, and returns those that it holds.

@@ -20,6 +20,7 @@ pub(crate) const ROLE: Role = Role {
         Key::new("memory", Shape::Number),
         Key::new("efs", Shape::Pairs),
         Key::new("image-cleanup-disk-percent", Shape::Number),
+        Key::new("log-buffer-mib", Shape::Number),
         Key::new("metadata-port", Shape::Number),
         Key::new("task-mtu", Shape::Number),
         Key::new("proxy-threads", Shape::Number),
@@ -101,6 +102,10 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "PERCENT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     image_cleanup_disk_percent: Option<String>,
+    /// Disk space for container output that the nodes do not have yet, in MiB [default: 512]
+    #[arg(long, value_name = "N")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    log_buffer_mib: Option<String>,
     /// Directory in which an EFS file system or access point is mounted, ID=PATH (repeatable; in the file: a table `efs`)
     #[arg(long, value_name = "PAIR")]
     #[serde(skip_serializing_if = "Vec::is_empty")]

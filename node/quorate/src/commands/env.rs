@@ -55,7 +55,7 @@ pub(crate) fn run(args: &EnvArgs) -> Result<(), Failure> {
 }
 
 /// Only names of services we answer: the bare `AWS_ENDPOINT_URL` would send the user's S3 calls here as well.
-fn variables(endpoint: &str) -> [(&'static str, String); 14] {
+fn variables(endpoint: &str) -> [(&'static str, String); 16] {
     [
         ("AWS_ENDPOINT_URL_ECS", endpoint.to_owned()),
         ("AWS_ENDPOINT_URL_STS", endpoint.to_owned()),
@@ -69,6 +69,8 @@ fn variables(endpoint: &str) -> [(&'static str, String); 14] {
         ),
         ("AWS_ENDPOINT_URL_ACM", endpoint.to_owned()),
         ("AWS_ENDPOINT_URL_SERVICEDISCOVERY", endpoint.to_owned()),
+        ("AWS_ENDPOINT_URL_CLOUDWATCH", endpoint.to_owned()),
+        ("AWS_ENDPOINT_URL_CLOUDWATCH_LOGS", endpoint.to_owned()),
         // Otherwise clients send DiscoverInstances to `data-HOST`.
         ("AWS_DISABLE_HOST_PREFIX_INJECTION", "true".to_owned()),
         ("AWS_ACCESS_KEY_ID", defaults::ACCESS_KEY_ID.to_owned()),

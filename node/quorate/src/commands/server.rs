@@ -20,6 +20,7 @@ pub(crate) const ROLE: Role = Role {
         Key::new("access-key", Shape::Texts),
         Key::new("tls-name", Shape::Texts),
         Key::new("audit-mib", Shape::Number),
+        Key::new("logs-mib", Shape::Number),
         Key::new("backup-encrypt", Shape::Truth),
         Key::new("moves-per-minute", Shape::Number),
         Key::new("snapshot-every", Shape::Number),
@@ -112,6 +113,10 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
     audit_mib: Option<String>,
+    /// Disk space for the logs of tasks, in MiB [default: 4096]
+    #[arg(long, value_name = "N")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    logs_mib: Option<String>,
     /// Silence after which an instance's tasks are given up [default: 60s]
     #[arg(long, value_name = "SPAN")]
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -101,7 +101,7 @@ pub(crate) async fn expose(client: &Client, tasks: &[Value], port: u16) -> Resul
 
 async fn start(client: &Client) -> Result<Vec<String>, Failure> {
     let ask = json!({
-        "cluster": CLUSTER, "taskDefinition": FAMILY, "count": TASKS, "startedBy": "quorate dev", "clientToken": client_token(),
+        "cluster": CLUSTER, "taskDefinition": FAMILY, "count": TASKS, "startedBy": "quorate dev", "enableExecuteCommand": true, "clientToken": client_token(),
     });
     let answer = client
         .call_until("RunTask", ask, Instant::now() + START_LIMIT)

@@ -14,7 +14,9 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use quorate_api::access::{self, RightsCache};
 use quorate_api::keychain::Keychain;
-use quorate_api::{Caller, Context, Handler, Intent, Operation, Outcome, ReadFn, admin, ecs};
+use quorate_api::{
+    Caller, Context, Handler, Intent, MonitoringFn, Operation, Outcome, ReadFn, admin, ecs,
+};
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::Input;
 use quorate_core::history::At;
@@ -26,6 +28,7 @@ use tokio::sync::{Mutex, MutexGuard, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 use crate::entropy;
+use crate::monitoring::{Blocking, Monitor};
 use crate::planner::{PlanError, Planner};
 use crate::security::Security;
 
@@ -107,6 +110,7 @@ pub struct Executor {
     caught_up_term: Arc<AtomicU64>,
     rights: Arc<RightsCache>,
     security: Arc<OnceLock<Arc<Security>>>,
+    monitor: Arc<OnceLock<Arc<Monitor>>>,
     /// Held by a write that could remove the last administrator. True if the outcome of the previous one is unknown.
     rights_change: Arc<Mutex<bool>>,
 }
@@ -131,12 +135,14 @@ impl Executor {
             caught_up_term: Arc::default(),
             rights: Arc::default(),
             security: Arc::default(),
+            monitor: Arc::default(),
             rights_change: Arc::default(),
         }
     }
 
-    pub(crate) fn attach(&self, security: Arc<Security>) {
+    pub(crate) fn attach(&self, security: Arc<Security>, monitor: Arc<Monitor>) {
         self.security.get_or_init(|| security);
+        self.monitor.get_or_init(|| monitor);
     }
 
     pub(crate) fn security(&self) -> Option<&Arc<Security>> {
@@ -170,6 +176,9 @@ impl Executor {
             Handler::Read(read) | Handler::ExpensiveRead(read) => {
                 self.expensive_read(operation, read, request, input).await
             }
+            Handler::Monitoring(handler) => {
+                self.ask_nodes(operation, handler, request, input).await
+            }
             Handler::Local(read) => {
                 read(&self.context(&state, operation, request), input).map(Response::without_state)
             }
@@ -193,8 +202,46 @@ impl Executor {
         request: &Request,
         input: Input,
     ) -> Result<Response, Exception> {
-        let waited = timeout_at(request.deadline, Arc::clone(&self.turns).acquire_owned()).await;
-        let Ok(Ok(turn)) = waited else {
+        self.blocking(&self.turns, request, move |this, request| {
+            let state = state_at(&this.consensus, request.at)?;
+            let body = read(&this.context(&state, operation, request), input)?;
+            Ok(Response::of(&state, body))
+        })
+        .await
+    }
+
+    /// Runs a handler of logs or metrics, which blocks while it waits for other nodes.
+    async fn ask_nodes(
+        &self,
+        operation: &'static Operation,
+        handler: MonitoringFn,
+        request: &Request,
+        input: Input,
+    ) -> Result<Response, Exception> {
+        let monitor = self
+            .monitor
+            .get()
+            .ok_or_else(|| Exception::unsupported(operation.name))?;
+        let nodes = Blocking(Arc::clone(monitor));
+        self.blocking(&monitor.api_calls, request, move |this, request| {
+            handler(
+                &this.context(&this.consensus.state(), operation, request),
+                &nodes,
+                input,
+            )
+            .map(Response::without_state)
+        })
+        .await
+    }
+
+    async fn blocking(
+        &self,
+        turns: &Arc<Semaphore>,
+        request: &Request,
+        work: impl FnOnce(&Self, &Request) -> Result<Response, Exception> + Send + 'static,
+    ) -> Result<Response, Exception> {
+        let Ok(Ok(turn)) = timeout_at(request.deadline, Arc::clone(turns).acquire_owned()).await
+        else {
             return Err(Exception::new(
                 Kind::Throttling,
                 "Too many expensive queries are running. Retry later.",
@@ -203,9 +250,7 @@ impl Executor {
         let (this, request) = (self.clone(), request.clone());
         let result = self.consensus.spawn_blocking(move || {
             let _turn = turn;
-            let state = state_at(&this.consensus, request.at)?;
-            let body = read(&this.context(&state, operation, &request), input)?;
-            Ok(Response::of(&state, body))
+            work(&this, &request)
         });
         result
             .await

@@ -87,9 +87,9 @@ impl Gateway {
         }
     }
 
-    /// Gives the gateway the node's certificates and audit log. The simulation runs without them.
-    pub(crate) fn attach(&self, security: Arc<Security>) {
-        self.executor.attach(security);
+    /// Gives the gateway the node's certificates, audit log, logs and metrics. The simulation runs without them.
+    pub(crate) fn attach(&self, security: Arc<Security>, monitor: Arc<crate::monitoring::Monitor>) {
+        self.executor.attach(security, monitor);
     }
 
     /// The way in for calls that other nodes pass on.
@@ -189,7 +189,10 @@ impl Gateway {
         call: &Call,
     ) -> Result<Answer, Exception> {
         let kind = operation.kind();
-        if call.at.is_some() && !(kind == Kind::Read && call.service.supports_point_in_time_reads())
+        let is_live = matches!(operation.handler, quorate_api::Handler::Monitoring(_))
+            || matches!(operation.name, "ExecuteCommand" | "ForwardPort");
+        if call.at.is_some()
+            && (kind != Kind::Read || is_live || !call.service.supports_point_in_time_reads())
         {
             return Err(Exception::invalid_parameter(format!(
                 "{} does not support point-in-time reads. Remove the X-Quorate-At header.",

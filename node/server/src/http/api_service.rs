@@ -20,8 +20,9 @@ use tokio::time::{Instant, timeout_at};
 use tracing::{Instrument, debug, debug_span, error, info};
 
 use super::backup::{self, Backups};
-use super::body::{Bodies, busy};
+use super::body::{BODY, Bodies, LARGE_BODY, busy};
 use super::connection::Origin;
+use super::data_channel::{self, DataChannels};
 use super::events::{self, Events};
 use super::outgoing::Outgoing;
 use super::protocol::{
@@ -49,6 +50,7 @@ pub(super) struct ApiService {
     handler: Handler,
     events: Events,
     backups: Backups,
+    data_channels: Option<DataChannels>,
     call_time: Duration,
     calls: Semaphore,
     bodies: Bodies,
@@ -84,6 +86,7 @@ impl ApiService {
             handler,
             events,
             backups,
+            data_channels: config.monitor.map(DataChannels::new),
             call_time,
             calls: Semaphore::new(CALLS),
             bodies: Bodies::default(),
@@ -96,9 +99,22 @@ impl ApiService {
     pub(super) async fn answer(&self, request: Request<Incoming>) -> Response<Outgoing> {
         let started = Instant::now();
         let request_id = request_id();
-        let (parts, body) = request.into_parts();
+        let (mut parts, body) = request.into_parts();
         if let Some(response) = wrong_port(&parts) {
             return response;
+        }
+        if let Some(channels) = self
+            .data_channels
+            .as_ref()
+            .filter(|_| data_channel::is_asked(&parts))
+        {
+            let plain = self.security.as_ref().filter(|_| !origin(&parts).is_tls);
+            let upgraded = plain
+                .map_or(Ok(()), |security| security.check_plain_http())
+                .and_then(|()| channels.upgrade(&mut parts));
+            return upgraded.unwrap_or_else(|error| {
+                WireFormat::Json.render(None, None, error.into(), &request_id, now())
+            });
         }
         let claimed = claimed_service(&parts.headers);
         let mut seen = Seen {
@@ -239,7 +255,14 @@ impl ApiService {
         }
         let _room = self.calls.try_acquire().map_err(busy)?;
         let deadline = started + self.call_time;
-        let body = self.bodies.read(body, deadline).await?;
+        let is_large = parts
+            .headers
+            .get("x-amz-target")
+            .is_some_and(|target| target.as_bytes().ends_with(b".PutLogEvents"));
+        let body = self
+            .bodies
+            .read_up_to(if is_large { LARGE_BODY } else { BODY }, body, deadline)
+            .await?;
         if let Some(service) = foreign {
             return Err(foreign::refusal(service, parts, &body.bytes).into());
         }
@@ -247,7 +270,10 @@ impl ApiService {
         let service = Service::named(verified.service)
             .expect("the verifier accepts only the registry's names");
         (seen.wire_format, seen.service) = (WireFormat::of(service, parts), Some(service));
-        if !is_rest && canonical_path(parts.uri.path()) != "/" {
+        if !is_rest
+            && seen.wire_format != WireFormat::Cbor
+            && canonical_path(parts.uri.path()) != "/"
+        {
             return Err(Refusal::no_such_path());
         }
         let decoded = decode(service, parts, body.bytes.clone())?;
@@ -261,7 +287,11 @@ impl ApiService {
             at: moment(parts)?,
             deadline,
         };
-        Ok(self.handle(call, request_id).await)
+        let mut answer = self.handle(call, request_id).await;
+        if answer.status == 200 && matches!(decoded.operation, "ExecuteCommand" | "ForwardPort") {
+            answer.body = data_channel::complete_url(&answer.body, parts, origin(parts).is_tls);
+        }
+        Ok(answer)
     }
 
     /// Checks the transport and the signature. A refusal goes into the audit log.
@@ -271,10 +301,7 @@ impl ApiService {
         body: &[u8],
         request_id: &str,
     ) -> Result<Verified, Exception> {
-        let origin = *parts
-            .extensions
-            .get::<Origin>()
-            .expect("the connection adds it");
+        let origin = origin(parts);
         let plain = self.security.as_ref().filter(|_| !origin.is_tls);
         let verified = plain
             .map_or(Ok(()), |security| security.check_plain_http())
@@ -352,6 +379,10 @@ impl ApiService {
             }
         }
     }
+}
+
+fn origin(parts: &Parts) -> Origin {
+    *parts.extensions.get().expect("the connection adds it")
 }
 
 /// The moment of the past that the call looks at, if it names one.

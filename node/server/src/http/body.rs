@@ -13,6 +13,8 @@ use tokio::time::{Instant, timeout_at};
 
 /// A body at most; the largest legal input, a task definition, has 64 KiB.
 pub(super) const BODY: usize = 1024 * 1024;
+/// For `PutLogEvents`, whose 1 MiB of messages grow by their JSON, and for what a compressed body may expand to.
+pub(super) const LARGE_BODY: usize = 4 * BODY;
 /// Of a body over its limit, this much is read and dropped so that the client gets to read the refusal.
 const DISCARDED: usize = 32 * BODY;
 /// From a request's head to the end of its body: a full body at 100 KiB/s.
@@ -57,6 +59,16 @@ impl Bodies {
     /// The whole body.
     pub(super) async fn read(
         &self,
+        body: impl Body<Data = Bytes> + Unpin,
+        deadline: Instant,
+    ) -> Result<Whole, Exception> {
+        self.read_up_to(BODY, body, deadline).await
+    }
+
+    /// The same with another limit.
+    pub(super) async fn read_up_to(
+        &self,
+        limit: usize,
         mut body: impl Body<Data = Bytes> + Unpin,
         deadline: Instant,
     ) -> Result<Whole, Exception> {
@@ -71,14 +83,14 @@ impl Bodies {
             size += piece.len();
             if size > DISCARDED {
                 break;
-            } else if size > BODY {
+            } else if size > limit {
                 arrived = Arrived::default();
             } else {
                 self.put(&mut arrived, &piece)?;
             }
         }
-        if size > BODY {
-            let message = format!("The request body is larger than {BODY} bytes.");
+        if size > limit {
+            let message = format!("The request body is larger than {limit} bytes.");
             return Err(Exception::new(Kind::RequestEntityTooLarge, message));
         }
         Ok(Whole {
@@ -105,7 +117,13 @@ impl Bodies {
         let needs_kib = (size + piece.len()).div_ceil(KIB);
         if needs_kib > has_kib {
             // Twice as large each time, so that a body in many pieces is not moved for each of them.
-            let kib = needs_kib.max((2 * has_kib).min(BODY / KIB));
+            let kib = needs_kib.max((2 * has_kib).min(
+                if needs_kib > BODY / KIB {
+                    LARGE_BODY
+                } else {
+                    BODY
+                } / KIB,
+            ));
             self.grow(&mut arrived.share, kib - has_kib)?;
             arrived.bytes.reserve_exact(kib * KIB - size);
         }

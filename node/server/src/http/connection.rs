@@ -156,7 +156,7 @@ async fn serve(stream: TcpStream, service: Service, stop: CancellationToken, pla
         stream,
         pulse: Arc::clone(&pulse),
     });
-    let mut connection = pin!(builder.serve_connection(io, respond));
+    let mut connection = pin!(builder.serve_connection_with_upgrades(io, respond));
     let mut is_closing = false;
     loop {
         tokio::select! {

@@ -7,6 +7,7 @@ mod api_service;
 mod backup;
 mod body;
 mod connection;
+mod data_channel;
 mod events;
 pub mod health;
 mod outgoing;
@@ -34,6 +35,7 @@ use self::events::Events;
 pub use self::events::Watcher;
 use crate::config::AccessKey;
 use crate::gateway::{Answer, Call};
+pub use crate::monitoring::Monitor;
 pub use crate::security::Security;
 
 /// Who answers calls; in a node that is the gateway.
@@ -50,6 +52,8 @@ pub struct HttpConfig {
     pub access_keys: Vec<AccessKey>,
     /// Without it, the listener speaks only plain HTTP.
     pub security: Option<Arc<Security>>,
+    /// Without it, there are no exec sessions.
+    pub monitor: Option<Arc<Monitor>>,
 }
 
 /// Who stands behind the API listener.

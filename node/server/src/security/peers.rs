@@ -41,6 +41,7 @@ impl Rpc {
             | "/quorate.peer.v1.Relay/Join" => Self::Join,
             "/quorate.peer.v1.Raft/Admit" => Self::Admit,
             "/quorate.agent.v1.AgentGateway/Session" => Self::Agent,
+            _ if path.starts_with("/quorate.monitoring.v1.AgentMonitoring/") => Self::Agent,
             _ => Self::Node,
         }
     }

@@ -580,6 +580,6 @@ fn commands(world: &World) -> [Case; 2] {
     };
     [
         case("no such container", "nobody", INVALID),
-        case("nothing else is wrong", "main", UNSUPPORTED),
+        case("a task without enableExecuteCommand", "main", INVALID),
     ]
 }

@@ -12,7 +12,7 @@ fn send(cluster: &TestCluster, service: Service, operation: &str, input: &str) -
     let mut request = Request::ecs(cluster, "n1", operation, input);
     request.service = service.signing_name();
     match service.protocol() {
-        Protocol::Json { target_prefix } => {
+        Protocol::Json { target_prefix } | Protocol::QueryCompatible { target_prefix } => {
             request.headers[1].1 = format!("{target_prefix}.{operation}");
         }
         Protocol::Query | Protocol::Ec2Query => {
@@ -91,7 +91,7 @@ fn refusals(service: Service) -> Vec<(String, String, String)> {
                 .filter_map(refusal)
                 .collect();
         }
-        Protocol::Json { .. } => {
+        Protocol::Json { .. } | Protocol::QueryCompatible { .. } => {
             let invalid = service
                 .model()
                 .map_or(INVALID, |model| model.validation_error().name());
@@ -149,7 +149,7 @@ async fn every_service_refuses_what_its_model_forbids() {
     for service in others() {
         let empty = if matches!(
             service.protocol(),
-            Protocol::Json { .. } | Protocol::RestJson
+            Protocol::Json { .. } | Protocol::QueryCompatible { .. } | Protocol::RestJson
         ) {
             "{}"
         } else {

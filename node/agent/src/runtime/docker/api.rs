@@ -1,7 +1,11 @@
 //! The Docker client library, which no other file names, and how its errors are read.
 
 pub(super) use bollard::auth::DockerCredentials;
+pub(super) use bollard::container::LogOutput;
 pub(super) use bollard::errors::Error as EngineError;
+pub(super) use bollard::exec::{
+    CreateExecOptions, ResizeExecOptions, StartExecOptions, StartExecResults,
+};
 pub(super) use bollard::models::{
     ContainerCreateBody, ContainerCreateResponse, ContainerInspectResponse, ContainerState,
     ContainerStateStatusEnum, ContainerSummary, ContainerSummaryStateEnum, DeviceMapping,

@@ -19,6 +19,8 @@ const DEPENDS_ON: &str = "org.quorate.depends-on";
 const RESTART_POLICY: &str = "org.quorate.restart-policy";
 const STICKY_VOLUMES: &str = "org.quorate.sticky-volumes";
 const ORDERED: &str = "org.quorate.ordered";
+const SERVICE: &str = "org.quorate.service";
+const MULTILINE_PATTERN: &str = "org.quorate.multiline-pattern";
 /// On the holder of a task's namespaces: it stays while no container of the task runs.
 pub(super) const KEPT: &str = "org.quorate.kept";
 /// On the holder: the task's address on the task network.
@@ -52,6 +54,8 @@ pub(super) fn labels(spec: &ContainerSpec) -> HashMap<String, String> {
         ),
         (STICKY_VOLUMES, tag.sticky_volumes.join(",")),
         (ORDERED, tag.is_ordered.to_string()),
+        (SERVICE, tag.service.clone()),
+        (MULTILINE_PATTERN, tag.multiline_pattern.clone()),
         (ECS_TASK_ARN, tag.task_arn.clone()),
         (ECS_CONTAINER, tag.key.container.clone()),
         (ECS_CLUSTER, tag.cluster_arn.clone()),
@@ -101,6 +105,8 @@ pub(super) fn tag(labels: &HashMap<String, String>) -> Option<Tag> {
         depends_on: list(&text(DEPENDS_ON).unwrap_or_default()),
         restart_policy: text(RESTART_POLICY).and_then(|json| serde_json::from_str(&json).ok()),
         is_ordered: text(ORDERED).is_some_and(|value| value == "true"),
+        service: text(SERVICE).unwrap_or_default(),
+        multiline_pattern: text(MULTILINE_PATTERN).unwrap_or_default(),
         sticky_volumes: list(&text(STICKY_VOLUMES).unwrap_or_default()),
     })
 }

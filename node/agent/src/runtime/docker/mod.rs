@@ -1,6 +1,7 @@
 //! Containers by a Docker engine. The labels of a container are all that is remembered of it; its name, made of task and
 //! container, is what keeps a second one from being made.
 
+pub(super) mod access;
 mod api;
 mod auth;
 mod create;
@@ -127,6 +128,10 @@ impl Docker {
             networks: Semaphore::new(1),
             looked: Mutex::default(),
         })
+    }
+
+    pub(crate) fn access(&self) -> super::access::Access {
+        super::access::Access::Docker(access::DockerAccess(self.engine.clone()))
     }
 
     /// With network mode `none`, the metadata endpoint can listen only in a namespace that exists before the container, and only as root.

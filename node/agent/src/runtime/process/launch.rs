@@ -21,7 +21,7 @@ const VISIBLE_GPUS: [&str; 2] = ["NVIDIA_VISIBLE_DEVICES", "CUDA_VISIBLE_DEVICES
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Values that must not be written to disk reach the shim and its children as variables with this prefix.
-const RESOLVED: &str = "QUORATE_RESOLVED_";
+pub(super) const RESOLVED: &str = "QUORATE_RESOLVED_";
 
 /// The variables that carry a container's secrets and other resolved values to its shim.
 pub(super) fn resolved_variables(spec: &ContainerSpec) -> impl Iterator<Item = (String, &String)> {

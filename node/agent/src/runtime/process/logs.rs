@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 /// Size at which a file is rotated, and how many older files are kept: 50 MiB for each of the two streams.
 const FILE_BYTES: u64 = 10 << 20;
-const OLDER_FILES: u32 = 4;
+pub(super) const OLDER_FILES: u32 = 4;
 const BUFFER_BYTES: usize = 16 << 10;
 
 /// `NAME`, and the older `NAME.1`, `NAME.2` and so on.

@@ -8,6 +8,7 @@
 //! Every process runs under a shim (see [`shim`]), which outlives the agent and writes down how it ended. In the data directory:
 //! `containers/TASK-NAME/{spec.json, shim.json, stdout, stderr, work/}`, and `exits/TASK-NAME.json` and `health/TASK-NAME.json`.
 
+pub(super) mod access;
 pub(super) mod cgroup;
 mod check;
 mod launch;
@@ -69,6 +70,10 @@ impl Process {
             home,
             outputs: Mutex::default(),
         })
+    }
+
+    pub(crate) fn access(&self) -> super::access::Access {
+        super::access::Access::Process(access::ProcessAccess(self.home.clone()))
     }
 
     /// Whether processes can be held to limits on this host.

@@ -223,6 +223,9 @@ pub(super) struct Stat {
     pub(super) parent: i32,
     pub(super) is_dead: bool,
     start: u64,
+    /// Clock ticks of its own, and of the children that it has waited for.
+    pub(super) cpu_ticks: [u64; 2],
+    pub(super) resident_pages: u64,
 }
 
 impl Stat {
@@ -232,16 +235,34 @@ impl Stat {
         Self::parse(&text).ok_or_else(|| io::Error::other("/proc/PID/stat in a form not known"))
     }
 
+    /// Of every process.
+    pub(super) fn all() -> impl Iterator<Item = (Pid, Self)> {
+        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+        let pids =
+            entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?));
+        pids.filter_map(|pid| Some((pid, Self::read(pid).ok()?)))
+    }
+
     fn parse(text: &str) -> Option<Self> {
         // The name in parentheses may hold anything, parentheses and spaces too.
         let mut fields = text.rsplit_once(')')?.1.split_whitespace();
         let is_dead = matches!(fields.next()?, "Z" | "X");
         let parent = fields.next()?.parse().ok()?;
-        let start = fields.nth(17)?.parse().ok()?;
+        // From the fifth field on.
+        let fields: Vec<&str> = fields.collect();
+        let number = |field: usize| {
+            fields
+                .get(field - 5)
+                .and_then(|text| text.parse::<u64>().ok())
+        };
+        let sum = |first: usize| number(first).unwrap_or(0) + number(first + 1).unwrap_or(0);
+        let start = number(22)?;
         Some(Self {
             parent,
             is_dead,
             start,
+            cpu_ticks: [sum(14), sum(16)],
+            resident_pages: number(24).unwrap_or(0),
         })
     }
 }
@@ -306,7 +327,9 @@ mod tests {
             Some(Stat {
                 parent: 3,
                 is_dead: true,
-                start: 4711
+                start: 4711,
+                cpu_ticks: [0, 0],
+                resident_pages: 0
             })
         );
     }

@@ -3,7 +3,7 @@
 //!
 //! `process-shim run HOME ID` is the shim; `process-shim exec HOME ID CGROUP...` is its child, which enters the cgroups, leads a
 //! session of its own and becomes the task's process. `process-shim check HOME ID CGROUP...` is one too, and becomes a run of its
-//! health check.
+//! health check. `process-shim command HOME ID CGROUP...` is the agent's child, and becomes the command of an exec session.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -38,6 +38,9 @@ pub const PROCESS_SHIM: &str = "process-shim";
 pub(super) const STARTED: &str = "started";
 /// The role of a run of a health check.
 pub(super) const CHECK: &str = "check";
+/// The role of an exec session's command, and the variable that holds its words as JSON.
+pub(super) const COMMAND: &str = "command";
+pub(super) const COMMAND_VARIABLE: &str = "QUORATE_COMMAND";
 /// The file in which a process that could not be started leaves the reason.
 const START_ERROR: &str = "start-error";
 /// What a shell exits with when there is nothing to run.
@@ -70,6 +73,7 @@ pub fn shim_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Some("run") => run(&files),
         Some("exec") => become_process(&files, cgroups),
         Some(CHECK) => become_check(&files, cgroups),
+        Some(COMMAND) => become_command(&files, cgroups),
         _ => ExitCode::from(USAGE),
     }
 }
@@ -263,9 +267,9 @@ fn reap(except: &[Option<Pid>]) {
 
 fn children() -> Vec<Pid> {
     let own = getpid().as_raw_nonzero().get();
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?));
-    pids.filter(|pid| Stat::read(*pid).is_ok_and(|stat| stat.parent == own))
+    Stat::all()
+        .filter(|(_, stat)| stat.parent == own)
+        .map(|(pid, _)| pid)
         .collect()
 }
 
@@ -321,6 +325,30 @@ fn become_check(files: &Files, cgroups: &[OsString]) -> ExitCode {
         Err(error) => format!("prepare the health check: {error}"),
     };
     say(&reason);
+    ExitCode::from(NOT_FOUND)
+}
+
+fn become_command(files: &Files, cgroups: &[OsString]) -> ExitCode {
+    let words = std::env::var(COMMAND_VARIABLE)
+        .ok()
+        .and_then(|json| serde_json::from_str::<Vec<String>>(&json).ok());
+    let reason = match (
+        prepare(files, cgroups),
+        words.filter(|words| !words.is_empty()),
+    ) {
+        (Ok(mut spec), Some(words)) => {
+            // It fails unless standard input is a terminal.
+            if rustix::process::ioctl_tiocsctty(io::stdin()).is_ok() {
+                spec.environment
+                    .entry("TERM".to_owned())
+                    .or_insert_with(|| "xterm".to_owned());
+            }
+            launch::exec_beside(&spec, words, &files.path("work"))
+        }
+        (Ok(_), None) => return ExitCode::from(USAGE),
+        (Err(error), _) => format!("prepare the command: {error}"),
+    };
+    let _ = writeln!(io::stderr(), "{reason}");
     ExitCode::from(NOT_FOUND)
 }
 

@@ -2,6 +2,7 @@
 
 use quorate_core::balancing::{ShiftStep, WHOLE};
 use quorate_core::ids::DeploymentId;
+use quorate_core::monitoring::DeploymentAlarms;
 use quorate_core::state::PauseStatus;
 use quorate_core::state::{
     Revision, Rollout, RolloutStatus, Service, ServiceDeployment, ServiceStatus, TaskStatus,
@@ -112,6 +113,24 @@ fn add_settings(state: &State, service: &Service, one: &ServiceDeployment, shown
         "failureCount": failures.max(one.failure_count),
         "threshold": breaker.threshold.failures(service.spec.desired_count),
     });
+    if let Some(alarms) = &service.spec.alarms {
+        let reasons = [
+            Some(&one.reason),
+            one.rollback.as_ref().map(|rollback| &rollback.reason),
+        ];
+        let fired: Vec<_> = alarms
+            .names
+            .iter()
+            .filter(|name| reasons.contains(&Some(&DeploymentAlarms::failure_reason(name))))
+            .collect();
+        let status = match (fired.is_empty(), one.status.is_final()) {
+            (false, _) => "TRIGGERED",
+            (true, true) => "MONITORING_COMPLETE",
+            (true, false) => "MONITORING",
+        };
+        shown["alarms"] =
+            json!({"status": status, "alarmNames": alarms.names, "triggeredAlarmNames": fired});
+    }
     let rolls = service.status == ServiceStatus::Active && !one.status.is_final();
     if rolls {
         let is_done = listed.is_some_and(|listed| listed.rollout != Rollout::InProgress)

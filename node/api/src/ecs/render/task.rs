@@ -195,6 +195,8 @@ struct ContainerJson<'a> {
     reason: Option<&'a str>,
     network_bindings: Vec<BindingJson>,
     network_interfaces: Vec<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    managed_agents: Option<Value>,
     health_status: &'static str,
     cpu: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -220,6 +222,7 @@ impl<'a> ContainerJson<'a> {
             network_interfaces: Vec::from_iter(
                 TaskInterface::of(task).map(|one| one.of_container()),
             ),
+            managed_agents: task.enable_execute_command.then(|| serde_json::json!([{"name": "ExecuteCommandAgent", "lastStatus": container.status.as_str()}])),
             health_status: container.health_status().as_str(),
             cpu: container.cpu_units.to_string(),
             memory: limit(container.memory_mib),

@@ -205,7 +205,7 @@ fn target(
     let route = advanced
         .map(|given| route(cx, definition, &primary, given))
         .transpose()?;
-    if route.is_none() && elbv2::balancers_of(cx, &primary.key).is_empty() {
+    if route.is_none() && elbv2::balancers_of(cx.state, &primary.key).is_empty() {
         return Err(invalid(format!(
             "The target group with targetGroupArn {arn} does not have an associated load balancer."
         )));

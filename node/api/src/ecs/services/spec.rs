@@ -7,6 +7,7 @@ use quorate_aws::input::unreadable;
 use quorate_core::documents::{
     Breaker, Controller, PauseHook, Propagation, Scheduling, ServiceSpec, Stage, Threshold,
 };
+use quorate_core::monitoring::DeploymentAlarms;
 use quorate_core::state::TaskDefinition;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -66,9 +67,40 @@ struct Configuration {
     maximum_percent: Option<i64>,
     deployment_circuit_breaker: Option<RawBreaker>,
     strategy: Option<String>,
-    alarms: Option<Switch>,
+    alarms: RawAlarms,
     early_success_criteria: Option<Switch>,
     lifecycle_hooks: Vec<Hook>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct RawAlarms {
+    enable: bool,
+    rollback: bool,
+    alarm_names: Vec<String>,
+}
+
+impl RawAlarms {
+    const NAMES_MAX: usize = 100;
+
+    fn checked(&self) -> Result<Option<DeploymentAlarms>, Exception> {
+        let names = &self.alarm_names;
+        if self.enable
+            && (!(1..=Self::NAMES_MAX).contains(&names.len())
+                || names
+                    .iter()
+                    .any(|name| !(1..=255).contains(&name.chars().count())))
+        {
+            return Err(Exception::invalid_parameter(format!(
+                "alarms.alarmNames must have between 1 and {} names of at most 255 characters.",
+                Self::NAMES_MAX
+            )));
+        }
+        Ok(self.enable.then(|| DeploymentAlarms {
+            names: names.clone(),
+            rollback: self.rollback,
+        }))
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -156,6 +188,7 @@ impl ServiceSettings {
             managed_tags: self.enable_managed_tags,
             enable_execute_command: self.enable_execute_command,
             hooks: Vec::new(),
+            alarms: percent.alarms.checked()?,
         };
         spec.rebalances = rebalances(&spec, self.availability_zone_rebalancing.as_deref())?;
         Ok(spec)
@@ -210,6 +243,11 @@ impl ServiceSettings {
                 "DeploymentCircuitBreaker and lifecycle hooks can be configured only with ECS deployment controller.",
             ));
         }
+        if configuration.alarms.enable {
+            return Err(Exception::invalid_parameter(
+                "Deployment alarms can be configured only with ECS deployment controller.",
+            ));
+        }
         Ok(Controller::External)
     }
 
@@ -235,11 +273,6 @@ impl ServiceSettings {
             (
                 "A deploymentController other than ECS and EXTERNAL",
                 controller.is_some_and(|kind| !matches!(kind.r#type.as_str(), "ECS" | "EXTERNAL")),
-            ),
-            ("enableExecuteCommand", self.enable_execute_command),
-            (
-                "deploymentConfiguration.alarms",
-                is_on(&configuration.alarms),
             ),
             (
                 "deploymentConfiguration.earlySuccessCriteria",

@@ -11,6 +11,7 @@ use serde_json::{Map, Value, json};
 
 use super::privileges::{self, Roles};
 use super::{PORTS_MAX, PortSpec, Protocol};
+use crate::monitoring::{AWSLOGS_CAPABILITY, Awslogs};
 
 /// The label that makes a shared Docker volume sticky.
 pub const STICKY_LABEL: &str = "quorate.sticky";
@@ -108,6 +109,8 @@ pub struct ContainerFeatures {
     pub pins_image: bool,
     /// Whether other containers of the task start before this one and stop after it.
     pub has_dependencies: bool,
+    /// Set if its log driver is `awslogs`.
+    pub awslogs: Option<Awslogs>,
 }
 
 impl Features {
@@ -188,11 +191,8 @@ impl Features {
                 .get_key_value("startTimeout")
                 .map(|(name, value)| (name.clone(), value.clone())),
         );
-        if let Some(log) = container.get("logConfiguration")
-            && self.read_log_configuration(log)
-        {
-            passed.insert("logConfiguration".into(), log.clone());
-        }
+        let log = container.get("logConfiguration");
+        let awslogs = log.and_then(|log| self.read_log_configuration(log, &mut passed));
         let passed = Value::Object(passed);
         if passed["firelensConfiguration"]["options"]["config-file-type"] == "s3" {
             self.require(S3_CAPABILITY);
@@ -210,6 +210,7 @@ impl Features {
         let waits = ["dependsOn", "links", "volumesFrom"].map(|member| is_set(&passed[member]));
         ContainerFeatures {
             secrets: secrets.map(str::to_owned).collect(),
+            awslogs,
             range_ports: items(container.get("portMappings"))
                 .iter()
                 .flat_map(range_ports)
@@ -228,15 +229,37 @@ impl Features {
         }
     }
 
-    /// Returns whether agents get the configuration. The first release ignored it, so it never keeps a task from being placed.
-    fn read_log_configuration(&mut self, log: &Value) -> bool {
-        let Some(driver) = log["logDriver"].as_str() else {
-            return false;
-        };
-        let attribute = (driver != "awslogs").then_some(LOG_DRIVERS);
-        self.best_effort
-            .insert(format!("logConfiguration {driver}"), attribute);
-        attribute.is_some()
+    /// Adds to `passed` what agents get. The first release ignored the configuration, so it never keeps a task from being placed.
+    fn read_log_configuration(
+        &mut self,
+        log: &Value,
+        passed: &mut Map<String, Value>,
+    ) -> Option<Awslogs> {
+        let (driver, options) = (log["logDriver"].as_str()?, &log["options"]);
+        let member = format!("logConfiguration {driver}");
+        if driver != "awslogs" {
+            self.best_effort.insert(member, Some(LOG_DRIVERS));
+            passed.insert("logConfiguration".into(), log.clone());
+            return None;
+        }
+        self.best_effort.insert(member, Some(AWSLOGS_CAPABILITY));
+        let names = options
+            .as_object()
+            .into_iter()
+            .flat_map(Map::keys)
+            .map(String::as_str);
+        for name in names
+            .filter(|name| !Awslogs::OPTIONS.contains(name))
+            .chain(texts(&log["secretOptions"], "name"))
+        {
+            self.best_effort
+                .insert(format!("the awslogs option {name}"), None);
+        }
+        passed.extend(
+            Awslogs::multiline_pattern(options)
+                .map(|pattern| ("multilinePattern".into(), pattern.into())),
+        );
+        Some(Awslogs::of(options))
     }
 
     /// With `host` and `awsvpc` a container can listen on a port that is not mapped, so it runs without ranges that are too large to record.

@@ -6,7 +6,8 @@ use super::{pauses, traffic, words};
 use crate::command::Turn;
 use crate::documents::Stage;
 use crate::ids::DeploymentId;
-use crate::state::health::steady_at;
+use crate::monitoring::DeploymentAlarms;
+use crate::state::health::{healthy_at, steady_at};
 use crate::state::{Deployment, Pause, PauseStatus, Rollout, RolloutStatus, Topic};
 
 /// rolloutStateReason of a deployment that the circuit breaker ended.
@@ -71,6 +72,9 @@ pub(super) fn turns(service_view: &ServiceView<'_>, plan: &mut Plan) {
         return;
     }
     if primary.rollout == Rollout::InProgress {
+        if bakes(service_view, plan, primary) {
+            return;
+        }
         plan.turns.push(Turn::Complete(primary.id));
         plan.say(words::completed(service_view, primary.id));
     }
@@ -85,6 +89,38 @@ pub(super) fn turns(service_view: &ServiceView<'_>, plan: &mut Plan) {
             words::steady(service_view),
         );
     }
+}
+
+/// The alarms that a deployment watches. A rollback watches none.
+fn watched<'a>(service_view: &ServiceView<'a>) -> Option<&'a DeploymentAlarms> {
+    let service = service_view.service;
+    service
+        .spec
+        .alarms
+        .as_ref()
+        .filter(|_| service.rolling_back.is_none())
+}
+
+/// Whether a rolling deployment whose tasks are all healthy still waits for its alarms.
+fn bakes(service_view: &ServiceView<'_>, plan: &mut Plan, primary: &Deployment) -> bool {
+    let (Some(alarms), table) = (watched(service_view), service_view.state.table()) else {
+        return false;
+    };
+    let healthy = service_view
+        .members
+        .iter()
+        .filter_map(|member| healthy_at(member.task));
+    let until = healthy
+        .fold(primary.created_at, Ord::max)
+        .plus_ms(alarms.bake_ms(table));
+    if until > service_view.now {
+        plan.look_at(Some(until));
+        return true;
+    }
+    alarms
+        .missing(table)
+        .for_each(|name| plan.say(words::alarm_missing(service_view, primary.id, name)));
+    false
 }
 
 /// The same of one that was not continued at a lifecycle hook.
@@ -103,6 +139,8 @@ enum Early {
     /// The task of a hook failed, or did not end in time.
     HookFailed,
     Unroutable,
+    /// The alarm of this name has fired.
+    Alarm(String),
 }
 
 fn ends_early(service_view: &ServiceView<'_>, primary: &Deployment) -> Option<Early> {
@@ -133,6 +171,11 @@ fn ends_early(service_view: &ServiceView<'_>, primary: &Deployment) -> Option<Ea
     if primary.traffic.is_some() && !traffic::is_routable(service_view.state, primary) {
         return Some(Early::Unroutable);
     }
+    if let Some(name) = watched(service_view)
+        .and_then(|alarms| alarms.fired_since(service_view.state.table(), primary.created_at))
+    {
+        return Some(Early::Alarm(name.to_owned()));
+    }
     let spec = &service_view.service.spec;
     let limit = spec.breaker.threshold.failures(spec.desired_count);
     (spec.breaker.enabled && service_view.service.failures(primary) >= limit)
@@ -142,7 +185,15 @@ fn ends_early(service_view: &ServiceView<'_>, primary: &Deployment) -> Option<Ea
 /// Back to the last completed deployment where there is one to go back to, else to a stop.
 fn turn_back(service_view: &ServiceView<'_>, plan: &mut Plan, primary: &Deployment, why: Early) {
     let service = service_view.service;
+    let alarm_reason;
     let (reason, wants_rollback) = match why {
+        Early::Alarm(ref name) => {
+            alarm_reason = DeploymentAlarms::failure_reason(name);
+            (
+                alarm_reason.as_str(),
+                watched(service_view).is_some_and(|alarms| alarms.rollback),
+            )
+        }
         Early::Tripped => (TRIPPED, service.spec.breaker.rollback),
         Early::Asked { is_rollback } => (STOPPED, is_rollback),
         Early::Held => (HELD, true),
@@ -153,6 +204,7 @@ fn turn_back(service_view: &ServiceView<'_>, plan: &mut Plan, primary: &Deployme
         ),
     };
     plan.say(match why {
+        Early::Alarm(ref name) => words::alarm_fired(service_view, primary.id, name),
         Early::Tripped => words::tripped(service_view, primary.id),
         Early::Asked { .. } => words::stopped_by_caller(service_view, primary.id),
         Early::Held => words::held(service_view, primary.id),
@@ -188,7 +240,11 @@ fn back_reason(why: &Early, to: DeploymentId) -> String {
         Early::Tripped => {
             format!("ECS deployment circuit breaker: rolling back to deploymentId {to}.")
         }
-        Early::Asked { .. } | Early::Held | Early::HookFailed | Early::Unroutable => {
+        Early::Asked { .. }
+        | Early::Held
+        | Early::HookFailed
+        | Early::Unroutable
+        | Early::Alarm(_) => {
             format!("Rolling back to deploymentId {to}.")
         }
     }

@@ -170,6 +170,24 @@ pub(super) fn tripped(service_view: &ServiceView<'_>, id: DeploymentId) -> Strin
     of(service_view, text)
 }
 
+pub(super) fn alarm_fired(service_view: &ServiceView<'_>, id: DeploymentId, alarm: &str) -> String {
+    of(
+        service_view,
+        format!("(deployment {id}) deployment failed: alarm detected: {alarm}."),
+    )
+}
+
+pub(super) fn alarm_missing(
+    service_view: &ServiceView<'_>,
+    id: DeploymentId,
+    alarm: &str,
+) -> String {
+    of(
+        service_view,
+        format!("(deployment {id}) was not monitored by the alarm {alarm}, which does not exist."),
+    )
+}
+
 pub(super) fn stopped_by_caller(service_view: &ServiceView<'_>, id: DeploymentId) -> String {
     let text = format!("(deployment {id}) deployment failed: stopped by StopServiceDeployment.");
     of(service_view, text)

@@ -35,6 +35,9 @@ pub(super) struct Wanted {
     /// The same, and then go back to what ran before
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     rollback: Option<bool>,
+    /// Allow `quorate exec` and `quorate port-forward` for tasks that start from now on
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    enable_execute_command: Option<bool>,
     /// All of the request as JSON or YAML, as for `aws ecs ... --cli-input-json` (`-`: standard input); flags win over it
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -62,6 +65,10 @@ impl Wanted {
                 self.task_definition.as_ref().map(|text| json!(text)),
             ),
             ("desiredCount", self.desired_count.map(|count| json!(count))),
+            (
+                "enableExecuteCommand",
+                self.enable_execute_command.map(Value::from),
+            ),
             ("placementStrategy", rules(&self.strategies)),
             ("placementConstraints", rules(&self.constraints)),
             ("cluster", self.cluster.as_ref().map(|text| json!(text))),

@@ -1,5 +1,6 @@
 //! `quorate task`: run, list, describe and stop tasks.
 
+mod attach;
 mod view;
 
 use std::time::Duration;
@@ -39,7 +40,7 @@ pub(crate) struct RunArgs {
     /// How many
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=10))]
     count: u16,
-    /// Container that --env and the command are for; the only one of the definition if not given
+    /// Container that --env, the command and the exit code of --attach are for; the only one of the definition if not given
     #[arg(long)]
     container: Option<String>,
     /// Variable to add to the container (repeatable)
@@ -51,6 +52,12 @@ pub(crate) struct RunArgs {
     /// Tag that tells who started them
     #[arg(long)]
     started_by: Option<String>,
+    /// Allow `quorate exec` and `quorate port-forward` for the tasks
+    #[arg(long)]
+    enable_execute_command: bool,
+    /// Print the task's output until it stops, and exit with its container's code. --timeout limits only its start
+    #[arg(long, conflicts_with_all = ["count", "wait"])]
+    attach: bool,
     #[command(flatten)]
     wait: WaitArgs,
     /// Command in place of the definition's, after `--`
@@ -153,11 +160,23 @@ async fn start(args: &RunArgs, client: &Client, output: Format) -> Result<(), Fa
             body[member] = json!(value);
         }
     }
+    if args.enable_execute_command {
+        body["enableExecuteCommand"] = json!(true);
+    }
     if let Some(overrides) = overrides(args, client).await? {
         body["overrides"] = json!({"containerOverrides": [overrides]});
     }
     let deadline = Instant::now() + Duration::from_secs(args.wait.timeout);
     let mut answer = client.call_until("RunTask", body, deadline).await?;
+    if let Some(task) = answer["tasks"].get(0).filter(|_| args.attach) {
+        return attach::attach(
+            client,
+            task,
+            args.container.as_deref(),
+            Duration::from_secs(args.wait.timeout),
+        )
+        .await;
+    }
     if args.wait.wait && !list(&answer, "/tasks").is_empty() {
         answer["tasks"] = wait(
             client,

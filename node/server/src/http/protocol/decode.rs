@@ -1,17 +1,21 @@
 //! Finds the operation that a verified request names, and validates its input against the model.
 
+use std::io::Read as _;
+
 use bytes::Bytes;
+use flate2::read::GzDecoder;
 use http::HeaderMap;
-use http::header::CONTENT_TYPE;
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::request::Parts;
 use quorate_api::{Service, find};
 use quorate_aws::codec::query::Form;
-use quorate_aws::codec::{Protocol, rest_json};
+use quorate_aws::codec::{Protocol, cbor, rest_json};
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::model;
 use quorate_aws::sigv4::single;
 
-use super::{FORM, TARGET};
+use super::{FORM, TARGET, WireFormat};
+use crate::http::body::LARGE_BODY;
 
 const JSON: [&str; 3] = [
     "application/x-amz-json-1.1",
@@ -29,23 +33,48 @@ pub(crate) struct Decoded {
 
 /// `signed_for` is the service in the request's signature.
 pub(crate) fn decode(signed_for: Service, head: &Parts, body: Bytes) -> Result<Decoded, Exception> {
-    if super::is_json_call(head) {
-        return json(signed_for, &head.headers, body);
-    }
-    let protocol = signed_for.protocol();
-    let (Some(model), Protocol::Query | Protocol::Ec2Query | Protocol::RestJson) =
-        (signed_for.model(), protocol)
+    let (format, body) = (
+        WireFormat::of(signed_for, head),
+        decompressed(signed_for, &head.headers, body)?,
+    );
+    let Some(model) = signed_for
+        .model()
+        .filter(|_| !matches!(format, WireFormat::Json | WireFormat::Json10))
     else {
         return json(signed_for, &head.headers, body);
     };
-    let (operation, input) = if protocol == Protocol::RestJson {
-        let (name, input) = rest_json::decode(model, head, &body)?;
-        (find(signed_for.name(), name)?.name, input)
-    } else {
-        check_media_type(&head.headers, &[FORM])?;
-        let form = Form::parse(&body)?;
-        let operation = find(signed_for.name(), form.action().unwrap_or_default())?.name;
-        (operation, form.decode(model, protocol, operation)?)
+    let (operation, input) = match format {
+        WireFormat::RestJson => {
+            let (name, input) = rest_json::decode(model, head, &body)?;
+            (find(signed_for.name(), name)?.name, input)
+        }
+        WireFormat::Cbor => {
+            let (path, start) = (
+                head.uri.path(),
+                format!("/service/{}/operation/", model.target_prefix()),
+            );
+            (
+                find(signed_for.name(), path.strip_prefix(&start).unwrap_or(path))?.name,
+                cbor::decode(&body)?,
+            )
+        }
+        _ => {
+            check_media_type(&head.headers, &[FORM])?;
+            let form = Form::parse(&body)?;
+            let operation = find(signed_for.name(), form.action().unwrap_or_default())?.name;
+            (
+                operation,
+                form.decode(
+                    model,
+                    if format == WireFormat::Ec2 {
+                        Protocol::Ec2Query
+                    } else {
+                        Protocol::Query
+                    },
+                    operation,
+                )?,
+            )
+        }
     };
     model.validate_input(operation, &input)?;
     Ok(Decoded {
@@ -53,6 +82,30 @@ pub(crate) fn decode(signed_for: Service, head: &Parts, body: Bytes) -> Result<D
         operation,
         input: input.to_string().into(),
     })
+}
+
+/// Clients compress large bodies of CloudWatch's `PutMetricData`.
+fn decompressed(service: Service, headers: &HeaderMap, body: Bytes) -> Result<Bytes, Exception> {
+    if !matches!(service.protocol(), Protocol::QueryCompatible { .. })
+        || single(headers, &CONTENT_ENCODING)? != Some("gzip")
+    {
+        return Ok(body);
+    }
+    let mut plain = Vec::new();
+    match GzDecoder::new(&body[..])
+        .take(LARGE_BODY as u64 + 1)
+        .read_to_end(&mut plain)
+    {
+        Ok(0..=LARGE_BODY) => Ok(plain.into()),
+        Ok(_) => Err(Exception::new(
+            Kind::RequestEntityTooLarge,
+            format!("The request body expands to more than {LARGE_BODY} bytes."),
+        )),
+        Err(_) => Err(Exception::new(
+            Kind::Serialization,
+            "The body is not valid gzip.",
+        )),
+    }
 }
 
 fn json(signed_for: Service, headers: &HeaderMap, body: Bytes) -> Result<Decoded, Exception> {

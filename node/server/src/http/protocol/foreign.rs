@@ -2,7 +2,7 @@
 
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
-use quorate_aws::codec::query;
+use quorate_aws::codec::{Protocol, query};
 use quorate_aws::exception::{Exception, Kind};
 
 use super::{FORM, PROTOCOL, TARGET, WireFormat, claimed_service};
@@ -33,7 +33,7 @@ pub(super) fn wire_format(parts: &Parts, service: Option<&str>) -> WireFormat {
     }
 }
 
-/// Whether a request is in Smithy's rpcv2Cbor, which no service of ours speaks.
+/// Whether a request is in Smithy's rpcv2Cbor.
 pub(super) fn is_cbor(parts: &Parts) -> bool {
     let protocol = parts.headers.get(PROTOCOL);
     protocol.is_some_and(|protocol| protocol == "rpc-v2-cbor")
@@ -41,7 +41,10 @@ pub(super) fn is_cbor(parts: &Parts) -> bool {
 
 /// The service in the scope of a request, if that is none of ours or is spoken to in a protocol that it does not know.
 pub(in super::super) fn service(parts: &Parts) -> Option<&str> {
-    let is_foreign = |service: &&str| is_cbor(parts) || Service::named(service).is_none();
+    let speaks = |service: Service| {
+        !is_cbor(parts) || matches!(service.protocol(), Protocol::QueryCompatible { .. })
+    };
+    let is_foreign = |service: &&str| !Service::named(service).is_some_and(speaks);
     claimed_service(&parts.headers).filter(is_foreign)
 }
 

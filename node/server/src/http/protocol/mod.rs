@@ -12,7 +12,7 @@ use http_body_util::Full;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimePrinter;
 use quorate_aws::codec::error::ErrorResponse;
-use quorate_aws::codec::{Protocol, rest_json, xml};
+use quorate_aws::codec::{Protocol, cbor, rest_json, xml};
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::model::Model;
 
@@ -26,6 +26,7 @@ pub(super) const HEADERS: usize = 16 * 1024;
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 const TARGET: HeaderName = HeaderName::from_static("x-amz-target");
 const PROTOCOL: HeaderName = HeaderName::from_static("smithy-protocol");
+const QUERY_ERROR: HeaderName = HeaderName::from_static("x-amzn-query-error");
 
 /// The place in the log of the state that an answer shows. `X-Quorate-At` takes it, to look at the same state again; of two answers the one with the
 /// lower index is the older.
@@ -43,6 +44,8 @@ const JSON_PREFIX: &str = "QuorateJson";
 pub(super) enum WireFormat {
     /// `X-Amz-Target` names the operation, bodies are JSON.
     Json,
+    /// The same in version 1.0, for a service that also speaks AWS Query.
+    Json10,
     /// `Action=` in a form names the operation, answers are XML.
     Query,
     /// The same with EC2's names for what is around an answer.
@@ -51,7 +54,7 @@ pub(super) enum WireFormat {
     RestJson,
     /// Method and path name the operation, bodies are XML. Used for errors only.
     RestXml,
-    /// The path names the operation, bodies are CBOR (Smithy's rpcv2Cbor). Used for errors only.
+    /// The path names the operation, bodies are CBOR (Smithy's rpcv2Cbor).
     Cbor,
 }
 
@@ -115,7 +118,9 @@ impl WireFormat {
         match service.protocol() {
             _ if is_json_call(head) => Self::Json,
             Protocol::Json { .. } => Self::Json,
-            Protocol::Query => Self::Query,
+            Protocol::QueryCompatible { .. } if foreign::is_cbor(head) => Self::Cbor,
+            Protocol::QueryCompatible { .. } if head.headers.contains_key(TARGET) => Self::Json10,
+            Protocol::Query | Protocol::QueryCompatible { .. } => Self::Query,
             Protocol::Ec2Query => Self::Ec2,
             Protocol::RestJson => Self::RestJson,
         }
@@ -139,9 +144,14 @@ impl WireFormat {
         now: Timestamp,
     ) -> Response<Outgoing> {
         let index = answer.index;
+        let has_query_error =
+            answer.status != 200 && matches!(self, Self::Json10 | Self::Cbor) && model.is_some();
+        let query_error = has_query_error
+            .then(|| ErrorResponse::new(model, answer.status, &answer.body).query_header());
         let (status, body) = self.encode(model, operation, answer, request_id);
         let content_type = match self {
             Self::Json => "application/x-amz-json-1.1",
+            Self::Json10 => "application/x-amz-json-1.0",
             Self::RestJson => "application/json",
             Self::Query | Self::Ec2 => "text/xml",
             Self::RestXml => "application/xml",
@@ -163,6 +173,9 @@ impl WireFormat {
         if let Some(index) = index {
             headers.insert(INDEX, HeaderValue::from(index));
         }
+        if let Some(value) = query_error.and_then(|text| HeaderValue::from_str(&text).ok()) {
+            headers.insert(QUERY_ERROR, value);
+        }
         if self == Self::Cbor {
             headers.insert(PROTOCOL, HeaderValue::from_static("rpc-v2-cbor"));
         }
@@ -181,7 +194,7 @@ impl WireFormat {
         answer: Answer,
         request_id: &str,
     ) -> (u16, Bytes) {
-        if self == Self::Json {
+        if self == Self::Json || self == Self::Json10 && answer.status == 200 {
             return (answer.status, answer.body);
         }
         if let (200, Some(model), Some(operation)) = (answer.status, model, operation) {
@@ -192,6 +205,7 @@ impl WireFormat {
             let encoded = match self {
                 Self::Query => as_xml(Protocol::Query),
                 Self::Ec2 => as_xml(Protocol::Ec2Query),
+                Self::Cbor => cbor::encode(model, operation, &output).map(|body| (200, body)),
                 _ => rest_json::encode(model, operation, output)
                     .map(|(status, body)| (status, body.to_string().into())),
             };
@@ -200,11 +214,11 @@ impl WireFormat {
         }
         let error = ErrorResponse::new(model, answer.status, &answer.body);
         match self {
-            Self::Json | Self::RestJson => (error.status(), answer.body),
+            Self::Json | Self::Json10 | Self::RestJson => (error.status(), answer.body),
             Self::Query => error.query(request_id),
             Self::Ec2 => error.ec2(request_id),
             Self::RestXml => error.rest_xml(request_id),
-            Self::Cbor => (answer.status, error.cbor()),
+            Self::Cbor => (error.status(), error.cbor()),
         }
     }
 }

@@ -47,6 +47,7 @@ impl Server {
         let address = listener.local_addr().unwrap();
         let (calls, stop) = (Arc::new(Mutex::new(Vec::new())), CancellationToken::new());
         let config = HttpConfig {
+            monitor: None,
             security: None,
             region: REGION.into(),
             account: ACCOUNT.into(),

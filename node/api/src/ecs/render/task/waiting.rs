@@ -81,6 +81,7 @@ impl<'a> ContainerJson<'a> {
             reason: None,
             network_bindings: Vec::new(),
             network_interfaces: Vec::new(),
+            managed_agents: None,
             health_status: Health::Unknown.as_str(),
             cpu: new.cpu_units.to_string(),
             memory: limit(new.memory_mib),

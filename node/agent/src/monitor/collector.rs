@@ -1,0 +1,410 @@
+//! Reads one container's output into its spool, from where the spool's last block left off.
+
+use std::borrow::Cow;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use prost::Message as _;
+use quorate_logstore::BLOCK_BYTES;
+use quorate_proto::monitoring::{Block, Source};
+use serde::Deserialize;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::Monitor;
+use super::assembler::{Assembler, AssemblerState};
+use super::files::{Follower, Position, Read};
+use super::spools::SharedSpool;
+use crate::clock;
+use crate::runtime::access::{Container, LogSource, Piece, Pieces};
+
+/// The pause after everything has been read. A line waits about half of it.
+const POLL: Duration = Duration::from_millis(200);
+/// The same for a container that writes so fast that small files could rotate away meanwhile.
+const BUSY_POLL: Duration = Duration::from_millis(20);
+const BUSY_BYTES: usize = 32 << 10;
+const RETRY: Duration = Duration::from_secs(1);
+/// Holds any record of `json-file`: 16 KiB of text, which escaping can make six times as long.
+const JSON_READ_BYTES: usize = 128 << 10;
+/// Replacing invalid UTF-8 can triple it, and the block must stay within its limit.
+const PLAIN_READ_BYTES: usize = 64 << 10;
+const GAP: &str = "an unknown number of lines may have been dropped: the container's log files rotated before they were read";
+
+/// How far one stream has been read through the engine's API: the last time, and the number of pieces with that time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+struct EnginePosition {
+    #[prost(int64, tag = "1")]
+    time_ns: i64,
+    #[prost(uint64, tag = "2")]
+    pieces: u64,
+}
+
+/// Stored with each block.
+#[derive(Clone, PartialEq, prost::Message)]
+struct Checkpoint {
+    #[prost(message, optional, tag = "1")]
+    assembler: Option<AssemblerState>,
+    #[prost(message, repeated, tag = "2")]
+    files: Vec<Position>,
+    #[prost(message, repeated, tag = "3")]
+    engine: Vec<EnginePosition>,
+    /// The exit up to which the output is complete.
+    #[prost(int64, optional, tag = "4")]
+    exited_at_ms: Option<i64>,
+}
+
+#[derive(Deserialize)]
+struct JsonRecord<'a> {
+    #[serde(borrow)]
+    log: Cow<'a, str>,
+    stream: &'a str,
+    time: &'a str,
+}
+
+/// The part that blocks.
+struct Collector {
+    source: Source,
+    spool: SharedSpool,
+    assembler: Assembler,
+    /// One for `json-file`, two for a process, none for the engine's API.
+    followers: Vec<Follower>,
+    engine: [EnginePosition; 2],
+    exited_at_ms: Option<i64>,
+    /// A block that the disk did not take. Nothing is read until it does.
+    unwritten: Option<Block>,
+}
+
+/// The engine's stream, for a container whose files cannot be read.
+#[derive(Default)]
+struct EngineReader {
+    /// With the exit that was known when it was opened.
+    open: Option<(Pieces, Option<i64>)>,
+    seen: [EnginePosition; 2],
+}
+
+/// Runs until the container is gone and its files are read. `progress` gets each exit through which the output is in the spool.
+pub(super) async fn run(
+    monitor: Arc<Monitor>,
+    mut container: watch::Receiver<Container>,
+    progress: watch::Sender<Option<i64>>,
+) {
+    let mut has_warned = false;
+    while let Err(error) = collect(&monitor, &mut container, &progress).await {
+        if container.has_changed().is_err() {
+            return;
+        }
+        if !std::mem::replace(&mut has_warned, true) {
+            tracing::warn!(container = %container.borrow().tag.key, %error, "a container's output cannot be collected; retrying");
+        }
+        sleep(RETRY).await;
+    }
+}
+
+async fn collect(
+    monitor: &Arc<Monitor>,
+    container: &mut watch::Receiver<Container>,
+    progress: &watch::Sender<Option<i64>>,
+) -> io::Result<()> {
+    let (own, first) = (Arc::clone(monitor), container.borrow().clone());
+    let id = first.runtime_id.clone();
+    let source = monitor
+        .access
+        .log_source(&id)
+        .await
+        .map_err(io::Error::other)?;
+    let mut collector =
+        Box::new(blocking(monitor, move || Collector::open(&own, &first, source)).await??);
+    let mut engine = EngineReader::default();
+    loop {
+        let (is_gone, exit) = (
+            container.has_changed().is_err(),
+            container.borrow_and_update().exited_at_ms,
+        );
+        let exit =
+            exit.or_else(|| is_gone.then(|| collector.exited_at_ms.unwrap_or_else(clock::wall_ms)));
+        if exit.is_some() && exit == collector.exited_at_ms && collector.unwritten.is_none() {
+            collector.close_files();
+            progress.send_replace(exit);
+            if is_gone || container.changed().await.is_err() {
+                return Ok(());
+            }
+            continue;
+        }
+        let uses_engine = collector.followers.is_empty() && collector.unwritten.is_none();
+        let (pieces, exit) = if uses_engine {
+            engine
+                .read(monitor, &id, &collector.engine, exit, is_gone)
+                .await
+        } else {
+            (Vec::new(), exit.filter(|_| !collector.followers.is_empty()))
+        };
+        let read;
+        (read, collector) =
+            blocking(monitor, move || (collector.step(pieces, exit), collector)).await?;
+        let pause = match read? {
+            _ if collector.unwritten.is_some() => RETRY,
+            _ if exit.is_some() || uses_engine && engine.open.is_some() => continue,
+            _ if uses_engine => RETRY,
+            BLOCK_BYTES.. => continue,
+            BUSY_BYTES.. => BUSY_POLL,
+            _ => POLL,
+        };
+        // An exit ends the pause.
+        if is_gone {
+            sleep(pause).await;
+        } else {
+            let _ = timeout(pause, container.changed()).await;
+        }
+    }
+}
+
+async fn blocking<T: Send + 'static>(
+    monitor: &Monitor,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    let _turn = monitor
+        .collecting
+        .acquire()
+        .await
+        .map_err(io::Error::other)?;
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(io::Error::other)
+}
+
+impl EngineReader {
+    /// The new pieces of one poll interval. Also `exit`, if the output is complete up to it.
+    async fn read(
+        &mut self,
+        monitor: &Monitor,
+        id: &str,
+        done: &[EnginePosition; 2],
+        exit: Option<i64>,
+        is_gone: bool,
+    ) -> (Vec<(Piece, EnginePosition)>, Option<i64>) {
+        let (stream, opened_at_exit) = self.open.get_or_insert_with(|| {
+            self.seen = Default::default();
+            // The two streams are timed apart, so a piece of one may follow a slightly newer piece of the other.
+            (
+                monitor.access.follow(
+                    id,
+                    (done[0].time_ns.max(done[1].time_ns) / 1_000_000_000 - 1).max(0),
+                ),
+                exit,
+            )
+        });
+        let (deadline, mut pieces, mut bytes) = (Instant::now() + POLL, Vec::new(), 0);
+        while bytes < PLAIN_READ_BYTES {
+            let mut piece = match timeout_at(deadline, stream.next()).await {
+                Ok(Some(Ok(piece))) => piece,
+                Ok(ended) => {
+                    let is_complete = is_gone || ended.is_none() && *opened_at_exit == exit;
+                    self.open = None;
+                    return (pieces, exit.filter(|_| is_complete));
+                }
+                Err(_) => break,
+            };
+            let (seen, done) = (
+                &mut self.seen[usize::from(piece.is_stderr)],
+                done[usize::from(piece.is_stderr)],
+            );
+            *seen = if piece.time_ns > seen.time_ns {
+                EnginePosition {
+                    time_ns: piece.time_ns,
+                    pieces: 1,
+                }
+            } else {
+                EnginePosition {
+                    pieces: seen.pieces + 1,
+                    ..*seen
+                }
+            };
+            if *seen > done {
+                // Only a terminal's output comes in larger pieces.
+                piece.text.truncate(PLAIN_READ_BYTES);
+                bytes += piece.text.len() + 1;
+                pieces.push((piece, *seen));
+            }
+        }
+        (pieces, None)
+    }
+}
+
+impl Collector {
+    fn open(monitor: &Monitor, container: &Container, source: LogSource) -> io::Result<Self> {
+        let (spool, newest) = monitor.spools.claim(&container.runtime_id)?;
+        let checkpoint = Checkpoint::decode(
+            newest
+                .and_then(|block| block.header)
+                .unwrap_or_default()
+                .checkpoint,
+        )?;
+        let (paths, files) = match source {
+            LogSource::JsonFile(path, files) => (vec![path], files),
+            LogSource::Plain(paths, files) => (paths.into(), files),
+            LogSource::Engine => (Vec::new(), 0),
+        };
+        let (tag, followers) = (&container.tag, paths.into_iter().enumerate());
+        Ok(Self {
+            source: Source {
+                stream: container.runtime_id.clone(),
+                service: tag.service.clone(),
+                task: tag.key.task.to_string(),
+                container: tag.key.container.clone(),
+                ..Source::default()
+            },
+            spool,
+            assembler: Assembler::new(
+                checkpoint.assembler.unwrap_or_default(),
+                &tag.multiline_pattern,
+                clock::wall_ms(),
+            ),
+            followers: followers
+                .map(|(place, path)| {
+                    Follower::new(
+                        path,
+                        files,
+                        checkpoint.files.get(place).copied().unwrap_or_default(),
+                    )
+                })
+                .collect(),
+            engine: checkpoint.engine.try_into().unwrap_or_default(),
+            exited_at_ms: checkpoint.exited_at_ms,
+            unwritten: None,
+        })
+    }
+
+    fn close_files(&mut self) {
+        self.followers.iter_mut().for_each(Follower::close);
+    }
+
+    /// Reads up to a block and appends it. Returns the bytes read, at least [`BLOCK_BYTES`] if there may be more.
+    fn step(
+        &mut self,
+        pieces: Vec<(Piece, EnginePosition)>,
+        exit: Option<i64>,
+    ) -> io::Result<usize> {
+        if !self.write() {
+            return Ok(0);
+        }
+        for (piece, position) in pieces {
+            self.assembler
+                .feed(piece.time_ns / 1_000_000, piece.is_stderr, &piece.text);
+            self.engine[usize::from(piece.is_stderr)] = position;
+        }
+        let (bytes, is_at_end) = self.read_files()?;
+        if is_at_end {
+            self.assembler.idle(clock::wall_ms());
+        }
+        self.flush();
+        // In a block of its own, since unfinished lines can be large.
+        if let Some(exit) = exit.filter(|_| is_at_end && self.unwritten.is_none()) {
+            self.assembler.end(exit);
+            self.exited_at_ms = Some(exit);
+            self.flush();
+        }
+        Ok(if is_at_end {
+            bytes
+        } else {
+            bytes.max(BLOCK_BYTES)
+        })
+    }
+
+    /// The bytes read, and whether that was all.
+    fn read_files(&mut self) -> io::Result<(usize, bool)> {
+        let (count, mut total, mut idle) = (self.followers.len(), 0, 0);
+        let mut buffer = vec![0; [0, JSON_READ_BYTES, PLAIN_READ_BYTES][count]];
+        // A record without an end in a full buffer is garbage, and is skipped.
+        let whole_records = |bytes: &[u8]| {
+            bytes
+                .iter()
+                .rposition(|byte| *byte == b'\n')
+                .map_or(bytes.len() / JSON_READ_BYTES * JSON_READ_BYTES, |last| {
+                    last + 1
+                })
+        };
+        for place in (0..count).cycle() {
+            if idle == count || self.assembler.block.is_full() || total >= 4 * BLOCK_BYTES {
+                break;
+            }
+            let follower = &mut self.followers[place];
+            let read = follower.read(&mut buffer, |bytes| {
+                if count == 1 {
+                    whole_records(bytes)
+                } else {
+                    bytes.len()
+                }
+            })?;
+            idle = if read == Read::End { idle + 1 } else { 0 };
+            match read {
+                Read::Data { bytes, modified_ms } => {
+                    if count == 1 {
+                        feed_json(&mut self.assembler, &buffer[..bytes], modified_ms);
+                    } else {
+                        self.assembler
+                            .feed(modified_ms, place == 1, &buffer[..bytes]);
+                    }
+                    follower.position.offset += bytes as u64;
+                    total += bytes;
+                }
+                Read::Gap => self.assembler.notice(GAP, follower.created_ms()),
+                Read::End => {}
+            }
+        }
+        Ok((total, idle == count))
+    }
+
+    fn flush(&mut self) {
+        if self.assembler.block.is_empty() {
+            return;
+        }
+        let checkpoint = Checkpoint {
+            assembler: Some(self.assembler.state.clone()),
+            files: self
+                .followers
+                .iter()
+                .map(|follower| follower.position)
+                .collect(),
+            engine: self.engine.into(),
+            exited_at_ms: self.exited_at_ms,
+        };
+        let mut block = std::mem::take(&mut self.assembler.block).finish(self.source.clone(), 0);
+        block.header.get_or_insert_default().checkpoint = checkpoint.encode_to_vec().into();
+        self.unwritten = Some(block);
+        self.write();
+    }
+
+    /// Whether nothing is left unwritten.
+    fn write(&mut self) -> bool {
+        self.unwritten
+            .take_if(|block| self.spool.append(block).is_ok());
+        self.unwritten.is_none()
+    }
+}
+
+fn feed_json(assembler: &mut Assembler, records: &[u8], modified_ms: i64) {
+    let (mut unreadable, mut last) = (0, ("", modified_ms));
+    for record in records.split_inclusive(|byte| *byte == b'\n') {
+        let Ok(JsonRecord { log, stream, time }) = serde_json::from_slice(record) else {
+            unreadable += 1;
+            continue;
+        };
+        // Parsing the time costs as much as the rest, and most lines of a flood share their millisecond.
+        let millisecond = time.get(..23).unwrap_or(time);
+        if millisecond != last.0 {
+            last = (
+                millisecond,
+                time.parse().map_or(last.1, jiff::Timestamp::as_millisecond),
+            );
+        }
+        assembler.feed(last.1, stream == "stderr", log.as_bytes());
+    }
+    if unreadable > 0 {
+        assembler.notice(
+            &format!("{unreadable} lines were dropped: Docker's log file is damaged"),
+            last.1,
+        );
+    }
+}

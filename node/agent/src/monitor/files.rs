@@ -1,0 +1,241 @@
+//! Follows a log file through its rotations: `NAME`, and the older `NAME.1`, `NAME.2` and so on.
+
+use std::fs::{File, Metadata};
+use std::io;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::path::PathBuf;
+use std::time::UNIX_EPOCH;
+
+/// More files than this are not looked for.
+const FILES_MAX: u32 = 1000;
+
+/// A place in a file, under whichever name that has by now.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(super) struct Position {
+    #[prost(uint64, tag = "1")]
+    inode: u64,
+    /// Inodes are reused. 0 on a file system that does not record it.
+    #[prost(uint64, tag = "2")]
+    created_ns: u64,
+    #[prost(uint64, tag = "3")]
+    pub(super) offset: u64,
+}
+
+impl Position {
+    fn start_of(metadata: &Metadata) -> Self {
+        let created = metadata
+            .created()
+            .ok()
+            .and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        Self {
+            inode: metadata.ino(),
+            created_ns: created.unwrap_or_default().as_nanos() as u64,
+            offset: 0,
+        }
+    }
+
+    fn is_in(&self, metadata: &Metadata) -> bool {
+        Self { offset: 0, ..*self } == Self::start_of(metadata)
+    }
+}
+
+/// What a read found.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Read {
+    /// This many bytes, from a file that was last written at this time. The caller advances the position by what it has used.
+    Data { bytes: usize, modified_ms: i64 },
+    /// Rotation may have deleted output before it was read. Reading continues at the oldest that is left.
+    Gap,
+    /// Nothing new.
+    End,
+}
+
+pub(super) struct Follower {
+    path: PathBuf,
+    files: u32,
+    /// Stays open, so that it can be read to its end even if it is deleted.
+    file: Option<File>,
+    /// The default before the first file.
+    pub(super) position: Position,
+}
+
+fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    result.map(Some).or_else(|error| {
+        if error.kind() == io::ErrorKind::NotFound {
+            Ok(None)
+        } else {
+            Err(error)
+        }
+    })
+}
+
+impl Follower {
+    pub(super) fn new(path: PathBuf, files: u32, position: Position) -> Self {
+        Self {
+            path,
+            files: files.clamp(1, FILES_MAX),
+            file: None,
+            position,
+        }
+    }
+
+    /// Gives up the file descriptor until the next read.
+    pub(super) fn close(&mut self) {
+        self.file = None;
+    }
+
+    /// When the current file was created.
+    pub(super) fn created_ms(&self) -> i64 {
+        (self.position.created_ns / 1_000_000) as i64
+    }
+
+    fn open(&self, age: u32) -> io::Result<Option<(File, Metadata)>> {
+        let path = if age == 0 {
+            self.path.clone()
+        } else {
+            self.path.with_added_extension(age.to_string())
+        };
+        unless_missing(File::open(path))?
+            .map(|file| file.metadata().map(|metadata| (file, metadata)))
+            .transpose()
+    }
+
+    /// The current file and its age. Files only get older, so searching from the newest cannot miss it.
+    fn find(&self) -> io::Result<Option<(u32, File)>> {
+        for age in 0..self.files {
+            if let Some((file, _)) = self
+                .open(age)?
+                .filter(|(_, metadata)| self.position.is_in(metadata))
+            {
+                return Ok(Some((age, file)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Fills `buffer` from the position on. `usable` says how many of the bytes can be used; the rest of a rotated file is skipped if none can.
+    pub(super) fn read(
+        &mut self,
+        buffer: &mut [u8],
+        usable: impl Fn(&[u8]) -> usize,
+    ) -> io::Result<Read> {
+        loop {
+            // Before reading: a file that was rotated by then gets no further writes.
+            let found = self.find()?;
+            let age = found.as_ref().map(|(age, _)| *age);
+            self.file = self.file.take().or(found.map(|(_, file)| file));
+            if let Some(file) = &self.file {
+                let (count, metadata) = (
+                    file.read_at(buffer, self.position.offset)?,
+                    file.metadata()?,
+                );
+                match usable(&buffer[..count]) {
+                    0 if metadata.len() < self.position.offset => {
+                        self.position.offset = 0;
+                        return Ok(Read::Gap);
+                    }
+                    0 => {}
+                    bytes => {
+                        return Ok(Read::Data {
+                            bytes,
+                            modified_ms: metadata.mtime() * 1000
+                                + metadata.mtime_nsec() / 1_000_000,
+                        });
+                    }
+                }
+            }
+            match age {
+                Some(0) => return Ok(Read::End),
+                Some(age) if self.advance(age)? => {}
+                Some(_) => return Ok(Read::End),
+                None => match self.restart()? {
+                    Some(read) => return Ok(read),
+                    None => continue,
+                },
+            }
+        }
+    }
+
+    /// Goes on to the next newer file. False while a rotation is under way.
+    fn advance(&mut self, age: u32) -> io::Result<bool> {
+        let Some((file, metadata)) = self.open(age - 1)? else {
+            return Ok(self.find()?.is_none_or(|(now, _)| now != age));
+        };
+        // Rotation renames the oldest first. If the current file has not moved, the one just opened is its successor.
+        if self
+            .open(age)?
+            .is_some_and(|(_, metadata)| self.position.is_in(&metadata))
+        {
+            (self.file, self.position) = (Some(file), Position::start_of(&metadata));
+        }
+        Ok(true)
+    }
+
+    /// Goes to the oldest file. `None` if that is where the output begins.
+    fn restart(&mut self) -> io::Result<Option<Read>> {
+        for age in (0..self.files).rev() {
+            if let Some((file, metadata)) = self.open(age)? {
+                let may_have_lost =
+                    self.position != Position::default() || age > 0 && age == self.files - 1;
+                (self.file, self.position) = (Some(file), Position::start_of(&metadata));
+                return Ok(may_have_lost.then_some(Read::Gap));
+            }
+        }
+        Ok(Some(Read::End))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use std::fs;
+    use std::path::Path;
+
+    use super::*;
+
+    fn rotate(path: &Path, text: &str) {
+        let _ = fs::rename(
+            path.with_added_extension("1"),
+            path.with_added_extension("2"),
+        );
+        let _ = fs::rename(path, path.with_added_extension("1"));
+        fs::write(path, text).unwrap();
+    }
+
+    fn drain(follower: &mut Follower) -> String {
+        let (mut text, mut buffer) = (String::new(), [0; 2]);
+        loop {
+            match follower.read(&mut buffer, <[u8]>::len).unwrap() {
+                Read::Data { bytes, .. } => {
+                    text += str::from_utf8(&buffer[..bytes]).unwrap();
+                    follower.position.offset += bytes as u64;
+                }
+                Read::Gap => text += "|",
+                Read::End => return text,
+            }
+        }
+    }
+
+    #[test]
+    fn rotations_lose_nothing_unless_a_gap_is_reported() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("c-json.log");
+        let mut follower = Follower::new(path.clone(), 3, Position::default());
+        assert_eq!(drain(&mut follower), "");
+        ["aaa", "b"].iter().for_each(|text| rotate(&path, text));
+        assert_eq!(drain(&mut follower), "aaab");
+
+        fs::write(&path, "bB").unwrap();
+        ["c", "dd"].iter().for_each(|text| rotate(&path, text));
+        let mut restarted = Follower::new(path.clone(), 3, follower.position);
+        assert_eq!(drain(&mut restarted), "Bcdd");
+
+        fs::write(&path, "ddD").unwrap();
+        ["e", "f", "g", "hhh"]
+            .iter()
+            .for_each(|text| rotate(&path, text));
+        assert_eq!(drain(&mut restarted), "D|fghhh");
+        fs::write(&path, "i").unwrap();
+        assert_eq!(drain(&mut restarted), "|i");
+    }
+}

@@ -1,0 +1,204 @@
+//! Logs, metrics and exec sessions of the containers on this machine.
+//!
+//! ```text
+//! runtime's files --collector--> spools --+
+//! runtime's counters --usage--------------+--> uplink: a second connection to the session's node
+//! commands <--sessions (a connection each)
+//! ```
+//!
+//! The agent's loop says which containers exist. Nothing here can block it, or shares a connection with its heartbeats.
+
+mod assembler;
+mod collector;
+mod files;
+mod sessions;
+mod spools;
+mod uplink;
+mod usage;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+use self::spools::Spools;
+use crate::config::Config;
+use crate::connect::Connect;
+use crate::runtime::access::{Access, Container};
+use crate::runtime::{Seen, Sighting, Tag};
+
+/// A container is removed after this long even if its output could not be read to the end.
+const COLLECT_WAIT: Duration = Duration::from_secs(60);
+/// Containers whose output is read and compressed at the same time. This bounds the memory and CPU time that a flood takes.
+const COLLECTING_AT_ONCE: usize = 2;
+
+/// The node that has accepted the agent's session, and how the agent identifies itself.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Contact {
+    pub(crate) address: String,
+    pub(crate) token: String,
+}
+
+struct Tracked {
+    /// Dropping it tells the collector that the container is gone.
+    container: watch::Sender<Container>,
+    /// The exit up to which the output has been collected.
+    collected: watch::Receiver<Option<i64>>,
+    added_at: Instant,
+    /// What is known of the container is at least this new.
+    updated_at: Instant,
+}
+
+pub(crate) struct Monitor {
+    access: Access,
+    connect: Connect,
+    spools: Spools,
+    traffic_directory: PathBuf,
+    pub(crate) contact: watch::Sender<Option<Contact>>,
+    /// By runtime id.
+    tracked: Mutex<BTreeMap<String, Tracked>>,
+    collectors: Mutex<JoinSet<()>>,
+    collecting: Semaphore,
+}
+
+impl Monitor {
+    pub(crate) fn new(config: &Config, access: Access, connect: Connect) -> Arc<Self> {
+        Arc::new(Self {
+            access,
+            connect,
+            spools: Spools::new(
+                config.data_dir.join("logs"),
+                u64::from(config.log_buffer_mib) << 20,
+            ),
+            traffic_directory: config.data_dir.join(crate::network::dataplane::DIRECTORY),
+            contact: watch::Sender::new(None),
+            tracked: Mutex::default(),
+            collectors: Mutex::default(),
+            collecting: Semaphore::new(COLLECTING_AT_ONCE),
+        })
+    }
+
+    /// Runs until it is dropped, which ends the collectors too. The first listing must have been noted.
+    pub(crate) async fn run(self: Arc<Self>) -> Infallible {
+        struct StopCollectors(Arc<Monitor>);
+        impl Drop for StopCollectors {
+            fn drop(&mut self) {
+                self.0.collectors.lock().abort_all();
+            }
+        }
+        let _stop = StopCollectors(Arc::clone(&self));
+        tokio::select! {
+            never = Box::pin(uplink::run(&self)) => never,
+            never = spools::maintain(&self) => never,
+        }
+    }
+
+    /// Notes a container whose start began at `began` and has succeeded. A listing since then knows better whether it still runs.
+    pub(crate) fn note_start(self: &Arc<Self>, tag: Tag, runtime_id: String, began: Instant) {
+        self.note(
+            Container {
+                tag,
+                runtime_id,
+                exited_at_ms: None,
+            },
+            began,
+        );
+    }
+
+    /// Notes all containers, as the runtime had them at `began` or later.
+    pub(crate) fn note_listing(self: &Arc<Self>, listing: &[Sighting], began: Instant) {
+        for Sighting {
+            tag,
+            runtime_id,
+            state,
+            ..
+        } in listing
+        {
+            let exited_at_ms = match state {
+                Seen::Running => None,
+                Seen::Exited(exit) => Some(exit.at_ms),
+                Seen::Created => continue,
+            };
+            self.note(
+                Container {
+                    tag: tag.clone(),
+                    runtime_id: runtime_id.clone(),
+                    exited_at_ms,
+                },
+                began,
+            );
+        }
+        let listed: BTreeSet<&String> = listing.iter().map(|one| &one.runtime_id).collect();
+        self.tracked
+            .lock()
+            .retain(|id, tracked| listed.contains(id) || tracked.added_at >= began);
+    }
+
+    fn note(self: &Arc<Self>, container: Container, at: Instant) {
+        let mut tracked = self.tracked.lock();
+        if let Some(known) = tracked.get_mut(&container.runtime_id) {
+            if known.updated_at <= at {
+                known.updated_at = at;
+                known.container.send_if_modified(|old| {
+                    std::mem::replace(&mut old.exited_at_ms, container.exited_at_ms)
+                        != container.exited_at_ms
+                });
+            }
+            return;
+        }
+        let (id, (container, changes), (progress, collected)) = (
+            container.runtime_id.clone(),
+            watch::channel(container),
+            watch::channel(None),
+        );
+        tracked.insert(
+            id,
+            Tracked {
+                container,
+                collected,
+                added_at: Instant::now(),
+                updated_at: at,
+            },
+        );
+        let mut collectors = self.collectors.lock();
+        while collectors.try_join_next().is_some() {}
+        collectors.spawn(Box::pin(collector::run(
+            Arc::clone(self),
+            changes,
+            progress,
+        )));
+    }
+
+    /// Waits until the output of an ended container is in its spool.
+    pub(crate) async fn collected(&self, runtime_id: &str) {
+        let found = self
+            .tracked
+            .lock()
+            .get(runtime_id)
+            .map(|one| (one.container.borrow().exited_at_ms, one.collected.clone()));
+        if let Some((exit @ Some(_), mut collected)) = found
+            && timeout(COLLECT_WAIT, collected.wait_for(|through| *through == exit))
+                .await
+                .is_err()
+        {
+            tracing::warn!(
+                runtime_id,
+                "a container is removed before its output was read to the end"
+            );
+        }
+    }
+
+    fn running(&self) -> Vec<Container> {
+        let tracked = self.tracked.lock();
+        let all = tracked.values().map(|one| one.container.borrow());
+        all.filter(|one| one.exited_at_ms.is_none())
+            .map(|one| one.clone())
+            .collect()
+    }
+}

@@ -1,0 +1,122 @@
+//! Exec sessions and forwarded ports. Each has a connection of its own, to the node that its client is connected to.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_proto::monitoring::agent_monitoring_client::AgentMonitoringClient;
+use quorate_proto::monitoring::session_frame::Body;
+use quorate_proto::monitoring::{Accept, SessionRequest};
+use tokio::sync::{Mutex, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+
+use super::Monitor;
+use crate::runtime::session_io::{Input, Output, SessionIo};
+
+const SESSIONS_MAX: usize = 256;
+/// Longer than a token is valid, so that none opens two sessions.
+const REMEMBERED: Duration = Duration::from_secs(300);
+const FRAMES_QUEUED: usize = 8;
+const CONNECT_WAIT: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(super) struct Sessions {
+    running: JoinSet<()>,
+    /// Nodes repeat a request until the agent has attached.
+    opened: BTreeMap<String, Instant>,
+}
+
+impl Sessions {
+    pub(super) fn open(&mut self, monitor: &Arc<Monitor>, token: &str, request: SessionRequest) {
+        while self.running.try_join_next().is_some() {}
+        self.opened.retain(|_, at| at.elapsed() < REMEMBERED);
+        if self.running.len() >= SESSIONS_MAX
+            || self
+                .opened
+                .insert(request.id.clone(), Instant::now())
+                .is_some()
+        {
+            return;
+        }
+        let (monitor, token) = (Arc::clone(monitor), token.to_owned());
+        self.running.spawn(async move {
+            tracing::info!(
+                session = request.id,
+                task = request.task_id,
+                container = request.container,
+                "session requested"
+            );
+            if let Err(status) = Box::pin(attach(&monitor, token, &request)).await {
+                tracing::warn!(
+                    session = request.id,
+                    node = request.node,
+                    why = status.message(),
+                    "cannot attach to a session"
+                );
+            }
+        });
+    }
+}
+
+async fn attach(monitor: &Monitor, token: String, request: &SessionRequest) -> Result<(), Status> {
+    let mut client = AgentMonitoringClient::new(monitor.connect.open(&request.node).await?);
+    let (frames, queued) = mpsc::channel(FRAMES_QUEUED);
+    let output = Output(frames);
+    output
+        .send(Body::Accept(Accept {
+            token,
+            session_id: request.id.clone(),
+        }))
+        .await;
+    let inbound = Arc::new(Mutex::new(
+        client
+            .attach(ReceiverStream::new(queued))
+            .await?
+            .into_inner(),
+    ));
+    let io = SessionIo {
+        input: Input(Arc::clone(&inbound).lock_owned().await),
+        output: output.clone(),
+    };
+    output
+        .send(
+            serve(monitor, request, io)
+                .await
+                .map_or_else(Body::Error, Body::Exit),
+        )
+        .await;
+    // Closing the connection before the node does could discard output that is still on its way.
+    while let Ok(Some(_)) = inbound.lock().await.message().await {}
+    Ok(())
+}
+
+async fn serve(monitor: &Monitor, request: &SessionRequest, io: SessionIo) -> Result<i32, String> {
+    let mut running = monitor.running().into_iter();
+    let container = running
+        .find(|one| {
+            one.tag.key.container == request.container
+                && one.tag.key.task.to_string() == request.task_id
+        })
+        .ok_or("the container is not running")?;
+    let Ok(port @ 1..) = u16::try_from(request.port) else {
+        return monitor
+            .access
+            .exec(&container, request.command.clone(), request.terminal, io)
+            .await;
+    };
+    let stream = timeout(CONNECT_WAIT, monitor.access.connect(&container, port))
+        .await
+        .map_err(|_| format!("port {port} of the container does not answer"))??;
+    let _ = stream.set_nodelay(true);
+    let ((reader, writer), never) = (stream.into_split(), CancellationToken::new());
+    tokio::select! {
+        () = io.output.copy_from(reader, Body::Stdout, &never) => {}
+        () = io.input.copy_to(writer, false, |_| async {}) => {}
+        () = io.output.closed() => {}
+    }
+    Ok(0)
+}

@@ -1,0 +1,169 @@
+//! The connection for logs, metrics and requests for sessions. It goes to the node that has the agent's session, and moves with it.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_proto::monitoring::agent_monitoring_client::AgentMonitoringClient;
+use quorate_proto::monitoring::{ListenRequest, Shipment, UsageReport};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tonic::{Code, Status};
+
+use super::sessions::Sessions;
+use super::usage::{self, Readings};
+use super::{Contact, Monitor};
+use crate::clock;
+use crate::connect::Wire;
+
+const SAMPLE_EVERY: Duration = Duration::from_secs(5);
+/// A full shipment takes this long at about 150 kbit/s.
+const SHIP_WAIT: Duration = Duration::from_secs(60);
+/// Lets the blocks of quiet containers gather into one call.
+const SHIP_PAUSE: Duration = Duration::from_millis(50);
+const RETRY_FIRST: Duration = Duration::from_millis(250);
+const RETRY_MAX: Duration = Duration::from_secs(5);
+
+type Client = AgentMonitoringClient<Wire>;
+
+pub(super) async fn run(monitor: &Arc<Monitor>) -> Infallible {
+    let (mut contacts, mut sessions, mut readings, mut pause) = (
+        monitor.contact.subscribe(),
+        Sessions::default(),
+        Readings::new(),
+        RETRY_FIRST,
+    );
+    loop {
+        let contact = contacts.borrow_and_update().clone();
+        let attempt = async {
+            let Some(contact) = &contact else {
+                return std::future::pending().await;
+            };
+            let Err(status) = Box::pin(serve(monitor, contact, &mut sessions, &mut readings)).await;
+            tracing::debug!(
+                node = contact.address,
+                why = status.message(),
+                "the connection for logs and metrics ended"
+            );
+            sleep(clock::jittered(pause)).await;
+        };
+        pause = tokio::select! {
+            () = attempt => RETRY_MAX.min(pause * 2),
+            _ = contacts.changed() => RETRY_FIRST,
+        };
+    }
+}
+
+async fn serve(
+    monitor: &Arc<Monitor>,
+    contact: &Contact,
+    sessions: &mut Sessions,
+    readings: &mut Readings,
+) -> Result<Infallible, Status> {
+    let client = Client::new(monitor.connect.open(&contact.address).await?);
+    let mut requests = client
+        .clone()
+        .listen(ListenRequest {
+            token: contact.token.clone(),
+        })
+        .await?
+        .into_inner();
+    let listen = async {
+        while let Some(request) = requests.message().await? {
+            sessions.open(monitor, &contact.token, request);
+        }
+        Err(Status::unavailable("the node closed the stream"))
+    };
+    tokio::select! {
+        ended = listen => ended,
+        never = ship(monitor, client.clone(), &contact.token) => match never {},
+        never = report(monitor, client.clone(), &contact.token, readings) => match never {},
+    }
+}
+
+async fn ship(monitor: &Arc<Monitor>, mut client: Client, token: &str) -> Infallible {
+    let (mut last, mut pause) = (String::new(), RETRY_FIRST);
+    loop {
+        match ship_batch(monitor, &mut client, token, &mut last).await {
+            Ok(()) => pause = RETRY_FIRST,
+            Err(status) => {
+                // Once, when it has failed for some seconds.
+                if pause < RETRY_MAX && pause * 2 >= RETRY_MAX {
+                    tracing::warn!(
+                        why = status.message(),
+                        "nodes do not take logs; they are buffered here"
+                    );
+                }
+                sleep(clock::jittered(pause)).await;
+                pause = RETRY_MAX.min(pause * 2);
+            }
+        }
+    }
+}
+
+/// `last` is the spool that the previous batch ended with.
+async fn ship_batch(
+    monitor: &Arc<Monitor>,
+    client: &mut Client,
+    token: &str,
+    last: &mut String,
+) -> Result<(), Status> {
+    let (own, after) = (Arc::clone(monitor), last.clone());
+    let batch = tokio::task::spawn_blocking(move || own.spools.batch(&after))
+        .await
+        .map_err(|error| Status::internal(error.to_string()))??;
+    let Some((id, _)) = batch.ends.last() else {
+        monitor.spools.appended.notified().await;
+        return Ok(());
+    };
+    last.clone_from(id);
+    let shipped = timeout(
+        SHIP_WAIT,
+        client.ship(Shipment {
+            token: token.to_owned(),
+            blocks: batch.blocks,
+        }),
+    )
+    .await;
+    match shipped.map_err(|_| Status::deadline_exceeded("the node did not answer"))? {
+        // Repeating it would hold up all later output.
+        Err(status) if status.code() == Code::InvalidArgument => tracing::error!(
+            why = status.message(),
+            "a node refused log blocks; they are dropped"
+        ),
+        other => drop(other?),
+    }
+    let own = Arc::clone(monitor);
+    let _ = tokio::task::spawn_blocking(move || own.spools.confirm(&batch.ends)).await;
+    if !batch.is_full {
+        sleep(SHIP_PAUSE).await;
+    }
+    Ok(())
+}
+
+/// A report that fails is not repeated.
+async fn report(
+    monitor: &Monitor,
+    mut client: Client,
+    token: &str,
+    readings: &mut Readings,
+) -> Infallible {
+    let mut ticks = interval(SAMPLE_EVERY);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let running = monitor.running();
+        let counters = monitor.access.counters(&running).await;
+        let new: Readings = running
+            .into_iter()
+            .zip(counters)
+            .filter_map(|(container, reading)| Some((container.tag.key, reading?)))
+            .collect();
+        let report = UsageReport {
+            token: token.to_owned(),
+            tasks: usage::between(readings, &new),
+            traffic: quorate_dataplane::take_traffic(&monitor.traffic_directory),
+        };
+        *readings = new;
+        let _ = timeout(SAMPLE_EVERY, client.report(report)).await;
+    }
+}

@@ -1,0 +1,307 @@
+//! Output, statistics and exec of Docker containers.
+
+use std::fs;
+use std::io;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures::{StreamExt as _, stream};
+use quorate_proto::monitoring::TerminalSize;
+use quorate_proto::monitoring::session_frame::Body;
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::api::{
+    CreateExecOptions, Engine, LogOutput, LogsOptionsBuilder, ResizeExecOptions, StartExecOptions,
+    StartExecResults, StatsOptionsBuilder, is_status, text,
+};
+use crate::clock;
+use crate::network::namespace;
+use crate::runtime::access::{Container, Counters, LogSource, Piece, Pieces};
+use crate::runtime::session_io::SessionIo;
+
+/// The engine answers all waiting requests for statistics once a second.
+const STATS_AT_ONCE: usize = 64;
+const STATS_WAIT: Duration = Duration::from_secs(4);
+/// The engine records a command's exit code shortly after its output ends.
+const EXIT_POLL: Duration = Duration::from_millis(50);
+/// As in ECS, commands run as root.
+const EXEC_USER: &str = "0";
+
+#[derive(Clone)]
+pub(crate) struct DockerAccess(pub(super) Engine);
+
+/// `pid` if it is a process of the container here. An engine on another machine or in another namespace has other numbers.
+fn local_pid(pid: Option<i64>, runtime_id: &str) -> Option<i64> {
+    pid.filter(|pid| {
+        fs::read_to_string(format!("/proc/{pid}/cgroup"))
+            .is_ok_and(|cgroups| cgroups.contains(runtime_id))
+    })
+}
+
+/// Bytes received and sent on all interfaces but loopback, from `/proc/PID/net/dev`.
+fn network_totals(table: &str) -> [u64; 2] {
+    let interfaces = table
+        .lines()
+        .filter_map(|line| line.split_once(':'))
+        .filter(|(name, _)| name.trim() != "lo");
+    let column = |numbers: &str, place| {
+        numbers
+            .split_whitespace()
+            .nth(place)
+            .and_then(|number| number.parse().ok())
+            .unwrap_or(0)
+    };
+    interfaces.fold([0, 0], |[received, sent], (_, numbers)| {
+        [received + column(numbers, 0), sent + column(numbers, 8)]
+    })
+}
+
+impl DockerAccess {
+    /// Reading the engine's files is several times faster than its API, and shows when rotation has lost lines.
+    pub(crate) async fn log_source(&self, runtime_id: &str) -> Result<LogSource, String> {
+        let found = self
+            .0
+            .inspect_container(runtime_id, None)
+            .await
+            .map_err(|error| text(&error))?;
+        let log = found
+            .host_config
+            .and_then(|config| config.log_config)
+            .unwrap_or_default();
+        let (path, options) = (
+            PathBuf::from(found.log_path.unwrap_or_default()),
+            log.config.unwrap_or_default(),
+        );
+        let is_readable = path
+            .parent()
+            .is_some_and(|directory| fs::read_dir(directory).is_ok());
+        if log.typ.as_deref() != Some("json-file")
+            || !is_readable
+            || options.get("compress").is_some_and(|value| value == "true")
+        {
+            return Ok(LogSource::Engine);
+        }
+        Ok(LogSource::JsonFile(
+            path,
+            options
+                .get("max-file")
+                .and_then(|count| count.parse().ok())
+                .unwrap_or(1),
+        ))
+    }
+
+    pub(crate) fn follow(&self, runtime_id: &str, since_s: i64) -> Pieces {
+        let options = LogsOptionsBuilder::default()
+            .follow(true)
+            .stdout(true)
+            .stderr(true)
+            .timestamps(true)
+            .since(since_s.try_into().unwrap_or(0));
+        let pieces = self
+            .0
+            .logs(runtime_id, Some(options.build()))
+            .filter_map(async |output| match output {
+                Ok(output) => Some(Ok(piece(output))),
+                // The container is gone, or its log driver cannot be read.
+                Err(error) if is_status(&error, 404) || is_status(&error, 501) => None,
+                Err(error) => Some(Err(text(&error))),
+            });
+        Box::pin(pieces)
+    }
+
+    pub(crate) async fn counters(
+        &self,
+        containers: &[Container],
+    ) -> Vec<Option<(Counters, Instant)>> {
+        let samples: Vec<_> = containers
+            .iter()
+            .map(|container| Box::pin(timeout_none(self.sample(&container.runtime_id))))
+            .collect();
+        stream::iter(samples)
+            .buffered(STATS_AT_ONCE)
+            .collect()
+            .await
+    }
+
+    async fn sample(&self, runtime_id: &str) -> Option<(Counters, Instant)> {
+        let found = self.0.inspect_container(runtime_id, None).await.ok()?;
+        let (mode, pid) = (
+            found.host_config?.network_mode.unwrap_or_default(),
+            local_pid(found.state?.pid, runtime_id),
+        );
+        let options = StatsOptionsBuilder::default()
+            .stream(false)
+            .one_shot(true)
+            .build();
+        let stats = Box::pin(self.0.stats(runtime_id, Some(options)))
+            .next()
+            .await?
+            .ok()?;
+        let memory = stats.memory_stats?;
+        // As `docker stats` has it: without the page cache that can be reclaimed. The first name is cgroup v1's.
+        let cache = memory.stats.and_then(|stats| {
+            stats
+                .get("total_inactive_file")
+                .or(stats.get("inactive_file"))
+                .copied()
+        });
+        // The engine's own figures lack the interface of the task network.
+        let interfaces = pid
+            .filter(|_| mode != "host")
+            .and_then(|pid| fs::read_to_string(format!("/proc/{pid}/net/dev")).ok());
+        let counters = Counters {
+            cpu_ns: stats.cpu_stats?.cpu_usage?.total_usage?,
+            memory_bytes: memory.usage.unwrap_or(0).saturating_sub(cache.unwrap_or(0)),
+            network: network_totals(&interfaces.unwrap_or_default()),
+            shares_network: mode.starts_with("container:"),
+        };
+        Some((counters, Instant::now()))
+    }
+
+    pub(crate) async fn exec(
+        &self,
+        runtime_id: &str,
+        command: Vec<String>,
+        terminal: Option<TerminalSize>,
+        io: SessionIo,
+    ) -> Result<i32, String> {
+        let (failed, tty) = (|error| text(&error), terminal.is_some());
+        let options = CreateExecOptions {
+            cmd: Some(command),
+            user: Some(EXEC_USER.to_owned()),
+            tty: Some(tty),
+            attach_stdin: Some(true),
+            attach_stdout: Some(true),
+            attach_stderr: Some(true),
+            ..Default::default()
+        };
+        let id = self
+            .0
+            .create_exec(runtime_id, options)
+            .await
+            .map_err(failed)?
+            .id;
+        // The engine then frames a terminal's output too. The client library would hold back unframed output until a newline.
+        let started = self
+            .0
+            .start_exec(
+                &id,
+                Some(StartExecOptions {
+                    tty: false,
+                    ..Default::default()
+                }),
+            )
+            .await;
+        let StartExecResults::Attached { mut output, input } = started.map_err(failed)? else {
+            return Err("the engine did not attach to the command".to_owned());
+        };
+        let resize = |size: TerminalSize| self.resize(&id, size);
+        if let Some(size) = terminal {
+            resize(size).await;
+        }
+        let run = async {
+            while let Some(part) = output.next().await {
+                io.output
+                    .send(match part.map_err(failed)? {
+                        LogOutput::StdErr { message } => Body::Stderr(message),
+                        other => Body::Stdout(other.into_bytes()),
+                    })
+                    .await;
+            }
+            loop {
+                match self.0.inspect_exec(&id).await.map_err(failed)? {
+                    found if found.running == Some(true) => sleep(EXIT_POLL).await,
+                    found => {
+                        return found.exit_code.map(|code| code as i32).ok_or_else(|| {
+                            "the engine has no exit code for the command".to_owned()
+                        });
+                    }
+                }
+            }
+        };
+        tokio::select! {
+            ended = run => return ended,
+            () = io.input.copy_to(input, tty, resize) => {}
+            () = io.output.closed() => {}
+        }
+        // The engine has no call that ends a command.
+        let found = self
+            .0
+            .inspect_exec(&id)
+            .await
+            .ok()
+            .filter(|found| found.running == Some(true));
+        if let Some(pid) = found
+            .and_then(|found| Pid::from_raw(local_pid(found.pid, runtime_id)?.try_into().ok()?))
+        {
+            let _ =
+                kill_process_group(pid, Signal::HUP).or_else(|_| kill_process(pid, Signal::HUP));
+        }
+        Err("the client left".to_owned())
+    }
+
+    /// Fails only for a command that has ended.
+    async fn resize(&self, exec_id: &str, size: TerminalSize) {
+        let _ = self
+            .0
+            .resize_exec(
+                exec_id,
+                ResizeExecOptions {
+                    height: size.rows as u16,
+                    width: size.columns as u16,
+                },
+            )
+            .await;
+    }
+
+    /// Without root the agent cannot enter the container's network, and reaches only mapped ports.
+    pub(crate) async fn connect(&self, container: &Container, port: u16) -> io::Result<TcpStream> {
+        let found = self
+            .0
+            .inspect_container(&container.runtime_id, None)
+            .await
+            .map_err(|error| io::Error::other(text(&error)))?;
+        let pid = local_pid(
+            found.state.and_then(|state| state.pid),
+            &container.runtime_id,
+        )
+        .ok_or_else(|| io::Error::other("its process is not on this machine"));
+        match (
+            pid.and_then(namespace::of_process)
+                .and_then(|network| namespace::enter(&network, TcpSocket::new_v4)),
+            container.host_port(port),
+        ) {
+            (Ok(socket), _) => socket.connect((Ipv4Addr::LOCALHOST, port).into()).await,
+            (Err(_), Some(host_port)) => TcpStream::connect((Ipv4Addr::LOCALHOST, host_port)).await,
+            (Err(error), None) => Err(error),
+        }
+    }
+}
+
+async fn timeout_none<T>(work: impl Future<Output = Option<T>>) -> Option<T> {
+    timeout(STATS_WAIT, work).await.ok().flatten()
+}
+
+/// Splits off the time that the engine puts before each piece.
+fn piece(output: LogOutput) -> Piece {
+    let (is_stderr, bytes) = (
+        matches!(output, LogOutput::StdErr { .. }),
+        output.into_bytes(),
+    );
+    let timed = bytes
+        .iter()
+        .position(|byte| *byte == b' ')
+        .and_then(|space| {
+            let time: jiff::Timestamp = str::from_utf8(&bytes[..space]).ok()?.parse().ok()?;
+            Some((time.as_nanosecond() as i64, bytes.slice(space + 1..)))
+        });
+    let (time_ns, text) = timed.unwrap_or_else(|| (clock::wall_ms() * 1_000_000, bytes));
+    Piece {
+        time_ns,
+        is_stderr,
+        text,
+    }
+}

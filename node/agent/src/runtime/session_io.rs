@@ -1,0 +1,98 @@
+//! Copies between a session's frames and the streams of a command or a connection.
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use quorate_proto::monitoring::session_frame::Body;
+use quorate_proto::monitoring::{SessionFrame, TerminalSize};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tonic::Streaming;
+
+const FRAME_BYTES: usize = 32 << 10;
+/// What a terminal takes for the end of input.
+const CONTROL_D: &[u8] = b"\x04";
+/// After a command has exited, its children may keep its output open. Reading ends after this much silence.
+const DRAIN_IDLE: Duration = Duration::from_millis(200);
+
+/// The agent's end of a session.
+pub(crate) struct SessionIo {
+    pub(crate) input: Input,
+    pub(crate) output: Output,
+}
+
+/// Shared, so that the stream stays open until the session's last frame has been delivered.
+pub(crate) struct Input(pub(crate) tokio::sync::OwnedMutexGuard<Streaming<SessionFrame>>);
+
+#[derive(Clone)]
+pub(crate) struct Output(pub(crate) mpsc::Sender<SessionFrame>);
+
+impl Input {
+    /// Returns when the client has left. Input that the command does not take is dropped.
+    pub(crate) async fn copy_to<F: Future<Output = ()>>(
+        mut self,
+        writer: impl AsyncWrite + Unpin,
+        is_terminal: bool,
+        resize: impl Fn(TerminalSize) -> F,
+    ) {
+        let mut writer = Some(writer);
+        while let Ok(Some(frame)) = self.0.message().await {
+            let (bytes, open) = match (frame.body, &mut writer) {
+                (Some(Body::Stdin(bytes)), Some(open)) => (bytes, open),
+                (Some(Body::StdinEnd(_)), Some(open)) if is_terminal => {
+                    (Bytes::from_static(CONTROL_D), open)
+                }
+                (Some(Body::StdinEnd(_)), Some(open)) => {
+                    let _ = open.shutdown().await;
+                    writer = None;
+                    continue;
+                }
+                (Some(Body::Resize(size)), _) if is_terminal => {
+                    resize(size).await;
+                    continue;
+                }
+                _ => continue,
+            };
+            if open
+                .write_all(&bytes)
+                .await
+                .and(open.flush().await)
+                .is_err()
+            {
+                writer = None;
+            }
+        }
+    }
+}
+
+impl Output {
+    /// Waits while the client is behind.
+    pub(crate) async fn send(&self, body: Body) {
+        let _ = self.0.send(SessionFrame { body: Some(body) }).await;
+    }
+
+    /// Returns when the client has left, even if input is stuck.
+    pub(crate) async fn closed(&self) {
+        self.0.closed().await;
+    }
+
+    /// Copies until the end of `reader`, or until it is silent after `exited`.
+    pub(crate) async fn copy_from(
+        &self,
+        mut reader: impl AsyncRead + Unpin,
+        wrap: fn(Bytes) -> Body,
+        exited: &CancellationToken,
+    ) {
+        loop {
+            let mut buffer = BytesMut::with_capacity(FRAME_BYTES);
+            tokio::select! {
+                biased;
+                read = reader.read_buf(&mut buffer) => if !matches!(read, Ok(1..)) { return },
+                () = async { exited.cancelled().await; sleep(DRAIN_IDLE).await } => return,
+            }
+            self.send(wrap(buffer.freeze())).await;
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! A metric's identity, its statistics, and combining buckets into periods. Pure.
+
+use std::collections::BTreeMap;
+
+use quorate_aws::exception::Exception;
+use quorate_proto::monitoring::{Bucket, NodeReply};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::untyped::{error, items, text};
+
+/// The resolutions in seconds at which every series is kept, each with how far back it goes.
+pub(super) const TIERS: [(i64, i64); 3] = [(10, 15 * 60), (60, 3 * 3600), (300, 24 * 3600)];
+/// Only Quorate itself writes to namespaces with this prefix.
+pub(super) const BUILTIN_PREFIX: &str = "AWS/";
+
+pub(super) fn invalid(message: impl Into<String>) -> Exception {
+    error("InvalidParameterValueException", message)
+}
+
+/// The namespace, the name and the dimensions.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct MetricId(
+    pub(super) String,
+    pub(super) String,
+    pub(super) BTreeMap<String, String>,
+);
+
+impl MetricId {
+    pub(super) fn new(namespace: &Value, name: &Value, dimensions: &Value) -> Self {
+        let dimensions = items(dimensions).iter().map(|one| {
+            (
+                text(&one["Name"]).to_owned(),
+                text(&one["Value"]).to_owned(),
+            )
+        });
+        Self(
+            text(namespace).to_owned(),
+            text(name).to_owned(),
+            dimensions.collect(),
+        )
+    }
+
+    /// Of an alarm, or of a `Metric` in a query.
+    pub(super) fn of(object: &Value) -> Self {
+        Self::new(
+            &object["Namespace"],
+            &object["MetricName"],
+            &object["Dimensions"],
+        )
+    }
+
+    pub(super) fn key(&self) -> String {
+        json!(self).to_string()
+    }
+
+    /// What the keys of all namespaces that start with `start` begin with.
+    pub(super) fn key_prefix(start: &str) -> String {
+        let mut prefix = json!([start]).to_string();
+        prefix.truncate(prefix.len() - 2);
+        prefix
+    }
+
+    pub(super) fn render(&self) -> Value {
+        json!({"Namespace": self.0, "MetricName": self.1, "Dimensions": self.2.iter().map(|(name, value)| json!({"Name": name, "Value": value})).collect::<Vec<_>>()})
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub(super) enum Statistic {
+    SampleCount,
+    Average,
+    Sum,
+    Minimum,
+    Maximum,
+}
+
+impl Statistic {
+    pub(super) fn parse(name: &Value) -> Result<Self, Exception> {
+        Self::deserialize(name).map_err(|_| invalid(format!("The statistic {name} is not supported. Use SampleCount, Average, Sum, Minimum or Maximum.")))
+    }
+
+    pub(super) fn of(self, bucket: &Bucket) -> f64 {
+        match self {
+            Self::SampleCount => bucket.count,
+            Self::Average => bucket.sum / bucket.count,
+            Self::Sum => bucket.sum,
+            Self::Minimum => bucket.min,
+            Self::Maximum => bucket.max,
+        }
+    }
+}
+
+/// `count` samples of one value.
+pub(super) fn sample(time_s: i64, value: f64, count: f64) -> Bucket {
+    Bucket {
+        time_s,
+        count,
+        sum: value * count,
+        min: value,
+        max: value,
+    }
+}
+
+pub(super) fn combine(into: &mut Bucket, other: &Bucket) {
+    (into.count, into.sum) = (into.count + other.count, into.sum + other.sum);
+    (into.min, into.max) = (into.min.min(other.min), into.max.max(other.max));
+}
+
+/// The finest tier that divides `period_s` and goes back `age_s`, or else the one that goes back furthest.
+pub(super) fn tier(period_s: i64, age_s: i64) -> Option<(i64, i64)> {
+    let fitting = || {
+        TIERS
+            .into_iter()
+            .filter(|(resolution, _)| period_s % resolution == 0)
+    };
+    fitting()
+        .find(|(_, kept_s)| age_s <= *kept_s)
+        .or_else(|| fitting().next_back())
+}
+
+pub(super) fn check_period(period_s: i64) -> Result<i64, Exception> {
+    let is_valid = matches!(period_s, 10 | 20 | 30) || period_s > 0 && period_s % 60 == 0;
+    is_valid
+        .then_some(period_s)
+        .ok_or_else(|| invalid("The parameter Period must be 10, 20, 30 or a multiple of 60."))
+}
+
+/// One range of one series.
+#[derive(Default)]
+pub(super) struct Samples {
+    pub(super) unit: String,
+    pub(super) buckets: BTreeMap<i64, Bucket>,
+}
+
+impl Samples {
+    /// One for each of `count` ranges. Of two copies of a bucket the one with more samples wins, since a node may have missed some.
+    pub(super) fn merge(replies: Vec<NodeReply>, count: usize) -> Vec<Self> {
+        let mut merged: Vec<Self> = (0..count).map(|_| Self::default()).collect();
+        for reply in replies {
+            for (samples, series) in merged
+                .iter_mut()
+                .zip(reply.series)
+                .filter(|(_, series)| !series.buckets.is_empty())
+            {
+                samples.unit = series.unit;
+                for bucket in series.buckets {
+                    samples
+                        .buckets
+                        .entry(bucket.time_s)
+                        .and_modify(|known| keep_fuller(known, &bucket))
+                        .or_insert(bucket);
+                }
+            }
+        }
+        merged
+    }
+
+    /// One bucket for each period after `start_s` that has samples, oldest first. None if `unit` is another.
+    pub(super) fn periods(&self, start_s: i64, period_s: i64, unit: &Value) -> Vec<Bucket> {
+        let mut periods: Vec<Bucket> = Vec::new();
+        for bucket in self
+            .buckets
+            .values()
+            .filter(|_| unit.is_null() || *unit == self.unit)
+        {
+            let time_s = bucket.time_s - (bucket.time_s - start_s).rem_euclid(period_s);
+            match periods.last_mut().filter(|last| last.time_s == time_s) {
+                Some(last) => combine(last, bucket),
+                None => periods.push(Bucket { time_s, ..*bucket }),
+            }
+        }
+        periods
+    }
+}
+
+pub(super) fn keep_fuller(known: &mut Bucket, other: &Bucket) {
+    if other.count > known.count {
+        *known = *other;
+    }
+}

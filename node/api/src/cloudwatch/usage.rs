@@ -1,0 +1,64 @@
+//! DescribeUsage, Quorate's own operation: the newest sample of every task and instance of a cluster.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_aws::exception::Exception;
+use quorate_aws::input::Input;
+use quorate_proto::monitoring::node_request::Kind as Ask;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::UsageLabels;
+use crate::context::{Context, json_body};
+use crate::ecs::clusters;
+use crate::monitoring::Monitoring;
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Request {
+    cluster: Option<String>,
+    service: Option<String>,
+}
+
+pub(crate) fn describe(
+    cx: &Context<'_>,
+    nodes: &dyn Monitoring,
+    input: Input,
+) -> Result<Bytes, Exception> {
+    let request: Request = input.read()?;
+    let cluster = clusters::existing(cx, request.cluster.as_deref())?;
+    let mut reports: Vec<_> = nodes
+        .ask_all(Ask::Usage(cluster.name.to_string()))
+        .replies
+        .into_iter()
+        .flat_map(|reply| reply.usage)
+        .collect();
+    // An agent that has just moved is known to two nodes.
+    reports.sort_by_key(|report| report.time_ms);
+    let newest: BTreeMap<_, _> = reports
+        .iter()
+        .map(|report| (&report.instance_id, report))
+        .collect();
+    let (mut tasks, mut instances) = (Vec::new(), Vec::new());
+    for (id, report) in newest {
+        let Some(instance) = id.parse().ok().and_then(|id| cx.state.instance(&id)) else {
+            continue;
+        };
+        instances.push(json!({"instanceId": id, "hostname": instance.hostname, "registeredCpu": instance.registered.cpu_units, "registeredMemory": instance.registered.memory_mib}));
+        for usage in &report.tasks {
+            let labels = UsageLabels::of(cx.state, instance, usage).filter(|labels| {
+                request
+                    .service
+                    .as_ref()
+                    .is_none_or(|service| service == labels.service)
+            });
+            tasks.extend(labels.map(|labels| json!({
+                "taskId": usage.task_id, "instanceId": id, "serviceName": labels.service, "cpuUnits": usage.cpu_units, "memoryBytes": usage.memory_bytes,
+                "cpuUtilization": labels.cpu_percent, "memoryUtilization": labels.memory_percent,
+                "receivedBytesPerSecond": usage.received_bytes_per_s, "sentBytesPerSecond": usage.sent_bytes_per_s,
+            })));
+        }
+    }
+    Ok(json_body(&json!({"instances": instances, "tasks": tasks})))
+}

@@ -1,0 +1,142 @@
+//! Log streams: those that were created through the API, and those that the log stores hold for tasks.
+
+use std::collections::BTreeMap;
+
+use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::paging::{Order, Paging};
+use quorate_logstore::merge_streams;
+use quorate_proto::monitoring::node_request::Kind as Ask;
+use quorate_proto::monitoring::{StreamQuery, StreamSummary};
+use serde_json::json;
+
+use super::groups::PAGE_DEFAULT;
+use super::rows::{self, DAY_MS, Group, Stream};
+use crate::context::Context;
+use crate::monitoring::Monitoring;
+use crate::records::{Changes, Record};
+use crate::untyped::{Request, Response, error};
+
+/// Rows of one group, including those of deleted streams.
+const STREAMS_MAX: usize = 10_000;
+/// Nodes delete a stream's events within a minute. The row stays this long for a node that is down.
+const TOMBSTONE_MS: u64 = 30 * DAY_MS as u64;
+
+/// The row of the request's stream, or a new one. The request fails if the group changes meanwhile.
+fn row(
+    cx: &Context<'_>,
+    request: &Request,
+    changes: &mut Changes,
+) -> Result<Record<Stream>, Exception> {
+    let group = rows::find(cx, request)?;
+    changes.expect(&group);
+    let key = group.key.part(request.required("logStreamName")?);
+    match Record::at(cx.state, &key) {
+        Some(stream) => Ok(stream),
+        None if cx.state.table().parts(&group.key, "").count() < STREAMS_MAX => {
+            Ok(Record::with_key(key, Stream::default()))
+        }
+        None => Err(Exception::new(
+            Kind::LimitExceeded,
+            format!(
+                "A log group can have at most {STREAMS_MAX} streams that were created, or in the last 30 days deleted, through the API."
+            ),
+        )),
+    }
+}
+
+pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
+    let mut stream = row(cx, request, changes)?;
+    if stream.data.created_at.is_some() {
+        return Err(error(
+            "ResourceAlreadyExistsException",
+            "The specified log stream already exists",
+        ));
+    }
+    (stream.data.created_at, stream.expires_at) = (Some(cx.now), None);
+    changes.put(&stream);
+    Ok(json!({}))
+}
+
+/// The leader cannot tell from the state whether a task has written a stream, so deleting one that does not exist succeeds.
+pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
+    let mut stream = row(cx, request, changes)?;
+    stream.data = Stream {
+        created_at: None,
+        generation: cx.now.0.max(stream.data.generation + 1),
+    };
+    stream.expires_at = Some(cx.now.plus_ms(TOMBSTONE_MS));
+    changes.put(&stream);
+    Ok(json!({}))
+}
+
+/// By name, each stream's creation time and what the stores hold of it.
+pub(super) fn list(
+    cx: &Context<'_>,
+    nodes: &dyn Monitoring,
+    group: &Record<Group>,
+    prefix: &str,
+) -> Result<BTreeMap<String, (i64, StreamSummary)>, Exception> {
+    let replies = nodes
+        .ask_all(Ask::Streams(StreamQuery {
+            group_id: group.data.id,
+            prefix: prefix.to_owned(),
+        }))
+        .complete()?;
+    let stored = merge_streams(replies.into_iter().flat_map(|reply| reply.streams));
+    let mut streams: BTreeMap<_, _> = stored
+        .into_iter()
+        .map(|(name, summary)| (name, (summary.first_ms, summary)))
+        .collect();
+    for row in cx
+        .state
+        .table()
+        .parts(&group.key, prefix)
+        .map(Record::<Stream>::of)
+    {
+        if let Some(created_at) = row.data.created_at {
+            streams.entry(row.key.part).or_default().0 = created_at.0 as i64;
+        }
+    }
+    Ok(streams)
+}
+
+pub(super) fn describe(
+    cx: &Context<'_>,
+    nodes: &dyn Monitoring,
+    request: &Request,
+    paging: &Paging,
+) -> Response {
+    let (group, prefix) = (
+        rows::find(cx, request)?,
+        request.text("logStreamNamePrefix"),
+    );
+    let is_by_time = request.text("orderBy") == Some("LastEventTime");
+    if is_by_time && prefix.is_some() {
+        return Err(Exception::invalid_parameter(
+            "Cannot order by LastEventTime with a logStreamNamePrefix.",
+        ));
+    }
+    let arn = rows::group_arn(cx.arn_scope, group.id());
+    let keyed = list(cx, nodes, &group, prefix.unwrap_or_default())?.into_iter().map(|(name, (created_ms, summary))| {
+        let of_events = |time_ms: i64| summary.has_events.then_some(time_ms);
+        let shown = json!({
+            "logStreamName": name, "creationTime": created_ms, "arn": format!("{arn}:log-stream:{name}"), "storedBytes": 0,
+            "firstEventTimestamp": of_events(summary.first_ms), "lastEventTimestamp": of_events(summary.last_ms), "lastIngestionTime": of_events(summary.ingested_ms),
+        });
+        (if is_by_time { format!("{:020} {name}", summary.last_ms.max(0)) } else { name }, shown)
+    });
+    let (mut keyed, mut order): (Vec<_>, _) = (
+        keyed.collect::<BTreeMap<_, _>>().into_iter().collect(),
+        Order::Ascending,
+    );
+    if *request.get("descending") == true {
+        keyed.reverse();
+        order = Order::Descending;
+    }
+    let page = paging.page_of(PAGE_DEFAULT, order, keyed.into_iter(), |(key, _)| {
+        key.clone()
+    })?;
+    Ok(
+        json!({"logStreams": page.items.into_iter().map(|(_, shown)| shown).collect::<Vec<_>>(), "nextToken": page.next_token}),
+    )
+}

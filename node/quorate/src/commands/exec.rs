@@ -1,0 +1,142 @@
+//! `quorate exec`: runs a command in a container, with this process's standard streams or terminal.
+
+use std::io::{self, IsTerminal as _, Read as _, Write as _};
+
+use clap::Args;
+use quorate_client::{Client, SessionEvent, SessionInput, SessionOutput, TerminalSize};
+use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
+use serde_json::json;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
+
+use super::logs::warn;
+use crate::failure::{Exit, Failure};
+use crate::signals::unless_interrupted;
+use crate::target::TargetArgs;
+
+const READ_BYTES: usize = 32 << 10;
+const SIZE_DEFAULT: TerminalSize = TerminalSize {
+    columns: 80,
+    rows: 24,
+};
+/// What a shell reports for a process that SIGPIPE ended.
+const BROKEN_PIPE: i32 = 141;
+
+#[derive(Args, Debug)]
+pub(crate) struct ExecArgs {
+    #[command(flatten)]
+    target: TargetArgs,
+    /// Give the command a terminal. The default if standard input and output are terminals
+    #[arg(long, short)]
+    tty: bool,
+    /// Give the command no terminal
+    #[arg(long, short = 'T', conflicts_with = "tty")]
+    no_tty: bool,
+    /// Standard input is always passed on; this makes `-it` work
+    #[arg(long = "interactive", short = 'i')]
+    _interactive: bool,
+    /// The command and its arguments, after `--`
+    #[arg(last = true, default_value = "sh")]
+    command: Vec<String>,
+}
+
+/// Restores the terminal when it is dropped.
+struct RawMode(Termios);
+
+impl RawMode {
+    /// `None` if standard input is no terminal.
+    fn enter() -> Option<Self> {
+        let original = tcgetattr(io::stdin()).ok()?;
+        let mut raw = original.clone();
+        raw.make_raw();
+        tcsetattr(io::stdin(), OptionalActions::Now, &raw)
+            .ok()
+            .map(|()| Self(original))
+    }
+}
+
+impl Drop for RawMode {
+    fn drop(&mut self) {
+        let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.0);
+    }
+}
+
+fn terminal_size() -> TerminalSize {
+    let size = tcgetwinsize(io::stdout())
+        .or_else(|_| tcgetwinsize(io::stdin()))
+        .ok()
+        .filter(|size| size.ws_col > 0);
+    size.map_or(SIZE_DEFAULT, |size| TerminalSize {
+        columns: size.ws_col,
+        rows: size.ws_row,
+    })
+}
+
+pub(crate) async fn run(args: &ExecArgs, client: &Client) -> Result<(), Failure> {
+    let task = args.target.running_task(client).await?;
+    let command = shlex::try_join(args.command.iter().map(String::as_str))
+        .map_err(|error| Failure::new(Exit::Usage, "the command is invalid").because(error))?;
+    let request = json!({"cluster": args.target.cluster, "task": task["taskArn"], "container": args.target.container, "command": command, "interactive": true});
+    let has_terminal =
+        args.tty || !args.no_tty && io::stdin().is_terminal() && io::stdout().is_terminal();
+    let session = client.call("ExecuteCommand", request).await?;
+    let failed = |error| Failure::new(Exit::Failed, "the session failed").because(error);
+    let (input, output) = client
+        .open_session(&session["session"], has_terminal.then(terminal_size))
+        .await
+        .map_err(failed)?;
+    let _raw = has_terminal.then(RawMode::enter);
+    let session = async {
+        tokio::select! {
+            code = copy_output(output) => code.map_err(failed),
+            // If the command has ended, its output says how.
+            never = async { drop(copy_input(input, has_terminal).await); std::future::pending().await } => never,
+        }
+    };
+    Failure::pass_on(unless_interrupted(session).await?.into())
+}
+
+async fn copy_input(mut input: SessionInput, has_terminal: bool) -> io::Result<()> {
+    let (sender, mut typed) = mpsc::channel(1);
+    // A read of standard input cannot be cancelled, so it gets a thread that the process does not wait for.
+    std::thread::spawn(move || {
+        let mut buffer = vec![0; READ_BYTES];
+        while let Ok(count @ 1..) = io::stdin().read(&mut buffer)
+            && sender.blocking_send(buffer[..count].to_vec()).is_ok()
+        {}
+    });
+    let (mut resized, mut is_open) = (signal(SignalKind::window_change())?, true);
+    loop {
+        tokio::select! {
+            bytes = typed.recv(), if is_open => match bytes {
+                Some(bytes) => input.write(&bytes).await?,
+                None => {
+                    is_open = false;
+                    input.end().await?;
+                }
+            },
+            _ = resized.recv() => if has_terminal { input.resize(terminal_size()).await? },
+        }
+    }
+}
+
+/// The output is passed on unchanged, as by ssh.
+async fn copy_output(mut output: SessionOutput) -> io::Result<i32> {
+    loop {
+        let written = match output.next().await? {
+            SessionEvent::Stdout(bytes) => io::stdout()
+                .write_all(&bytes)
+                .and_then(|()| io::stdout().flush()),
+            SessionEvent::Stderr(bytes) => io::stderr().write_all(&bytes),
+            SessionEvent::Notice(text) => {
+                warn(&text);
+                continue;
+            }
+            SessionEvent::Exit(code) => return Ok(code),
+        };
+        match written {
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(BROKEN_PIPE),
+            other => other?,
+        }
+    }
+}

@@ -1,0 +1,272 @@
+//! `quorate logs`: the merged output of a service's tasks, or that of one task.
+
+use std::io::{self, Write as _};
+use std::time::Duration;
+
+use clap::Args;
+use jiff::{Span, SpanRelativeTo, Timestamp};
+use quorate_client::Client;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::Asking;
+use crate::escape;
+use crate::failure::{Exit, Failure};
+use crate::render::{Format, list, text};
+use crate::target::{Target, TargetArgs};
+
+pub(crate) const POLL: Duration = Duration::from_millis(200);
+/// How long reading is retried while no node answers.
+const OUTAGE_LIMIT: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+#[derive(Args, Debug)]
+pub(crate) struct LogsArgs {
+    #[command(flatten)]
+    target: TargetArgs,
+    /// Keep printing new lines, also those of tasks that start later
+    #[arg(long, short)]
+    follow: bool,
+    /// Only lines since then: a span such as 10m or 2d, or a time in RFC 3339
+    #[arg(long, value_name = "WHEN", value_parser = since)]
+    since: Option<i64>,
+    /// Begin with only the newest N lines
+    #[arg(long, short = 'n', value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    tail: Option<u32>,
+    /// Only lines that match this regular expression; (?i) ignores case
+    #[arg(long, value_name = "REGEX", allow_hyphen_values = true)]
+    grep: Option<String>,
+    /// Put the time before each line
+    #[arg(long, short)]
+    timestamps: bool,
+}
+
+/// Unix milliseconds.
+fn since(text: &str) -> Result<i64, String> {
+    let ago = || {
+        Timestamp::now()
+            .checked_sub(
+                text.parse::<Span>()
+                    .ok()?
+                    .to_duration(SpanRelativeTo::days_are_24_hours())
+                    .ok()?
+                    .abs(),
+            )
+            .ok()
+    };
+    text.parse()
+        .ok()
+        .or_else(ago)
+        .map(Timestamp::as_millisecond)
+        .ok_or_else(|| {
+            "expected a span such as 30s, 10m or 2d, or a time such as 2026-01-31T12:00:00Z"
+                .to_owned()
+        })
+}
+
+/// Reads the responses of ReadTaskLogs one after the other.
+pub(crate) struct LogReader<'a> {
+    client: &'a Client,
+    request: Value,
+    warned: Vec<String>,
+    has_answered: bool,
+}
+
+impl<'a> LogReader<'a> {
+    pub(crate) fn new(client: &'a Client, request: Value) -> Self {
+        Self {
+            client,
+            request,
+            warned: Vec::new(),
+            has_answered: false,
+        }
+    }
+
+    /// Prints each warning once. After the first response it outlasts an election or a node's death.
+    pub(crate) async fn next(&mut self) -> Result<Value, Failure> {
+        let deadline = Instant::now() + OUTAGE_LIMIT;
+        let page = loop {
+            match self
+                .client
+                .call_quorate("ReadTaskLogs", self.request.clone())
+                .await
+            {
+                Err(error)
+                    if self.has_answered && error.is_passing() && Instant::now() < deadline =>
+                {
+                    sleep(RETRY_PAUSE).await;
+                }
+                other => break other?,
+            }
+        };
+        (self.request["nextToken"], self.has_answered) = (page["nextToken"].clone(), true);
+        for warning in list(&page, "/warnings").iter().filter_map(Value::as_str) {
+            if !self.warned.iter().any(|known| known == warning) {
+                warn(warning);
+                self.warned.push(warning.to_owned());
+            }
+        }
+        Ok(page)
+    }
+}
+
+pub(crate) fn warn(text: &str) {
+    let _ = writeln!(io::stderr(), "quorate: {}", escape::value(text));
+}
+
+/// What stands before each line.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Prefix {
+    pub(crate) time: bool,
+    pub(crate) task: bool,
+    pub(crate) container: bool,
+}
+
+impl Prefix {
+    /// Every line of the event, with control characters escaped.
+    pub(crate) fn render(self, event: &Value) -> String {
+        let time = event["timestamp"]
+            .as_i64()
+            .filter(|_| self.time)
+            .and_then(|ms| Timestamp::from_millisecond(ms).ok());
+        let parts = [
+            time.map(|time| format!("{time:.3} ")),
+            self.task.then(|| format!("{:.8} ", text(event, "/taskId"))),
+            self.container.then(|| text(event, "/container") + " | "),
+        ];
+        let prefix = escape::value(&parts.into_iter().flatten().collect::<String>());
+        event["message"]
+            .as_str()
+            .unwrap_or_default()
+            .split('\n')
+            .map(|line| format!("{prefix}{}\n", escape::lines(line)))
+            .collect()
+    }
+}
+
+pub(crate) async fn run(args: &LogsArgs, asking: &Asking) -> Result<(), Failure> {
+    let (client, target) = (asking.access.client()?, &args.target);
+    let mut request = json!({
+        "cluster": target.cluster, "container": target.container.as_deref().unwrap_or_default(), "startTime": args.since.unwrap_or(0),
+        "tail": args.tail, "grep": args.grep.as_deref().unwrap_or_default(),
+    });
+    let (containers, is_service) = match target.resolve(&client).await? {
+        Target::Service(service) => {
+            request["service"] = service["serviceName"].clone();
+            (None, true)
+        }
+        Target::Task(id) => {
+            request["task"] = id.as_str().into();
+            (containers_of(&client, target, &id, &request).await?, false)
+        }
+    };
+    let is_named = target.container.is_some();
+    let prefix = Prefix {
+        time: args.timestamps,
+        task: is_service,
+        container: is_service || !is_named && containers.is_none_or(|count| count > 1),
+    };
+    let (mut reader, mut is_empty) = (LogReader::new(&client, request), true);
+    loop {
+        let page = reader.next().await?;
+        let events = list(&page, "/events");
+        let lines = events.iter().map(|event| {
+            if asking.output == Format::Json {
+                escape::lines(&format!("{event}\n"))
+            } else {
+                prefix.render(event)
+            }
+        });
+        match io::stdout().write_all(lines.collect::<String>().as_bytes()) {
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
+            other => other?,
+        }
+        is_empty &= events.is_empty();
+        match (page["hasMore"] == true, args.follow) {
+            (true, _) => {}
+            (false, true) => sleep(POLL).await,
+            (false, false) => break,
+        }
+    }
+    if is_empty && asking.output == Format::Table {
+        warn("no lines were found");
+    }
+    Ok(())
+}
+
+/// How many containers a task has; `None` if the cluster has forgotten it and only its logs are left.
+async fn containers_of(
+    client: &Client,
+    target: &TargetArgs,
+    id: &str,
+    request: &Value,
+) -> Result<Option<usize>, Failure> {
+    let described = if id.len() == 32 {
+        client
+            .call(
+                "DescribeTasks",
+                json!({"cluster": target.cluster, "tasks": [id]}),
+            )
+            .await?
+    } else {
+        Value::Null
+    };
+    let names: Vec<String> = list(&described, "/tasks/0/containers")
+        .iter()
+        .map(|one| text(one, "/name"))
+        .collect();
+    if names.is_empty() {
+        let any = client
+            .call_quorate(
+                "ReadTaskLogs",
+                json!({"cluster": request["cluster"], "task": id, "tail": 1}),
+            )
+            .await?;
+        return if list(&any, "/events").is_empty() {
+            Err(target.not_found())
+        } else {
+            Ok(None)
+        };
+    }
+    match target
+        .container
+        .as_ref()
+        .filter(|name| !names.contains(name))
+    {
+        Some(name) => Err(Failure::new(
+            Exit::NotFound,
+            format!("the task has no container {name}"),
+        )
+        .next(format!("it has: {}", names.join(", ")))),
+        None => Ok(Some(names.len())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_line_of_an_event_has_the_prefix_and_no_escape_sequence() {
+        let event = json!({"timestamp": 1500, "taskId": "0123456789", "container": "web", "message": "a\u{1b}[2J\n\tb"});
+        let prefix = "1970-01-01T00:00:01.500Z 01234567 web | ";
+        assert_eq!(
+            Prefix {
+                time: true,
+                task: true,
+                container: true
+            }
+            .render(&event),
+            format!("{prefix}a\\u001b[2J\n{prefix}\tb\n")
+        );
+    }
+
+    #[test]
+    fn since_takes_spans_and_times() {
+        assert_eq!(since("1970-01-01T00:00:02Z"), Ok(2000));
+        assert!(
+            since("2d").is_ok_and(|ms| (Timestamp::now().as_millisecond() - ms) / 3_600_000 == 48)
+        );
+        assert!(since("soon").is_err() && since("10").is_err());
+    }
+}

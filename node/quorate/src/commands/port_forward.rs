@@ -1,0 +1,147 @@
+//! `quorate port-forward`: listens on local ports, and opens a session to a container's port for each connection.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use clap::Args;
+use quorate_client::{Client, SessionEvent};
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+
+use super::logs::warn;
+use crate::failure::{Exit, Failure};
+use crate::render::{print, short, text};
+use crate::target::TargetArgs;
+
+const READ_BYTES: usize = 32 << 10;
+
+#[derive(Args, Debug)]
+pub(crate) struct PortForwardArgs {
+    #[command(flatten)]
+    target: TargetArgs,
+    /// TCP ports. Without LOCAL it is the same port, and with an empty LOCAL a free one
+    #[arg(required = true, value_name = "[LOCAL:]REMOTE", value_parser = ports)]
+    ports: Vec<(u16, u16)>,
+    /// The local address to listen on
+    #[arg(long, default_value_t = Ipv4Addr::LOCALHOST.into())]
+    address: IpAddr,
+}
+
+fn ports(text: &str) -> Result<(u16, u16), String> {
+    let (local, remote) = text.split_once(':').unwrap_or((text, text));
+    let local = if local.is_empty() {
+        Some(0)
+    } else {
+        local.parse().ok()
+    };
+    local
+        .zip(remote.parse().ok().filter(|port| *port > 0))
+        .ok_or_else(|| "expected a port such as 5432, or a pair such as 8080:80".to_owned())
+}
+
+struct Forwarder {
+    args: PortForwardArgs,
+    client: Client,
+    /// The ARN of the task that connections go to.
+    task: Mutex<String>,
+}
+
+pub(crate) async fn run(args: PortForwardArgs, client: Client) -> Result<(), Failure> {
+    let task = text(&args.target.running_task(&client).await?, "/taskArn");
+    let (forwarder, mut listeners) = (
+        Arc::new(Forwarder {
+            args,
+            client,
+            task: Mutex::new(task.clone()),
+        }),
+        JoinSet::new(),
+    );
+    for &(local, remote) in &forwarder.args.ports {
+        // So that a missing permission shows now, and not at the first connection.
+        forwarder.token(&task, remote).await?;
+        let listener = TcpListener::bind((forwarder.args.address, local))
+            .await
+            .map_err(|error| {
+                let exit = if error.kind() == std::io::ErrorKind::AddrInUse {
+                    Exit::PortTaken
+                } else {
+                    Exit::Failed
+                };
+                Failure::new(exit, format!("cannot listen on port {local}")).because(error)
+            })?;
+        print(&format!(
+            "forwarding {} to port {remote} of task {}\n",
+            listener.local_addr()?,
+            short(&task)
+        ))?;
+        listeners.spawn(Arc::clone(&forwarder).accept(listener, remote));
+    }
+    listeners
+        .join_next()
+        .await
+        .and_then(Result::ok)
+        .unwrap_or(Ok(()))
+}
+
+impl Forwarder {
+    async fn accept(self: Arc<Self>, listener: TcpListener, port: u16) -> Result<(), Failure> {
+        let mut connections = JoinSet::new();
+        loop {
+            let ((stream, _), this) = (listener.accept().await?, Arc::clone(&self));
+            while connections.try_join_next().is_some() {}
+            connections.spawn(async move {
+                if let Err(failure) = Box::pin(this.forward(stream, port)).await {
+                    warn(&format!("a connection to port {port} failed: {failure}"));
+                }
+            });
+        }
+    }
+
+    async fn token(&self, task: &str, port: u16) -> Result<Value, Failure> {
+        let target = &self.args.target;
+        Ok(self.client.call_quorate("ForwardPort", json!({"cluster": target.cluster, "task": task, "container": target.container, "port": port})).await?)
+    }
+
+    /// When a service's task has stopped, connections go to another one.
+    async fn forward(&self, stream: TcpStream, port: u16) -> Result<(), Failure> {
+        let known = self.task.lock().await.clone();
+        let response = match self.token(&known, port).await {
+            Ok(response) => response,
+            Err(_) => {
+                let task = text(
+                    &self.args.target.running_task(&self.client).await?,
+                    "/taskArn",
+                );
+                self.task.lock().await.clone_from(&task);
+                self.token(&task, port).await?
+            }
+        };
+        let (mut input, mut output) = self.client.open_session(&response["session"], None).await?;
+        stream.set_nodelay(true)?;
+        let (mut reader, mut writer) = stream.into_split();
+        let inward = async {
+            let mut buffer = vec![0; READ_BYTES];
+            while let Ok(count @ 1..) = reader.read(&mut buffer).await
+                && input.write(&buffer[..count]).await.is_ok()
+            {}
+            let _ = input.end().await;
+            std::future::pending().await
+        };
+        let outward = async {
+            loop {
+                match output.next().await? {
+                    SessionEvent::Stdout(bytes) if writer.write_all(&bytes).await.is_ok() => {}
+                    SessionEvent::Stdout(_) | SessionEvent::Exit(_) => return Ok(()),
+                    SessionEvent::Stderr(_) | SessionEvent::Notice(_) => {}
+                }
+            }
+        };
+        tokio::select! {
+            ended = outward => ended,
+            never = inward => never,
+        }
+    }
+}

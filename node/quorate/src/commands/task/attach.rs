@@ -1,0 +1,180 @@
+//! `quorate task run --attach`: prints a task's output until it has stopped, and passes on its exit code.
+
+use std::io::{self, Write as _};
+use std::time::Duration;
+
+use quorate_client::Client;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::commands::logs::{LogReader, POLL, Prefix, warn};
+use crate::failure::{Exit, Failure};
+use crate::render::{list, short, text};
+use crate::signals::unless_interrupted;
+
+/// How long after the task's end, and after the last line, the rest of its output is waited for.
+const OUTPUT_WAIT: Duration = Duration::from_secs(15);
+const CALL_LIMIT: Duration = Duration::from_secs(60);
+
+/// `container` names the one whose exit code counts. The task has `start_limit` to start.
+pub(super) async fn attach(
+    client: &Client,
+    task: &Value,
+    container: Option<&str>,
+    start_limit: Duration,
+) -> Result<(), Failure> {
+    let id = short(&text(task, "/taskArn")).to_owned();
+    let definition = client
+        .call(
+            "DescribeTaskDefinition",
+            json!({"taskDefinition": task["taskDefinitionArn"]}),
+        )
+        .await?;
+    let is_deciding =
+        |one: &&Value| container.map_or(one["essential"] != false, |name| one["name"] == name);
+    let deciding: Vec<&Value> = list(&definition, "/taskDefinition/containerDefinitions")
+        .iter()
+        .filter(is_deciding)
+        .map(|one| &one["name"])
+        .collect();
+    let followed = unless_interrupted(follow(client, task, &id, start_limit)).await;
+    exit_status(
+        &followed.map_err(|failure| {
+            failure.next(format!(
+                "the task may still run: quorate logs -f {id}, or quorate task stop {id}"
+            ))
+        })?,
+        &deciding,
+    )
+}
+
+/// Returns the stopped task.
+async fn follow(
+    client: &Client,
+    task: &Value,
+    id: &str,
+    start_limit: Duration,
+) -> Result<Value, Failure> {
+    let prefix = Prefix {
+        container: list(task, "/containers").len() > 1,
+        ..Prefix::default()
+    };
+    let (mut reader, began, mut active_at) = (
+        LogReader::new(client, json!({"cluster": task["clusterArn"], "task": id})),
+        Instant::now(),
+        Instant::now(),
+    );
+    loop {
+        let mut now = client
+            .call_until(
+                "DescribeTasks",
+                json!({"cluster": task["clusterArn"], "tasks": [id]}),
+                Instant::now() + CALL_LIMIT,
+            )
+            .await?;
+        let (now, page) = (now["tasks"][0].take(), reader.next().await?);
+        for event in list(&page, "/events") {
+            let line = prefix.render(event);
+            // The exit code matters even if nobody reads the output any more.
+            let _ = if event["isStderr"] == true {
+                io::stderr().write_all(line.as_bytes())
+            } else {
+                io::stdout().write_all(line.as_bytes())
+            };
+        }
+        let is_stopped = now["lastStatus"] == "STOPPED" || now.is_null();
+        if !is_stopped || !list(&page, "/events").is_empty() {
+            active_at = Instant::now();
+        }
+        let is_read = |one: &Value| {
+            one["exitCode"].is_null()
+                || list(&page, "/ended")
+                    .iter()
+                    .any(|ended| ended["container"] == one["name"])
+        };
+        if page["hasMore"] == true {
+            continue;
+        } else if is_stopped && list(&now, "/containers").iter().all(is_read) {
+            return Ok(now);
+        } else if active_at.elapsed() > OUTPUT_WAIT {
+            warn(
+                "the end of the task's output has not arrived; its agent may be disconnected or too old",
+            );
+            return Ok(now);
+        } else if !is_stopped
+            && list(&now, "/containers")
+                .iter()
+                .all(|one| one["lastStatus"] == "PENDING")
+            && began.elapsed() > start_limit
+        {
+            return Err(Failure::new(
+                Exit::WaitTimedOut,
+                format!(
+                    "the task {id} has not started within {} s",
+                    start_limit.as_secs()
+                ),
+            ));
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// Of several deciding containers, one that ended by itself counts before those that were stopped because of it.
+fn exit_status(task: &Value, deciding: &[&Value]) -> Result<(), Failure> {
+    const STOPPED_BY_SIGNAL: [i64; 2] = [137, 143];
+    let containers = || {
+        list(task, "/containers")
+            .iter()
+            .filter(|one| deciding.contains(&&one["name"]))
+    };
+    let codes = containers()
+        .map(|one| one["exitCode"].as_i64())
+        .collect::<Option<Vec<i64>>>();
+    let reasons = containers()
+        .map(|one| text(one, "/reason"))
+        .filter(|reason| !reason.is_empty());
+    let reason = reasons
+        .chain([text(task, "/stoppedReason")])
+        .next()
+        .unwrap_or_default();
+    match codes
+        .into_iter()
+        .flatten()
+        .min_by_key(|code| (STOPPED_BY_SIGNAL.contains(code), *code == 0))
+    {
+        Some(code) if STOPPED_BY_SIGNAL.contains(&code) => Err(Failure::with_code(
+            code as u8,
+            format!("the task was stopped: {reason}"),
+        )),
+        Some(code) => Failure::pass_on(code),
+        None => Err(Failure::new(
+            Exit::Failed,
+            format!("the task stopped without an exit code: {reason}"),
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_code_is_that_of_the_container_that_ended_the_task() {
+        for (codes, expected) in [
+            (json!([0, 0]), 0),
+            (json!([0, 3]), 3),
+            (json!([143, 0]), 0),
+            (json!([137, 2]), 2),
+            (json!([137, 137]), 137),
+            (json!([0, null]), 1),
+        ] {
+            let task = json!({"containers": [{"name": "a", "exitCode": codes[0]}, {"name": "b", "exitCode": codes[1]}, {"name": "side", "exitCode": 9}]});
+            assert_eq!(
+                exit_status(&task, &[&json!("a"), &json!("b")])
+                    .map_or_else(|failure| failure.code, |()| 0),
+                expected,
+                "{codes}"
+            );
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! The argument `SERVICE|TASK` of `logs`, `exec` and `port-forward`.
+
+use clap::Args;
+use quorate_client::{Client, DESCRIBED_AT_ONCE};
+use serde_json::{Value, json};
+
+use crate::failure::{Exit, Failure};
+use crate::id_prefix::Kind;
+use crate::render::{list, short, text};
+
+#[derive(Args, Clone, Debug)]
+pub(crate) struct TargetArgs {
+    /// A service's name, or a task's id, unique id prefix or ARN
+    #[arg(value_name = "SERVICE|TASK")]
+    pub(crate) target: String,
+    /// Name of the container
+    #[arg(long, short)]
+    pub(crate) container: Option<String>,
+    /// Name or ARN of the cluster
+    #[arg(long, default_value = "default")]
+    pub(crate) cluster: String,
+}
+
+pub(crate) enum Target {
+    /// As DescribeServices shows it.
+    Service(Value),
+    /// An id, or a prefix that no task in the cluster's state has.
+    Task(String),
+}
+
+impl TargetArgs {
+    pub(crate) fn not_found(&self) -> Failure {
+        Failure::new(
+            Exit::NotFound,
+            format!(
+                "there is no service or task {} in the cluster {}",
+                self.target,
+                short(&self.cluster)
+            ),
+        )
+        .next("list them with `quorate service ls` and `quorate task ls --status all`")
+    }
+
+    /// A service wins over a task whose id starts with its name.
+    pub(crate) async fn resolve(&self, client: &Client) -> Result<Target, Failure> {
+        let name = short(&self.target);
+        if !self.target.contains(":task/") {
+            let mut found = client
+                .call(
+                    "DescribeServices",
+                    json!({"cluster": self.cluster, "services": [self.target]}),
+                )
+                .await?;
+            if let Some(service) = found["services"].get_mut(0) {
+                return Ok(Target::Service(service.take()));
+            }
+        }
+        if !(Kind::Task.is_prefix(name)
+            || name.len() == 32 && name.bytes().all(|byte| byte.is_ascii_hexdigit()))
+        {
+            return Err(self.not_found());
+        }
+        Kind::Task
+            .complete_one(client, &self.cluster, name)
+            .await
+            .map(Target::Task)
+    }
+
+    /// The task to open a session in, as DescribeTasks shows it. Of a service it is the newest that runs.
+    pub(crate) async fn running_task(&self, client: &Client) -> Result<Value, Failure> {
+        let (ids, is_service) = match self.resolve(client).await? {
+            Target::Task(id) if id.len() < 32 => return Err(self.not_found()),
+            Target::Task(id) => (vec![id.into()], false),
+            Target::Service(service) => (
+                client
+                    .paginate(
+                        "ListTasks",
+                        json!({"cluster": self.cluster, "serviceName": service["serviceName"]}),
+                        "taskArns",
+                    )
+                    .await?,
+                true,
+            ),
+        };
+        let mut tasks = Vec::new();
+        for ids in ids.chunks(DESCRIBED_AT_ONCE) {
+            let described = client
+                .call(
+                    "DescribeTasks",
+                    json!({"cluster": self.cluster, "tasks": ids}),
+                )
+                .await?;
+            tasks.extend(
+                list(&described, "/tasks")
+                    .iter()
+                    .filter(|task| !is_service || task["lastStatus"] == "RUNNING")
+                    .cloned(),
+            );
+        }
+        let best = tasks.into_iter().max_by_key(|task| {
+            (
+                task["enableExecuteCommand"] == true,
+                task["connectivity"] == "CONNECTED",
+                task["createdAt"].as_f64().map(|at| at as u64),
+            )
+        });
+        match best {
+            Some(task) if task["enableExecuteCommand"] == true => Ok(task),
+            Some(task) => Err(Failure::new(Exit::Failed, format!("the task {} was started without enableExecuteCommand", short(&text(&task, "/taskArn")))).next(match text(&task, "/group").strip_prefix("service:") {
+                Some(service) => format!("turn it on with: quorate service update {service} --enable-execute-command --force-new-deployment"),
+                None => "start one with: quorate task run --enable-execute-command".to_owned(),
+            })),
+            None if is_service => Err(Failure::new(Exit::Failed, format!("the service {} has no running task", self.target))),
+            None => Err(self.not_found()),
+        }
+    }
+}

@@ -1,0 +1,189 @@
+//! Takes blocks from agents: gives each its group and stream, and stores it on two nodes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_api::TaskRoles;
+use quorate_api::logs::{Destination, MissingGroup};
+use quorate_core::ids::InstanceId;
+use quorate_core::{Item, StateVersion, version};
+use quorate_logstore::{BlockBuilder, Line, check_block};
+use quorate_proto::monitoring::node_request::Kind;
+use quorate_proto::monitoring::{Block, Shipment, Source};
+use tokio::time::Instant;
+use tonic::Status;
+
+use super::{Monitor, unavailable};
+use crate::entropy;
+
+const COPIES: usize = 2;
+const DESTINATIONS_MAX: usize = 50_000;
+const CONSENSUS_WAIT: Duration = Duration::from_secs(5);
+
+/// Known destinations by instance, task and container. They hold for one revision of the table, which has groups, streams and policies.
+#[derive(Default)]
+pub(super) struct Destinations {
+    revision: u64,
+    known: BTreeMap<(InstanceId, String, String), Destination>,
+}
+
+impl Destinations {
+    fn at(&mut self, revision: u64) -> &mut BTreeMap<(InstanceId, String, String), Destination> {
+        if std::mem::replace(&mut self.revision, revision) != revision
+            || self.known.len() >= DESTINATIONS_MAX
+        {
+            self.known.clear();
+        }
+        &mut self.known
+    }
+}
+
+impl Monitor {
+    pub(super) async fn ingest(
+        self: &Arc<Self>,
+        instance: InstanceId,
+        blocks: Vec<Block>,
+    ) -> Result<(), Status> {
+        version::admit(&self.consensus.state(), StateVersion::MONITORING).map_err(unavailable)?;
+        let (mut stored, now_ms, mut is_current) = (Vec::new(), self.now_ms(), false);
+        for mut block in blocks {
+            let (_, claimed) =
+                check_block(&block).map_err(|error| Status::invalid_argument(error.to_string()))?;
+            let Destination { source, notice } =
+                self.destination(instance, claimed, &mut is_current).await?;
+            let header = block.header.get_or_insert_default();
+            if let Some(notice) = notice.filter(|_| header.first_seq == 0) {
+                let mut builder = BlockBuilder::default();
+                builder.push(Line {
+                    seq: 0,
+                    time_ms: header.min_time_ms.saturating_sub(1),
+                    is_stderr: true,
+                    message: notice.as_bytes(),
+                });
+                stored.push(builder.finish(
+                    Source {
+                        id: !source.id,
+                        ..source.clone()
+                    },
+                    now_ms,
+                ));
+            }
+            (header.source, header.ingested_ms) = (Some(source), now_ms);
+            stored.push(block);
+        }
+        self.replicate(stored).await
+    }
+
+    /// Creates the group if needed. `is_current` records that this shipment has passed a read barrier.
+    async fn destination(
+        &self,
+        id: InstanceId,
+        claimed: &Source,
+        is_current: &mut bool,
+    ) -> Result<Destination, Status> {
+        let key = (id, claimed.task.clone(), claimed.container.clone());
+        if let Some(known) = self
+            .destinations
+            .lock()
+            .at(self.consensus.state().table().revision())
+            .get(&key)
+        {
+            return Ok(known.clone());
+        }
+        let deadline = Instant::now() + CONSENSUS_WAIT;
+        while Instant::now() < deadline {
+            if !std::mem::replace(is_current, true) {
+                self.consensus
+                    .barrier(deadline)
+                    .await
+                    .map_err(unavailable)?;
+            }
+            let (state, request) = (self.consensus.state(), entropy::mint().request());
+            let roles = TaskRoles {
+                state: &state,
+                arn_scope: &self.settings.arn_scope,
+                now: self.consensus.clock().wall(),
+            };
+            let instance = state
+                .instance(&id)
+                .ok_or_else(|| unavailable("the instance is not registered"))?;
+            match Destination::of(roles, instance, claimed, &request.to_string())
+                .map_err(unavailable)?
+            {
+                Ok(destination) => {
+                    self.destinations
+                        .lock()
+                        .at(state.table().revision())
+                        .insert(key, destination.clone());
+                    return Ok(destination);
+                }
+                // It is rejected if another node has just created the group.
+                Err(MissingGroup(command)) => drop(
+                    self.consensus
+                        .submit(
+                            vec![Item {
+                                request,
+                                command: *command,
+                                by: None,
+                            }],
+                            deadline,
+                        )
+                        .await
+                        .map_err(unavailable)?,
+                ),
+            }
+            *is_current = false;
+        }
+        Err(unavailable("the log group could not be created in time"))
+    }
+
+    /// Stores blocks here and on one other node, or on whichever two take them.
+    pub(super) async fn replicate(self: &Arc<Self>, blocks: Vec<Block>) -> Result<(), Status> {
+        let (status, suspects) = (self.consensus.status(), self.suspects.lock().clone());
+        let spread = blocks
+            .first()
+            .and_then(|block| block.header.as_ref()?.source.as_ref())
+            .map_or(0, |source| source.id);
+        let mut members = status.members;
+        members.sort_by_key(|member| {
+            (
+                suspects.contains(&member.node),
+                member.node != status.node,
+                (spread ^ member.node.0).wrapping_mul(0x9e37_79b9_7f4a_7c15),
+            )
+        });
+        let (needed, request) = (
+            COPIES.min(status.voters.len()).max(1),
+            Kind::Append(Shipment {
+                token: String::new(),
+                blocks,
+            }),
+        );
+        let (mut copies, mut failures, mut rest) = (0, Vec::new(), &members[..]);
+        while copies < needed {
+            let Some((next, later)) = rest.split_at_checked(needed - copies) else {
+                ::metrics::counter!("quorate_logs_refused_total").increment(1);
+                return Err(unavailable(format!(
+                    "fewer than {needed} nodes take logs ({})",
+                    failures.join("; ")
+                )));
+            };
+            for (member, reply) in next.iter().zip(
+                futures::future::join_all(
+                    next.iter().map(|member| self.ask(member, request.clone())),
+                )
+                .await,
+            ) {
+                match reply {
+                    Ok(_) => copies += 1,
+                    Err(status) => {
+                        failures.push(format!("node {}: {}", member.node, status.message()));
+                    }
+                }
+            }
+            rest = later;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,164 @@
+//! Answers requests from what this node holds, and keeps its log store within retention.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_api::logs::Retention;
+use quorate_logstore::Store;
+use quorate_proto::monitoring::node_monitoring_server::NodeMonitoring;
+use quorate_proto::monitoring::node_request::Kind;
+use quorate_proto::monitoring::{NodeReply, NodeRequest};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Request, Response, Status};
+
+use super::{Monitor, unavailable};
+
+/// A node whose state is further behind the caller's does not answer for its logs: it might not know a group.
+const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
+/// A scan returns a partial page after this long.
+const SCAN_TIME: Duration = Duration::from_secs(1);
+const MAINTAIN_EVERY: Duration = Duration::from_secs(20);
+
+pub(super) struct NodeService(pub(super) Arc<Monitor>);
+
+#[tonic::async_trait]
+impl NodeMonitoring for NodeService {
+    async fn ask(&self, request: Request<NodeRequest>) -> Result<Response<NodeReply>, Status> {
+        let monitor = Arc::clone(&self.0);
+        self.0
+            .outside_raft(async move { monitor.answer(request.into_inner()).await })
+            .await
+    }
+}
+
+impl Monitor {
+    pub(super) async fn answer(
+        self: &Arc<Self>,
+        request: NodeRequest,
+    ) -> Result<NodeReply, Status> {
+        let (mut reply, index, now_ms) =
+            (NodeReply::default(), request.applied_index, self.now_ms());
+        match request.kind.ok_or_else(|| {
+            Status::unimplemented("this node does not know the request; upgrade it")
+        })? {
+            Kind::Append(shipment) => {
+                self.with_store(&self.appends, index, move |store, _| {
+                    store.append(&shipment.blocks, now_ms)
+                })
+                .await?;
+            }
+            Kind::Scan(query) => {
+                let deadline = Instant::now() + SCAN_TIME;
+                let scan = self.with_store(&self.scans, index, move |store, retention| {
+                    store.scan(&query, &|source| retention.oldest_ms(source), || {
+                        Instant::now() > deadline
+                    })
+                });
+                reply.page = Some(scan.await?);
+            }
+            Kind::Streams(query) => {
+                reply.streams = self
+                    .with_store(&self.scans, index, move |store, retention| {
+                        Ok(store.streams(&query, &|source| retention.oldest_ms(source)))
+                    })
+                    .await?;
+            }
+            Kind::GroupSizes(_) => {
+                reply.group_bytes = self.store.get().map(Store::group_bytes).unwrap_or_default();
+            }
+            Kind::AddPoints(points) => self.add_here(&points.series),
+            Kind::Series(query) => reply.series = self.series.read().query(&query),
+            Kind::Usage(cluster) => {
+                reply.usage = self
+                    .usage
+                    .lock()
+                    .values()
+                    .filter(|one| one.cluster == cluster)
+                    .cloned()
+                    .collect();
+            }
+            Kind::Session(request) => reply.has_agent = self.sessions.pass_to_agent(request),
+        }
+        Ok(reply)
+    }
+
+    /// Runs `work` on a thread for blocking, once the state has reached `index`.
+    async fn with_store<T: Send + 'static>(
+        self: &Arc<Self>,
+        turns: &Arc<Semaphore>,
+        index: u64,
+        work: impl FnOnce(&Store, &Retention<'_>) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, Status> {
+        let mut applied = self.consensus.applied();
+        timeout(CATCH_UP_WAIT, applied.wait_for(|applied| *applied >= index))
+            .await
+            .map_err(|_| unavailable("its state is behind"))?
+            .map(drop)
+            .map_err(unavailable)?;
+        let (turn, this) = (
+            Arc::clone(turns)
+                .acquire_owned()
+                .await
+                .map_err(unavailable)?,
+            Arc::clone(self),
+        );
+        let done = self.consensus.spawn_blocking(move || {
+            let (_turn, state) = (turn, this.consensus.state());
+            work(
+                this.store
+                    .get()
+                    .ok_or_else(|| io::Error::other("its log store is not open"))?,
+                &Retention::new(&state, this.consensus.clock().wall()),
+            )
+        });
+        done.await.flatten().map_err(unavailable)
+    }
+
+    pub(super) async fn maintain_store(self: &Arc<Self>) {
+        loop {
+            // After a restart the state may be older than the store, and lack groups that exist.
+            let is_due = match self.store.get() {
+                Some(store) => {
+                    store.stats().bytes > 0
+                        && self
+                            .consensus
+                            .barrier(Instant::now() + MAINTAIN_EVERY)
+                            .await
+                            .is_ok()
+                }
+                None => true,
+            };
+            let this = Arc::clone(self);
+            if is_due
+                && let Err(error) = self
+                    .consensus
+                    .spawn_blocking(move || this.open_or_maintain())
+                    .await
+                    .flatten()
+            {
+                tracing::warn!(directory = %self.settings.directory.display(), %error, "the log store cannot be opened or maintained");
+            }
+            sleep(MAINTAIN_EVERY).await;
+        }
+    }
+
+    fn open_or_maintain(&self) -> io::Result<()> {
+        let Some(store) = self.store.get() else {
+            return Store::open(&self.settings.directory, self.settings.limit_bytes)
+                .map(|store| drop(self.store.set(store)));
+        };
+        let (state, now) = (self.consensus.state(), self.consensus.clock().wall());
+        let retention = Retention::new(&state, now);
+        // A group may have been created, and have got blocks, since this round began.
+        store.maintain(
+            &|source| {
+                retention
+                    .oldest_ms(source)
+                    .or_else(|| Retention::new(&self.consensus.state(), now).oldest_ms(source))
+            },
+            now.0 as i64,
+        )
+    }
+}

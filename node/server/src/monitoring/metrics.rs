@@ -1,0 +1,265 @@
+//! Feeds this node's series, shares points with the other nodes, evaluates alarms at the leader, and renders the use of tasks for Prometheus.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ::metrics::{counter, gauge};
+use quorate_api::cloudwatch::{Evaluation, Points, UsageLabels};
+use quorate_core::Item;
+use quorate_core::ids::InstanceId;
+use quorate_proto::monitoring::node_request::Kind;
+use quorate_proto::monitoring::{
+    InstanceUsage, Series, SeriesList, SeriesQuery, TaskUsage, UsageReport,
+};
+use quorate_raft::Member;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tonic::Status;
+
+use super::Monitor;
+use crate::entropy;
+
+const SHARE_EVERY: Duration = Duration::from_secs(1);
+/// Twice for each of the finest buckets, so that none is skipped.
+const SAMPLE_EVERY: Duration = Duration::from_secs(5);
+const EVALUATE_EVERY: Duration = Duration::from_secs(5);
+/// An agent's report is shown for this long: three of its intervals.
+const USAGE_KEPT_MS: i64 = 15_000;
+/// Series in one call when a node copies another's.
+const RESTORE_PAGE: u32 = 100;
+const RESTORE_TRIES: u32 = 5;
+/// Alarms that change in one log entry. The others follow in the next ones.
+const CHANGES_PER_ENTRY: usize = 8;
+
+type TaskGauge = (
+    &'static str,
+    &'static str,
+    fn(&TaskUsage, &UsageLabels<'_>) -> f64,
+);
+
+const TASK_GAUGES: [TaskGauge; 6] = [
+    (
+        "quorate_task_cpu_cores",
+        "CPU that a task uses.",
+        |usage, _| usage.cpu_units / 1024.0,
+    ),
+    (
+        "quorate_task_cpu_utilization_ratio",
+        "The same as a part of what it reserves.",
+        |_, labels| labels.cpu_percent / 100.0,
+    ),
+    (
+        "quorate_task_memory_bytes",
+        "Memory that a task uses.",
+        |usage, _| usage.memory_bytes as f64,
+    ),
+    (
+        "quorate_task_memory_utilization_ratio",
+        "The same as a part of what it reserves.",
+        |_, labels| labels.memory_percent / 100.0,
+    ),
+    (
+        "quorate_task_network_receive_bytes_per_second",
+        "What a task receives.",
+        |usage, _| usage.received_bytes_per_s,
+    ),
+    (
+        "quorate_task_network_transmit_bytes_per_second",
+        "What a task sends.",
+        |usage, _| usage.sent_bytes_per_s,
+    ),
+];
+
+impl Monitor {
+    pub(super) fn add_here(&self, points: &[Series]) {
+        let dropped = self.series.write().add(points, self.now_ms() / 1000);
+        counter!("quorate_metric_points_dropped_total").increment(dropped as u64);
+    }
+
+    pub(super) fn add_everywhere(&self, points: Vec<Series>) {
+        self.add_here(&points);
+        let mut unsent = self.unsent.lock();
+        points
+            .into_iter()
+            .for_each(|series| unsent.add_series(series));
+    }
+
+    /// Takes an agent's report. Its samples get this node's time.
+    pub(super) fn record(&self, id: InstanceId, mut report: UsageReport) {
+        let (state, time_ms, mut points) =
+            (self.consensus.state(), self.now_ms(), Points::default());
+        let Some(instance) = state.instance(&id) else {
+            return;
+        };
+        report.tasks.sort_by(|a, b| a.task_id.cmp(&b.task_id));
+        report.tasks.dedup_by(|a, b| a.task_id == b.task_id);
+        report
+            .tasks
+            .retain(|usage| UsageLabels::of(&state, instance, usage).is_some());
+        report.tasks.shrink_to_fit();
+        points.add_usage(&state, instance, &report.tasks, time_ms / 1000);
+        for traffic in report.traffic.iter().filter(|_| instance.proxy.is_some()) {
+            points.add_traffic(&state, traffic, time_ms / 1000);
+        }
+        self.add_everywhere(points.into_series());
+        self.usage.lock().insert(
+            id,
+            InstanceUsage {
+                instance_id: id.to_string(),
+                cluster: instance.cluster.to_string(),
+                time_ms,
+                tasks: report.tasks,
+            },
+        );
+    }
+
+    /// Points that a node misses are not sent again; reads take each bucket from the node that has most of it.
+    pub(super) async fn share_points(self: &Arc<Self>) {
+        let share = async {
+            loop {
+                sleep(SHARE_EVERY).await;
+                let series = std::mem::take(&mut *self.unsent.lock()).into_series();
+                if !series.is_empty() {
+                    let (this, points) = (Arc::clone(self), Kind::AddPoints(SeriesList { series }));
+                    self.spawn(async move { drop(this.ask_each(this.others(), &points).await) });
+                }
+            }
+        };
+        tokio::join!(share, self.restore_series());
+    }
+
+    /// Copies the series of the other nodes after a start, so that history survives a rolling restart.
+    async fn restore_series(self: &Arc<Self>) {
+        let _ = self
+            .consensus
+            .leadership()
+            .wait_for(|now| now.leader.is_some())
+            .await;
+        for member in self.others() {
+            for _ in 0..RESTORE_TRIES {
+                if self.restore_from(&member).await.is_ok() {
+                    break;
+                }
+                sleep(SHARE_EVERY).await;
+            }
+        }
+    }
+
+    async fn restore_from(self: &Arc<Self>, member: &Member) -> Result<(), Status> {
+        let mut query = SeriesQuery {
+            limit: RESTORE_PAGE,
+            has_buckets: true,
+            ..SeriesQuery::default()
+        };
+        loop {
+            let series = self.ask(member, Kind::Series(query.clone())).await?.series;
+            let Some(last) = series.last() else {
+                return Ok(());
+            };
+            query.after.clone_from(&last.key);
+            self.series.write().restore(&series, self.now_ms() / 1000);
+        }
+    }
+
+    /// Adds the metrics that follow from the state, and forgets what is old.
+    pub(super) async fn sample_state(&self) {
+        let mut ticks = interval(SAMPLE_EVERY);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let now_ms = self.now_ms();
+            // Without a leader the state may be outdated.
+            if self.consensus.leadership().borrow().leader.is_some() {
+                self.add_here(
+                    &Points::of_state(&self.consensus.state(), now_ms / 1000).into_series(),
+                );
+            }
+            self.series.write().expire(now_ms / 1000);
+            self.usage
+                .lock()
+                .retain(|_, report| (now_ms - report.time_ms).abs() < USAGE_KEPT_MS);
+            self.sessions.forget_closed();
+        }
+    }
+
+    pub(super) async fn evaluate_alarms(self: &Arc<Self>) {
+        let mut leadership = self.consensus.leadership();
+        while leadership.wait_for(|now| now.is_me).await.is_ok() {
+            let evaluations =
+                Evaluation::all(&self.consensus.state(), self.consensus.clock().wall());
+            if !evaluations.is_empty() {
+                let query = SeriesQuery {
+                    ranges: evaluations.iter().map(|one| one.range.clone()).collect(),
+                    ..SeriesQuery::default()
+                };
+                let replies = self.ask_all(&Kind::Series(query)).await.replies;
+                let changes =
+                    Evaluation::decide_all(evaluations, replies, self.consensus.clock().wall());
+                let (mut mint, deadline) = (entropy::mint(), Instant::now() + EVALUATE_EVERY);
+                for commands in changes.chunks(CHANGES_PER_ENTRY) {
+                    let items = commands.iter().map(|command| Item {
+                        request: mint.request(),
+                        command: command.clone(),
+                        by: None,
+                    });
+                    // The next evaluation decides again.
+                    if self
+                        .consensus
+                        .propose_owed(items.collect(), deadline)
+                        .await
+                        .is_err()
+                    {
+                        break;
+                    }
+                }
+            }
+            sleep(EVALUATE_EVERY).await;
+        }
+    }
+
+    /// The use of the tasks whose agents report to this node, in Prometheus's text format. Also updates the figures of the stores.
+    pub(crate) fn render_for_prometheus(&self) -> String {
+        let stats = self
+            .store
+            .get()
+            .map(quorate_logstore::Store::stats)
+            .unwrap_or_default();
+        gauge!("quorate_logs_disk_bytes").set(stats.bytes as f64);
+        counter!("quorate_logs_evicted_events_total").absolute(stats.evicted_events);
+        counter!("quorate_logs_damaged_blocks_total").absolute(stats.damaged_blocks);
+        gauge!("quorate_metric_series").set(self.series.read().count() as f64);
+        let (state, reports, mut text) = (
+            self.consensus.state(),
+            self.usage.lock().clone(),
+            String::new(),
+        );
+        let instances = reports
+            .iter()
+            .filter_map(|(id, report)| Some((state.instance(id)?, report)));
+        let tasks = instances
+            .flat_map(|(instance, report)| report.tasks.iter().map(move |usage| (instance, usage)));
+        let tasks: Vec<_> = tasks
+            .filter_map(|(instance, usage)| {
+                Some((instance, usage, UsageLabels::of(&state, instance, usage)?))
+            })
+            .collect();
+        for (name, help, value) in TASK_GAUGES {
+            let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} gauge");
+            // Names and ids have no character that a label would have to escape.
+            for (instance, usage, labels) in &tasks {
+                let (cluster, id, service, task) = (
+                    &instance.cluster,
+                    instance.id,
+                    labels.service,
+                    &usage.task_id,
+                );
+                let _ = writeln!(
+                    text,
+                    r#"{name}{{ecs_cluster="{cluster}",ecs_service="{service}",task_id="{task}",instance_id="{id}"}} {}"#,
+                    value(usage, labels)
+                );
+            }
+        }
+        text
+    }
+}

@@ -1,0 +1,153 @@
+//! A node's logs, metrics and exec sessions, all outside Raft.
+//!
+//! Each block of logs is on two nodes, and every node has every metric. A read asks all nodes and merges what they hold. Agents and other nodes
+//! call in on connections of their own, and the work runs outside Raft's runtime.
+
+mod agents;
+mod ingest;
+mod local;
+mod metrics;
+mod peers;
+mod sessions;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::{Mutex, RwLock};
+use quorate_api::cloudwatch::{Points, SeriesStore};
+use quorate_api::keychain::Keychain;
+use quorate_core::ArnScope;
+use quorate_core::ids::{InstanceId, NodeId};
+use quorate_logstore::Store;
+use quorate_proto::monitoring::InstanceUsage;
+use quorate_proto::monitoring::agent_monitoring_server::AgentMonitoringServer;
+use quorate_proto::monitoring::node_monitoring_server::NodeMonitoringServer;
+use quorate_raft::{Connect, Consensus, Wire};
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+use tonic::service::Routes;
+use tonic::{Response, Status};
+
+pub(crate) use self::peers::Blocking;
+pub(crate) use self::sessions::Session;
+
+/// The largest message between nodes is the list of a large group's streams.
+const NODE_MESSAGE_BYTES: usize = 64 << 20;
+/// Calls to the log store at once. Each takes a thread, and a slow disk must not take them all.
+const SCANS_AT_ONCE: usize = 4;
+const APPENDS_AT_ONCE: usize = 2;
+const API_CALLS_AT_ONCE: usize = 64;
+
+/// What a node is configured with.
+pub(crate) struct Settings {
+    pub(crate) directory: PathBuf,
+    pub(crate) limit_bytes: u64,
+    pub(crate) arn_scope: ArnScope,
+    pub(crate) keychain: Arc<Keychain>,
+    pub(crate) connect: Connect,
+}
+
+/// One node's part.
+pub struct Monitor {
+    consensus: Consensus,
+    settings: Settings,
+    runtime: Handle,
+    /// Cancelled when the node closes its last listener.
+    stop: CancellationToken,
+    /// Set once its index has been read, which does not delay the node's start.
+    store: OnceLock<Store>,
+    scans: Arc<Semaphore>,
+    appends: Arc<Semaphore>,
+    pub(crate) api_calls: Arc<Semaphore>,
+    destinations: Mutex<ingest::Destinations>,
+    /// After the last sequence number of `PutLogEvents`.
+    next_seq: AtomicU64,
+    series: RwLock<SeriesStore>,
+    /// Points that the other nodes do not have yet.
+    unsent: Mutex<Points>,
+    /// The newest report of each agent that reports here.
+    usage: Mutex<BTreeMap<InstanceId, InstanceUsage>>,
+    /// By peer address.
+    wires: Mutex<BTreeMap<String, Wire>>,
+    /// Nodes whose last call failed.
+    suspects: Mutex<BTreeSet<NodeId>>,
+    sessions: sessions::Registry,
+}
+
+impl Monitor {
+    /// Its work will run on the caller's runtime.
+    pub(crate) fn new(
+        consensus: Consensus,
+        settings: Settings,
+        stop: CancellationToken,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            consensus,
+            settings,
+            runtime: Handle::current(),
+            stop,
+            store: OnceLock::new(),
+            scans: Arc::new(Semaphore::new(SCANS_AT_ONCE)),
+            appends: Arc::new(Semaphore::new(APPENDS_AT_ONCE)),
+            api_calls: Arc::new(Semaphore::new(API_CALLS_AT_ONCE)),
+            destinations: Mutex::default(),
+            next_seq: AtomicU64::new(0),
+            series: RwLock::default(),
+            unsent: Mutex::default(),
+            usage: Mutex::default(),
+            wires: Mutex::default(),
+            suspects: Mutex::default(),
+            sessions: sessions::Registry::default(),
+        })
+    }
+
+    /// Adds its RPCs.
+    pub(crate) fn routes(self: &Arc<Self>, routes: Routes) -> Routes {
+        let nodes = NodeMonitoringServer::new(local::NodeService(Arc::clone(self)))
+            .max_decoding_message_size(NODE_MESSAGE_BYTES);
+        routes
+            .add_service(nodes)
+            .add_service(AgentMonitoringServer::new(agents::AgentService(
+                Arc::clone(self),
+            )))
+    }
+
+    /// The background work, until it is dropped.
+    pub(crate) async fn run(self: Arc<Self>) {
+        tokio::join!(
+            self.maintain_store(),
+            self.share_points(),
+            self.sample_state(),
+            self.evaluate_alarms()
+        );
+    }
+
+    /// Runs `work` until the node stops.
+    pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        self.runtime
+            .spawn(self.stop.clone().run_until_cancelled_owned(work));
+    }
+
+    /// RPCs arrive in Raft's runtime.
+    async fn outside_raft<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T, Status>> + Send + 'static,
+    ) -> Result<Response<T>, Status> {
+        AbortOnDropHandle::new(self.runtime.spawn(work))
+            .await
+            .map_err(unavailable)?
+            .map(Response::new)
+    }
+
+    fn now_ms(&self) -> i64 {
+        self.consensus.clock().wall().0 as i64
+    }
+}
+
+fn unavailable(why: impl std::fmt::Display) -> Status {
+    Status::unavailable(why.to_string())
+}

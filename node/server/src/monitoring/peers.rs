@@ -1,0 +1,143 @@
+//! Calls to the other nodes, and the view of all nodes that API handlers get.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use quorate_api::monitoring::{Monitoring, Replies};
+use quorate_aws::exception::Exception;
+use quorate_proto::monitoring::node_monitoring_client::NodeMonitoringClient;
+use quorate_proto::monitoring::node_request::Kind;
+use quorate_proto::monitoring::{Block, NodeReply, NodeRequest, Series};
+use quorate_raft::Member;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout, timeout_at};
+use tonic::Status;
+
+use super::{Monitor, NODE_MESSAGE_BYTES, unavailable};
+
+const ANSWER_WAIT: Duration = Duration::from_secs(5);
+/// How much longer than all others a node is waited for whose last call failed.
+const SUSPECT_WAIT: Duration = Duration::from_millis(50);
+/// Sequence numbers of `PutLogEvents` are the time in milliseconds, followed by this many bits.
+const SEQUENCE_BITS: u32 = 20;
+
+impl Monitor {
+    pub(super) fn others(&self) -> Vec<Member> {
+        let status = self.consensus.status();
+        status
+            .members
+            .into_iter()
+            .filter(|member| member.node != status.node)
+            .collect()
+    }
+
+    pub(super) async fn ask(
+        self: &Arc<Self>,
+        member: &Member,
+        kind: Kind,
+    ) -> Result<NodeReply, Status> {
+        let request = NodeRequest {
+            applied_index: self.consensus.state().applied_index(),
+            kind: Some(kind),
+        };
+        let call = async {
+            if member.node == self.consensus.node() {
+                return self.answer(request).await;
+            }
+            let address = &member.peer_address;
+            let wire = self
+                .wires
+                .lock()
+                .entry(address.clone())
+                .or_insert_with(|| self.settings.connect.to(address))
+                .clone();
+            NodeMonitoringClient::new(wire)
+                .max_decoding_message_size(NODE_MESSAGE_BYTES)
+                .ask(request)
+                .await
+                .map(tonic::Response::into_inner)
+        };
+        let reply = timeout(ANSWER_WAIT, Box::pin(call))
+            .await
+            .unwrap_or_else(|_| Err(unavailable("it does not answer")));
+        let mut suspects = self.suspects.lock();
+        if reply.is_ok() {
+            suspects.remove(&member.node)
+        } else {
+            suspects.insert(member.node)
+        };
+        reply
+    }
+
+    /// Asks all of `members` at once. A single node that is down delays only the first call.
+    pub(super) async fn ask_each(self: &Arc<Self>, members: Vec<Member>, kind: &Kind) -> Replies {
+        let mut result = Replies {
+            replies: Vec::new(),
+            missing: members.iter().map(|member| member.node).collect(),
+        };
+        let (answered, mut answers) = mpsc::channel(members.len().max(1));
+        for member in members {
+            let (this, kind, answered) = (Arc::clone(self), kind.clone(), answered.clone());
+            // It goes on without the caller, so that a node that is back stops being suspected.
+            self.spawn(async move {
+                if let Ok(reply) = this.ask(&member, kind).await {
+                    let _ = answered.send((member.node, reply)).await;
+                }
+            });
+        }
+        drop(answered);
+        loop {
+            let is_only_suspect = !result.replies.is_empty()
+                && matches!(&result.missing[..], [only] if self.suspects.lock().contains(only));
+            let deadline = Instant::now()
+                + if is_only_suspect {
+                    SUSPECT_WAIT
+                } else {
+                    ANSWER_WAIT
+                };
+            let Ok(Some((node, reply))) = timeout_at(deadline, answers.recv()).await else {
+                return result;
+            };
+            result.missing.retain(|missing| *missing != node);
+            result.replies.push(reply);
+        }
+    }
+
+    pub(super) async fn ask_all(self: &Arc<Self>, kind: &Kind) -> Replies {
+        self.ask_each(self.consensus.status().members, kind).await
+    }
+}
+
+/// For a thread that may block.
+pub(crate) struct Blocking(pub(crate) Arc<Monitor>);
+
+impl Monitoring for Blocking {
+    fn ask_all(&self, request: Kind) -> Replies {
+        self.0.runtime.block_on(self.0.ask_all(&request))
+    }
+
+    fn reserve_sequence(&self, count: u64) -> u64 {
+        let floor = (self.0.now_ms() as u64) << SEQUENCE_BITS;
+        self.0.next_seq.fetch_max(floor, Ordering::Relaxed);
+        self.0.next_seq.fetch_add(count, Ordering::Relaxed)
+    }
+
+    fn append(&self, block: Block) -> Result<(), Exception> {
+        self.0
+            .runtime
+            .block_on(self.0.replicate(vec![block]))
+            .map_err(|status| {
+                Exception::server(format!(
+                    "The events were not stored: {}. Try again.",
+                    status.message()
+                ))
+            })
+    }
+
+    fn add_points(&self, points: Vec<Series>) -> Result<(), Exception> {
+        self.0.series.read().admit(&points)?;
+        self.0.add_everywhere(points);
+        Ok(())
+    }
+}

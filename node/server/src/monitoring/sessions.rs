@@ -1,0 +1,178 @@
+//! Connects a client's session with the agent of its task.
+//!
+//! The client's node asks all nodes to pass a request on. The one that the agent listens at does, and the agent then calls the client's node.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_api::ecs::execute::Grant;
+use quorate_core::ids::InstanceId;
+use quorate_proto::monitoring::node_request::Kind;
+use quorate_proto::monitoring::session_frame::Body;
+use quorate_proto::monitoring::{SessionFrame, SessionRequest, TerminalSize};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{sleep, timeout};
+use tonic::{Status, Streaming};
+
+use super::Monitor;
+
+const REQUESTS_QUEUED: usize = 64;
+const FRAMES_QUEUED: usize = 64;
+const ATTACH_WAIT: Duration = Duration::from_secs(10);
+/// An agent may be moving to another node.
+const REPEAT_EVERY: Duration = Duration::from_millis(500);
+
+/// The node's end of the stream to an agent. Dropping it ends the session.
+pub(crate) struct Session {
+    pub(crate) input: SessionInput,
+    pub(crate) output: SessionOutput,
+}
+
+pub(crate) struct SessionInput(mpsc::Sender<Result<SessionFrame, Status>>);
+pub(crate) struct SessionOutput(Streaming<SessionFrame>);
+
+impl SessionInput {
+    /// Waits while the command does not read. Input after its end is dropped.
+    pub(crate) async fn send(&self, body: Body) {
+        let _ = self.0.send(Ok(SessionFrame { body: Some(body) })).await;
+    }
+
+    /// False if it would have to wait.
+    pub(crate) fn try_send(&self, body: Body) -> bool {
+        !matches!(
+            self.0.try_send(Ok(SessionFrame { body: Some(body) })),
+            Err(mpsc::error::TrySendError::Full(_))
+        )
+    }
+}
+
+impl SessionOutput {
+    /// The last one is an exit code or an error.
+    pub(crate) async fn next(&mut self) -> Body {
+        let frame = self.0.message().await.ok().flatten();
+        frame.and_then(|frame| frame.body).unwrap_or_else(|| {
+            Body::Error("the connection to the task's agent was lost".to_owned())
+        })
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Registry {
+    listeners: Mutex<BTreeMap<InstanceId, mpsc::Sender<Result<SessionRequest, Status>>>>,
+    /// By instance and session id.
+    awaited: Mutex<BTreeMap<(String, String), oneshot::Sender<Session>>>,
+}
+
+impl Registry {
+    /// Replaces the instance's previous stream.
+    pub(super) fn listen(
+        &self,
+        instance: InstanceId,
+    ) -> mpsc::Receiver<Result<SessionRequest, Status>> {
+        let (sender, requests) = mpsc::channel(REQUESTS_QUEUED);
+        self.listeners.lock().insert(instance, sender);
+        requests
+    }
+
+    pub(super) fn forget_closed(&self) {
+        self.listeners
+            .lock()
+            .retain(|_, sender| !sender.is_closed());
+        self.awaited.lock().retain(|_, sender| !sender.is_closed());
+    }
+
+    /// Whether the agent listens here.
+    pub(super) fn pass_to_agent(&self, request: SessionRequest) -> bool {
+        let listener = request
+            .instance_id
+            .parse()
+            .ok()
+            .and_then(|id: InstanceId| self.listeners.lock().get(&id).cloned());
+        listener.is_some_and(|listener| listener.try_send(Ok(request)).is_ok())
+    }
+
+    pub(super) fn attach(
+        &self,
+        instance: InstanceId,
+        id: &str,
+        frames: Streaming<SessionFrame>,
+    ) -> Result<mpsc::Receiver<Result<SessionFrame, Status>>, Status> {
+        let (awaited, (input, to_agent)) = (
+            self.awaited
+                .lock()
+                .remove(&(instance.to_string(), id.to_owned())),
+            mpsc::channel(FRAMES_QUEUED),
+        );
+        let session = Session {
+            input: SessionInput(input),
+            output: SessionOutput(frames),
+        };
+        awaited
+            .and_then(|awaited| awaited.send(session).ok())
+            .map(|()| to_agent)
+            .ok_or_else(|| Status::not_found("no client waits for this session"))
+    }
+}
+
+impl Monitor {
+    /// What a token allows, if it is valid.
+    pub(crate) fn grant(&self, token: &str) -> Option<Grant> {
+        Grant::open(
+            &self.settings.keychain,
+            token,
+            self.consensus.clock().wall(),
+        )
+    }
+
+    /// The error is for the user.
+    pub(crate) async fn open_session(
+        self: &Arc<Self>,
+        grant: &Grant,
+        terminal: Option<TerminalSize>,
+    ) -> Result<Session, String> {
+        let status = self.consensus.status();
+        let node = status
+            .members
+            .into_iter()
+            .find(|member| member.node == status.node)
+            .ok_or("this node is not a member of the cluster")?
+            .peer_address;
+        let request = Kind::Session(SessionRequest {
+            id: grant.session_id.clone(),
+            node: node.clone(),
+            instance_id: grant.instance_id.clone(),
+            task_id: grant.task_id.clone(),
+            container: grant.container.clone(),
+            command: grant.command.clone(),
+            terminal,
+            port: grant.port.into(),
+        });
+        let (attached, session) = oneshot::channel();
+        self.sessions.awaited.lock().insert(
+            (grant.instance_id.clone(), grant.session_id.clone()),
+            attached,
+        );
+        let mut was_passed = false;
+        let ask = async {
+            loop {
+                was_passed |= self
+                    .ask_all(&request)
+                    .await
+                    .replies
+                    .iter()
+                    .any(|reply| reply.has_agent);
+                sleep(REPEAT_EVERY).await;
+            }
+        };
+        let session = tokio::select! {
+            session = timeout(ATTACH_WAIT, session) => session.ok().and_then(Result::ok),
+            () = ask => None,
+        };
+        session.ok_or_else(|| match was_passed {
+            true => format!("the task's agent did not attach: the token was used before, the agent has too many sessions, or it cannot reach {node}"),
+            false => "the task's agent is not connected".to_owned(),
+        })
+    }
+}

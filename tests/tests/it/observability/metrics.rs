@@ -1,0 +1,187 @@
+//! Metrics from agents to CloudWatch's clients, and a deployment that an alarm rolls back.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use quorate_chaos::cluster::Runtime;
+use quorate_tests::harness::{TestCluster, eventually};
+use quorate_tests::tools::{Operator, python};
+use serde_json::{Value, json};
+
+use super::{LIMIT, aws, register, run};
+
+async fn cloudwatch(cluster: &TestCluster, operation: &str, input: Value) -> Option<Value> {
+    cluster
+        .any()
+        .client()
+        .call_service("monitoring", operation, input)
+        .await
+        .ok()
+}
+
+fn cpu_of_web() -> Value {
+    json!({"Namespace": "AWS/ECS", "MetricName": "CPUUtilization", "Dimensions": [{"Name": "ClusterName", "Value": "default"}, {"Name": "ServiceName", "Value": "web"}], "Period": 10})
+}
+
+#[tokio::test]
+async fn a_revision_that_burns_cpu_is_rolled_back_and_its_metrics_survive_every_node_restarting() {
+    let mut cluster = TestCluster::start(|options| {
+        options.node_arguments = vec!["--healthy-after=1s".to_owned()];
+    })
+    .await;
+    let ecs = cluster.any();
+    for script in [
+        "exec sleep 3600",
+        "exec nice -n 5 sh -c 'while :; do :; done'",
+    ] {
+        register(&ecs, "web", script, json!({"cpu": 64})).await;
+    }
+    ecs.call(
+        "CreateService",
+        json!({"serviceName": "web", "taskDefinition": "web:1", "desiredCount": 1}),
+    )
+    .await;
+    let mut alarm = cpu_of_web();
+    for (member, value) in [
+        ("AlarmName", json!("cpu")),
+        ("Statistic", json!("Maximum")),
+        ("EvaluationPeriods", json!(1)),
+        ("Threshold", json!(50)),
+        ("ComparisonOperator", json!("GreaterThanThreshold")),
+    ] {
+        alarm[member] = value;
+    }
+    cloudwatch(&cluster, "PutMetricAlarm", alarm)
+        .await
+        .expect("the alarm is made");
+    eventually("web is deployed", LIMIT, || async {
+        (ecs.service("web").await["deployments"][0]["rolloutState"] == "COMPLETED").then_some(())
+    })
+    .await;
+    let alarms = json!({"alarms": {"enable": true, "rollback": true, "alarmNames": ["cpu"]}});
+    ecs.call(
+        "UpdateService",
+        json!({"service": "web", "taskDefinition": "web:2", "deploymentConfiguration": alarms}),
+    )
+    .await;
+    let rolled_back = eventually("the deployment is rolled back", LIMIT, || async {
+        let newest = ecs
+            .call("ListServiceDeployments", json!({"service": "web"}))
+            .await["serviceDeployments"][0]
+            .take();
+        assert_ne!(newest["status"], "SUCCESSFUL");
+        (newest["status"] == "ROLLBACK_SUCCESSFUL").then_some(newest)
+    })
+    .await;
+    let described = ecs
+        .call(
+            "DescribeServiceDeployments",
+            json!({"serviceDeploymentArns": [rolled_back["serviceDeploymentArn"]]}),
+        )
+        .await;
+    assert_eq!(
+        described["serviceDeployments"][0]["alarms"],
+        json!({"status": "TRIGGERED", "alarmNames": ["cpu"], "triggeredAlarmNames": ["cpu"]})
+    );
+    assert!(
+        ecs.service_tasks("web").await[0]["taskDefinitionArn"]
+            .as_str()
+            .is_some_and(|arn| arn.ends_with("web:1"))
+    );
+
+    let (now, mut query) = (
+        SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .expect("after 1970")
+            .as_secs(),
+        cpu_of_web(),
+    );
+    (query["StartTime"], query["EndTime"], query["Statistics"]) = (
+        (now - 300).into(),
+        (now / 10 * 10 - 10).into(),
+        json!(["Maximum"]),
+    );
+    let before = cloudwatch(&cluster, "GetMetricStatistics", query.clone())
+        .await
+        .expect("it answers");
+    assert!(
+        before["Datapoints"]
+            .as_array()
+            .expect("a list")
+            .iter()
+            .any(|one| one["Maximum"].as_f64() > Some(50.0)),
+        "{before}"
+    );
+    for node in ["n1", "n2", "n3"] {
+        cluster.restart(node).expect("the node restarts");
+        cluster.serve().await;
+    }
+    eventually("the history is there", LIMIT, || async {
+        cloudwatch(&cluster, "GetMetricStatistics", query.clone())
+            .await
+            .filter(|after| *after == before)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn top_shows_what_containers_use() {
+    let cluster = TestCluster::start(|options| {
+        (options.nodes, options.agents, options.runtime) = (1, 1, Runtime::Docker);
+    })
+    .await;
+    register(&cluster.any(), "busy", "head -c 20000000 /dev/zero > /dev/shm/ballast; while :; do wget -q -O /dev/null $ECS_CONTAINER_METADATA_URI_V4; sleep 0.1; done", json!({})).await;
+    let (task, operator) = (run(&cluster.any(), "busy").await, Operator::of(&cluster));
+    eventually("the task's use is reported", LIMIT, || async {
+        let usage = serde_json::from_str::<Value>(&operator.ok(&["top", "-o", "json"]))
+            .expect("JSON")["tasks"][0]
+            .take();
+        let least = [
+            ("cpuUnits", 0.1),
+            ("memoryBytes", 2e7),
+            ("memoryUtilization", 29.0),
+            ("receivedBytesPerSecond", 100.0),
+            ("sentBytesPerSecond", 100.0),
+        ];
+        least
+            .iter()
+            .all(|(member, least)| usage[member].as_f64() >= Some(*least))
+            .then_some(())
+    })
+    .await;
+    let shown = operator.ok(&["top"]);
+    assert!(
+        ["SERVICE ", "INSTANCE ", &task]
+            .iter()
+            .all(|part| shown.contains(part)),
+        "{shown}"
+    );
+}
+
+#[tokio::test]
+async fn cloudwatch_speaks_json_cbor_and_query() {
+    let cluster = TestCluster::start(|options| options.agents = 0).await;
+    let followers = cluster.followers().await;
+    assert_eq!(
+        python(&cluster, &followers[0], "cloudwatch.py").trim(),
+        "json smithy-rpc-v2-cbor query"
+    );
+    let listed = aws(
+        &cluster,
+        &followers[1],
+        &[
+            "cloudwatch",
+            "list-metrics",
+            "--namespace",
+            "json",
+            "--query",
+            "length(Metrics)",
+        ],
+    )
+    .output()
+    .expect("it runs");
+    assert_eq!(
+        String::from_utf8_lossy(&listed.stdout).trim(),
+        "300",
+        "{listed:?}"
+    );
+}
