@@ -11,7 +11,7 @@ pub const BLOCK_BYTES: usize = 256 << 10;
 /// The longest message, as with Docker's `awslogs` driver.
 pub const EVENT_BYTES_MAX: usize = (256 << 10) - 26;
 /// No block is decompressed to more. A batch of `PutLogEvents` fits.
-pub(crate) const RAW_BYTES_MAX: usize = 2 << 20;
+pub(crate) const RAW_BYTES_MAX: usize = 3 << 20;
 const SOURCE_BYTES_MAX: usize = 4096;
 const ZSTD_LEVEL: i32 = 1;
 

@@ -109,12 +109,13 @@ pub(crate) fn read(file: &File, extent: Extent) -> io::Result<Block> {
     block.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "wrong checksum"))
 }
 
-/// Visits the header of every frame, and returns the number of stretches that are no frames.
+/// Visits the header of every frame from `offset` on, and returns the number of stretches that are no frames.
 pub(crate) fn for_each_header(
     file: &File,
+    mut offset: u64,
     mut visit: impl FnMut(Extent, BlockHeader),
 ) -> io::Result<u32> {
-    let (length, mut offset, mut damaged, mut is_searching) = (file.metadata()?.len(), 0, 0, false);
+    let (length, mut damaged, mut is_searching) = (file.metadata()?.len(), 0, false);
     while offset < length {
         if let Some((extent, header)) = header_at(file, offset, length)? {
             visit(extent, header);

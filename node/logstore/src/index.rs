@@ -106,7 +106,7 @@ impl Segment {
     pub(crate) fn load(path: PathBuf) -> io::Result<Self> {
         let (file, mut segment) = (File::open(&path)?, Self::new(path, None));
         segment.damaged =
-            frame::for_each_header(&file, |extent, header| segment.add(extent, &header))?;
+            frame::for_each_header(&file, 0, |extent, header| segment.add(extent, &header))?;
         segment.bytes = file.metadata()?.len();
         Ok(segment)
     }

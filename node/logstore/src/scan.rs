@@ -152,7 +152,7 @@ impl Store {
                             .blocks
                             .iter()
                             .rfind(|one| one.end_seq == index.end_seq)
-                            .is_some_and(|one| one.is_last),
+                            .is_some_and(|one| one.is_last && !query.task_prefix.is_empty()),
                     ));
                 }
                 add_candidates(

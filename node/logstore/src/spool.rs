@@ -3,6 +3,7 @@
 //! Each block carries the collector's checkpoint, so a block and the position after it are written together. The newest segment is never
 //! deleted. The file `shipped` holds the first sequence number that nodes have not confirmed.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io;
@@ -26,6 +27,8 @@ pub struct Spool {
     /// The oldest first.
     segments: VecDeque<SpoolSegment>,
     shipped: u64,
+    /// A segment's number, and an offset in it before which everything is shipped.
+    skipped: Cell<(u64, u64)>,
     end_seq: u64,
 }
 
@@ -51,6 +54,7 @@ impl Spool {
             directory: directory.to_owned(),
             segments: VecDeque::new(),
             shipped,
+            skipped: Cell::default(),
             end_seq: 0,
         };
         let mut newest = None;
@@ -59,7 +63,7 @@ impl Spool {
                 File::open(frame::segment_path(directory, number))?,
                 Vec::new(),
             );
-            frame::for_each_header(&file, |extent, header| {
+            frame::for_each_header(&file, 0, |extent, header| {
                 frames.push((extent, header.end_seq));
             })?;
             let intact = frames.iter().rev().find_map(|(extent, end_seq)| {
@@ -170,7 +174,13 @@ impl Spool {
             File::open(frame::segment_path(&self.directory, number))?,
             Vec::new(),
         );
-        frame::for_each_header(&file, |extent, header| {
+        let offset = Some(self.skipped.get())
+            .filter(|(of, _)| *of == number)
+            .map_or(0, |(_, offset)| offset);
+        frame::for_each_header(&file, offset, |extent, header| {
+            if header.end_seq <= self.shipped {
+                self.skipped.set((number, extent.end()));
+            }
             extents.extend((header.end_seq > seq).then_some(extent));
         })?;
         Ok((file, extents))

@@ -22,6 +22,11 @@ use crate::{compaction, frame};
 const SEGMENT_BYTES: u64 = 8 << 20;
 const SEGMENT_BLOCKS: usize = 16_384;
 const SEGMENT_AGE_MS: i64 = 86_400_000;
+/// With more sources than this a segment grows in proportion, so that compaction leaves many lines for each entry of the index.
+const SEGMENT_SOURCES: usize = 64;
+const SEGMENT_SCALE_MAX: usize = 16;
+/// When the index is half full, segments with this many blocks are compacted early.
+const CROWDED_BLOCKS: usize = 512;
 /// Bounds the index at about 128 MiB.
 const ENTRIES_MAX: usize = 2 << 20;
 /// The store leaves a tenth of its file system free for the Raft log and snapshots, but no more than this.
@@ -187,11 +192,16 @@ impl Store {
     }
 
     fn is_open(&self, segment: &Segment, now_ms: i64) -> bool {
+        let scale = segment
+            .sources
+            .len()
+            .div_ceil(SEGMENT_SOURCES)
+            .clamp(1, SEGMENT_SCALE_MAX);
         segment
             .active_since_ms
             .is_some_and(|since| now_ms - since < SEGMENT_AGE_MS)
-            && segment.bytes < SEGMENT_BYTES.min(self.limit_bytes / 16)
-            && segment.blocks < SEGMENT_BLOCKS
+            && segment.bytes < (SEGMENT_BYTES * scale as u64).min(self.limit_bytes / 16)
+            && segment.blocks < SEGMENT_BLOCKS * scale
     }
 
     fn begin_segment(
@@ -318,7 +328,8 @@ impl Store {
 
     /// Copies of the segments that are to be deleted or rewritten. They are sealed first.
     fn seal_and_select(&self, group: u64, retention: Retention<'_>, now_ms: i64) -> Vec<Segment> {
-        let _writer = self.writer.lock();
+        let writer = self.writer.lock();
+        let is_crowded = writer.entries > ENTRIES_MAX / 2;
         let mut groups = self.groups.write();
         let due = groups
             .get_mut(&group)
@@ -334,7 +345,8 @@ impl Store {
                     .iter()
                     .flatten()
                     .all(|oldest| segment.max_time_ms < *oldest);
-                let is_fragmented = !self.is_open(segment, now_ms)
+                let is_fragmented = (!self.is_open(segment, now_ms)
+                    || is_crowded && segment.blocks >= CROWDED_BLOCKS)
                     && !segment.is_compacted
                     && segment.is_fragmented();
                 (is_expired || is_fragmented || oldest.contains(&None)).then(|| {

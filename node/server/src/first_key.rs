@@ -114,8 +114,12 @@ pub(crate) fn endpoint_lines(
     let quoted = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
     let url = quoted(&format!("https://{address}"));
     let services = [
+        "ACM",
+        "CLOUDWATCH",
+        "CLOUDWATCH_LOGS",
         "EC2",
         "ECS",
+        "ELASTIC_LOAD_BALANCING_V2",
         "IAM",
         "SECRETS_MANAGER",
         "SERVICEDISCOVERY",

@@ -163,14 +163,19 @@ impl Assembler {
         }
     }
 
-    /// The container has ended: what is unfinished is complete.
-    pub(super) fn end(&mut self, time_ms: i64) {
+    /// Takes lines without a newline as complete.
+    pub(super) fn finish_lines(&mut self, time_ms: i64) {
         for is_stderr in [false, true] {
             let line = std::mem::take(self.unfinished_line(is_stderr));
             if !line.is_empty() {
                 self.line(time_ms, is_stderr, &line);
             }
         }
+    }
+
+    /// The container has ended.
+    pub(super) fn end(&mut self, time_ms: i64) {
+        self.finish_lines(time_ms);
         self.finish_event();
         let (seq, time_ms) = self.next(time_ms);
         self.block.push_end(seq, time_ms);

@@ -223,7 +223,11 @@ impl EngineReader {
             };
             if *seen > done {
                 // Only a terminal's output comes in larger pieces.
-                piece.text.truncate(PLAIN_READ_BYTES);
+                if piece.text.len() > PLAIN_READ_BYTES {
+                    piece.text = [&piece.text[..PLAIN_READ_BYTES], b" [quorate: truncated]\n"]
+                        .concat()
+                        .into();
+                }
                 bytes += piece.text.len() + 1;
                 pieces.push((piece, *seen));
             }
@@ -266,7 +270,7 @@ impl Collector {
                     Follower::new(
                         path,
                         files,
-                        checkpoint.files.get(place).copied().unwrap_or_default(),
+                        checkpoint.files.get(place).cloned().unwrap_or_default(),
                     )
                 })
                 .collect(),
@@ -349,7 +353,10 @@ impl Collector {
                     follower.position.offset += bytes as u64;
                     total += bytes;
                 }
-                Read::Gap => self.assembler.notice(GAP, follower.created_ms()),
+                Read::Gap => {
+                    self.assembler.finish_lines(0);
+                    self.assembler.notice(GAP, follower.created_ms());
+                }
                 Read::End => {}
             }
         }
@@ -365,7 +372,7 @@ impl Collector {
             files: self
                 .followers
                 .iter()
-                .map(|follower| follower.position)
+                .map(|follower| follower.position.clone())
                 .collect(),
             engine: self.engine.into(),
             exited_at_ms: self.exited_at_ms,

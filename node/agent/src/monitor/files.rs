@@ -8,9 +8,10 @@ use std::time::UNIX_EPOCH;
 
 /// More files than this are not looked for.
 const FILES_MAX: u32 = 1000;
+const START_BYTES: usize = 256;
 
 /// A place in a file, under whichever name that has by now.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(super) struct Position {
     #[prost(uint64, tag = "1")]
     inode: u64,
@@ -19,6 +20,9 @@ pub(super) struct Position {
     created_ns: u64,
     #[prost(uint64, tag = "3")]
     pub(super) offset: u64,
+    /// The file's first bytes, which hold a time in Docker's format. They change when a single file is truncated and written again.
+    #[prost(bytes = "vec", tag = "4")]
+    start: Vec<u8>,
 }
 
 impl Position {
@@ -30,12 +34,13 @@ impl Position {
         Self {
             inode: metadata.ino(),
             created_ns: created.unwrap_or_default().as_nanos() as u64,
-            offset: 0,
+            ..Self::default()
         }
     }
 
     fn is_in(&self, metadata: &Metadata) -> bool {
-        Self { offset: 0, ..*self } == Self::start_of(metadata)
+        let other = Self::start_of(metadata);
+        (self.inode, self.created_ns) == (other.inode, other.created_ns)
     }
 }
 
@@ -129,11 +134,17 @@ impl Follower {
                     file.read_at(buffer, self.position.offset)?,
                     file.metadata()?,
                 );
+                let mut start = vec![0; self.position.start.len()];
+                if metadata.len() < self.position.offset
+                    || file.read_exact_at(&mut start, 0).is_ok() && start != self.position.start
+                {
+                    self.position = Position::start_of(&metadata);
+                    return Ok(Read::Gap);
+                }
+                if self.files == 1 && self.position.offset == 0 {
+                    self.position.start = buffer[..count.min(START_BYTES)].to_vec();
+                }
                 match usable(&buffer[..count]) {
-                    0 if metadata.len() < self.position.offset => {
-                        self.position.offset = 0;
-                        return Ok(Read::Gap);
-                    }
                     0 => {}
                     bytes => {
                         return Ok(Read::Data {
@@ -237,5 +248,10 @@ mod tests {
         assert_eq!(drain(&mut restarted), "D|fghhh");
         fs::write(&path, "i").unwrap();
         assert_eq!(drain(&mut restarted), "|i");
+
+        let mut single = Follower::new(path.clone(), 1, Position::default());
+        assert_eq!(drain(&mut single), "i");
+        fs::write(&path, "jjj").unwrap();
+        assert_eq!(drain(&mut single), "|jjj");
     }
 }

@@ -63,6 +63,8 @@ pub(crate) struct Monitor {
     pub(crate) contact: watch::Sender<Option<Contact>>,
     /// By runtime id.
     tracked: Mutex<BTreeMap<String, Tracked>>,
+    /// The runtime ids of the last listing. A container that waits to be restarted is not tracked, and still needs its spool.
+    listed: Mutex<BTreeSet<String>>,
     collectors: Mutex<JoinSet<()>>,
     collecting: Semaphore,
 }
@@ -79,6 +81,7 @@ impl Monitor {
             traffic_directory: config.data_dir.join(crate::network::dataplane::DIRECTORY),
             contact: watch::Sender::new(None),
             tracked: Mutex::default(),
+            listed: Mutex::default(),
             collectors: Mutex::default(),
             collecting: Semaphore::new(COLLECTING_AT_ONCE),
         })
@@ -134,10 +137,11 @@ impl Monitor {
                 began,
             );
         }
-        let listed: BTreeSet<&String> = listing.iter().map(|one| &one.runtime_id).collect();
+        let listed: BTreeSet<String> = listing.iter().map(|one| one.runtime_id.clone()).collect();
         self.tracked
             .lock()
             .retain(|id, tracked| listed.contains(id) || tracked.added_at >= began);
+        *self.listed.lock() = listed;
     }
 
     fn note(self: &Arc<Self>, container: Container, at: Instant) {

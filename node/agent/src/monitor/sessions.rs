@@ -27,21 +27,22 @@ const CONNECT_WAIT: Duration = Duration::from_secs(10);
 pub(super) struct Sessions {
     running: JoinSet<()>,
     /// Nodes repeat a request until the agent has attached.
-    opened: BTreeMap<String, Instant>,
+    opened: BTreeMap<String, (Instant, CancellationToken)>,
 }
 
 impl Sessions {
     pub(super) fn open(&mut self, monitor: &Arc<Monitor>, token: &str, request: SessionRequest) {
         while self.running.try_join_next().is_some() {}
-        self.opened.retain(|_, at| at.elapsed() < REMEMBERED);
-        if self.running.len() >= SESSIONS_MAX
-            || self
-                .opened
-                .insert(request.id.clone(), Instant::now())
-                .is_some()
-        {
-            return;
+        self.opened
+            .retain(|_, (at, ended)| at.elapsed() < REMEMBERED || !ended.is_cancelled());
+        match self.opened.get(&request.id) {
+            Some((_, ended)) if request.is_cancelled => return ended.cancel(),
+            None if !request.is_cancelled && self.running.len() < SESSIONS_MAX => {}
+            _ => return,
         }
+        let ended = CancellationToken::new();
+        self.opened
+            .insert(request.id.clone(), (Instant::now(), ended.clone()));
         let (monitor, token) = (Arc::clone(monitor), token.to_owned());
         self.running.spawn(async move {
             tracing::info!(
@@ -50,7 +51,7 @@ impl Sessions {
                 container = request.container,
                 "session requested"
             );
-            if let Err(status) = Box::pin(attach(&monitor, token, &request)).await {
+            if let Err(status) = Box::pin(attach(&monitor, token, &request, ended)).await {
                 tracing::warn!(
                     session = request.id,
                     node = request.node,
@@ -62,10 +63,19 @@ impl Sessions {
     }
 }
 
-async fn attach(monitor: &Monitor, token: String, request: &SessionRequest) -> Result<(), Status> {
+async fn attach(
+    monitor: &Monitor,
+    token: String,
+    request: &SessionRequest,
+    ended: CancellationToken,
+) -> Result<(), Status> {
+    let _end = ended.clone().drop_guard();
     let mut client = AgentMonitoringClient::new(monitor.connect.open(&request.node).await?);
     let (frames, queued) = mpsc::channel(FRAMES_QUEUED);
-    let output = Output(frames);
+    let output = Output {
+        frames,
+        ended: ended.clone(),
+    };
     output
         .send(Body::Accept(Accept {
             token,
@@ -82,15 +92,15 @@ async fn attach(monitor: &Monitor, token: String, request: &SessionRequest) -> R
         input: Input(Arc::clone(&inbound).lock_owned().await),
         output: output.clone(),
     };
-    output
-        .send(
-            serve(monitor, request, io)
-                .await
-                .map_or_else(Body::Error, Body::Exit),
-        )
-        .await;
-    // Closing the connection before the node does could discard output that is still on its way.
-    while let Ok(Some(_)) = inbound.lock().await.message().await {}
+    let last = serve(monitor, request, io)
+        .await
+        .map_or_else(Body::Error, Body::Exit);
+    let finish = async {
+        output.send(last).await;
+        // Closing the connection before the node does could discard output that is still on its way.
+        while let Ok(Some(_)) = inbound.lock().await.message().await {}
+    };
+    ended.run_until_cancelled(finish).await;
     Ok(())
 }
 

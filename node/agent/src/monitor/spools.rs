@@ -216,7 +216,9 @@ pub(super) async fn maintain(monitor: &Arc<Monitor>) -> Infallible {
             if is_first {
                 monitor.spools.load(is_tracked);
             }
-            monitor.spools.trim(is_tracked);
+            monitor
+                .spools
+                .trim(|id| is_tracked(id) || monitor.listed.lock().contains(id));
         })
         .await;
         is_first = false;

@@ -7,15 +7,15 @@ use quorate_proto::monitoring::session_frame::Body;
 use quorate_proto::monitoring::{SessionFrame, TerminalSize};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
 
 const FRAME_BYTES: usize = 32 << 10;
 /// What a terminal takes for the end of input.
 const CONTROL_D: &[u8] = b"\x04";
-/// After a command has exited, its children may keep its output open. Reading ends after this much silence.
-const DRAIN_IDLE: Duration = Duration::from_millis(200);
+/// After a command has exited, its children may keep its output open. Reading ends after waiting this long in total.
+const DRAIN_WAIT: Duration = Duration::from_millis(200);
 
 /// The agent's end of a session.
 pub(crate) struct SessionIo {
@@ -27,7 +27,11 @@ pub(crate) struct SessionIo {
 pub(crate) struct Input(pub(crate) tokio::sync::OwnedMutexGuard<Streaming<SessionFrame>>);
 
 #[derive(Clone)]
-pub(crate) struct Output(pub(crate) mpsc::Sender<SessionFrame>);
+pub(crate) struct Output {
+    pub(crate) frames: mpsc::Sender<SessionFrame>,
+    /// Cancelled when the node says that the client has left.
+    pub(crate) ended: CancellationToken,
+}
 
 impl Input {
     /// Returns when the client has left. Input that the command does not take is dropped.
@@ -70,28 +74,34 @@ impl Input {
 impl Output {
     /// Waits while the client is behind.
     pub(crate) async fn send(&self, body: Body) {
-        let _ = self.0.send(SessionFrame { body: Some(body) }).await;
+        let _ = self.frames.send(SessionFrame { body: Some(body) }).await;
     }
 
     /// Returns when the client has left, even if input is stuck.
     pub(crate) async fn closed(&self) {
-        self.0.closed().await;
+        self.ended.run_until_cancelled(self.frames.closed()).await;
     }
 
-    /// Copies until the end of `reader`, or until it is silent after `exited`.
+    /// Copies until the end of `reader`, or until shortly after `exited`.
     pub(crate) async fn copy_from(
         &self,
         mut reader: impl AsyncRead + Unpin,
         wrap: fn(Bytes) -> Body,
         exited: &CancellationToken,
     ) {
+        let mut left = DRAIN_WAIT;
         loop {
-            let mut buffer = BytesMut::with_capacity(FRAME_BYTES);
+            let (mut buffer, drains_since) = (
+                BytesMut::with_capacity(FRAME_BYTES),
+                exited.is_cancelled().then(Instant::now),
+            );
             tokio::select! {
                 biased;
                 read = reader.read_buf(&mut buffer) => if !matches!(read, Ok(1..)) { return },
-                () = async { exited.cancelled().await; sleep(DRAIN_IDLE).await } => return,
+                () = async { exited.cancelled().await; sleep(left).await } => return,
             }
+            left =
+                left.saturating_sub(drains_since.map_or(Duration::ZERO, |since| since.elapsed()));
             self.send(wrap(buffer.freeze())).await;
         }
     }

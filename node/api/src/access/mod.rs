@@ -21,7 +21,7 @@ use crate::operation::Operation;
 
 /// Matching takes the product of the lengths of pattern and text, so a longer ARN or condition value is denied.
 const TEXT_BYTES_MAX: usize = 2048;
-/// A call with a longer list is denied. No operation takes one.
+/// A call with a longer list is denied.
 pub(crate) const LIST_MAX: usize = 1000;
 
 /// The decision on one call.
@@ -73,9 +73,11 @@ fn first_denial<'a>(
         return None;
     }
     let common = request_keys(cx, subject, input);
+    // No decision depends on the events of PutLogEvents.
     let has_long_list = input
-        .values()
-        .filter_map(Value::as_array)
+        .iter()
+        .filter(|(name, _)| *name != "logEvents")
+        .filter_map(|(_, value)| value.as_array())
         .any(|list| list.len() > LIST_MAX);
     needs.iter().find_map(|need| {
         let mut keys = common.clone();

@@ -102,7 +102,7 @@ impl Points {
         }
     }
 
-    /// A service gets one sample for each task, and the cluster one for the instance.
+    /// A service gets one sample for each task, and the cluster one for each core or GiB of the instance.
     pub fn add_usage(
         &mut self,
         state: &State,
@@ -111,17 +111,18 @@ impl Points {
         now_s: i64,
     ) {
         let cluster = ("ClusterName", instance.cluster.as_str());
-        let mut add = |dimensions: &[(&str, &str)], cpu: f64, memory: f64| {
-            self.add(
-                (ECS, "CPUUtilization", "Percent"),
-                dimensions,
-                metric::sample(now_s, cpu, 1.0),
-            );
-            self.add(
-                (ECS, "MemoryUtilization", "Percent"),
-                dimensions,
-                metric::sample(now_s, memory, 1.0),
-            );
+        let mut add = |dimensions: &[(&str, &str)], percents: [f64; 2], weights: [f64; 2]| {
+            for ((name, percent), weight) in ["CPUUtilization", "MemoryUtilization"]
+                .into_iter()
+                .zip(percents)
+                .zip(weights)
+            {
+                self.add(
+                    (ECS, name, "Percent"),
+                    dimensions,
+                    metric::sample(now_s, percent, weight),
+                );
+            }
         };
         for labels in tasks
             .iter()
@@ -130,17 +131,21 @@ impl Points {
         {
             add(
                 &[cluster, ("ServiceName", labels.service)],
-                labels.cpu_percent,
-                labels.memory_percent,
+                [labels.cpu_percent, labels.memory_percent],
+                [1.0; 2],
             );
         }
         let (cpu_units, memory_bytes) = tasks.iter().fold((0.0, 0.0), |(cpu, memory), usage| {
             (cpu + usage.cpu_units, memory + usage.memory_bytes as f64)
         });
+        let (units, mib) = (
+            instance.registered.cpu_units as f64,
+            instance.registered.memory_mib as f64,
+        );
         add(
             &[cluster],
-            100.0 * cpu_units / instance.registered.cpu_units as f64,
-            100.0 * memory_bytes / MIB / instance.registered.memory_mib as f64,
+            [100.0 * cpu_units / units, 100.0 * memory_bytes / MIB / mib],
+            [units / 1024.0, mib / 1024.0],
         );
     }
 

@@ -132,7 +132,7 @@ fn judge(alarm: &Value, points: &[(i64, f64)]) -> Option<(&'static str, String)>
         _ if missing == 0 || breaching >= needed => breaching >= needed,
         "breaching" => breaching + missing >= needed,
         "notBreaching" => false,
-        "ignore" => return None,
+        "ignore" if breaching == points.len() as i64 => return None,
         _ if points.is_empty() => {
             return Some((
                 "INSUFFICIENT_DATA",
@@ -174,15 +174,15 @@ mod tests {
     fn missing_data_is_treated_as_cloudwatch_documents() {
         for (needed, periods, expected) in [
             (3, "0-X-X", "OK OK OK OK"),
-            (3, "0----", "OK - OK OK"),
+            (3, "0----", "OK OK OK OK"),
             (3, "-----", "INSUFFICIENT_DATA - ALARM OK"),
             (3, "0XX-X", "ALARM ALARM ALARM ALARM"),
             (3, "--X--", "ALARM - ALARM OK"),
             (3, "----X", "- - ALARM OK"),
             (2, "0-X-X", "ALARM ALARM ALARM ALARM"),
             (2, "00X0X", "ALARM ALARM ALARM ALARM"),
-            (2, "0-X--", "OK - ALARM OK"),
-            (2, "----0", "OK - ALARM OK"),
+            (2, "0-X--", "OK OK ALARM OK"),
+            (2, "----0", "OK OK ALARM OK"),
         ] {
             let points: Vec<_> = (1..)
                 .zip(periods.chars().rev())

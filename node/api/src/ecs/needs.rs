@@ -59,9 +59,7 @@ pub(crate) fn of(cx: &Context<'_>, operation: &Operation, input: &Members) -> Ve
             call.add_launch(&mut needs);
             needs.extend(super::services::hooks::targets(input).flat_map(|arn| call.of_hook(arn)));
         }
-        "ExecuteCommand" | "ForwardPort" => {
-            needs.iter_mut().for_each(|need| call.add_container(need));
-        }
+        "ExecuteCommand" | "ForwardPort" => call.add_session(operation, &mut needs),
         _ => {}
     }
     needs
@@ -219,7 +217,27 @@ impl Call<'_> {
         need
     }
 
-    /// Adds the container that a session would be opened in.
+    /// As in AWS, a session needs `ecs:ExecuteCommand` on the task and on its cluster. A forwarded port needs that too.
+    fn add_session(&self, operation: &Operation, needs: &mut Vec<Need>) {
+        let (action, task) = (
+            || "ecs:ExecuteCommand".to_owned(),
+            texts(self.input, "task").next().unwrap_or("*"),
+        );
+        if operation.action() != action() {
+            needs.push(self.need(action(), "task", task));
+        }
+        needs.push(self.need(
+            action(),
+            "cluster",
+            texts(self.input, "cluster").next().unwrap_or_default(),
+        ));
+        let task_arn = needs[0].resource.clone();
+        for need in needs {
+            need.keys.add("ecs:task", &task_arn);
+            self.add_container(need);
+        }
+    }
+
     fn add_container(&self, need: &mut Need) {
         let port = self
             .input

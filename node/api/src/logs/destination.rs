@@ -2,7 +2,7 @@
 
 use quorate_aws::exception::Exception;
 use quorate_core::documents::Document;
-use quorate_core::state::{Instance, Task};
+use quorate_core::state::{DesiredStatus, Instance, Task};
 use quorate_core::{Command, State};
 use quorate_proto::monitoring::Source;
 use serde_json::Map;
@@ -27,13 +27,14 @@ pub struct Destination {
 pub struct MissingGroup(pub Box<Command>);
 
 impl Destination {
-    /// The destination of what `instance` sends as `claimed`. `unique` differs between calls.
+    /// The destination of what `instance` sends as `claimed`. `is_first` marks the container's first block. `unique` differs between calls.
     pub fn of(
         roles: TaskRoles<'_>,
         instance: &Instance,
         claimed: &Source,
+        is_first: bool,
         unique: &str,
-    ) -> Result<Result<Self, MissingGroup>, Exception> {
+    ) -> Result<Self, MissingGroup> {
         let (state, cluster) = (roles.state, instance.cluster.to_string());
         let known = claimed.task.parse().ok().and_then(|id| state.task(&id));
         let own = known.filter(|task| task.instance == instance.id);
@@ -71,7 +72,7 @@ impl Destination {
             ..Source::default()
         };
         let (mut notice, mut retention_days) = (None, Some(DEFAULT_RETENTION_DAYS));
-        match own.and_then(|task| configured(roles, task, claimed, unique)) {
+        match own.and_then(|task| configured(roles, task, claimed, is_first)) {
             Some(Ok((group, stream))) => {
                 (source.group, source.stream, retention_days) = (group, stream, None);
             }
@@ -85,20 +86,20 @@ impl Destination {
         }
         let Some(group) = Record::<Group>::get(state, &source.group) else {
             let (mut group, mut changes) = (
-                groups::new(state, &source.group, unique, roles.now)?,
+                groups::new(&source.group, unique, roles.now),
                 Changes::default(),
             );
             group.data.retention_days = retention_days;
             changes.put(&group);
-            return Ok(Err(MissingGroup(Box::new(Command::Transact(Box::new(
+            return Err(MissingGroup(Box::new(Command::Transact(Box::new(
                 changes.into_transaction(Document::new(&Map::new())),
-            ))))));
+            )))));
         };
         source.group_id = group.data.id;
         source.generation = group
             .part::<Stream>(state, &source.stream)
             .map_or(0, |stream| stream.generation);
-        Ok(Ok(Self { source, notice }))
+        Ok(Self { source, notice })
     }
 }
 
@@ -107,7 +108,7 @@ fn configured(
     roles: TaskRoles<'_>,
     task: &Task,
     claimed: &Source,
-    unique: &str,
+    is_first: bool,
 ) -> Option<Result<(String, String), String>> {
     let state: &State = roles.state;
     let place = task
@@ -146,7 +147,13 @@ fn configured(
             shortened(group)
         ))),
         true => Ok(()),
-        false if awslogs.creates_group => groups::new(state, group, unique, roles.now).map(drop),
+        // The last lines of a task that is being stopped must not bring back a group that was just deleted.
+        false if awslogs.creates_group && (is_first || task.desired == DesiredStatus::Running) => {
+            groups::check_room(state)
+        }
+        false if awslogs.creates_group => Err(Exception::invalid_parameter(format!(
+            "{group} was deleted."
+        ))),
         false => Err(Exception::invalid_parameter(format!(
             "{group} does not exist, and awslogs-create-group is not true."
         ))),

@@ -1,12 +1,12 @@
 //! PutLogEvents, GetLogEvents and FilterLogEvents.
 
 use quorate_aws::exception::Exception;
-use quorate_logstore::{BlockBuilder, Line, Pattern, merge_pages};
-use quorate_proto::monitoring::node_request::Kind as Ask;
-use quorate_proto::monitoring::{Event, EventKey, LogPage, LogQuery, Source};
+use quorate_logstore::{BlockBuilder, Line, Pattern};
+use quorate_proto::monitoring::{Event, EventKey, LogQuery, Source};
 use serde_json::{Value, json};
 
 use super::rows::{self, DAY_MS, Group, Stream};
+use super::scan::{scan, source_of};
 use super::streams;
 use crate::context::Context;
 use crate::monitoring::Monitoring;
@@ -159,14 +159,6 @@ fn query(
     })
 }
 
-fn scan(nodes: &dyn Monitoring, query: &LogQuery) -> Result<LogPage, Exception> {
-    let replies = nodes.ask_all(Ask::Scan(query.clone())).complete()?;
-    Ok(merge_pages(
-        query,
-        replies.into_iter().filter_map(|reply| reply.page).collect(),
-    ))
-}
-
 /// CloudWatch has no empty messages.
 fn render(event: &Event) -> Option<Value> {
     let time_ms = event.key.filter(|_| !event.message.is_empty())?.time_ms;
@@ -179,7 +171,7 @@ pub(super) fn get(cx: &Context<'_>, nodes: &dyn Monitoring, request: &Request) -
     let (group, name) = (rows::find(cx, request)?, request.required("logStreamName")?);
     let mut query = query(&group, request, true)?;
     (query.streams, query.end_ms) = (vec![name.to_owned()], query.end_ms.map(|end| end - 1));
-    let mut page = scan(nodes, &query)?;
+    let mut page = scan(nodes, &query, None)?;
     if page.events.is_empty() && !streams::list(cx, nodes, &group, name)?.contains_key(name) {
         return Err(rows::not_found("stream"));
     }
@@ -232,7 +224,7 @@ pub(super) fn filter(cx: &Context<'_>, nodes: &dyn Monitoring, request: &Request
     }
     Pattern::parse(&query.pattern)
         .map_err(|why| Exception::invalid_parameter(format!("Invalid filter pattern: {why}")))?;
-    let page = scan(nodes, &query)?;
+    let page = scan(nodes, &query, None)?;
     let events = page.events.iter().filter_map(|event| {
         let (mut shown, key) = (render(event)?, event.key?);
         (shown["eventId"], shown["logStreamName"]) = (
@@ -244,11 +236,4 @@ pub(super) fn filter(cx: &Context<'_>, nodes: &dyn Monitoring, request: &Request
     Ok(
         json!({"events": events.collect::<Vec<_>>(), "searchedLogStreams": [], "nextToken": page.resume_after.map(|key| token(query.backward, key))}),
     )
-}
-
-pub(super) fn source_of(page: &LogPage, key: EventKey) -> Option<&Source> {
-    page.sources
-        .binary_search_by_key(&key.source, |source| source.id)
-        .ok()
-        .map(|place| &page.sources[place])
 }

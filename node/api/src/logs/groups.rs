@@ -21,20 +21,20 @@ const RETENTION_DAYS: [i64; 22] = [
 ];
 pub(super) const PAGE_DEFAULT: usize = 50;
 
-/// `unique` differs between two groups of one name.
-pub(super) fn new(
-    state: &State,
-    name: &str,
-    unique: &str,
-    now: Millis,
-) -> Result<Record<Group>, Exception> {
+/// The default group of a cluster is exempt, so that output always has a place.
+pub(super) fn check_room(state: &State) -> Result<(), Exception> {
     if state.table().resources(LOG_GROUP, "").count() >= GROUPS_MAX {
         return Err(Exception::new(
             Kind::LimitExceeded,
             format!("An account can have at most {GROUPS_MAX} log groups."),
         ));
     }
-    Ok(Record::new(
+    Ok(())
+}
+
+/// `unique` differs between two groups of one name.
+pub(super) fn new(name: &str, unique: &str, now: Millis) -> Record<Group> {
+    Record::new(
         name,
         Group {
             id: rows::derived_id(&[name, unique]),
@@ -42,7 +42,7 @@ pub(super) fn new(
             retention_days: None,
             is_protected: false,
         },
-    ))
+    )
 }
 
 pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
@@ -61,7 +61,8 @@ pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes)
             "A logGroupClass other than STANDARD",
         ));
     }
-    let mut group = new(cx.state, name, &cx.request.to_string(), cx.now)?;
+    check_room(cx.state)?;
+    let mut group = new(name, &cx.request.to_string(), cx.now);
     group.data.is_protected = *request.get("deletionProtectionEnabled") == true;
     group.tag(
         request

@@ -4,6 +4,7 @@ mod destination;
 mod events;
 mod groups;
 mod rows;
+mod scan;
 mod streams;
 pub(crate) mod tasks;
 

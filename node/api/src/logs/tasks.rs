@@ -10,13 +10,12 @@ use prost::Message as _;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::Input;
 use quorate_core::{StateVersion, version};
-use quorate_logstore::{Pattern, merge_pages};
-use quorate_proto::monitoring::node_request::Kind as Ask;
+use quorate_logstore::Pattern;
 use quorate_proto::monitoring::{LogPage, LogQuery};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::events::source_of;
+use super::scan::{scan, source_of};
 use crate::context::{Context, json_body};
 use crate::ecs::clusters;
 use crate::monitoring::Monitoring;
@@ -35,6 +34,8 @@ struct Request {
     tail: Option<u32>,
     /// A regular expression.
     grep: String,
+    /// Go on with a warning while too many nodes are down. Lines that only they have are skipped for good.
+    accepts_partial: bool,
     next_token: Option<String>,
 }
 
@@ -83,16 +84,12 @@ pub(crate) fn read(
         after,
         ..LogQuery::default()
     };
-    let replies = nodes.ask_all(Ask::Scan(query.clone()));
-    let mut warnings = Vec::from_iter(replies.incompleteness());
-    let mut page = merge_pages(
+    let mut warnings = Vec::new();
+    let mut page = scan(
+        nodes,
         &query,
-        replies
-            .replies
-            .into_iter()
-            .filter_map(|reply| reply.page)
-            .collect(),
-    );
+        request.accepts_partial.then_some(&mut warnings),
+    )?;
     if query.backward {
         page.events.reverse();
         if page.resume_after.take().is_some() && page.events.len() < query.limit as usize {
@@ -109,10 +106,7 @@ pub(crate) fn read(
         let (key, source) = (event.key?, source_of(&page, event.key?)?);
         Some(json!({"timestamp": key.time_ms, "taskId": source.task, "container": source.container, "isStderr": event.is_stderr, "message": event.message}))
     });
-    // A container may have ended after the round's snapshot was taken.
-    let has_ended = |id: &u64| {
-        query.until.is_none() && page.resume_after.is_none() && page.ended.binary_search(id).is_ok()
-    };
+    let has_ended = |id: &u64| page.resume_after.is_none() && page.ended.binary_search(id).is_ok();
     let ended = page
         .sources
         .iter()
@@ -133,7 +127,7 @@ fn decode(token: &str) -> Result<LogQuery, Exception> {
 }
 
 fn next_cursor(query: &LogQuery, page: &LogPage) -> LogQuery {
-    let until = query.until.clone().or_else(|| page.ends.clone());
+    let until = page.ends.clone();
     if page.resume_after.is_some() {
         return LogQuery {
             from: query.from.clone(),

@@ -229,10 +229,9 @@ fn destination(api: &mut TestApi, options: Value, role: Option<&str>) -> (Destin
             },
             instance,
             &claimed,
+            true,
             "unique",
-        )
-        .unwrap()
-        {
+        ) {
             Ok(destination) => return (destination, claimed.task),
             Err(MissingGroup(command)) => drop(api.apply(*command).unwrap()),
         }

@@ -21,8 +21,8 @@ impl Command {
             Command::StepService(step) if step.healthy_after_ms.is_some() => {
                 StateVersion::WORKLOADS
             }
-            Command::CreateService(new) if new.spec.alarms.is_some() => StateVersion::MONITORING,
-            Command::UpdateService(new) if new.spec.alarms.is_some() => StateVersion::MONITORING,
+            Command::CreateService(new) if needs_monitoring(&new.spec) => StateVersion::MONITORING,
+            Command::UpdateService(new) if needs_monitoring(&new.spec) => StateVersion::MONITORING,
             Command::CreateService(new) if needs_balancing(&new.spec, new.deploy.as_ref()) => {
                 StateVersion::BALANCING
             }
@@ -101,4 +101,9 @@ fn needs_balancing(spec: &ServiceSpec, deploy: Option<&NewDeployment>) -> bool {
                 .any(|stage| Stage::OF_TRAFFIC.contains(stage))
     };
     spec.hooks.iter().any(is_new) || deploy.is_some_and(|one| !one.spec.balancing.is_empty())
+}
+
+/// An older leader would refuse every update of a service with either.
+fn needs_monitoring(spec: &ServiceSpec) -> bool {
+    spec.alarms.is_some() || spec.enable_execute_command
 }

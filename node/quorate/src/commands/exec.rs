@@ -93,7 +93,13 @@ pub(crate) async fn run(args: &ExecArgs, client: &Client) -> Result<(), Failure>
             never = async { drop(copy_input(input, has_terminal).await); std::future::pending().await } => never,
         }
     };
-    Failure::pass_on(unless_interrupted(session).await?.into())
+    // Signals are caught only to restore the terminal. Otherwise they must end a blocked write too.
+    let code = if has_terminal {
+        unless_interrupted(session).await
+    } else {
+        session.await
+    };
+    Failure::pass_on(code?.into())
 }
 
 async fn copy_input(mut input: SessionInput, has_terminal: bool) -> io::Result<()> {

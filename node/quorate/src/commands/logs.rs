@@ -148,7 +148,7 @@ pub(crate) async fn run(args: &LogsArgs, asking: &Asking) -> Result<(), Failure>
     let (client, target) = (asking.access.client()?, &args.target);
     let mut request = json!({
         "cluster": target.cluster, "container": target.container.as_deref().unwrap_or_default(), "startTime": args.since.unwrap_or(0),
-        "tail": args.tail, "grep": args.grep.as_deref().unwrap_or_default(),
+        "acceptsPartial": !args.follow, "tail": args.tail, "grep": args.grep.as_deref().unwrap_or_default(),
     });
     let (containers, is_service) = match target.resolve(&client).await? {
         Target::Service(service) => {

@@ -21,23 +21,8 @@ const COPIES: usize = 2;
 const DESTINATIONS_MAX: usize = 50_000;
 const CONSENSUS_WAIT: Duration = Duration::from_secs(5);
 
-/// Known destinations by instance, task and container. They hold for one revision of the table, which has groups, streams and policies.
-#[derive(Default)]
-pub(super) struct Destinations {
-    revision: u64,
-    known: BTreeMap<(InstanceId, String, String), Destination>,
-}
-
-impl Destinations {
-    fn at(&mut self, revision: u64) -> &mut BTreeMap<(InstanceId, String, String), Destination> {
-        if std::mem::replace(&mut self.revision, revision) != revision
-            || self.known.len() >= DESTINATIONS_MAX
-        {
-            self.known.clear();
-        }
-        &mut self.known
-    }
-}
+/// By instance, task and container. Each holds for one revision of the table, which has groups, streams and policies.
+pub(super) type Destinations = BTreeMap<(InstanceId, String, String), (u64, Destination)>;
 
 impl Monitor {
     pub(super) async fn ingest(
@@ -48,15 +33,16 @@ impl Monitor {
         version::admit(&self.consensus.state(), StateVersion::MONITORING).map_err(unavailable)?;
         let (mut stored, now_ms, mut is_current) = (Vec::new(), self.now_ms(), false);
         for mut block in blocks {
-            let (_, claimed) =
+            let (header, claimed) =
                 check_block(&block).map_err(|error| Status::invalid_argument(error.to_string()))?;
-            let Destination { source, notice } =
-                self.destination(instance, claimed, &mut is_current).await?;
+            let Destination { source, notice } = self
+                .destination(instance, claimed, header.first_seq == 0, &mut is_current)
+                .await?;
             let header = block.header.get_or_insert_default();
-            if let Some(notice) = notice.filter(|_| header.first_seq == 0) {
+            if let Some(notice) = notice {
                 let mut builder = BlockBuilder::default();
                 builder.push(Line {
-                    seq: 0,
+                    seq: header.first_seq,
                     time_ms: header.min_time_ms.saturating_sub(1),
                     is_stderr: true,
                     message: notice.as_bytes(),
@@ -75,21 +61,31 @@ impl Monitor {
         self.replicate(stored).await
     }
 
-    /// Creates the group if needed. `is_current` records that this shipment has passed a read barrier.
+    /// Creates the group if needed. The notice is kept only for the first block, and when the group changes. `is_current` records that this shipment has passed a read barrier.
     async fn destination(
         &self,
         id: InstanceId,
         claimed: &Source,
+        is_first: bool,
         is_current: &mut bool,
     ) -> Result<Destination, Status> {
         let key = (id, claimed.task.clone(), claimed.container.clone());
-        if let Some(known) = self
-            .destinations
-            .lock()
-            .at(self.consensus.state().table().revision())
-            .get(&key)
+        let previous = self.destinations.lock().get(&key).cloned();
+        let finish = |found: Destination| {
+            let is_news = is_first
+                || previous
+                    .as_ref()
+                    .is_some_and(|(_, old)| old.source.group != found.source.group);
+            Destination {
+                notice: found.notice.filter(|_| is_news),
+                ..found
+            }
+        };
+        if let Some((_, known)) = previous
+            .as_ref()
+            .filter(|(revision, _)| *revision == self.consensus.state().table().revision())
         {
-            return Ok(known.clone());
+            return Ok(finish(known.clone()));
         }
         let deadline = Instant::now() + CONSENSUS_WAIT;
         while Instant::now() < deadline {
@@ -108,15 +104,14 @@ impl Monitor {
             let instance = state
                 .instance(&id)
                 .ok_or_else(|| unavailable("the instance is not registered"))?;
-            match Destination::of(roles, instance, claimed, &request.to_string())
-                .map_err(unavailable)?
-            {
+            match Destination::of(roles, instance, claimed, is_first, &request.to_string()) {
                 Ok(destination) => {
-                    self.destinations
-                        .lock()
-                        .at(state.table().revision())
-                        .insert(key, destination.clone());
-                    return Ok(destination);
+                    let mut known = self.destinations.lock();
+                    if known.len() >= DESTINATIONS_MAX {
+                        known.clear();
+                    }
+                    known.insert(key, (state.table().revision(), destination.clone()));
+                    return Ok(finish(destination));
                 }
                 // It is rejected if another node has just created the group.
                 Err(MissingGroup(command)) => drop(
@@ -140,15 +135,15 @@ impl Monitor {
 
     /// Stores blocks here and on one other node, or on whichever two take them.
     pub(super) async fn replicate(self: &Arc<Self>, blocks: Vec<Block>) -> Result<(), Status> {
-        let (status, suspects) = (self.consensus.status(), self.suspects.lock().clone());
+        let status = self.consensus.status();
         let spread = blocks
             .first()
             .and_then(|block| block.header.as_ref()?.source.as_ref())
             .map_or(0, |source| source.id);
         let mut members = status.members;
-        members.sort_by_key(|member| {
+        members.sort_by_cached_key(|member| {
             (
-                suspects.contains(&member.node),
+                self.suspects.lock().contains(member.node),
                 member.node != status.node,
                 (spread ^ member.node.0).wrapping_mul(0x9e37_79b9_7f4a_7c15),
             )

@@ -68,7 +68,7 @@ impl Monitor {
             Kind::GroupSizes(_) => {
                 reply.group_bytes = self.store.get().map(Store::group_bytes).unwrap_or_default();
             }
-            Kind::AddPoints(points) => self.add_here(&points.series),
+            Kind::AddPoints(points) => self.add_shared(&points.series),
             Kind::Series(query) => reply.series = self.series.read().query(&query),
             Kind::Usage(cluster) => {
                 reply.usage = self

@@ -76,6 +76,17 @@ impl Monitor {
         counter!("quorate_metric_points_dropped_total").increment(dropped as u64);
     }
 
+    /// Skips points that could be counted twice. A bucket with too few samples loses to another node's, and one with too many would win.
+    pub(super) fn add_shared(&self, points: &[Series]) {
+        if self
+            .restored_at
+            .lock()
+            .is_none_or(|at| at.elapsed() > SHARE_EVERY)
+        {
+            self.add_here(points);
+        }
+    }
+
     pub(super) fn add_everywhere(&self, points: Vec<Series>) {
         self.add_here(&points);
         let mut unsent = self.unsent.lock();
@@ -157,6 +168,7 @@ impl Monitor {
                 return Ok(());
             };
             query.after.clone_from(&last.key);
+            *self.restored_at.lock() = Some(Instant::now());
             self.series.write().restore(&series, self.now_ms() / 1000);
         }
     }

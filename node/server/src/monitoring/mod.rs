@@ -10,7 +10,7 @@ mod metrics;
 mod peers;
 mod sessions;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
@@ -19,7 +19,7 @@ use parking_lot::{Mutex, RwLock};
 use quorate_api::cloudwatch::{Points, SeriesStore};
 use quorate_api::keychain::Keychain;
 use quorate_core::ArnScope;
-use quorate_core::ids::{InstanceId, NodeId};
+use quorate_core::ids::InstanceId;
 use quorate_logstore::Store;
 use quorate_proto::monitoring::InstanceUsage;
 use quorate_proto::monitoring::agent_monitoring_server::AgentMonitoringServer;
@@ -69,12 +69,13 @@ pub struct Monitor {
     series: RwLock<SeriesStore>,
     /// Points that the other nodes do not have yet.
     unsent: Mutex<Points>,
+    /// When series were last copied from another node. The copy may include points that are still on their way.
+    restored_at: Mutex<Option<tokio::time::Instant>>,
     /// The newest report of each agent that reports here.
     usage: Mutex<BTreeMap<InstanceId, InstanceUsage>>,
     /// By peer address.
     wires: Mutex<BTreeMap<String, Wire>>,
-    /// Nodes whose last call failed.
-    suspects: Mutex<BTreeSet<NodeId>>,
+    suspects: Mutex<peers::Suspects>,
     sessions: sessions::Registry,
 }
 
@@ -98,6 +99,7 @@ impl Monitor {
             next_seq: AtomicU64::new(0),
             series: RwLock::default(),
             unsent: Mutex::default(),
+            restored_at: Mutex::default(),
             usage: Mutex::default(),
             wires: Mutex::default(),
             suspects: Mutex::default(),

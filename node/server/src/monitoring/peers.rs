@@ -1,11 +1,13 @@
 //! Calls to the other nodes, and the view of all nodes that API handlers get.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_api::monitoring::{Monitoring, Replies};
 use quorate_aws::exception::Exception;
+use quorate_core::ids::NodeId;
 use quorate_proto::monitoring::node_monitoring_client::NodeMonitoringClient;
 use quorate_proto::monitoring::node_request::Kind;
 use quorate_proto::monitoring::{Block, NodeReply, NodeRequest, Series};
@@ -19,8 +21,30 @@ use super::{Monitor, NODE_MESSAGE_BYTES, unavailable};
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
 /// How much longer than all others a node is waited for whose last call failed.
 const SUSPECT_WAIT: Duration = Duration::from_millis(50);
+const SUSPECTED_FOR: Duration = Duration::from_secs(60);
 /// Sequence numbers of `PutLogEvents` are the time in milliseconds, followed by this many bits.
 const SEQUENCE_BITS: u32 = 20;
+
+/// When a node's last call failed, apart for calls to its log store: a node with a hung disk still answers the others.
+#[derive(Default)]
+pub(super) struct Suspects(BTreeMap<(NodeId, bool), Instant>);
+
+impl Suspects {
+    pub(super) fn contains(&self, node: NodeId) -> bool {
+        [false, true].iter().any(|uses_store| {
+            self.0
+                .get(&(node, *uses_store))
+                .is_some_and(|at| at.elapsed() < SUSPECTED_FOR)
+        })
+    }
+
+    fn note(&mut self, node: NodeId, uses_store: bool, has_failed: bool) {
+        self.0
+            .retain(|key, _| *key != (node, uses_store) && *key != (node, false));
+        self.0
+            .extend(has_failed.then(|| ((node, uses_store), Instant::now())));
+    }
+}
 
 impl Monitor {
     pub(super) fn others(&self) -> Vec<Member> {
@@ -37,6 +61,7 @@ impl Monitor {
         member: &Member,
         kind: Kind,
     ) -> Result<NodeReply, Status> {
+        let uses_store = matches!(kind, Kind::Append(_) | Kind::Scan(_) | Kind::Streams(_));
         let request = NodeRequest {
             applied_index: self.consensus.state().applied_index(),
             kind: Some(kind),
@@ -61,12 +86,9 @@ impl Monitor {
         let reply = timeout(ANSWER_WAIT, Box::pin(call))
             .await
             .unwrap_or_else(|_| Err(unavailable("it does not answer")));
-        let mut suspects = self.suspects.lock();
-        if reply.is_ok() {
-            suspects.remove(&member.node)
-        } else {
-            suspects.insert(member.node)
-        };
+        self.suspects
+            .lock()
+            .note(member.node, uses_store, reply.is_err());
         reply
     }
 
@@ -89,7 +111,7 @@ impl Monitor {
         drop(answered);
         loop {
             let is_only_suspect = !result.replies.is_empty()
-                && matches!(&result.missing[..], [only] if self.suspects.lock().contains(only));
+                && matches!(&result.missing[..], [only] if self.suspects.lock().contains(*only));
             let deadline = Instant::now()
                 + if is_only_suspect {
                     SUSPECT_WAIT

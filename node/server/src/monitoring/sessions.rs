@@ -24,6 +24,10 @@ const ATTACH_WAIT: Duration = Duration::from_secs(10);
 /// An agent may be moving to another node.
 const REPEAT_EVERY: Duration = Duration::from_millis(500);
 
+/// A silent session ends when its instance has been disconnected for longer than a change of node takes.
+const DISCONNECTED_MS_MAX: u64 = 15_000;
+const LIVENESS_POLL: Duration = Duration::from_secs(2);
+
 /// The node's end of the stream to an agent. Dropping it ends the session.
 pub(crate) struct Session {
     pub(crate) input: SessionInput,
@@ -31,7 +35,15 @@ pub(crate) struct Session {
 }
 
 pub(crate) struct SessionInput(mpsc::Sender<Result<SessionFrame, Status>>);
-pub(crate) struct SessionOutput(Streaming<SessionFrame>);
+pub(crate) struct SessionOutput {
+    frames: Streaming<SessionFrame>,
+    monitor: Arc<Monitor>,
+    /// Until the agent has sent its last frame.
+    unfinished: Option<SessionRequest>,
+}
+
+/// The streams of an agent's `Attach` call.
+type Attached = (SessionInput, Streaming<SessionFrame>);
 
 impl SessionInput {
     /// Waits while the command does not read. Input after its end is dropped.
@@ -51,10 +63,55 @@ impl SessionInput {
 impl SessionOutput {
     /// The last one is an exit code or an error.
     pub(crate) async fn next(&mut self) -> Body {
-        let frame = self.0.message().await.ok().flatten();
-        frame.and_then(|frame| frame.body).unwrap_or_else(|| {
+        let frame = loop {
+            match timeout(LIVENESS_POLL, self.frames.message()).await {
+                Ok(frame) => break frame.ok().flatten(),
+                // A machine that loses power closes no connection.
+                Err(_) if self.is_agent_gone() => break None,
+                Err(_) => {}
+            }
+        };
+        let body = frame.and_then(|frame| frame.body);
+        self.unfinished
+            .take_if(|_| matches!(body, Some(Body::Exit(_) | Body::Error(_))));
+        body.unwrap_or_else(|| {
             Body::Error("the connection to the task's agent was lost".to_owned())
         })
+    }
+
+    fn is_agent_gone(&self) -> bool {
+        let (state, now) = (
+            self.monitor.consensus.state(),
+            self.monitor.consensus.clock().wall(),
+        );
+        let instance = self
+            .unfinished
+            .as_ref()
+            .and_then(|request| state.instance(&request.instance_id.parse().ok()?));
+        instance.is_none_or(|one| {
+            !one.connected && now.since_ms(one.connection_changed_at) > DISCONNECTED_MS_MAX
+        })
+    }
+}
+
+impl Drop for SessionOutput {
+    fn drop(&mut self) {
+        if let Some(SessionRequest {
+            id, instance_id, ..
+        }) = self.unfinished.take()
+        {
+            let (monitor, request) = (
+                Arc::clone(&self.monitor),
+                SessionRequest {
+                    id,
+                    instance_id,
+                    is_cancelled: true,
+                    ..SessionRequest::default()
+                },
+            );
+            self.monitor
+                .spawn(async move { drop(monitor.ask_all(&Kind::Session(request)).await) });
+        }
     }
 }
 
@@ -62,7 +119,7 @@ impl SessionOutput {
 pub(super) struct Registry {
     listeners: Mutex<BTreeMap<InstanceId, mpsc::Sender<Result<SessionRequest, Status>>>>,
     /// By instance and session id.
-    awaited: Mutex<BTreeMap<(String, String), oneshot::Sender<Session>>>,
+    awaited: Mutex<BTreeMap<(String, String), oneshot::Sender<Attached>>>,
 }
 
 impl Registry {
@@ -105,10 +162,7 @@ impl Registry {
                 .remove(&(instance.to_string(), id.to_owned())),
             mpsc::channel(FRAMES_QUEUED),
         );
-        let session = Session {
-            input: SessionInput(input),
-            output: SessionOutput(frames),
-        };
+        let session = (SessionInput(input), frames);
         awaited
             .and_then(|awaited| awaited.send(session).ok())
             .map(|()| to_agent)
@@ -139,7 +193,7 @@ impl Monitor {
             .find(|member| member.node == status.node)
             .ok_or("this node is not a member of the cluster")?
             .peer_address;
-        let request = Kind::Session(SessionRequest {
+        let request = SessionRequest {
             id: grant.session_id.clone(),
             node: node.clone(),
             instance_id: grant.instance_id.clone(),
@@ -148,7 +202,8 @@ impl Monitor {
             command: grant.command.clone(),
             terminal,
             port: grant.port.into(),
-        });
+            is_cancelled: false,
+        };
         let (attached, session) = oneshot::channel();
         self.sessions.awaited.lock().insert(
             (grant.instance_id.clone(), grant.session_id.clone()),
@@ -158,7 +213,7 @@ impl Monitor {
         let ask = async {
             loop {
                 was_passed |= self
-                    .ask_all(&request)
+                    .ask_all(&Kind::Session(request.clone()))
                     .await
                     .replies
                     .iter()
@@ -170,6 +225,14 @@ impl Monitor {
             session = timeout(ATTACH_WAIT, session) => session.ok().and_then(Result::ok),
             () = ask => None,
         };
+        let session = session.map(|(input, frames)| Session {
+            input,
+            output: SessionOutput {
+                frames,
+                monitor: Arc::clone(self),
+                unfinished: Some(request),
+            },
+        });
         session.ok_or_else(|| match was_passed {
             true => format!("the task's agent did not attach: the token was used before, the agent has too many sessions, or it cannot reach {node}"),
             false => "the task's agent is not connected".to_owned(),

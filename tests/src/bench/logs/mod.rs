@@ -161,7 +161,7 @@ async fn collecting(options: &Options, cluster: &Cluster, ecs: &Ecs) -> Result<V
             .context("docker logs printed nothing")?;
         let docker = (delivered.count() + 1) as f64 / began.elapsed().as_secs_f64();
         reader.wait()?;
-        run("docker", &["rm", "-f", &id]);
+        let _ = run("docker", &["rm", "-f", &id]);
         pairs.push((collect(ecs, lines).await?, docker));
     }
     Ok(vec![
@@ -236,7 +236,7 @@ async fn writes(options: &Options, ecs: &Ecs) -> Result<Vec<Figure>> {
         let quiet = p99().await?;
         let id = start_in_docker(&endless);
         let uncollected = p99().await;
-        run("docker", &["rm", "-f", &id]);
+        let _ = run("docker", &["rm", "-f", &id]);
         let task = start(ecs, &endless).await?;
         rounds.push([quiet, uncollected?, p99().await?]);
         ecs.stop(&[task]).await;

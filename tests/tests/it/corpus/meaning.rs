@@ -17,7 +17,6 @@ const CLUSTER_NOT_FOUND: &str = "ClusterNotFoundException";
 const SERVICE_NOT_FOUND: &str = "ServiceNotFoundException";
 const TASK_SET_NOT_FOUND: &str = "TaskSetNotFoundException";
 const DEPLOYMENT_NOT_FOUND: &str = "ServiceDeploymentNotFoundException";
-const UNSUPPORTED: &str = "UnsupportedFeatureException";
 
 /// What is there, so that a case is wrong in one thing only.
 pub(super) struct World {

@@ -9,7 +9,10 @@ use crate::ids::DeploymentId;
 use crate::monitoring::DeploymentAlarms;
 use crate::state::health::{healthy_at, steady_at};
 use crate::state::{Deployment, Pause, PauseStatus, Rollout, RolloutStatus, Topic};
+use crate::time::Millis;
 
+/// Each new task restarts the wait for alarms. It ends anyway once the oldest has been healthy this many times as long.
+const BAKES_MAX: u64 = 3;
 /// rolloutStateReason of a deployment that the circuit breaker ended.
 const TRIPPED: &str = "ECS deployment circuit breaker: task failed to start.";
 /// The same of one that a caller ended.
@@ -106,13 +109,19 @@ fn bakes(service_view: &ServiceView<'_>, plan: &mut Plan, primary: &Deployment) 
     let (Some(alarms), table) = (watched(service_view), service_view.state.table()) else {
         return false;
     };
+    // A traffic shift has had its own bake time.
+    if service_view.service.completed == Some(primary.id) {
+        return false;
+    }
     let healthy = service_view
         .members
         .iter()
         .filter_map(|member| healthy_at(member.task));
-    let until = healthy
-        .fold(primary.created_at, Ord::max)
-        .plus_ms(alarms.bake_ms(table));
+    let times: Vec<_> = healthy.map(|at| at.max(primary.created_at)).collect();
+    let after = |at: Option<&Millis>, ms| at.unwrap_or(&primary.created_at).plus_ms(ms);
+    let bake_ms = alarms.bake_ms(table);
+    let until =
+        after(times.iter().max(), bake_ms).min(after(times.iter().min(), BAKES_MAX * bake_ms));
     if until > service_view.now {
         plan.look_at(Some(until));
         return true;

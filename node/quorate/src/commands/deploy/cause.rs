@@ -46,7 +46,7 @@ impl Cause {
                 short(&arn),
                 short(&instance)
             ),
-            look: output(task, short(&arn), short(&instance)),
+            look: output(task, short(&arn)),
             task: Some(arn),
             printed: Vec::new(),
         }
@@ -100,19 +100,19 @@ fn end(container: &Value, known: &str) -> Option<String> {
     (!said.is_empty()).then(|| format!("{name}: {}", said.join(", ")))
 }
 
-/// Where all that the task printed can be read: the instance keeps it for a while.
-fn output(task: &Value, id: &str, instance: &str) -> Option<String> {
-    let containers = list(task, "/containers").iter();
-    let failed = containers.filter(|one| one["exitCode"].as_i64().is_some_and(|code| code != 0));
-    let runtime_ids = failed.map(|one| text(one, "/runtimeId"));
-    let runtime_id = runtime_ids.into_iter().find(|id| !id.is_empty())?;
-    // The process runtime names containers by their tasks, Docker's engine does not.
-    Some(if runtime_id.starts_with(id) {
+/// How to read all that the task printed, if one of its containers failed.
+fn output(task: &Value, id: &str) -> Option<String> {
+    let has_failed = |one: &Value| one["exitCode"].as_i64().is_some_and(|code| code != 0);
+    let cluster = text(task, "/taskArn")
+        .split('/')
+        .nth(1)
+        .filter(|name| *name != "default")
+        .map(|name| format!(" --cluster {name}"));
+    list(task, "/containers").iter().any(has_failed).then(|| {
         format!(
-            "all its output is on {instance}: stdout and stderr in containers/{runtime_id} of the agent's data directory"
+            "all its output: quorate logs {id}{}",
+            cluster.unwrap_or_default()
         )
-    } else {
-        format!("all its output is on {instance}: docker logs {runtime_id}")
     })
 }
 
@@ -156,8 +156,9 @@ mod tests {
         ];
         let cause = Cause::of_tasks(&tasks);
         let expected = Cause {
-            what: "task 02 on mi-1: Essential container in task exited (app: exit code 3)".to_owned(),
-            look: Some("all its output is on mi-1: stdout and stderr in containers/02-app of the agent's data directory".to_owned()),
+            what: "task 02 on mi-1: Essential container in task exited (app: exit code 3)"
+                .to_owned(),
+            look: Some("all its output: quorate logs 02".to_owned()),
             task: Some("arn:aws:ecs:us-east-1:000000000000:task/default/02".to_owned()),
             printed: Vec::new(),
         };
@@ -203,10 +204,7 @@ mod tests {
             &container,
         );
         let look = Cause::of_tasks(&[sick]).and_then(|cause| cause.look);
-        assert_eq!(
-            look.as_deref(),
-            Some("all its output is on mi-1: docker logs 4f5e")
-        );
+        assert_eq!(look.as_deref(), Some("all its output: quorate logs 01"));
     }
 
     #[test]

@@ -436,7 +436,7 @@ mod tests {
         };
         let cause = Cause {
             what: "task 01 on mi-1: it broke (app: exit code 3)".to_owned(),
-            look: Some("its output is on mi-1: docker logs 4f5e".to_owned()),
+            look: Some("all its output: quorate logs 01".to_owned()),
             task: None,
             printed: vec!["app | no such file".to_owned()],
         };
@@ -444,7 +444,7 @@ mod tests {
         let expected = "web:2 was not deployed to web: it was rolled back: why
   first cause: task 01 on mi-1: it broke (app: exit code 3)
     app | no such file
-  next: its output is on mi-1: docker logs 4f5e";
+  next: all its output: quorate logs 01";
         assert_eq!(text, expected);
         let failure = goes_on(TIMED_OUT, "not over".to_owned(), &target);
         assert_eq!(failure.code, 3);

@@ -137,10 +137,16 @@ fn exit_status(task: &Value, deciding: &[&Value]) -> Result<(), Failure> {
         .chain([text(task, "/stoppedReason")])
         .next()
         .unwrap_or_default();
+    let was_stopped = |code: &i64| {
+        STOPPED_BY_SIGNAL.contains(code)
+            && !containers().any(|one| {
+                one["exitCode"] == *code && text(one, "/reason").starts_with("OutOfMemory")
+            })
+    };
     match codes
         .into_iter()
         .flatten()
-        .min_by_key(|code| (STOPPED_BY_SIGNAL.contains(code), *code == 0))
+        .min_by_key(|code| (was_stopped(code), *code == 0))
     {
         Some(code) if STOPPED_BY_SIGNAL.contains(&code) => Err(Failure::with_code(
             code as u8,

@@ -15,7 +15,7 @@ use quorate_aws::model;
 use quorate_aws::sigv4::single;
 
 use super::{FORM, TARGET, WireFormat};
-use crate::http::body::LARGE_BODY;
+use crate::http::body::BODY;
 
 const JSON: [&str; 3] = [
     "application/x-amz-json-1.1",
@@ -93,13 +93,13 @@ fn decompressed(service: Service, headers: &HeaderMap, body: Bytes) -> Result<By
     }
     let mut plain = Vec::new();
     match GzDecoder::new(&body[..])
-        .take(LARGE_BODY as u64 + 1)
+        .take(BODY as u64 + 1)
         .read_to_end(&mut plain)
     {
-        Ok(0..=LARGE_BODY) => Ok(plain.into()),
+        Ok(0..=BODY) => Ok(plain.into()),
         Ok(_) => Err(Exception::new(
             Kind::RequestEntityTooLarge,
-            format!("The request body expands to more than {LARGE_BODY} bytes."),
+            format!("The request body expands to more than {BODY} bytes."),
         )),
         Err(_) => Err(Exception::new(
             Kind::Serialization,
