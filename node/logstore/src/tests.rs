@@ -18,6 +18,7 @@ fn source(group_id: u64, id: u64) -> Source {
         id,
         group_id,
         stream: format!("s{id}"),
+        task: format!("t{id}"),
         ..Source::default()
     }
 }
@@ -131,6 +132,7 @@ fn positions_find_a_late_event_with_an_old_time() {
     let (_directory, store) = open(1 << 30);
     store.append(&[block(1, 900..901)], 0).unwrap();
     let mut query = LogQuery {
+        task_prefix: "t".into(),
         from: Some(Positions::default()),
         ..LogQuery::default()
     };

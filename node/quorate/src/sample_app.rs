@@ -1,12 +1,13 @@
-//! `quorate sample-app`: a tiny HTTP server to have something to run. It says which task answers, and closes in order.
+//! `quorate sample-app`: a tiny HTTP server to have something to run. It says which task answers, logs each request, and shuts down gracefully.
 
 use std::convert::Infallible;
+use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use bytes::Bytes;
 use clap::Args;
-use http::Response;
 use http::header::CONTENT_TYPE;
+use http::{Request, Response};
 use http_body_util::Full;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -38,6 +39,7 @@ pub(crate) async fn run(args: &SampleAppArgs) -> Result<(), Failure> {
         Failure::new(Exit::PortTaken, format!("listen on {address}")).because(error)
     };
     let listener = TcpListener::bind(address).await.map_err(failed)?;
+    let _ = writeln!(std::io::stdout(), "listening on {address}");
     let greeting = Bytes::from(format!("{}\n", greeting(|name| std::env::var(name).ok())));
     until_told(async |told| {
         let open = GracefulShutdown::new();
@@ -51,7 +53,8 @@ pub(crate) async fn run(args: &SampleAppArgs) -> Result<(), Failure> {
                 () = told.cancelled() => break,
             };
             let greeting = greeting.clone();
-            let service = service_fn(move |_| {
+            let service = service_fn(move |request: Request<_>| {
+                let _ = writeln!(std::io::stdout(), "{} {}", request.method(), request.uri());
                 let response = Response::builder()
                     .header(CONTENT_TYPE, "application/json")
                     .body(Full::new(greeting.clone()));

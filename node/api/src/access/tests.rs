@@ -333,3 +333,27 @@ fn a_key_for_one_cluster_cannot_take_a_definition_away_from_the_others() {
         json!({"resourceArn": format!("{ECS}:task-definition/web:1"), "tagKeys": ["a"]}),
     ));
 }
+
+#[test]
+fn a_session_needs_execute_command_on_the_task_and_on_its_cluster() {
+    let mut api = TestApi::with_room();
+    api.ok("RegisterTaskDefinition", definition(json!({}), json!({})));
+    let task = api.ok("RunTask", json!({"taskDefinition": "job"}))["tasks"][0]["taskArn"].take();
+    let exec = json!({"task": task, "command": "sh", "interactive": true});
+    let allow = |action: &str, resource: &str| json!({"Effect": "Allow", "Action": action, "Resource": resource});
+    api.sign_in_with(
+        "tasks",
+        json!([allow("ecs:ExecuteCommand", &format!("{ECS}:task/*"))]),
+    );
+    assert!(denial(api.call("ExecuteCommand", exec.clone())).contains(":cluster/default"));
+    api.sign_in_with("ports", json!([allow("quorate:ForwardPort", "*")]));
+    let forward = api.own("ForwardPort", json!({"task": task, "port": 80}));
+    assert!(denial(forward).contains("ecs:ExecuteCommand"));
+    api.sign_in_with("both", json!([allow("ecs:ExecuteCommand", "*")]));
+    assert!(
+        api.call("ExecuteCommand", exec)
+            .unwrap_err()
+            .message()
+            .contains("was not enabled")
+    );
+}

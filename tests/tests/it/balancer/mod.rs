@@ -6,6 +6,7 @@ mod backend;
 mod certificates;
 mod deployments;
 mod machines;
+mod metrics;
 mod protocols;
 mod traffic;
 

@@ -21,14 +21,15 @@ async fn sessions_work(runtime: Runtime) {
         "AWS_ENDPOINT_URL_ECS",
         endpoint(&cluster, &follower),
     )]);
-    ecs.client()
+    let secret = ecs
+        .client()
         .call_secrets_manager(
             "CreateSecret",
             json!({"Name": "word", "SecretString": "hidden", "ClientRequestToken": "t".repeat(32)}),
         )
         .await
         .expect("a secret is made");
-    let secrets = json!({"secrets": [{"name": "WORD", "valueFrom": "arn:aws:secretsmanager:us-east-1:000000000000:secret:word"}]});
+    let secrets = json!({"secrets": [{"name": "WORD", "valueFrom": secret["ARN"]}]});
     register(
         &ecs,
         "idle",
@@ -150,8 +151,7 @@ async fn sessions_work(runtime: Runtime) {
 /// Also that a token opens one session only.
 async fn terminal_is_resized(cluster: &TestCluster, task: &str) {
     let ecs = cluster.any();
-    let script =
-        "sh -c 'printf ready; until [ \"$(stty size)\" = \"50 132\" ]; do sleep 0.1; done; exit 9'";
+    let script = "sh -c 'printf ready; until [ \"$(stty size 2>/dev/null)\" = \"50 132\" ]; do sleep 0.1; done; exit 9'";
     let session = ecs
         .call(
             "ExecuteCommand",
@@ -221,10 +221,10 @@ async fn slow_a_client_that_stops_reading_is_dropped_and_harms_nothing() {
     let task = run(&ecs, "idle").await;
     ecs.running(std::slice::from_ref(&task)).await;
     let (mark, version) = (
-        cluster.directory().join("hung-up"),
+        cluster.directory().join("pid"),
         ecs.instances().await[0]["version"].take(),
     );
-    let script = format!("sh -c 'trap \"touch {}\" HUP PIPE; yes'", mark.display());
+    let script = format!("sh -c 'echo $$ > {}; exec yes'", mark.display());
     let session = ecs
         .call(
             "ExecuteCommand",
@@ -242,7 +242,8 @@ async fn slow_a_client_that_stops_reading_is_dropped_and_harms_nothing() {
         "alive\n"
     );
     eventually("the session is ended", LIMIT, || async {
-        mark.exists().then_some(())
+        let pid: u32 = std::fs::read_to_string(&mark).ok()?.trim().parse().ok()?;
+        (!std::fs::exists(format!("/proc/{pid}")).ok()?).then_some(())
     })
     .await;
     assert_eq!(

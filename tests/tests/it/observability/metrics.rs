@@ -134,7 +134,7 @@ async fn top_shows_what_containers_use() {
     eventually("the task's use is reported", LIMIT, || async {
         let usage = serde_json::from_str::<Value>(&operator.ok(&["top", "-o", "json"]))
             .expect("JSON")["tasks"][0]
-            .take();
+            .clone();
         let least = [
             ("cpuUnits", 0.1),
             ("memoryBytes", 2e7),

@@ -559,10 +559,7 @@ mod tests {
         let found = features(&json!({"taskRoleArn": "arn", "containerDefinitions": [
             {"logConfiguration": {"logDriver": "awslogs"}}, {"logConfiguration": {"logDriver": "syslog"}},
         ]}));
-        assert_eq!(
-            found.not_applied(|_| true),
-            ["logConfiguration awslogs", "taskRoleArn"]
-        );
+        assert_eq!(found.not_applied(|_| true), ["taskRoleArn"]);
         assert_eq!(found.not_applied(|_| false).len(), 3);
     }
 }

@@ -240,16 +240,16 @@ async fn other_services_refuse_in_their_own_protocol_by_name() {
         service,
         ..signer()
     };
-    let mut logs = call("", "{}");
-    let target = "Logs_20140328.GetLogEvents".parse().unwrap();
-    logs.headers_mut().insert("x-amz-target", target);
-    let reply = server.send(&of("logs").sign(logs)).await;
+    let mut other = call("", "{}");
+    let target = "DynamoDB_20120810.GetItem".parse().unwrap();
+    other.headers_mut().insert("x-amz-target", target);
+    let reply = server.send(&of("dynamodb").sign(other)).await;
     assert_eq!(
         (reply.status, reply.exception().as_str()),
         (400, "UnknownOperationException")
     );
     assert!(
-        reply.body.contains("logs: Logs_20140328.GetLogEvents"),
+        reply.body.contains("dynamodb: DynamoDB_20120810.GetItem"),
         "{}",
         reply.body
     );
