@@ -80,7 +80,7 @@ refused("ParameterNotFound", ssm.get_parameter, Name="x")
 refused("UnknownOperationException", ssm.get_document, Name="x")
 
 # What is somebody else's says so, in its own protocol.
-assert "GetLogEvents" in refused("UnknownOperationException", client("logs").get_log_events, logGroupName="g", logStreamName="s")
+assert "ListTables" in refused("UnknownOperationException", client("dynamodb").list_tables)
 assert "Publish" in refused("InvalidAction", client("sns").publish, TopicArn="t", Message="m")
 assert "GET /bucket" in refused("InvalidAction", client("s3").list_objects_v2, Bucket="bucket")
 assert "functions" in refused("UnknownOperationException", client("lambda").list_functions)

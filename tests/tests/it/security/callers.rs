@@ -1,6 +1,7 @@
 //! Every kind of caller against every RPC of the peer port and every kind of route of the API, at the leader and at a follower.
 #![allow(clippy::unwrap_used)]
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -22,6 +23,7 @@ use tonic::{Code, Request, Status};
 use super::{Site, text};
 
 const JOINING: &str = "CertifyAgent InviteNode Join";
+const OF_AGENTS: &str = "Session Attach Listen Report Ship";
 
 /// The path of every RPC that the protocol files define.
 fn rpcs() -> Vec<String> {
@@ -216,12 +218,13 @@ async fn each_caller_reaches_what_it_should_and_nothing_else() {
                 .await
                 .split(' ')
                 .count(),
-            rpcs().len() - 1
+            rpcs().len() - OF_AGENTS.split(' ').count()
         );
         let agent = async |name| with(Some(agent_credential(&site, name, &peer).await.unwrap()));
+        let set = |names: &str| names.split(' ').map(str::to_owned).collect::<BTreeSet<_>>();
         assert_eq!(
-            reached(agent(owner).await).await,
-            format!("Session {JOINING}")
+            set(&reached(agent(owner).await).await),
+            set(&format!("{OF_AGENTS} {JOINING}"))
         );
 
         let (instance, response) = ask_as_the_owner(agent(owner).await, &task).await.unwrap();

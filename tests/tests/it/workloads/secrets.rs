@@ -117,7 +117,10 @@ async fn only_the_logs_of_a_process_hold_a_secret_that_it_printed() {
         &["-rl", "the-value", &cluster.directory().to_string_lossy()],
     );
     assert!(
-        holders.lines().all(|path| path.ends_with("/stdout")),
+        holders
+            .lines()
+            .all(|path| path.ends_with("/stdout")
+                || path.contains("/logs/") && path.ends_with(".seg")),
         "{holders}"
     );
 }

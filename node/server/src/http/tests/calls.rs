@@ -290,9 +290,9 @@ async fn other_services_refuse_in_their_own_protocol_by_name() {
     // Also one of ours, in what it does not speak.
     for (service, target, said) in [
         (
-            "monitoring",
-            "GraniteServiceVersion20100801/operation/ListMetrics",
-            "monitoring: ListMetrics",
+            "gamelift",
+            "GameLift/operation/ListFleets",
+            "gamelift: ListFleets",
         ),
         (
             "ecs",
