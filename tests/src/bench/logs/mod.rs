@@ -270,13 +270,16 @@ async fn writes(options: &Options, ecs: &Ecs) -> Result<Vec<Figure>> {
 
 /// One client that pauses 2 ms between writes.
 async fn write_p99_ms(client: &Client, span: Duration) -> Result<f64> {
+    let cluster = client.call("ListClusters", json!({})).await?["clusterArns"][0].take();
     let (deadline, mut times) = (Instant::now() + span, Vec::new());
     while Instant::now() < deadline {
         let (began, tags) = (
             Instant::now(),
             json!([{"key": "n", "value": times.len().to_string()}]),
         );
-        client.call("TagResource", json!({"resourceArn": "arn:aws:ecs:us-east-1:000000000000:cluster/default", "tags": tags})).await?;
+        client
+            .call("TagResource", json!({"resourceArn": cluster, "tags": tags}))
+            .await?;
         times.push(began.elapsed());
         sleep(Duration::from_millis(2)).await;
     }
