@@ -1,7 +1,6 @@
 //! `quorate service` and `quorate deploy`, as an operator uses them: what is good is deployed, what is broken is rolled back and says
 //! why, and a watch that ends early says that the deployment goes on.
 
-use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -38,7 +37,7 @@ async fn a_service_is_deployed_to_and_what_is_broken_is_rolled_back() {
         "broken.json",
         definition("echo no such thing >&2; exit 3", "true"),
     );
-    rolled_back(&operator, &broken, cluster.directory());
+    rolled_back(&operator, &broken).await;
     assert_eq!(row(&operator), "web ACTIVE 2 2 0 web:2 COMPLETED");
 
     let stuck = file("stuck.json", definition("sleep 3600", "false"));
@@ -111,8 +110,8 @@ async fn deployed_through_an_election(cluster: &mut TestCluster, operator: &Oper
     assert_eq!(row(operator), "web ACTIVE 2 2 0 web:2 COMPLETED");
 }
 
-/// Exit code 1, the first cause, what it printed last, and where the rest of it lies.
-fn rolled_back(operator: &Operator, broken: &str, directory: &Path) {
+/// Exit code 1, the first cause, what it printed last, and a command that shows all of its output.
+async fn rolled_back(operator: &Operator, broken: &str) {
     let (code, printed, said) = operator.run(&["deploy", "web", "--file", broken]);
     assert_eq!(code, 1, "{said}{printed}");
     assert!(printed.contains("first failure: task "), "{printed}");
@@ -123,14 +122,17 @@ fn rolled_back(operator: &Operator, broken: &str, directory: &Path) {
         "{said}"
     );
     assert!(said.contains("\n    main | no such thing\n"), "{said}");
-    let place = said
-        .split(' ')
-        .find_map(|word| word.strip_prefix("containers/"));
-    let place = place.unwrap_or_else(|| panic!("no directory is named: {said}"));
-    let place = format!("*/containers/{place}/stderr");
-    let files =
-        quorate_tests::tools::run("find", &[&directory.display().to_string(), "-path", &place]);
-    assert_eq!(files.lines().count(), 1, "{place}");
+    let (_, command) = said
+        .split_once("all its output: quorate ")
+        .unwrap_or_else(|| panic!("no command is named: {said}"));
+    let command: Vec<&str> = command.split_whitespace().collect();
+    eventually("the command shows the output", TASK_LIMIT, || async {
+        operator
+            .ok(&command)
+            .contains("no such thing")
+            .then_some(())
+    })
+    .await;
 }
 
 /// A deployment that does not end is watched for a time, or until Ctrl-C, and goes on.
