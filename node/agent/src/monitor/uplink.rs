@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_proto::monitoring::agent_monitoring_client::AgentMonitoringClient;
 use quorate_proto::monitoring::{ListenRequest, Shipment, UsageReport};
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tonic::{Code, Status};
 
 use super::sessions::Sessions;
@@ -22,15 +22,31 @@ const SHIP_WAIT: Duration = Duration::from_secs(60);
 const SHIP_PAUSE: Duration = Duration::from_millis(50);
 const RETRY_FIRST: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(5);
+/// Some seconds of failed shipments.
+const WARN_AFTER_FAILURES: u32 = 4;
 
 type Client = AgentMonitoringClient<Wire>;
 
+/// Pauses that double from [`RETRY_FIRST`] to [`RETRY_MAX`].
+#[derive(Default)]
+struct Backoff {
+    failures: u32,
+}
+
+impl Backoff {
+    async fn wait(&mut self) {
+        let pause = RETRY_FIRST.saturating_mul(2_u32.saturating_pow(self.failures));
+        self.failures = self.failures.saturating_add(1);
+        sleep(clock::jittered(pause.min(RETRY_MAX))).await;
+    }
+}
+
 pub(super) async fn run(monitor: &Arc<Monitor>) -> Infallible {
-    let (mut contacts, mut sessions, mut readings, mut pause) = (
+    let (mut contacts, mut sessions, mut readings, mut backoff) = (
         monitor.contact.subscribe(),
         Sessions::default(),
         Readings::new(),
-        RETRY_FIRST,
+        Backoff::default(),
     );
     loop {
         let contact = contacts.borrow_and_update().clone();
@@ -38,18 +54,22 @@ pub(super) async fn run(monitor: &Arc<Monitor>) -> Infallible {
             let Some(contact) = &contact else {
                 return std::future::pending().await;
             };
+            let began = Instant::now();
             let Err(status) = Box::pin(serve(monitor, contact, &mut sessions, &mut readings)).await;
             tracing::debug!(
                 node = contact.address,
                 why = status.message(),
                 "the connection for logs and metrics ended"
             );
-            sleep(clock::jittered(pause)).await;
+            if began.elapsed() > RETRY_MAX {
+                backoff = Backoff::default();
+            }
+            backoff.wait().await;
         };
-        pause = tokio::select! {
-            () = attempt => RETRY_MAX.min(pause * 2),
-            _ = contacts.changed() => RETRY_FIRST,
-        };
+        tokio::select! {
+            () = attempt => {}
+            _ = contacts.changed() => backoff = Backoff::default(),
+        }
     }
 }
 
@@ -81,20 +101,18 @@ async fn serve(
 }
 
 async fn ship(monitor: &Arc<Monitor>, mut client: Client, token: &str) -> Infallible {
-    let (mut last, mut pause) = (String::new(), RETRY_FIRST);
+    let (mut last, mut backoff) = (String::new(), Backoff::default());
     loop {
         match ship_batch(monitor, &mut client, token, &mut last).await {
-            Ok(()) => pause = RETRY_FIRST,
+            Ok(()) => backoff = Backoff::default(),
             Err(status) => {
-                // Once, when it has failed for some seconds.
-                if pause < RETRY_MAX && pause * 2 >= RETRY_MAX {
+                if backoff.failures == WARN_AFTER_FAILURES {
                     tracing::warn!(
                         why = status.message(),
                         "nodes do not take logs; they are buffered here"
                     );
                 }
-                sleep(clock::jittered(pause)).await;
-                pause = RETRY_MAX.min(pause * 2);
+                backoff.wait().await;
             }
         }
     }
