@@ -156,6 +156,16 @@ impl Assembler {
         self.emit(time_ms, true, &format!("[quorate] {text}"));
     }
 
+    /// Reports output that is missing from the container's files up to `until_ms`. Docker's files do not show how many `lines` that is.
+    pub(super) fn gap(&mut self, lines: Option<u64>, until_ms: i64) {
+        self.finish_lines(0);
+        let text = match lines {
+            Some(lines) => format!("{lines} lines were dropped: the container's log files rotated before they were read, or its disk was full"),
+            None => "an unknown number of lines may have been dropped since the previous one: the container's log files rotated before they were read".to_owned(),
+        };
+        self.notice(&text, until_ms);
+    }
+
     /// Call it when there is nothing more to read for now.
     pub(super) fn idle(&mut self, now_ms: i64) {
         if !(0..MULTILINE_IDLE_MS).contains(&(now_ms - self.extended_at_ms)) {
@@ -164,7 +174,7 @@ impl Assembler {
     }
 
     /// Takes lines without a newline as complete.
-    pub(super) fn finish_lines(&mut self, time_ms: i64) {
+    fn finish_lines(&mut self, time_ms: i64) {
         for is_stderr in [false, true] {
             let line = std::mem::take(self.unfinished_line(is_stderr));
             if !line.is_empty() {

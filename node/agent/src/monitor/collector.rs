@@ -30,7 +30,6 @@ const RETRY: Duration = Duration::from_secs(1);
 const JSON_READ_BYTES: usize = 128 << 10;
 /// Replacing invalid UTF-8 can triple it, and the block must stay within its limit.
 const PLAIN_READ_BYTES: usize = 64 << 10;
-const GAP: &str = "an unknown number of lines may have been dropped: the container's log files rotated before they were read";
 
 /// How far one stream has been read through the engine's API: the last time, and the number of pieces with that time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
@@ -350,13 +349,10 @@ impl Collector {
                         self.assembler
                             .feed(modified_ms, place == 1, &buffer[..bytes]);
                     }
-                    follower.position.offset += bytes as u64;
                     total += bytes;
                 }
-                Read::Gap => {
-                    self.assembler.finish_lines(0);
-                    self.assembler.notice(GAP, follower.created_ms());
-                }
+                Read::Gap => self.assembler.gap(None, follower.created_ms()),
+                Read::Dropped(lines) => self.assembler.gap(Some(lines), follower.created_ms()),
                 Read::End => {}
             }
         }

@@ -6,6 +6,8 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
+use crate::runtime::process::logs::{count_lines, lines_before};
+
 /// More files than this are not looked for.
 const FILES_MAX: u32 = 1000;
 const START_BYTES: usize = 256;
@@ -19,14 +21,18 @@ pub(super) struct Position {
     #[prost(uint64, tag = "2")]
     created_ns: u64,
     #[prost(uint64, tag = "3")]
-    pub(super) offset: u64,
+    offset: u64,
     /// The file's first bytes, which hold a time in Docker's format. They change when a single file is truncated and written again.
     #[prost(bytes = "vec", tag = "4")]
     start: Vec<u8>,
+    /// The lines before this place, in all files, that were read or reported as dropped.
+    #[prost(uint64, tag = "5")]
+    lines: u64,
 }
 
 impl Position {
-    fn start_of(metadata: &Metadata) -> Self {
+    /// The start of another file.
+    fn moved_to(&self, metadata: &Metadata) -> Self {
         let created = metadata
             .created()
             .ok()
@@ -34,12 +40,13 @@ impl Position {
         Self {
             inode: metadata.ino(),
             created_ns: created.unwrap_or_default().as_nanos() as u64,
+            lines: self.lines,
             ..Self::default()
         }
     }
 
     fn is_in(&self, metadata: &Metadata) -> bool {
-        let other = Self::start_of(metadata);
+        let other = self.moved_to(metadata);
         (self.inode, self.created_ns) == (other.inode, other.created_ns)
     }
 }
@@ -47,10 +54,12 @@ impl Position {
 /// What a read found.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Read {
-    /// This many bytes, from a file that was last written at this time. The caller advances the position by what it has used.
+    /// This many bytes, from a file that was last written at this time. The position is now after them.
     Data { bytes: usize, modified_ms: i64 },
     /// Rotation may have deleted output before it was read. Reading continues at the oldest that is left.
     Gap,
+    /// This many lines are missing before the current file.
+    Dropped(u64),
     /// Nothing new.
     End,
 }
@@ -138,8 +147,17 @@ impl Follower {
                 if metadata.len() < self.position.offset
                     || file.read_exact_at(&mut start, 0).is_ok() && start != self.position.start
                 {
-                    self.position = Position::start_of(&metadata);
+                    self.position = self.position.moved_to(&metadata);
                     return Ok(Read::Gap);
+                }
+                // After reading: a file gets its count before its first line.
+                if self.position.offset == 0
+                    && let Some(before) = lines_before(file)
+                    && before > self.position.lines
+                {
+                    return Ok(Read::Dropped(
+                        before - std::mem::replace(&mut self.position.lines, before),
+                    ));
                 }
                 if self.files == 1 && self.position.offset == 0 {
                     self.position.start = buffer[..count.min(START_BYTES)].to_vec();
@@ -147,6 +165,8 @@ impl Follower {
                 match usable(&buffer[..count]) {
                     0 => {}
                     bytes => {
+                        self.position.offset += bytes as u64;
+                        self.position.lines += count_lines(&buffer[..bytes]);
                         return Ok(Read::Data {
                             bytes,
                             modified_ms: metadata.mtime() * 1000
@@ -177,19 +197,20 @@ impl Follower {
             .open(age)?
             .is_some_and(|(_, metadata)| self.position.is_in(&metadata))
         {
-            (self.file, self.position) = (Some(file), Position::start_of(&metadata));
+            (self.file, self.position) = (Some(file), self.position.moved_to(&metadata));
         }
         Ok(true)
     }
 
-    /// Goes to the oldest file. `None` if that is where the output begins.
+    /// Goes to the oldest file. `None` if that is where the output begins, or if the file says how many lines came before it.
     fn restart(&mut self) -> io::Result<Option<Read>> {
         for age in (0..self.files).rev() {
             if let Some((file, metadata)) = self.open(age)? {
                 let may_have_lost =
                     self.position != Position::default() || age > 0 && age == self.files - 1;
-                (self.file, self.position) = (Some(file), Position::start_of(&metadata));
-                return Ok(may_have_lost.then_some(Read::Gap));
+                let is_gap = may_have_lost && lines_before(&file).is_none();
+                (self.file, self.position) = (Some(file), self.position.moved_to(&metadata));
+                return Ok(is_gap.then_some(Read::Gap));
             }
         }
         Ok(Some(Read::End))
@@ -203,6 +224,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
+    use crate::runtime::process::logs::RotatingFile;
 
     fn rotate(path: &Path, text: &str) {
         let _ = fs::rename(
@@ -217,10 +239,8 @@ mod tests {
         let (mut text, mut buffer) = (String::new(), [0; 2]);
         loop {
             match follower.read(&mut buffer, <[u8]>::len).unwrap() {
-                Read::Data { bytes, .. } => {
-                    text += str::from_utf8(&buffer[..bytes]).unwrap();
-                    follower.position.offset += bytes as u64;
-                }
+                Read::Data { bytes, .. } => text += str::from_utf8(&buffer[..bytes]).unwrap(),
+                Read::Dropped(lines) => text = format!("{text}({lines})"),
                 Read::Gap => text += "|",
                 Read::End => return text,
             }
@@ -253,5 +273,27 @@ mod tests {
         assert_eq!(drain(&mut single), "i");
         fs::write(&path, "jjj").unwrap();
         assert_eq!(drain(&mut single), "|jjj");
+    }
+
+    #[test]
+    fn the_lines_that_a_process_rotates_away_are_counted() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("stdout");
+        // Each call opens the file again, as a restarted container does.
+        let write = |letters: &str| {
+            let mut log = RotatingFile::open(path.clone()).unwrap();
+            log.limit = 4;
+            for letter in letters.chars() {
+                log.write(format!("{letter}\n").as_bytes()).unwrap();
+            }
+        };
+        let mut follower = Follower::new(path.clone(), 5, Position::default());
+        write("abc");
+        assert_eq!(drain(&mut follower).replace('\n', ""), "abc");
+        write("defghijklmnopq");
+        let mut restarted = Follower::new(path.clone(), 5, follower.position);
+        assert_eq!(drain(&mut restarted).replace('\n', ""), "(5)ijklmnopq");
+        let mut late = Follower::new(path.clone(), 5, Position::default());
+        assert_eq!(drain(&mut late).replace('\n', ""), "(8)ijklmnopq");
     }
 }

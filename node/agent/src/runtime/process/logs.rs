@@ -1,42 +1,63 @@
 //! Copies a process's output from a pipe into a file that is rotated, so that a talkative task cannot fill the disk.
+//!
+//! Each file records how many lines came before it, so that a reader can count those that it missed.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
 
+use rustix::fs::{XattrFlags, fgetxattr, fsetxattr};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 /// Size at which a file is rotated, and how many older files are kept: 50 MiB for each of the two streams.
 const FILE_BYTES: u64 = 10 << 20;
 pub(super) const OLDER_FILES: u32 = 4;
 const BUFFER_BYTES: usize = 16 << 10;
+/// An extended attribute: a little-endian `u64`.
+const LINES_BEFORE: &str = "user.quorate.lines-before";
+
+/// The lines that the process wrote before this file. `None` for other files, and on a file system without extended attributes.
+pub(crate) fn lines_before(file: &File) -> Option<u64> {
+    let mut value = [0; 8];
+    fgetxattr(file, LINES_BEFORE, &mut value).ok()?;
+    Some(u64::from_le_bytes(value))
+}
+
+pub(crate) fn count_lines(bytes: &[u8]) -> u64 {
+    memchr::memchr_iter(b'\n', bytes).count() as u64
+}
 
 /// `NAME`, and the older `NAME.1`, `NAME.2` and so on.
-pub(super) struct RotatingFile {
+pub(crate) struct RotatingFile {
     path: PathBuf,
     file: File,
     length: u64,
-    limit: u64,
+    pub(crate) limit: u64,
+    /// In all files, including those that could not be written.
+    lines: u64,
 }
 
 impl RotatingFile {
-    pub(super) fn open(path: PathBuf) -> io::Result<Self> {
+    pub(crate) fn open(path: PathBuf) -> io::Result<Self> {
         let file = File::options()
             .create(true)
             .append(true)
             .mode(0o600)
             .open(&path)?;
-        let length = file.metadata()?.len();
+        let written = fs::read(&path)?;
         Ok(Self {
             path,
+            lines: lines_before(&file).unwrap_or(0) + count_lines(&written),
             file,
-            length,
+            length: written.len() as u64,
             limit: FILE_BYTES,
         })
     }
 
-    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let before = self.lines;
+        self.lines += count_lines(bytes);
         if self.length >= self.limit {
             let older = |number: u32| self.path.with_extension(number.to_string());
             for number in (1..OLDER_FILES).rev() {
@@ -46,8 +67,16 @@ impl RotatingFile {
             fs::rename(&self.path, older(1))?;
             *self = Self {
                 limit: self.limit,
+                lines: self.lines,
                 ..Self::open(self.path.clone())?
             };
+            // Without it a reader reports a gap of unknown size.
+            let _ = fsetxattr(
+                &self.file,
+                LINES_BEFORE,
+                &before.to_le_bytes(),
+                XattrFlags::empty(),
+            );
         }
         self.length += bytes.len() as u64;
         self.file.write_all(bytes)

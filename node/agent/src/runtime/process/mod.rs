@@ -12,7 +12,7 @@ pub(super) mod access;
 pub(super) mod cgroup;
 mod check;
 mod launch;
-mod logs;
+pub(crate) mod logs;
 mod record;
 mod shim;
 
