@@ -58,8 +58,27 @@ impl Group {
         })
     }
 
+    /// A group whose processes get the CPU as with systemd's `CPUWeight=`. All of them return to the caller's own cgroup.
+    ///
+    /// # Errors
+    /// If the cgroup cannot be made, or a process cannot be moved.
+    pub fn with_cpu_weight(name: String, weight: u64, processes: &[i32]) -> io::Result<Self> {
+        let homes = homes(&fs::read_to_string("/proc/self/cgroup")?, is_v2());
+        let group = Self { name, homes };
+        let (file, value) = if is_v2() {
+            ("cpu.weight", weight)
+        } else {
+            ("cpu.shares", weight * 1024 / 100)
+        };
+        processes
+            .iter()
+            .try_for_each(|process| group.limit("cpu", file, &value.to_string(), *process))
+            .inspect_err(|_| group.free())?;
+        Ok(group)
+    }
+
     /// Lets everybody go back and removes it. What cannot be removed, because tasks of an agent have groups below it, limits nobody.
-    pub(super) fn free(&self) {
+    pub fn free(&self) {
         for (controller, home) in &self.homes {
             let group = Path::new(ROOT).join(controller).join(&self.name);
             for (file, unlimited) in [

@@ -27,6 +27,7 @@ pub use delay::{Delay, delay_packets};
 pub use doctor::{Backend, examine};
 pub use fault::{Amount, Direction, Fault, Needs};
 pub use journal::{Journal, Open, uptime};
+pub use limits::Group;
 pub use tasks::leader;
 pub use undo::Undo;
 
@@ -193,7 +194,7 @@ impl Injector {
                 Fault::Cpu { .. } | Fault::Memory { .. } => {
                     undo.extend([
                         Undo::Free {
-                            group: limits::Group::of(cluster, id, member)?,
+                            group: Group::of(cluster, id, member)?,
                         },
                         start,
                     ]);
@@ -229,7 +230,7 @@ impl Injector {
                 }
                 Fault::DiskSlow { .. } => {
                     let path = disk::probe(cluster, member)?;
-                    let group = limits::Group::of(cluster, id, member)?;
+                    let group = Group::of(cluster, id, member)?;
                     undo.extend([
                         Undo::Free { group },
                         Undo::Remove {

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_chaos::cluster::{Cluster, Runtime};
+use quorate_chaos::inject::Group;
 use quorate_client::Client;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -55,7 +56,7 @@ pub async fn logs(options: &Options) -> Result<bool> {
         .at_most(1000.0),
     ];
     figures.extend(collecting(options, &cluster, &ecs).await?);
-    figures.extend(writes(options, &ecs).await?);
+    figures.extend(writes(options, &cluster, &ecs).await?);
     figures.extend(search::search(options, ecs.client(), folder.path()).await?);
     Ok(conclude("logs", &figures, options))
 }
@@ -121,6 +122,14 @@ async fn longest_delay_ms(cluster: &Cluster, ecs: &Ecs) -> Result<f64> {
     Ok(delays?.into_iter().max().context("no line")? as f64)
 }
 
+fn pid(cluster: &Cluster, member: &str) -> Result<i32> {
+    Ok(cluster
+        .member(member)?
+        .process
+        .context("it does not run")?
+        .pid)
+}
+
 fn memory_mib(pid: i32, field: &str) -> Result<f64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     Ok(status
@@ -140,12 +149,7 @@ fn memory_mib(pid: i32, field: &str) -> Result<f64> {
 async fn collecting(options: &Options, cluster: &Cluster, ecs: &Ecs) -> Result<Vec<Figure>> {
     let (lines, agent) = (
         if options.quick { 50_000 } else { 500_000 },
-        cluster
-            .member("a1")?
-            .process
-            .as_ref()
-            .context("no agent")?
-            .pid,
+        pid(cluster, "a1")?,
     );
     let (before_mib, mut pairs) = (memory_mib(agent, "VmRSS:")?, Vec::new());
     for _ in 0..options.pairs() {
@@ -222,7 +226,7 @@ async fn collect(ecs: &Ecs, lines: u64) -> Result<f64> {
 }
 
 /// The same flood in a container that is not collected shows what the engine alone costs.
-async fn writes(options: &Options, ecs: &Ecs) -> Result<Vec<Figure>> {
+async fn writes(options: &Options, cluster: &Cluster, ecs: &Ecs) -> Result<Vec<Figure>> {
     let (endless, mut rounds) = (flood(1_000_000_000), Vec::new());
     let p99 = async || {
         sleep(Duration::from_secs(3)).await;
@@ -232,16 +236,22 @@ async fn writes(options: &Options, ecs: &Ecs) -> Result<Vec<Figure>> {
         )
         .await
     };
+    let weighted_p99 = async || {
+        let group = weigh_as_unit(cluster)?;
+        let measured = p99().await;
+        group.free();
+        measured
+    };
     for _ in 0..options.pairs() {
-        let quiet = p99().await?;
+        let quiet = weighted_p99().await?;
         let id = start_in_docker(&endless);
-        let uncollected = p99().await;
+        let uncollected = weighted_p99().await;
         let _ = run("docker", &["rm", "-f", &id]);
         let task = start(ecs, &endless).await?;
-        rounds.push([quiet, uncollected?, p99().await?]);
+        rounds.push([quiet, uncollected?, weighted_p99().await?, p99().await?]);
         ecs.stop(&[task]).await;
     }
-    let of = |figure: fn(&[f64; 3]) -> f64| median(rounds.iter().map(figure));
+    let of = |figure: fn(&[f64; 4]) -> f64| median(rounds.iter().map(figure));
     Ok(vec![
         Figure::new("write p99: quiet", of(|round| round[0]), "ms"),
         Figure::new(
@@ -252,6 +262,11 @@ async fn writes(options: &Options, ecs: &Ecs) -> Result<Vec<Figure>> {
         Figure::new(
             "write p99: a flood that is collected",
             of(|round| round[2]),
+            "ms",
+        ),
+        Figure::new(
+            "write p99: the same without the unit's CPU weight",
+            of(|round| round[3]),
             "ms",
         ),
         Figure::new(
@@ -266,6 +281,26 @@ async fn writes(options: &Options, ecs: &Ecs) -> Result<Vec<Figure>> {
         )
         .at_most(1.5),
     ])
+}
+
+/// Gives the nodes the CPU weight of their systemd unit. This process shares it, in place of a client on another machine.
+fn weigh_as_unit(cluster: &Cluster) -> Result<Group> {
+    let weight = include_str!("../../../../deploy/systemd/quorate-server.service")
+        .lines()
+        .find_map(|line| line.strip_prefix("CPUWeight="))
+        .context("the unit has no CPU weight")?;
+    let own = std::process::id() as i32;
+    let processes = [
+        pid(cluster, "n1")?,
+        pid(cluster, "n2")?,
+        pid(cluster, "n3")?,
+        own,
+    ];
+    Ok(Group::with_cpu_weight(
+        format!("quorate-bench-{own}"),
+        weight.parse()?,
+        &processes,
+    )?)
 }
 
 /// One client that pauses 2 ms between writes.
