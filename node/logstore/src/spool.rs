@@ -18,6 +18,7 @@ use crate::frame::{self, Extent};
 use crate::{scan, store};
 
 const SEGMENT_BYTES: u64 = 256 << 10;
+const END_MARK_BYTES_MAX: u64 = 2 << 10;
 const SHIPPED: &str = "shipped";
 
 /// The blocks of one source, in order.
@@ -92,10 +93,19 @@ impl Spool {
     /// # Errors
     /// If it cannot be written; nothing has changed then.
     pub fn append(&mut self, block: &Block) -> io::Result<()> {
-        let (number, offset) = match self.segments.back() {
+        let place = match self.segments.back() {
             Some(last) if last.bytes < SEGMENT_BYTES => (last.number, last.bytes),
-            last => (last.map_or(0, |last| last.number + 1), 0),
+            _ => self.next_segment(),
         };
+        self.append_to(place, block)
+    }
+
+    /// Its number, and the offset 0.
+    fn next_segment(&self) -> (u64, u64) {
+        (self.segments.back().map_or(0, |last| last.number + 1), 0)
+    }
+
+    fn append_to(&mut self, (number, offset): (u64, u64), block: &Block) -> io::Result<()> {
         let extent = frame::write(
             &frame::open_for_writing(&frame::segment_path(&self.directory, number))?,
             offset,
@@ -209,6 +219,30 @@ impl Spool {
         oldest
             .map(|oldest| fs::remove_file(frame::segment_path(&self.directory, oldest.number)))
             .is_some()
+    }
+
+    /// Replaces the output of a container that has ended with an end mark, so that all of it is reported as dropped.
+    /// False if that frees nothing or cannot be done.
+    pub fn drop_all_lines(&mut self) -> bool {
+        let newest = Self::open(&self.directory)
+            .ok()
+            .and_then(|(_, newest)| newest?.header);
+        let Some(header) = newest.filter(|_| self.bytes() > END_MARK_BYTES_MAX) else {
+            return false;
+        };
+        let mut mark = BlockBuilder::default();
+        mark.push_end(
+            header.end_seq - u64::from(header.is_last),
+            header.max_time_ms,
+        );
+        let is_appended = self
+            .append_to(
+                self.next_segment(),
+                &mark.finish(header.source.unwrap_or_default(), 0),
+            )
+            .is_ok();
+        while is_appended && self.drop_oldest() {}
+        is_appended
     }
 
     /// Deletes the directory.

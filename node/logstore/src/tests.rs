@@ -276,3 +276,21 @@ fn a_spool_resumes_after_a_torn_write_and_counts_dropped_lines() {
     spool.confirm(1801);
     assert!(Spool::open(directory.path()).unwrap().0.is_shipped());
 }
+
+#[test]
+fn a_spool_that_drops_all_its_lines_says_how_many() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut spool, _) = Spool::open(directory.path()).unwrap();
+    spool.append(&block(1, 0..10)).unwrap();
+    spool.confirm(10);
+    spool
+        .append(&block_with(source(1, 1), 10..110, noise))
+        .unwrap();
+    assert!(spool.drop_all_lines() && !spool.drop_all_lines());
+    let (_directory, store) = open(1 << 30);
+    store.append(&spool.unshipped(1 << 20).unwrap(), 0).unwrap();
+    assert_eq!(
+        messages(&all(&store)),
+        ["[quorate] 100 lines were dropped: the agent's log buffer was full or damaged"]
+    );
+}

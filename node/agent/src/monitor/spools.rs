@@ -191,16 +191,19 @@ impl Spools {
                 continue;
             }
             // Each is down to one segment, which only a removed container can do without.
-            let Some(id) = by_size
+            let Some((_, id, entry)) = by_size
                 .into_iter()
                 .find(|(_, id, entry)| is_orphan(id, entry))
-                .map(|(_, id, _)| id.clone())
             else {
                 return;
             };
+            if entry.spool.lock().drop_all_lines() {
+                continue;
+            }
+            let id = id.clone();
             tracing::warn!(
                 id,
-                "the output of a removed container is dropped: the log buffer is full"
+                "the output of a removed container is dropped without a notice: the log buffer is full"
             );
             entries.remove(&id).map(|entry| entry.spool.lock().remove());
         }

@@ -102,7 +102,11 @@ fn request_keys(cx: &Context<'_>, subject: &Subject, input: &Map<String, Value>)
         keys.add(format!("aws:RequestTag/{key}"), value);
         keys.add("aws:TagKeys", key);
     }
-    for key in texts(input, "tagKeys").chain(texts(input, "TagKeys")) {
+    // UntagLogGroup lists its keys in `tags`.
+    for key in ["tagKeys", "TagKeys", "tags"]
+        .into_iter()
+        .flat_map(|member| texts(input, member))
+    {
         keys.add("aws:TagKeys", key);
     }
     keys

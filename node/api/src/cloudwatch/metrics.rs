@@ -250,6 +250,10 @@ pub(super) fn get_data(cx: &Context<'_>, nodes: &dyn Monitoring, request: &Reque
         refuse_members(&[
             ("Expression (metric math)", !query["Expression"].is_null()),
             ("AccountId", !query["AccountId"].is_null()),
+            (
+                "A Period that differs from that of MetricStat",
+                !query["Period"].is_null() && query["Period"] != query["MetricStat"]["Period"],
+            ),
         ])?;
         let stat = &query["MetricStat"];
         let (range, period_s) =

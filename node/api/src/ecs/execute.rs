@@ -66,12 +66,26 @@ struct Request {
     container: Option<String>,
     command: String,
     interactive: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct PortRequest {
+    cluster: Option<String>,
+    task: String,
+    container: Option<String>,
     port: u16,
 }
 
 pub(crate) fn execute_command(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let request: Request = input.read()?;
-    let (task, container) = target(cx, &request)?;
+    let (task, container) = target(
+        cx,
+        request.cluster.as_deref(),
+        &request.task,
+        request.container.as_deref(),
+        0,
+    )?;
     if !request.interactive {
         return Err(Exception::invalid_parameter(
             "Interactive is the only mode supported currently.",
@@ -94,13 +108,19 @@ pub(crate) fn execute_command(cx: &Context<'_>, input: Input) -> Result<Bytes, E
 
 /// A token for one TCP connection.
 pub(crate) fn forward_port(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
-    let request: Request = input.read()?;
+    let request: PortRequest = input.read()?;
     if request.port == 0 {
         return Err(Exception::invalid_parameter(
             "port must be between 1 and 65535.",
         ));
     }
-    let (task, container) = target(cx, &request)?;
+    let (task, container) = target(
+        cx,
+        request.cluster.as_deref(),
+        &request.task,
+        request.container.as_deref(),
+        request.port,
+    )?;
     Ok(json_body(
         &json!({"session": session(cx, task, container, Vec::new(), request.port)?}),
     ))
@@ -118,18 +138,24 @@ pub(super) fn implied_container(task: &Task, port: u16) -> Option<&Container> {
     }
 }
 
-fn target<'a>(cx: &Context<'a>, request: &Request) -> Result<(&'a Task, &'a Container), Exception> {
-    let cluster = clusters::existing(cx, request.cluster.as_deref())?;
-    let task = tasks::find(cx, cluster, &request.task)?
+fn target<'a>(
+    cx: &Context<'a>,
+    cluster: Option<&str>,
+    task: &str,
+    container: Option<&str>,
+    port: u16,
+) -> Result<(&'a Task, &'a Container), Exception> {
+    let cluster = clusters::existing(cx, cluster)?;
+    let task = tasks::find(cx, cluster, task)?
         .and_then(|id| cx.state.task(&id))
         .ok_or_else(Exception::task_not_found)?;
-    let container = match &request.container {
+    let container = match container {
         Some(name) => task
             .containers
             .iter()
-            .find(|one| one.name == *name)
+            .find(|one| one.name == name)
             .ok_or_else(|| format!("The task has no container {name:?}.")),
-        None => implied_container(task, request.port).ok_or_else(|| {
+        None => implied_container(task, port).ok_or_else(|| {
             "For tasks containing multiple containers, you must specify a container name."
                 .to_owned()
         }),

@@ -9,8 +9,8 @@ use crate::monitoring::Monitoring;
 
 /// Reads up to `query.until`, or else up to where each source ends now; the page's `ends` say which.
 ///
-/// Nodes scan at different moments, so a single pass could see a block and miss the one before it. Every block before an end that any node has
-/// reported is on two nodes by the time of the second pass.
+/// Nodes scan at different moments, so a single pass could see a block and miss the one before it. Every block but the last before an end that
+/// any node has reported is on two nodes by the time of the second pass.
 ///
 /// With `warnings`, nodes that are missing are noted there instead of failing the read.
 pub(super) fn scan(
@@ -33,11 +33,11 @@ pub(super) fn scan(
         ))
     };
     if query.until.is_some() {
-        return Ok(LogPage {
-            ends: query.until.clone(),
-            ended: Vec::new(),
-            ..pass(query.clone())?
-        });
+        return Ok(within(
+            query.until.clone(),
+            Vec::new(),
+            pass(query.clone())?,
+        ));
     }
     let from = query.from.clone().unwrap_or_default();
     let first = pass(LogQuery {
@@ -57,11 +57,51 @@ pub(super) fn scan(
         until: first.ends.clone(),
         ..query.clone()
     })?;
-    Ok(LogPage {
-        ends: first.ends,
-        ended: first.ended,
-        ..second
-    })
+    Ok(within(first.ends, first.ended, second))
+}
+
+/// The page of a pass up to `until`. A block that only a node which has since died had received is left to a later read.
+fn within(mut until: Option<Positions>, mut ended: Vec<u64>, page: LogPage) -> LogPage {
+    let held = page.ends.clone().unwrap_or_default().ends;
+    for (source, end) in until.iter_mut().flat_map(|until| &mut until.ends) {
+        let held = held.get(source).copied().unwrap_or(0);
+        if held < *end {
+            *end = held;
+            ended.retain(|one| one != source);
+        }
+    }
+    LogPage {
+        ends: until,
+        ended,
+        ..page
+    }
+}
+
+/// Like [`scan`], but goes on where a node ended its page for lack of time, up to `rounds` times.
+pub(super) fn scan_until_full(
+    nodes: &dyn Monitoring,
+    query: &LogQuery,
+    rounds: usize,
+    mut warnings: Option<&mut Vec<String>>,
+) -> Result<LogPage, Exception> {
+    let mut page = scan(nodes, query, warnings.as_deref_mut())?;
+    for _ in 0..rounds {
+        let Some(after) = page
+            .resume_after
+            .filter(|after| page.events.last().and_then(|event| event.key) != Some(*after))
+        else {
+            break;
+        };
+        let rest = LogQuery {
+            after: Some(after),
+            until: page.ends.clone(),
+            ..query.clone()
+        };
+        let rest = scan(nodes, &rest, warnings.as_deref_mut())?;
+        page.resume_after = None;
+        page = merge_pages(query, vec![page, rest]);
+    }
+    Ok(page)
 }
 
 pub(super) fn source_of(page: &LogPage, key: EventKey) -> Option<&Source> {
@@ -69,4 +109,93 @@ pub(super) fn source_of(page: &LogPage, key: EventKey) -> Option<&Source> {
         .binary_search_by_key(&key.source, |source| source.id)
         .ok()
         .map(|place| &page.sources[place])
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use std::cell::RefCell;
+
+    use quorate_proto::monitoring::{Block, Event, NodeReply, Series};
+
+    use super::*;
+    use crate::monitoring::Replies;
+
+    /// Answers each pass with the next page.
+    struct Script(RefCell<Vec<LogPage>>);
+
+    impl Monitoring for Script {
+        fn ask_all(&self, _: Ask) -> Replies {
+            let reply = NodeReply {
+                page: Some(self.0.borrow_mut().remove(0)),
+                ..NodeReply::default()
+            };
+            Replies {
+                replies: vec![reply],
+                missing: Vec::new(),
+            }
+        }
+        fn reserve_sequence(&self, _: u64) -> u64 {
+            unreachable!()
+        }
+        fn append(&self, _: Block) -> Result<(), Exception> {
+            unreachable!()
+        }
+        fn add_points(&self, _: Vec<Series>) -> Result<(), Exception> {
+            unreachable!()
+        }
+    }
+
+    fn ending_at(end: u64) -> LogPage {
+        LogPage {
+            ends: Some(Positions {
+                ends: [(1, end)].into(),
+            }),
+            ..LogPage::default()
+        }
+    }
+
+    #[test]
+    fn a_block_that_only_a_dead_node_had_is_not_passed_over() {
+        let first = LogPage {
+            ended: vec![1],
+            ..ending_at(20)
+        };
+        let page = scan(
+            &Script(vec![first, ending_at(10)].into()),
+            &LogQuery::default(),
+            None,
+        )
+        .unwrap();
+        assert_eq!(page, ending_at(10));
+    }
+
+    #[test]
+    fn a_backward_search_goes_on_after_a_page_that_ran_out_of_time() {
+        let key = |time_ms| {
+            Some(EventKey {
+                time_ms,
+                seq: 1,
+                source: 1,
+            })
+        };
+        let late = LogPage {
+            resume_after: key(50),
+            ..ending_at(10)
+        };
+        let found = LogPage {
+            events: vec![Event {
+                key: key(7),
+                ..Event::default()
+            }],
+            ..ending_at(10)
+        };
+        let query = LogQuery {
+            backward: true,
+            limit: 1,
+            ..LogQuery::default()
+        };
+        let nodes = Script(vec![ending_at(10), late, found.clone()].into());
+        assert_eq!(scan_until_full(&nodes, &query, 5, None).unwrap(), found);
+    }
 }

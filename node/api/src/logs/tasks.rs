@@ -15,10 +15,15 @@ use quorate_proto::monitoring::{LogPage, LogQuery};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::scan::{scan, source_of};
+use super::scan::{scan_until_full, source_of};
 use crate::context::{Context, json_body};
 use crate::ecs::clusters;
 use crate::monitoring::Monitoring;
+
+/// Each searches for about a second. A token cannot continue a search for the newest events.
+const TAIL_ROUNDS_MAX: usize = 10;
+/// The token has two positions for each container, and has to fit into a request.
+const CONTAINERS_MAX: usize = 15_000;
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
@@ -85,16 +90,26 @@ pub(crate) fn read(
         ..LogQuery::default()
     };
     let mut warnings = Vec::new();
-    let mut page = scan(
+    let mut page = scan_until_full(
         nodes,
         &query,
+        if query.backward { TAIL_ROUNDS_MAX } else { 0 },
         request.accepts_partial.then_some(&mut warnings),
     )?;
+    if page
+        .ends
+        .as_ref()
+        .is_some_and(|ends| ends.ends.len() > CONTAINERS_MAX)
+    {
+        return Err(Exception::invalid_parameter(format!(
+            "More than {CONTAINERS_MAX} containers have output in this period. Give a later start time (--since)."
+        )));
+    }
     if query.backward {
         page.events.reverse();
         if page.resume_after.take().is_some() && page.events.len() < query.limit as usize {
             warnings.push(format!(
-                "Only the newest {} lines fit into one response.",
+                "The search ended at its limit of size or time, after the newest {} lines. Leave out --tail to search everything.",
                 page.events.len()
             ));
         }

@@ -170,7 +170,7 @@ fn test(cursor: &mut Cursor<'_>) -> Result<Test, String> {
 
 fn operand(cursor: &mut Cursor<'_>) -> Result<Operand, String> {
     if cursor.take("%") {
-        return compile(&cursor.until('%')?).map(Operand::Regex);
+        return cursor.regex().map(Operand::Regex);
     }
     let text = if cursor.take("\"") {
         cursor.until('"')?

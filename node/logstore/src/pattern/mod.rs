@@ -9,6 +9,7 @@ use self::json::Condition;
 
 /// As in CloudWatch.
 const PATTERN_BYTES_MAX: usize = 1024;
+const REGEXES_MAX: usize = 2;
 const REGEX_MEMORY_BYTES: usize = 1 << 20;
 
 /// A parsed filter pattern. The empty one matches everything.
@@ -49,7 +50,7 @@ impl Pattern {
         if text.len() > PATTERN_BYTES_MAX {
             return Err(format!("it is longer than {PATTERN_BYTES_MAX} bytes"));
         }
-        let (mut pattern, mut cursor) = (Self::default(), Cursor(text.trim()));
+        let (mut pattern, mut cursor) = (Self::default(), Cursor(text.trim(), 0));
         if cursor.0.starts_with('{') {
             pattern.json = Some(json::parse(&mut cursor)?);
         } else if cursor.0.starts_with('[') {
@@ -108,10 +109,15 @@ fn compile(source: &str) -> Result<Regex, String> {
     if source.len() > PATTERN_BYTES_MAX {
         return Err(format!("it is longer than {PATTERN_BYTES_MAX} bytes"));
     }
-    let built = RegexBuilder::new(source)
+    let mut builder = RegexBuilder::new(source);
+    builder
         .size_limit(REGEX_MEMORY_BYTES)
-        .dfa_size_limit(REGEX_MEMORY_BYTES)
-        .build();
+        .dfa_size_limit(REGEX_MEMORY_BYTES);
+    // A Unicode `\w` takes 45 KB, so `\w{32}` fits only with ASCII classes.
+    let built = builder.build().or_else(|error| match error {
+        regex::Error::CompiledTooBig(_) => builder.unicode(false).build().or(Err(error)),
+        other => Err(other),
+    });
     built.map_err(|error| {
         format!(
             "invalid regular expression: {}",
@@ -125,8 +131,8 @@ fn compile(source: &str) -> Result<Regex, String> {
     })
 }
 
-/// The text that is not parsed yet.
-struct Cursor<'a>(&'a str);
+/// The text that is not parsed yet, and the number of regular expressions before it.
+struct Cursor<'a>(&'a str, usize);
 
 impl<'a> Cursor<'a> {
     fn is_at_end(&mut self) -> bool {
@@ -167,6 +173,17 @@ impl<'a> Cursor<'a> {
         Err(format!("the closing {end} is missing"))
     }
 
+    /// After its opening `%`.
+    fn regex(&mut self) -> Result<Regex, String> {
+        self.1 += 1;
+        if self.1 > REGEXES_MAX {
+            return Err(format!(
+                "it has more than {REGEXES_MAX} regular expressions"
+            ));
+        }
+        compile(&self.until('%')?)
+    }
+
     fn term(&mut self) -> Result<Term, String> {
         if self.take("\"") {
             // CloudWatch documents " " as matching everything.
@@ -175,7 +192,7 @@ impl<'a> Cursor<'a> {
                 .map(|text| Term::text(if text == " " { "" } else { &text }));
         }
         if self.take("%") {
-            return Ok(Term::Regex(compile(&self.until('%')?)?));
+            return Ok(Term::Regex(self.regex()?));
         }
         self.0 = self.0.trim_start();
         match self.take_while(|one| !one.is_whitespace()) {
@@ -214,6 +231,7 @@ mod tests {
             ("ERROR - good", line, true),
             (r"%^ERROR 4\d\d%", line, true),
             ("%^400%", line, false),
+            (r"%\w{32}%", "0d7ab4a0ee3f1bf10128bee975fa67e3", true),
             ("{ $.level = error }", JSON, true),
             ("{ $.level = error }", line, false),
             ("{$.level=\"err*\"}", JSON, true),
@@ -248,6 +266,7 @@ mod tests {
             "\"open",
             "%(%",
             "%open",
+            "%a% %b% %c%",
             "?",
             "a{b",
             "[ip, user]",

@@ -123,8 +123,17 @@ pub(crate) struct Prefix {
 }
 
 impl Prefix {
+    /// In JSON, an object on one line.
+    pub(crate) fn render_as(self, format: Format, event: &Value) -> String {
+        if format == Format::Json {
+            escape::lines(&format!("{event}\n"))
+        } else {
+            self.render(event)
+        }
+    }
+
     /// Every line of the event, with control characters escaped.
-    pub(crate) fn render(self, event: &Value) -> String {
+    fn render(self, event: &Value) -> String {
         let time = event["timestamp"]
             .as_i64()
             .filter(|_| self.time)
@@ -170,13 +179,9 @@ pub(crate) async fn run(args: &LogsArgs, asking: &Asking) -> Result<(), Failure>
     loop {
         let page = reader.next().await?;
         let events = list(&page, "/events");
-        let lines = events.iter().map(|event| {
-            if asking.output == Format::Json {
-                escape::lines(&format!("{event}\n"))
-            } else {
-                prefix.render(event)
-            }
-        });
+        let lines = events
+            .iter()
+            .map(|event| prefix.render_as(asking.output, event));
         match io::stdout().write_all(lines.collect::<String>().as_bytes()) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
             other => other?,
@@ -219,7 +224,7 @@ async fn containers_of(
         let any = client
             .call_quorate(
                 "ReadTaskLogs",
-                json!({"cluster": request["cluster"], "task": id, "tail": 1}),
+                json!({"cluster": request["cluster"], "task": id, "tail": 1, "acceptsPartial": true}),
             )
             .await?;
         return if list(&any, "/events").is_empty() {

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::commands::logs::{LogReader, POLL, Prefix, warn};
 use crate::failure::{Exit, Failure};
-use crate::render::{list, short, text};
+use crate::render::{Format, list, short, text};
 use crate::signals::unless_interrupted;
 
 /// How long after the task's end, and after the last line, the rest of its output is waited for.
@@ -22,6 +22,7 @@ pub(super) async fn attach(
     task: &Value,
     container: Option<&str>,
     start_limit: Duration,
+    output: Format,
 ) -> Result<(), Failure> {
     let id = short(&text(task, "/taskArn")).to_owned();
     let definition = client
@@ -37,7 +38,7 @@ pub(super) async fn attach(
         .filter(is_deciding)
         .map(|one| &one["name"])
         .collect();
-    let followed = unless_interrupted(follow(client, task, &id, start_limit)).await;
+    let followed = unless_interrupted(follow(client, task, &id, start_limit, output)).await;
     exit_status(
         &followed.map_err(|failure| {
             failure.next(format!(
@@ -54,6 +55,7 @@ async fn follow(
     task: &Value,
     id: &str,
     start_limit: Duration,
+    output: Format,
 ) -> Result<Value, Failure> {
     let prefix = Prefix {
         container: list(task, "/containers").len() > 1,
@@ -74,9 +76,9 @@ async fn follow(
             .await?;
         let (now, page) = (now["tasks"][0].take(), reader.next().await?);
         for event in list(&page, "/events") {
-            let line = prefix.render(event);
+            let line = prefix.render_as(output, event);
             // The exit code matters even if nobody reads the output any more.
-            let _ = if event["isStderr"] == true {
+            let _ = if event["isStderr"] == true && output != Format::Json {
                 io::stderr().write_all(line.as_bytes())
             } else {
                 io::stdout().write_all(line.as_bytes())
@@ -138,7 +140,8 @@ fn exit_status(task: &Value, deciding: &[&Value]) -> Result<(), Failure> {
         .next()
         .unwrap_or_default();
     let was_stopped = |code: &i64| {
-        STOPPED_BY_SIGNAL.contains(code)
+        task["stopCode"] == "EssentialContainerExited"
+            && STOPPED_BY_SIGNAL.contains(code)
             && !containers().any(|one| {
                 one["exitCode"] == *code && text(one, "/reason").starts_with("OutOfMemory")
             })
@@ -174,7 +177,7 @@ mod tests {
             (json!([137, 137]), 137),
             (json!([0, null]), 1),
         ] {
-            let task = json!({"containers": [{"name": "a", "exitCode": codes[0]}, {"name": "b", "exitCode": codes[1]}, {"name": "side", "exitCode": 9}]});
+            let task = json!({"stopCode": "EssentialContainerExited", "containers": [{"name": "a", "exitCode": codes[0]}, {"name": "b", "exitCode": codes[1]}, {"name": "side", "exitCode": 9}]});
             assert_eq!(
                 exit_status(&task, &[&json!("a"), &json!("b")])
                     .map_or_else(|failure| failure.code, |()| 0),
@@ -182,5 +185,14 @@ mod tests {
                 "{codes}"
             );
         }
+    }
+
+    #[test]
+    fn a_stopped_job_fails_even_if_its_sidecar_exits_cleanly() {
+        let task = json!({"stopCode": "UserInitiated", "containers": [{"name": "a", "exitCode": 143}, {"name": "b", "exitCode": 0}]});
+        assert!(
+            exit_status(&task, &[&json!("a"), &json!("b")])
+                .is_err_and(|failure| failure.code == 143)
+        );
     }
 }

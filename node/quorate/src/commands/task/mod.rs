@@ -174,6 +174,7 @@ async fn start(args: &RunArgs, client: &Client, output: Format) -> Result<(), Fa
             task,
             args.container.as_deref(),
             Duration::from_secs(args.wait.timeout),
+            output,
         )
         .await;
     }
@@ -193,7 +194,8 @@ async fn start(args: &RunArgs, client: &Client, output: Format) -> Result<(), Fa
 
 /// The override of one container, if anything is to be overridden.
 async fn overrides(args: &RunArgs, client: &Client) -> Result<Option<Value>, Failure> {
-    if args.env.is_empty() && args.command.is_empty() {
+    // An override with only a name changes nothing, and has the name checked before the task starts.
+    if args.env.is_empty() && args.command.is_empty() && args.container.is_none() {
         return Ok(None);
     }
     let name = match &args.container {
