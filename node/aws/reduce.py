@@ -27,6 +27,8 @@ Shapes = dict[str, Shape]
 EXTRA_MEMBERS = {"RegisterContainerInstanceRequest": {"clientToken": "String"}}
 # What Terraform's provider sends, and the model has dropped.
 EXTRA_VALUES = {"SettingName": ["dualStackIPv6"]}
+# Parts of Java's regular expressions that the regex crate spells differently.
+PATTERN_SPELLINGS = {r"\uD800\uDC00-\uDBFF\uDFFF": r"\x{10000}-\x{10FFFF}", r"\p{Print}": "[[:print:]]"}
 # What validation needs of a shape.
 KEPT = ("type", "required", "enum", "min", "max", "pattern", "union", "document", "exception", "sensitive")
 # What protocols other than JSON 1.1 need of a member.
@@ -56,6 +58,9 @@ def reduced(name: str, shape: Shape) -> Shape:
     # The regex crate has no lookahead. Handlers check these members themselves.
     if re.search(r"\(\?[=!]", shape.get("pattern", "")):
         del out["pattern"]
+    for java, rust in PATTERN_SPELLINGS.items():
+        if java in out.get("pattern", ""):
+            out["pattern"] = out["pattern"].replace(java, rust)
     if name in EXTRA_VALUES:
         out["enum"] = out["enum"] + EXTRA_VALUES[name]
     for reference in ("member", "key", "value"):

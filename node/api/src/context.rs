@@ -9,7 +9,7 @@ use quorate_aws::sigv4::CallContext;
 use quorate_core::history::History;
 use quorate_core::ids::{ClusterName, NodeId, RequestId};
 use quorate_core::run_request::RunTaskRequest;
-use quorate_core::state::Cluster;
+use quorate_core::state::{Cluster, Task};
 use quorate_core::{ArnScope, Command, Millis, Policy, Reply, State};
 use serde::Serialize;
 
@@ -21,7 +21,7 @@ use crate::keychain::Keychain;
 const BODY_BYTES: usize = 1024;
 
 /// Whoever signed a call, as far as operations are concerned.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Caller {
     /// `arn:aws:iam::ACCOUNT:user/NAME`.
     pub arn: String,
@@ -57,6 +57,8 @@ pub struct Context<'a> {
     pub history: &'a History,
     /// By this node's clock; in a point-in-time read, the time of the state.
     pub now: Millis,
+    /// The machine's clock, which schedules follow. `now` never goes back, and so can be ahead of it.
+    pub wall: Millis,
     /// The settings of reconciliation.
     pub policy: &'a Policy,
     /// The id of the Raft cluster.
@@ -69,6 +71,15 @@ impl Context<'_> {
     /// The page that `input` asks for.
     pub(crate) fn paging(&self, input: &Input) -> Result<Paging, Exception> {
         Paging::new(&self.keychain.derive("page tokens"), self.operation, input)
+    }
+
+    /// The ARN of the instance that a task is on, which for Fargate may be of another cluster.
+    pub(crate) fn instance_of(&self, task: &Task) -> String {
+        let cluster = self
+            .state
+            .instance(&task.instance)
+            .map_or(&task.cluster, |one| &one.cluster);
+        self.arn_scope.instance(cluster, task.instance)
     }
 
     pub(crate) fn task_roles(&self) -> TaskRoles<'_> {

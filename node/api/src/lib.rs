@@ -6,8 +6,11 @@
 pub mod access;
 pub mod acm;
 pub mod admin;
+pub mod automation;
+pub mod autoscaling;
 pub mod cloudwatch;
 pub mod ecs;
+pub mod events;
 pub mod keychain;
 pub mod logs;
 pub mod monitoring;
@@ -38,5 +41,5 @@ mod untyped;
 pub use self::context::{Caller, Context, Failure, Intent, Outcome, json_body};
 pub use self::iam::task_roles::TaskRoles;
 pub use self::operation::{Handler, Kind, MonitoringFn, Operation, ReadFn};
-pub use self::registry::{Service, find};
+pub use self::registry::{ENDPOINT_NAMES, Service, find};
 pub use self::task_secrets::resolve as resolve_secret;

@@ -3,11 +3,11 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_aws::exception::{Exception, Kind};
-use quorate_core::Millis;
 use quorate_core::documents::tags::{self, TAGS_MAX};
 use quorate_core::documents::{Document, Tag, Tags};
 use quorate_core::state::{Sealed, State};
 use quorate_core::table::{Row, RowKey, RowValue, Transaction};
+use quorate_core::{Command, Millis};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -30,6 +30,8 @@ pub(crate) struct Record<T> {
     pub(crate) references: Vec<RowKey>,
     /// When the table deletes it.
     pub(crate) expires_at: Option<Millis>,
+    /// When the leader acts on it; see [`crate::automation`].
+    pub(crate) due_at: Option<Millis>,
     /// `None` if it is new.
     version: Option<u64>,
 }
@@ -61,6 +63,7 @@ impl<T: DeserializeOwned> Record<T> {
             tags: Tags::new(),
             references: Vec::new(),
             expires_at: None,
+            due_at: None,
             version: None,
         }
     }
@@ -81,6 +84,7 @@ impl<T: DeserializeOwned> Record<T> {
             tags: row.value.tags.clone(),
             references: row.value.references.clone(),
             expires_at: row.value.expires_at,
+            due_at: row.value.due_at,
             version: Some(row.version),
         }
     }
@@ -136,6 +140,7 @@ impl Changes {
             tags: record.tags.clone(),
             references: record.references.clone(),
             expires_at: record.expires_at,
+            due_at: record.due_at,
             ..value(&record.data)
         };
         self.0.puts.push((record.key.clone(), value));
@@ -162,6 +167,16 @@ impl Changes {
         self.0.deletes.push(record.key.part(part));
     }
 
+    /// Deletes a row whatever its version.
+    pub(crate) fn delete_key(&mut self, key: RowKey) {
+        self.0.deletes.push(key);
+    }
+
+    /// For a change that no request waits for.
+    pub(crate) fn into_command(self) -> Command {
+        Command::Transact(Box::new(self.0))
+    }
+
     pub(crate) fn into_transaction(self, response: Document) -> Transaction {
         Transaction { response, ..self.0 }
     }
@@ -173,6 +188,7 @@ fn value(data: &impl Serialize) -> RowValue {
         tags: Tags::new(),
         references: Vec::new(),
         expires_at: None,
+        due_at: None,
     }
 }
 

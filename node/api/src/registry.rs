@@ -1,4 +1,4 @@
-//! The services that Quorate answers for. A new service is one folder and one line in [`SERVICES`].
+//! The services that Quorate answers for. A new service is one folder and one line each in [`SERVICES`] and [`ENDPOINT_NAMES`].
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -13,16 +13,19 @@ use crate::access::Need;
 use crate::context::Context;
 use crate::operation::{Operation, ServiceDefinition};
 use crate::{
-    acm, admin, cloudmap, cloudwatch, ec2, ecs, elbv2, iam, logs, scheduler, secrets, ssm, sts,
+    acm, admin, autoscaling, cloudmap, cloudwatch, ec2, ecs, elbv2, events, iam, logs, scheduler,
+    secrets, ssm, sts,
 };
 
 /// Every service.
 const SERVICES: &[&ServiceDefinition] = &[
     &acm::SERVICE,
+    &autoscaling::SERVICE,
     &cloudwatch::SERVICE,
     &ec2::SERVICE,
     &ecs::SERVICE,
     &elbv2::SERVICE,
+    &events::SERVICE,
     &iam::SERVICE,
     &logs::SERVICE,
     &admin::SERVICE,
@@ -31,6 +34,24 @@ const SERVICES: &[&ServiceDefinition] = &[
     &cloudmap::SERVICE,
     &ssm::SERVICE,
     &sts::SERVICE,
+];
+
+/// Each service that Quorate answers, as SDKs name it in `AWS_ENDPOINT_URL_*` and as Terraform's provider does.
+pub const ENDPOINT_NAMES: [(&str, &str); 14] = [
+    ("ECS", "ecs"),
+    ("STS", "sts"),
+    ("IAM", "iam"),
+    ("SSM", "ssm"),
+    ("SECRETS_MANAGER", "secretsmanager"),
+    ("EC2", "ec2"),
+    ("ELASTIC_LOAD_BALANCING_V2", "elbv2"),
+    ("ACM", "acm"),
+    ("SERVICEDISCOVERY", "servicediscovery"),
+    ("CLOUDWATCH", "cloudwatch"),
+    ("CLOUDWATCH_LOGS", "logs"),
+    ("APPLICATION_AUTO_SCALING", "appautoscaling"),
+    ("EVENTBRIDGE", "events"),
+    ("SCHEDULER", "scheduler"),
 ];
 
 /// A service that this control plane answers for.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::Input;
 use quorate_aws::paging::Paging;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::context::{Context, Intent};
@@ -107,6 +107,14 @@ impl Request {
         self.list(member).iter().filter_map(Value::as_str).collect()
     }
 
+    /// An object of these members.
+    pub(crate) fn pick(&self, members: &[&'static str]) -> Value {
+        members
+            .iter()
+            .map(|member| (*member, self.get(member).clone()))
+            .collect()
+    }
+
     /// The list `Tags`, as keys and values.
     pub(crate) fn tags(&self) -> Vec<(String, String)> {
         self.list("Tags")
@@ -170,6 +178,7 @@ pub(crate) fn list(
             "Marker",
             "MaxRecords",
             "limit",
+            "Limit",
             "nextToken",
         ]);
         request.finish(handler(cx, &request, paging)?)
@@ -189,6 +198,28 @@ pub(crate) fn write(
 
 pub(crate) fn error(code: &'static str, message: impl Into<String>) -> Exception {
     Exception::new(Kind::Modeled(code), message.into())
+}
+
+pub(crate) fn validation(message: impl Into<String>) -> Exception {
+    Exception::new(Kind::VALIDATION, message.into())
+}
+
+/// Refuses the first member of a nested object that is set and is not one of `known`.
+pub(crate) fn refuse_others(object: &Value, known: &[&str]) -> Result<(), Exception> {
+    let mut members = object.as_object().into_iter().flatten();
+    let is_set = |value: &Value| *value != "" && *value != json!([]) && *value != json!({});
+    match members.find(|(name, value)| !known.contains(&name.as_str()) && is_set(value)) {
+        Some((name, _)) => Err(Exception::unsupported(name)),
+        None => Ok(()),
+    }
+}
+
+/// Refuses a member that is larger than `max` bytes as JSON.
+pub(crate) fn check_size(name: &str, value: &Value, max: usize) -> Result<(), Exception> {
+    if value.to_string().len() > max {
+        return Err(validation(format!("{name} can have at most {max} bytes.")));
+    }
+    Ok(())
 }
 
 /// The items of a list; none of anything else.

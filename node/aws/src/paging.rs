@@ -21,13 +21,14 @@ pub const PAGE_MAX: usize = 100;
 const SEAL_BYTES: usize = 16;
 
 /// The paging members, as ECS spells them and as other services do.
-const MAX_RESULTS: [&str; 6] = [
+const MAX_RESULTS: [&str; 7] = [
     "maxResults",
     "MaxResults",
     "MaxItems",
     "MaxRecords",
     "PageSize",
     "limit",
+    "Limit",
 ];
 const NEXT_TOKEN: [&str; 3] = ["nextToken", "NextToken", "Marker"];
 

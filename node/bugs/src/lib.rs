@@ -77,6 +77,10 @@ bugs! {
     RaisedTooEarly = "raised-too-early",
     /// A task is told to stop while proxies still send it requests.
     StopsBeforeDrain = "stops-before-drain",
+    /// An occurrence of a schedule that passed while there was no leader is not run.
+    OccurrenceMissed = "occurrence-missed",
+    /// An occurrence is started without checking that the schedule has not moved on meanwhile.
+    OccurrenceTwice = "occurrence-twice",
 }
 
 #[cfg(feature = "seeded")]

@@ -366,6 +366,19 @@ pub enum Command {
         /// Those that are not draining, or that a proxy still uses before their deadline, are skipped.
         tasks: Vec<TaskId>,
     },
+    /// Applies all of these in order, or none if one is rejected. They are not `Atomic` themselves.
+    Atomic(Vec<Command>),
+}
+
+impl Command {
+    /// The commands of an atomic group, or this one alone.
+    #[must_use]
+    pub fn parts(&self) -> &[Self] {
+        match self {
+            Self::Atomic(parts) => parts,
+            alone => std::slice::from_ref(alone),
+        }
+    }
 }
 
 /// A custom attribute of an instance.

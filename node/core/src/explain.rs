@@ -44,6 +44,10 @@ pub enum Chooser {
 
 /// The tasks that a command starts, if it is carried out.
 pub fn started(command: &Command) -> impl Iterator<Item = &NewTask> {
+    command.parts().iter().flat_map(started_by_part)
+}
+
+fn started_by_part(command: &Command) -> impl Iterator<Item = &NewTask> {
     let alone = match command {
         Command::StartTasks { tasks, .. } | Command::QueueTasks { tasks, .. } => tasks.as_slice(),
         Command::PlaceTasks(step) => step.tasks.as_slice(),
@@ -70,7 +74,9 @@ pub fn decided(before: &State, index: u64, entry: &Entry, task: &TaskId) -> Opti
         items: entry.items[..place].to_vec(),
     };
     apply(&mut state, index, &earlier);
-    match &entry.items[place].command {
+    // The other parts of an atomic group free no resources and take none.
+    let mut parts = entry.items[place].command.parts().iter();
+    match parts.find(|part| started(part).any(|new| new.id == *task))? {
         Command::StartTasks { tasks, asked, .. } | Command::QueueTasks { tasks, asked, .. } => {
             of_call(state, tasks, asked.as_deref(), task)
         }

@@ -22,6 +22,7 @@ pub fn record(state: &State, cluster_id: &str) -> Option<Command> {
         tags: Vec::new(),
         references: Vec::new(),
         expires_at: None,
+        due_at: None,
     };
     let transaction = Transaction {
         puts: vec![(RowKey::new(KIND, cluster_id), value)],

@@ -64,6 +64,9 @@ pub struct RowValue {
     /// The first entry at or after this time deletes the row, unless another row refers to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Millis>,
+    /// When the leader has to act on the row. The service that owns the kind decides what that means.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub due_at: Option<Millis>,
 }
 
 /// A stored row.
@@ -115,6 +118,7 @@ pub struct Table {
     /// Pairs of a referenced row and a row that refers to it.
     referrers: OrdSet<(RowKey, RowKey)>,
     expiries: OrdSet<(Millis, RowKey)>,
+    deadlines: OrdSet<(Millis, RowKey)>,
 }
 
 impl Table {
@@ -136,11 +140,7 @@ impl Table {
     }
 
     /// The resources of one kind whose id starts with `prefix`, in id order and without their parts.
-    pub fn resources<'a>(
-        &'a self,
-        kind: &'a str,
-        prefix: &'a str,
-    ) -> impl Iterator<Item = &'a Row> {
+    pub fn resources<'a>(&'a self, kind: &str, prefix: &str) -> impl Iterator<Item = &'a Row> {
         let rows = self.rows.range(RowKey::new(kind, prefix)..);
         rows.take_while(move |(key, _)| key.kind == kind && key.id.starts_with(prefix))
             .filter(|(key, _)| key.part.is_empty())
@@ -176,6 +176,14 @@ impl Table {
         pairs
             .take_while(move |(to, from)| *to == first.0 && from.kind == first.1.kind)
             .filter_map(|(_, from)| self.get(from))
+    }
+
+    /// The rows that are due from `from` to `until`, the earliest first.
+    pub fn due(&self, from: Millis, until: Millis) -> impl Iterator<Item = &Row> {
+        self.deadlines
+            .range((from, RowKey::new("", ""))..)
+            .take_while(move |(at, _)| *at <= until)
+            .filter_map(|(_, key)| self.get(key))
     }
 
     /// Applies a transaction, or changes nothing.
@@ -236,6 +244,9 @@ impl Table {
         if let Some(at) = row.value.expires_at {
             self.expiries.insert((at, row.key.clone()));
         }
+        if let Some(at) = row.value.due_at {
+            self.deadlines.insert((at, row.key.clone()));
+        }
         self.rows.insert(row.key.clone(), Arc::new(row));
     }
 
@@ -270,6 +281,9 @@ impl Table {
         if let Some(at) = row.value.expires_at {
             self.expiries.remove(&(at, key.clone()));
         }
+        if let Some(at) = row.value.due_at {
+            self.deadlines.remove(&(at, key.clone()));
+        }
     }
 }
 
@@ -287,6 +301,7 @@ mod tests {
             tags: Vec::new(),
             references: references.to_vec(),
             expires_at,
+            due_at: None,
         };
         Transaction {
             puts: vec![(key, value)],

@@ -30,8 +30,10 @@ impl StateVersion {
     pub const BALANCING: Self = Self(5);
     /// Adds log groups, metric alarms and deployment alarms. Every node stores logs and metrics.
     pub const MONITORING: Self = Self(6);
+    /// Adds schedules, event rules and autoscaling: rows that are due at a time, and atomic groups of commands.
+    pub const AUTOMATION: Self = Self(7);
     /// The newest that this program knows.
-    pub const NEWEST: Self = Self(if cfg!(feature = "next-version") { 7 } else { 6 });
+    pub const NEWEST: Self = Self(if cfg!(feature = "next-version") { 8 } else { 7 });
 }
 
 impl Default for StateVersion {

@@ -110,6 +110,13 @@ enum Command {
         #[command(flatten)]
         asking: Asking,
     },
+    /// Start tasks at set times, and show the runs of schedules and rules
+    Schedule {
+        #[command(subcommand)]
+        command: commands::schedule::ScheduleCommand,
+        #[command(flatten)]
+        asking: Asking,
+    },
     /// Deploy an image or a definition to a service, and watch until it is there
     Deploy {
         #[command(flatten)]
@@ -333,6 +340,7 @@ async fn run_small(command: Command) -> Result<(), Failure> {
         Command::Token { command, asking } => token::run(command, &asking).await,
         Command::Ca { command, asking } => security::run_ca(command, &asking).await,
         Command::Secure { args, asking } => security::run_secure(&args, &asking).await,
+        Command::Schedule { command, asking } => commands::schedule::run(command, &asking).await,
         Command::Secret { command, asking } => secret::run(command, &asking).await,
         Command::Volume { command, asking } => volume::run(command, &asking).await,
         Command::Network { command, asking } => network::run(command, &asking).await,

@@ -96,6 +96,12 @@ impl Consensus {
         &self.shared.clock
     }
 
+    /// This machine's wall clock. [`Self::clock`] stays ahead for long after a leader's clock has jumped, so times of day follow this one.
+    #[must_use]
+    pub fn machine_clock(&self) -> &Clock {
+        &self.shared.config.clock
+    }
+
     /// Does work that takes long where it holds up nobody.
     ///
     /// # Errors

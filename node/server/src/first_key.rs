@@ -113,20 +113,8 @@ pub(crate) fn endpoint_lines(
 ) -> String {
     let quoted = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
     let url = quoted(&format!("https://{address}"));
-    let services = [
-        "ACM",
-        "CLOUDWATCH",
-        "CLOUDWATCH_LOGS",
-        "EC2",
-        "ECS",
-        "ELASTIC_LOAD_BALANCING_V2",
-        "IAM",
-        "SECRETS_MANAGER",
-        "SERVICEDISCOVERY",
-        "SSM",
-        "STS",
-    ]
-    .map(|service| format!("export AWS_ENDPOINT_URL_{service}={url}\n"));
+    let services = quorate_api::ENDPOINT_NAMES
+        .map(|(service, _)| format!("export AWS_ENDPOINT_URL_{service}={url}\n"));
     let bundle = authority.map(|(path, fingerprint, pem)| {
         format!(
             "export AWS_CA_BUNDLE={}\n\

@@ -15,6 +15,7 @@ pub mod planner;
 pub mod reconciler;
 pub mod telemetry;
 
+mod automation;
 mod backups;
 mod first_key;
 mod founding;

@@ -112,6 +112,21 @@ impl Reconciler {
     }
 }
 
+/// Proposes what another loop of the leader has decided, in order. Returns whether all of it was applied; the caller decides again otherwise.
+pub(crate) async fn propose_all(consensus: &Consensus, commands: Vec<Command>) -> bool {
+    let mut is_applied = true;
+    for items in proposals(commands, &mut entropy::mint()) {
+        match consensus
+            .propose_owed(items, Instant::now() + PROPOSE_PATIENCE)
+            .await
+        {
+            Ok(proposed) => is_applied &= proposed.outcomes.iter().all(Result::is_ok),
+            Err(_) => return false,
+        }
+    }
+    is_applied
+}
+
 /// Until a service changes, or anything may have. Without news there is still the next tick.
 async fn service_changed(changes: &mut broadcast::Receiver<Arc<ChangeSet>>) {
     loop {

@@ -21,7 +21,7 @@ pub struct NodeServices {
     consensus: Consensus,
     dispatch: Dispatch,
     gateway: Gateway,
-    /// Ends the planner's queue, the reconciler and the issuer of certificates.
+    /// Ends the planner's queue, the reconciler, schedules and the issuer of certificates.
     leader_stop: CancellationToken,
     leader: TaskTracker,
 }
@@ -52,8 +52,15 @@ impl NodeServices {
             keychain: Arc::clone(&keychain),
         };
         leader.spawn(leader_stop.clone().run_until_cancelled_owned(issuer.run()));
+        let gateway = Gateway::new(consensus.clone(), planner, arn_scope, policy, keychain);
+        let automation = crate::automation::run(consensus.clone(), gateway.executor().clone());
+        leader.spawn(
+            leader_stop
+                .clone()
+                .run_until_cancelled_owned(Box::pin(automation)),
+        );
         Self {
-            gateway: Gateway::new(consensus.clone(), planner, arn_scope, policy, keychain),
+            gateway,
             consensus,
             dispatch,
             leader_stop,

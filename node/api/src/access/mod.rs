@@ -55,6 +55,16 @@ pub fn authorize(cx: &Context<'_>, operation: &Operation, input: &Input) -> Verd
     }
 }
 
+/// Decides one action that is no API call.
+pub(crate) fn check(cx: &Context<'_>, need: Need) -> Result<(), Exception> {
+    first_denial(cx, &Subject::of(cx), &[need], &Map::new()).map_or(Ok(()), |(need, why)| {
+        Err(Exception::new(
+            Kind::AccessDenied,
+            denial_text(&cx.caller.arn, need, &why),
+        ))
+    })
+}
+
 /// In AWS's words.
 pub(crate) fn denial_text(principal: &str, need: &Need, why: &str) -> String {
     format!(

@@ -21,6 +21,7 @@ pub(super) fn cause_name(command: &str) -> &str {
         "DeleteProvider" => "DeleteCapacityProvider",
         "PutClusterCapacity" => "PutClusterCapacityProviders",
         "StepService" | "PlaceTasks" => "scheduler",
+        "Atomic" => "schedule or rule",
         "Observe" | "SetRuntimeHealth" | "PinImage" => "agent report",
         "Disconnect" => "agent disconnected",
         "LoseInstance" => "instance lost",

@@ -175,8 +175,9 @@ fn cause(item: &Item, index: u64, at: Millis) -> Value {
     let command = name(&item.command);
     let is_named =
         matches!(&item.command, Command::StartTasks { asked: Some(asked), .. } if asked.is_named);
+    let is_scaling = matches!(item.command.parts(), [_, Command::UpdateService(_)]);
     json!({
-        "name": if is_named { "StartTask" } else { cause_name(&command) },
+        "name": if is_named { "StartTask" } else if is_scaling { "autoscaling" } else { cause_name(&command) },
         "command": command,
         "principal": item.by,
         "requestId": request,

@@ -63,7 +63,7 @@ fn of_task(
     let mut shown = shown(cx, cluster, &why);
     let mine = json!({
         "taskArn": cx.arn_scope.task(&task.cluster, task.id),
-        "containerInstanceArn": cx.arn_scope.instance(&task.cluster, task.instance),
+        "containerInstanceArn": cx.instance_of(task),
         "decidedAt": task.created_at.as_epoch_seconds(),
         "decisionKept": is_kept,
         "notes": notes(task, &why, is_kept),
@@ -177,12 +177,12 @@ fn of_service(cx: &Context<'_>, service: &Service) -> Map<String, Value> {
 
 /// What both have: rules, rows, and who is chosen.
 fn shown(cx: &Context<'_>, cluster: &Cluster, why: &Explained) -> Map<String, Value> {
-    let mut shown = Map::new();
+    let (mut shown, host) = (Map::new(), cx.state.fargate_host(&cluster.name));
     let mine = json!({
         "taskDefinitionArn": cx.arn_scope.definition(&why.definition),
         "rules": rules(&why.rules),
-        "containerInstances": rows(cx.arn_scope, &cluster.name, why),
-        "chosen": choice(cx.arn_scope, &cluster.name, why),
+        "containerInstances": rows(cx.arn_scope, &host, why),
+        "chosen": choice(cx.arn_scope, &host, why),
     });
     add(&mut shown, mine);
     shown

@@ -283,7 +283,11 @@ fn shortfall(cx: &Context<'_>, cluster: &Cluster, short: &Short) -> Value {
             instance: row.instance,
             why,
         };
-        Some(refused(cx.arn_scope, &cluster.name, &one))
+        Some(refused(
+            cx.arn_scope,
+            &cx.state.fargate_host(&cluster.name),
+            &one,
+        ))
     });
     json!({
         "serviceName": short.service.name.as_str(),
@@ -299,7 +303,7 @@ fn stays(cx: &Context<'_>, task: &Task) -> Value {
         let arn = cx.arn_scope.task(&task.cluster, task.id);
         shown.insert("taskArn".into(), arn.into());
     }
-    let instance = cx.arn_scope.instance(&task.cluster, task.instance);
+    let instance = cx.instance_of(task);
     shown.insert("containerInstanceArn".into(), instance.into());
     shown.insert("group".into(), task.group.as_str().into());
     Value::Object(shown)

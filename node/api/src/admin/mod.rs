@@ -11,6 +11,7 @@ mod output;
 mod past;
 #[cfg(feature = "next-version")]
 mod rehearsal;
+mod schedules;
 mod settings;
 mod volumes;
 
@@ -85,6 +86,8 @@ const OPERATIONS: &[Operation] = &[
     row("ListEndpoints", "cluster/{cluster}", handler!(read, network::list_endpoints)),
     row("ConfigureLoadBalancing", "*", handler!(write, crate::elbv2::settings::configure)).since(StateVersion::BALANCING),
     row("DescribeLoadBalancing", "*", handler!(read, crate::elbv2::settings::describe)),
+    row("DescribeSchedules", "*", Read(schedules::describe)),
+    row("RunSchedule", "*", handler!(write, schedules::run)).since(StateVersion::AUTOMATION),
     row("ValidateTaskDefinition", "*", Read(unsupported::validate)),
     row("DescribeSettings", "*", Local(settings::describe)),
     row("DescribeChanges", "cluster/{cluster}", ExpensiveRead(changes::describe)),

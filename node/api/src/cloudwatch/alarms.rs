@@ -13,7 +13,7 @@ use crate::access::{Need, each_named, texts};
 use crate::context::Context;
 use crate::operation::Operation;
 use crate::records::{Changes, Record};
-use crate::untyped::{Request, Response, error, items, items_mut, text};
+use crate::untyped::{Request, Response, error, items, items_mut, text, validation};
 
 const ALARMS_MAX: usize = 5_000;
 const HISTORY_MAX: usize = 20;
@@ -50,7 +50,7 @@ const STATE: [&str; 6] = [
     "History",
 ];
 
-pub(super) type Alarm = Record<Value>;
+pub(crate) type Alarm = Record<Value>;
 
 fn alarm_arn(cx: &Context<'_>, name: &str) -> String {
     arn::regional(cx.arn_scope, super::NAME, &format!("alarm:{name}"))
@@ -60,12 +60,8 @@ fn find(cx: &Context<'_>, name: &str) -> Option<Alarm> {
     Record::at(cx.state, &RowKey::new(ALARM, name))
 }
 
-fn all<'a>(cx: &Context<'a>, prefix: &'a str) -> impl Iterator<Item = Alarm> + use<'a> {
+pub(crate) fn all<'a>(cx: &Context<'a>, prefix: &'a str) -> impl Iterator<Item = Alarm> + use<'a> {
     cx.state.table().resources(ALARM, prefix).map(Record::of)
-}
-
-fn validation(message: impl Into<String>) -> Exception {
-    Exception::new(Kind::VALIDATION, message.into())
 }
 
 pub(super) fn needs(
@@ -179,6 +175,22 @@ fn check(alarm: &Value) -> Result<(), Exception> {
     })
 }
 
+/// The ARNs of the enabled actions of the alarm's state.
+pub(crate) fn current_actions(alarm: &Value) -> impl Iterator<Item = &str> {
+    ACTIONS
+        .iter()
+        .filter(|(state, _)| alarm["ActionsEnabled"] == true && alarm["StateValue"] == *state)
+        .flat_map(|(_, member)| items(&alarm[member]))
+        .map(text)
+}
+
+/// Whether an action of any state is `arn`.
+pub(crate) fn has_action(alarm: &Value, arn: &str) -> bool {
+    ACTIONS
+        .iter()
+        .any(|(_, member)| items(&alarm[member]).iter().any(|one| one == arn))
+}
+
 /// Sets the state. A change is added to the history, with the actions that it does not run.
 pub(super) fn set(alarm: &mut Value, state: &str, reason: &str, now: Millis) {
     let (old, time) = (alarm["StateValue"].clone(), now.as_epoch_seconds());
@@ -197,12 +209,8 @@ pub(super) fn set(alarm: &mut Value, state: &str, reason: &str, now: Millis) {
     let mut added = vec![
         json!({"Timestamp": time, "HistoryItemType": "StateUpdate", "HistorySummary": format!("Alarm updated from {old} to {state}"), "HistoryData": data.to_string()}),
     ];
-    if alarm["ActionsEnabled"] == true
-        && ACTIONS
-            .iter()
-            .any(|(of, member)| *of == state && !items(&alarm[member]).is_empty())
-    {
-        added.push(json!({"Timestamp": time, "HistoryItemType": "Action", "HistorySummary": "The actions were not executed: Quorate stores alarm actions and does not run them"}));
+    if current_actions(alarm).any(|arn| !arn.contains(":scalingPolicy:")) {
+        added.push(json!({"Timestamp": time, "HistoryItemType": "Action", "HistorySummary": "The actions were not executed: Quorate runs only those that are scaling policies"}));
     }
     let history = items_mut(&mut alarm["History"]);
     history.append(&mut added);

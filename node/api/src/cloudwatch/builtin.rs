@@ -20,6 +20,8 @@ const CORE_UNITS: u64 = 1024;
 
 /// What a task's use is shown with.
 pub struct UsageLabels<'a> {
+    /// The task's cluster, which for Fargate may not be the instance's.
+    pub cluster: &'a str,
     /// Empty if no service started it.
     pub service: &'a str,
     /// Percent of the CPU that it reserves.
@@ -38,6 +40,7 @@ impl<'a> UsageLabels<'a> {
         let reserved =
             |amount: u64, otherwise: u64| if amount > 0 { amount } else { otherwise.max(1) } as f64;
         Some(Self {
+            cluster: task.cluster.as_str(),
             service: task
                 .service
                 .as_ref()
@@ -130,7 +133,10 @@ impl Points {
             .filter(|labels| !labels.service.is_empty())
         {
             add(
-                &[cluster, ("ServiceName", labels.service)],
+                &[
+                    ("ClusterName", labels.cluster),
+                    ("ServiceName", labels.service),
+                ],
                 [labels.cpu_percent, labels.memory_percent],
                 [1.0; 2],
             );

@@ -1,10 +1,9 @@
 //! Decides the state of alarms from recent samples. Pure; the leader reads the samples and proposes the changes.
 
-use quorate_core::documents::Document;
 use quorate_core::monitoring::ALARM;
 use quorate_core::{Command, Millis, State};
 use quorate_proto::monitoring::{NodeReply, SeriesRange};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::alarms::{self, Alarm};
 use super::metric::{self, MetricId, Samples, Statistic};
@@ -100,9 +99,7 @@ impl Evaluation {
         alarms::set(&mut self.alarm.data, state, &reason, now);
         let mut changes = Changes::default();
         changes.put(&self.alarm);
-        Some(Command::Transact(Box::new(
-            changes.into_transaction(Document::new(&Map::new())),
-        )))
+        Some(changes.into_command())
     }
 }
 

@@ -20,7 +20,7 @@ pub(super) fn invalid(message: impl Into<String>) -> Exception {
 
 /// The namespace, the name and the dimensions.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct MetricId(
+pub(crate) struct MetricId(
     pub(super) String,
     pub(super) String,
     pub(super) BTreeMap<String, String>,
@@ -42,7 +42,7 @@ impl MetricId {
     }
 
     /// Of an alarm, or of a `Metric` in a query.
-    pub(super) fn of(object: &Value) -> Self {
+    pub(crate) fn of(object: &Value) -> Self {
         Self::new(
             &object["Namespace"],
             &object["MetricName"],
@@ -50,7 +50,7 @@ impl MetricId {
         )
     }
 
-    pub(super) fn key(&self) -> String {
+    pub(crate) fn key(&self) -> String {
         json!(self).to_string()
     }
 
@@ -67,7 +67,7 @@ impl MetricId {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-pub(super) enum Statistic {
+pub(crate) enum Statistic {
     SampleCount,
     Average,
     Sum,
@@ -76,11 +76,11 @@ pub(super) enum Statistic {
 }
 
 impl Statistic {
-    pub(super) fn parse(name: &Value) -> Result<Self, Exception> {
+    pub(crate) fn parse(name: &Value) -> Result<Self, Exception> {
         Self::deserialize(name).map_err(|_| invalid(format!("The statistic {name} is not supported. Use SampleCount, Average, Sum, Minimum or Maximum.")))
     }
 
-    pub(super) fn of(self, bucket: &Bucket) -> f64 {
+    pub(crate) fn of(self, bucket: &Bucket) -> f64 {
         match self {
             Self::SampleCount => bucket.count,
             Self::Average => bucket.sum / bucket.count,
@@ -108,7 +108,7 @@ pub(super) fn combine(into: &mut Bucket, other: &Bucket) {
 }
 
 /// The finest tier that divides `period_s` and goes back `age_s`, or else the one that goes back furthest.
-pub(super) fn tier(period_s: i64, age_s: i64) -> Option<(i64, i64)> {
+pub(crate) fn tier(period_s: i64, age_s: i64) -> Option<(i64, i64)> {
     let fitting = || {
         TIERS
             .into_iter()
@@ -128,14 +128,14 @@ pub(super) fn check_period(period_s: i64) -> Result<i64, Exception> {
 
 /// One range of one series.
 #[derive(Default)]
-pub(super) struct Samples {
+pub(crate) struct Samples {
     pub(super) unit: String,
     pub(super) buckets: BTreeMap<i64, Bucket>,
 }
 
 impl Samples {
     /// One for each of `count` ranges. Of two copies of a bucket the one with more samples wins, since a node may have missed some.
-    pub(super) fn merge(replies: Vec<NodeReply>, count: usize) -> Vec<Self> {
+    pub(crate) fn merge(replies: Vec<NodeReply>, count: usize) -> Vec<Self> {
         let mut merged: Vec<Self> = (0..count).map(|_| Self::default()).collect();
         for reply in replies {
             for (samples, series) in merged
@@ -157,7 +157,7 @@ impl Samples {
     }
 
     /// One bucket for each period after `start_s` that has samples, oldest first. None if `unit` is another.
-    pub(super) fn periods(&self, start_s: i64, period_s: i64, unit: &Value) -> Vec<Bucket> {
+    pub(crate) fn periods(&self, start_s: i64, period_s: i64, unit: &Value) -> Vec<Bucket> {
         let mut periods: Vec<Bucket> = Vec::new();
         for bucket in self
             .buckets

@@ -1,9 +1,9 @@
 //! Amazon CloudWatch: metrics, which every node keeps in memory, and metric alarms, which are replicated.
 
-mod alarms;
+pub(crate) mod alarms;
 mod builtin;
 mod evaluation;
-mod metric;
+pub(crate) mod metric;
 mod metrics;
 mod series;
 pub(crate) mod usage;

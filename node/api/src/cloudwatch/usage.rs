@@ -29,7 +29,7 @@ pub(crate) fn describe(
     let request: Request = input.read()?;
     let cluster = clusters::existing(cx, request.cluster.as_deref())?;
     let mut reports: Vec<_> = nodes
-        .ask_all(Ask::Usage(cluster.name.to_string()))
+        .ask_all(Ask::Usage(cx.state.fargate_host(&cluster.name).to_string()))
         .replies
         .into_iter()
         .flat_map(|reply| reply.usage)
@@ -48,10 +48,11 @@ pub(crate) fn describe(
         instances.push(json!({"instanceId": id, "hostname": instance.hostname, "registeredCpu": instance.registered.cpu_units, "registeredMemory": instance.registered.memory_mib}));
         for usage in &report.tasks {
             let labels = UsageLabels::of(cx.state, instance, usage).filter(|labels| {
-                request
-                    .service
-                    .as_ref()
-                    .is_none_or(|service| service == labels.service)
+                labels.cluster == cluster.name.as_str()
+                    && request
+                        .service
+                        .as_ref()
+                        .is_none_or(|service| service == labels.service)
             });
             tasks.extend(labels.map(|labels| json!({
                 "taskId": usage.task_id, "instanceId": id, "serviceName": labels.service, "cpuUnits": usage.cpu_units, "memoryBytes": usage.memory_bytes,

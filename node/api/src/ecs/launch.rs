@@ -79,9 +79,15 @@ pub(crate) fn run(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exceptio
     let cluster = clusters::active(cx, &name)?;
     let definition = definitions::usable(cx, &wanted.task_definition)?;
     let launch = wanted.launch(cx, cluster, definition)?;
+    let is_hosted = launch.launch_type == "FARGATE" && definition.features().is_confined;
+    let host = if is_hosted {
+        cx.state.fargate_host(&name)
+    } else {
+        name
+    };
     let mut live = cx
         .state
-        .instances_in(&name)
+        .instances_in(&host)
         .filter(|one| one.status != InstanceStatus::Inactive);
     // A capacity provider may get its first instance yet.
     if launch.strategy.is_empty() && live.next().is_none() {
@@ -94,6 +100,12 @@ pub(crate) fn run(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exceptio
         ask: Box::new(ask),
         missing: Vec::new(),
     })
+}
+
+/// What can be said of a RunTask request without the state.
+pub(crate) fn check_alone(input: Input) -> Result<(), Exception> {
+    let wanted: LaunchRequest = input.read()?;
+    wanted.count().and_then(|_| wanted.check(STARTED_BY_MAX))
 }
 
 /// StartTask: one task on each instance that the caller names.
@@ -129,7 +141,11 @@ pub fn failures_again(cx: &Context<'_>, input: Input) -> Result<Vec<Failure>, Ex
     let (_, mut failures) = wanted.chosen(cx, cluster)?;
     let token = wanted.given_token();
     let missed = cx.state.missed(&cluster.name, token, cx.request);
-    failures.extend(refusals::missed(missed, &cluster.name, cx.arn_scope));
+    failures.extend(refusals::missed(
+        missed,
+        &cx.state.fargate_host(&cluster.name),
+        cx.arn_scope,
+    ));
     Ok(failures)
 }
 
@@ -139,7 +155,11 @@ fn known(cx: &Context<'_>, token: &ClientToken) -> Result<Option<Intent>, Except
         None => Ok(None),
         Some(used) if used.fingerprint == token.fingerprint => {
             let mut outcome = found(cx, &token.cluster, &used.tasks);
-            let missed = refusals::missed(&used.missed, &token.cluster, cx.arn_scope);
+            let missed = refusals::missed(
+                &used.missed,
+                &cx.state.fargate_host(&token.cluster),
+                cx.arn_scope,
+            );
             outcome.failures.extend(missed);
             Ok(Some(Intent::Already(outcome)))
         }

@@ -282,7 +282,13 @@ pub(crate) fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
             filter.page(&paging, tasks.map(Row::of))?
         }
         (Some(service), None) => filter.page(&paging, Row::of_service(cx.state, service))?,
-        (None, Some(instance)) => filter.page(&paging, cx.state.tasks_on(instance).map(Row::of))?,
+        (None, Some(instance)) => {
+            let tasks = cx
+                .state
+                .tasks_on(instance)
+                .filter(|task| task.cluster == cluster.name);
+            filter.page(&paging, tasks.map(Row::of))?
+        }
         (None, None) => filter.page(&paging, Row::all(cx.state, cluster))?,
     };
     let any = cx.arn_scope.task(&cluster.name, TaskId::default());

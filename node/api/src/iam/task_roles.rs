@@ -125,7 +125,15 @@ impl TaskRoles<'_> {
     /// `None` if the role does not exist and the cluster runs tasks without it.
     fn assume(&self, reference: &str) -> Result<Option<Record<Entity>>, Exception> {
         let why = match Record::<Entity>::at(self.state, &role_key(reference)) {
-            Some(role) if self.is_trusted(&role) => return Ok(Some(role)),
+            Some(role)
+                if self.trusts(
+                    &role,
+                    SERVICE_PRINCIPAL,
+                    &arn::regional(self.arn_scope, "ecs", "*"),
+                ) =>
+            {
+                return Ok(Some(role));
+            }
             None if !Settings::of(self.state).requires_roles => return Ok(None),
             Some(_) => format!("Its trust policy does not allow {SERVICE_PRINCIPAL}."),
             None => "It does not exist.".to_owned(),
@@ -135,16 +143,17 @@ impl TaskRoles<'_> {
         )))
     }
 
-    fn is_trusted(&self, role: &Record<Entity>) -> bool {
+    /// Whether a service may assume the role for its resource `source_arn`.
+    pub(crate) fn trusts(&self, role: &Record<Entity>, principal: &str, source_arn: &str) -> bool {
         let mut keys = Keys::default();
         add_environment(&mut keys, self.arn_scope, self.now);
         keys.add("aws:SourceAccount", &self.arn_scope.account);
-        keys.add("aws:SourceArn", arn::regional(self.arn_scope, "ecs", "*"));
+        keys.add("aws:SourceArn", source_arn);
         let request = Request {
             action: "sts:AssumeRole",
             resource: "*",
             keys: &keys,
-            principals: &[SERVICE_PRINCIPAL, "*"],
+            principals: &[principal, "*"],
         };
         role.trust().is_some_and(|trust| {
             matches!(evaluate([("", &trust)], &request), Decision::Allowed(..))
@@ -154,6 +163,16 @@ impl TaskRoles<'_> {
 
 /// `iam:PassRole` for a role that a definition or an override names, whether it exists or not.
 pub(crate) fn pass_role(state: &State, arn_scope: &ArnScope, reference: &str) -> Need {
+    pass_role_to(state, arn_scope, reference, SERVICE_PRINCIPAL)
+}
+
+/// The same for a role that another service is to assume.
+pub(crate) fn pass_role_to(
+    state: &State,
+    arn_scope: &ArnScope,
+    reference: &str,
+    principal: &str,
+) -> Need {
     let mut need = match Record::<Entity>::at(state, &role_key(reference)) {
         Some(role) => Need::new("iam:PassRole", role.arn(arn_scope)).tagged(Some(&role.tags)),
         None => Need::new(
@@ -170,7 +189,7 @@ pub(crate) fn pass_role(state: &State, arn_scope: &ArnScope, reference: &str) ->
             ),
         ),
     };
-    need.keys.add("iam:PassedToService", SERVICE_PRINCIPAL);
+    need.keys.add("iam:PassedToService", principal);
     need
 }
 

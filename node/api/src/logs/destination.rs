@@ -35,9 +35,12 @@ impl Destination {
         is_first: bool,
         unique: &str,
     ) -> Result<Self, MissingGroup> {
-        let (state, cluster) = (roles.state, instance.cluster.to_string());
+        let state = roles.state;
         let known = claimed.task.parse().ok().and_then(|id| state.task(&id));
         let own = known.filter(|task| task.instance == instance.id);
+        let cluster = own
+            .map_or(&instance.cluster, |task| &task.cluster)
+            .to_string();
         // A task that the state has forgotten keeps the labels that its agent gives. That of another instance gets none.
         let is_labelled = own.is_some() || known.is_none();
         let service = own.map_or(claimed.service.as_str(), |task| {

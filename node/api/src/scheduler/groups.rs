@@ -6,13 +6,13 @@ use quorate_aws::paging::{Order, Paging};
 use quorate_core::Millis;
 use quorate_core::table::RowKey;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
-use super::types::*;
 use crate::context::Context;
 use crate::records::{Changes, Record, Resource};
+use crate::untyped::{Request, Response, text};
 
-const DEFAULT: &str = "default";
+pub(super) const DEFAULT: &str = "default";
 /// AWS's quota.
 const GROUPS_MAX: usize = 500;
 
@@ -27,21 +27,20 @@ impl Resource for Group {
     const KIND: &'static str = "scheduler:schedule-group";
 }
 
-pub(super) fn create(
-    cx: &Context<'_>,
-    request: CreateScheduleGroupInput,
-    changes: &mut Changes,
-) -> Result<CreateScheduleGroupOutput, Exception> {
-    let response = CreateScheduleGroupOutput {
-        schedule_group_arn: group_arn(cx, &request.name),
-    };
-    if let Ok(existing) = find(cx, &request.name) {
-        if request.client_token.is_some() && existing.data.token == request.client_token {
+pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
+    let (name, token, tags) = (
+        text(request.get("Name")),
+        request.text("ClientToken"),
+        request.tags(),
+    );
+    let response = json!({"ScheduleGroupArn": group_arn(cx, name)});
+    if let Ok(existing) = find(cx, name) {
+        if token.is_some() && existing.data.token.as_deref() == token {
             return Ok(response);
         }
         return Err(Exception::new(
             Kind::Modeled("ConflictException"),
-            format!("Schedule group {} already exists.", request.name),
+            format!("Schedule group {name} already exists."),
         ));
     }
     if Record::<Group>::list(cx.state, "").count() >= GROUPS_MAX {
@@ -51,70 +50,43 @@ pub(super) fn create(
         ));
     }
     let mut group = Record::new(
-        &request.name,
+        name,
         Group {
             created_at: Some(cx.now),
-            token: request.client_token,
+            token: token.map(str::to_owned),
         },
     );
-    group.tag(request.tags.into_iter().map(|tag| (tag.key, tag.value)))?;
+    group.tag(tags)?;
     changes.put(&group);
     Ok(response)
 }
 
-pub(super) fn delete(
-    cx: &Context<'_>,
-    request: DeleteScheduleGroupInput,
-    changes: &mut Changes,
-) -> Result<DeleteScheduleGroupOutput, Exception> {
-    changes.delete(&find_stored(cx, &request.name)?);
-    Ok(DeleteScheduleGroupOutput {})
+pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
+    let group = find_stored(cx, text(request.get("Name")))?;
+    super::schedules::delete_group(cx, group.id(), changes)?;
+    changes.delete(&group);
+    Ok(json!({}))
 }
 
-pub(super) fn get(
-    cx: &Context<'_>,
-    request: GetScheduleGroupInput,
-) -> Result<GetScheduleGroupOutput, Exception> {
-    let ScheduleGroupSummary {
-        arn,
-        creation_date,
-        last_modification_date,
-        name,
-        state,
-    } = summary(cx, &find(cx, &request.name)?);
-    Ok(GetScheduleGroupOutput {
-        arn,
-        creation_date,
-        last_modification_date,
-        name,
-        state,
-    })
+pub(super) fn get(cx: &Context<'_>, request: &Request) -> Response {
+    Ok(summary(cx, &find(cx, text(request.get("Name")))?))
 }
 
-pub(super) fn list(
-    cx: &Context<'_>,
-    request: ListScheduleGroupsInput,
-    paging: &Paging,
-) -> Result<ListScheduleGroupsOutput, Exception> {
-    let prefix = request.name_prefix.unwrap_or_default();
-    let mut groups: Vec<Record<Group>> = Record::list(cx.state, &prefix).collect();
+pub(super) fn list(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
+    let prefix = text(request.get("NamePrefix"));
+    let mut groups: Vec<Record<Group>> = Record::list(cx.state, prefix).collect();
     groups.extend(
         DEFAULT
-            .starts_with(&prefix)
+            .starts_with(prefix)
             .then(|| Record::new(DEFAULT, Group::default())),
     );
     groups.sort_by(|a, b| a.id().cmp(b.id()));
     let page = paging.page(Order::Ascending, groups.iter(), |group| {
         group.id().to_owned()
     })?;
-    Ok(ListScheduleGroupsOutput {
-        schedule_groups: page
-            .items
-            .into_iter()
-            .map(|group| summary(cx, group))
-            .collect(),
-        next_token: page.next_token,
-    })
+    Ok(
+        json!({"ScheduleGroups": page.items.into_iter().map(|group| summary(cx, group)).collect::<Vec<_>>(), "NextToken": page.next_token}),
+    )
 }
 
 pub(super) fn find_tagged(
@@ -123,6 +95,11 @@ pub(super) fn find_tagged(
 ) -> Result<RowKey, Exception> {
     let arn = input["ResourceArn"].as_str().unwrap_or_default();
     Ok(find_stored(cx, arn.strip_prefix(&group_arn(cx, "")).unwrap_or(arn))?.key)
+}
+
+/// The row that the schedules of an existing group refer to.
+pub(super) fn key_of(cx: &Context<'_>, name: &str) -> Result<Option<RowKey>, Exception> {
+    find(cx, name).map(|group| (name != DEFAULT).then_some(group.key))
 }
 
 fn find(cx: &Context<'_>, name: &str) -> Result<Record<Group>, Exception> {
@@ -147,17 +124,11 @@ fn find_stored(cx: &Context<'_>, name: &str) -> Result<Record<Group>, Exception>
     })
 }
 
-fn group_arn(cx: &Context<'_>, name: &str) -> String {
+pub(super) fn group_arn(cx: &Context<'_>, name: &str) -> String {
     arn::regional(cx.arn_scope, super::NAME, &format!("schedule-group/{name}"))
 }
 
-fn summary(cx: &Context<'_>, group: &Record<Group>) -> ScheduleGroupSummary {
-    let created = group.data.created_at.map(|at| at.as_epoch_seconds());
-    ScheduleGroupSummary {
-        arn: Some(group_arn(cx, group.id())),
-        creation_date: created,
-        last_modification_date: created,
-        name: Some(group.id().to_owned()),
-        state: Some("ACTIVE".to_owned()),
-    }
+fn summary(cx: &Context<'_>, group: &Record<Group>) -> Value {
+    let created = group.data.created_at.map(Millis::as_epoch_seconds);
+    json!({"Arn": group_arn(cx, group.id()), "CreationDate": created, "LastModificationDate": created, "Name": group.id(), "State": "ACTIVE"})
 }

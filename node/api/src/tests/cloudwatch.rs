@@ -188,6 +188,9 @@ fn only_changes_of_an_alarm_are_written() {
         .collect();
     assert_eq!(
         (ends, api.state.table().revision() - revision),
-        (vec!["OK", "ALARM", "them", "OK", "INSUFFICIENT_DATA"], 4)
+        (
+            vec!["OK", "ALARM", "policies", "OK", "INSUFFICIENT_DATA"],
+            4
+        )
     );
 }

@@ -419,3 +419,46 @@ fn a_volume_is_configured_at_launch_unless_its_data_should_outlive_the_task() {
     let update = json!({"service": "db", "taskDefinition": "web"});
     assert_eq!(shown(api.ok("UpdateService", update)), json!([]));
 }
+
+#[test]
+fn a_cluster_without_instances_runs_confined_fargate_tasks_on_those_of_the_default_cluster() {
+    let mut api = TestApi::with_room();
+    api.ok("CreateCluster", json!({"clusterName": "shop"}));
+    let mut privileged = web();
+    (
+        privileged["family"],
+        privileged["containerDefinitions"][0]["privileged"],
+    ) = ("root".into(), true.into());
+    api.register(&privileged);
+    let launch = |cluster: &str, family: &str, kind: &str| json!({"cluster": cluster, "taskDefinition": family, "launchType": kind, "group": "g", "placementConstraints": [{"type": "distinctInstance"}]});
+    for cluster in ["default", "shop"] {
+        let task = api.ok("RunTask", launch(cluster, "web", "FARGATE"))["tasks"][0].take();
+        assert!(
+            task["clusterArn"].as_str().unwrap().ends_with(cluster)
+                && task["containerInstanceArn"]
+                    .as_str()
+                    .unwrap()
+                    .contains("/default/"),
+            "{task}"
+        );
+    }
+    assert_eq!(
+        api.ok("RunTask", launch("shop", "web", "FARGATE"))["tasks"],
+        json!([]),
+        "its own group is on the instance"
+    );
+    for (family, kind) in [("web", "EC2"), ("root", "FARGATE")] {
+        assert_eq!(
+            api.call("RunTask", launch("shop", family, kind)),
+            Err(Exception::no_container_instances())
+        );
+    }
+    api.snapshot();
+    let own = api.instance(2, "shop");
+    assert!(
+        api.ok("RunTask", launch("shop", "web", "FARGATE"))["tasks"][0]["containerInstanceArn"]
+            .as_str()
+            .unwrap()
+            .ends_with(&format!("shop/{own}"))
+    );
+}

@@ -4,6 +4,7 @@
 mod access_keys;
 mod agent_calls;
 mod attributes;
+mod autoscaling;
 mod balanced_services;
 mod balancers;
 mod capacity;
@@ -27,6 +28,8 @@ mod protection;
 mod registry;
 mod rollouts;
 mod round_trip;
+mod rules;
+mod schedules;
 mod services;
 mod settings;
 mod speed;
@@ -116,7 +119,7 @@ impl TestApi {
             },
         };
         let raise = Raise {
-            to: StateVersion::MONITORING,
+            to: StateVersion::AUTOMATION,
             members: Vec::new(),
         };
         let create = Command::CreateCluster {
@@ -310,6 +313,7 @@ impl TestApi {
             rights: &self.rights,
             history: &self.history,
             now: self.state.now(),
+            wall: self.state.now(),
             policy: &self.policy,
             cluster_id: "c0ffee",
             node: NodeId(2),

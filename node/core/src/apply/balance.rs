@@ -44,7 +44,10 @@ impl Applier<'_> {
         let zone =
             placement_index.and_then(|placement_index| placement_index.zones.get(now.zone()));
         let is_new_zone = zone.is_none_or(|zone| zone.len() == 1);
-        let movers = self.state.movers_in(&cluster, is_new_zone);
+        let clusters = self.state.hosted_by(&cluster);
+        let movers = clusters
+            .iter()
+            .flat_map(|one| self.state.movers_in(one, is_new_zone));
         let movers: Vec<ServiceKey> = movers.map(|service| service.key.clone()).collect();
         for key in movers {
             let Some(mut service) = self.state.service(&key).cloned() else {

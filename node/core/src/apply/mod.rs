@@ -268,7 +268,20 @@ impl Applier<'_> {
             Command::AssignProxy(assignment) => self.assign_proxy(assignment),
             Command::ReportProxy(report) => self.report_proxy(report),
             Command::ReleaseTasks { tasks } => Ok(self.release_tasks(tasks)),
+            Command::Atomic(parts) => self.execute_all(parts),
         }
+    }
+
+    fn execute_all(&mut self, parts: &[Command]) -> Result<Reply, Rejection> {
+        let mut next = self.state.clone();
+        let mut trial = Applier::of(&mut next);
+        for part in parts {
+            trial.execute(part)?;
+        }
+        self.changes.append(&mut trial.changes);
+        self.events.append(&mut trial.events);
+        *self.state = next;
+        Ok(Reply::Done)
     }
 
     fn touch(&mut self, change: Change) {
@@ -335,6 +348,7 @@ fn is_worth_remembering(command: &Command) -> bool {
         | Command::AssignProxy(_)
         | Command::ReportProxy(_)
         | Command::ReleaseTasks { .. }
+        | Command::Atomic(_)
         | Command::PlaceTasks(_) => false,
         #[cfg(feature = "next-version")]
         Command::Rehearse => false,

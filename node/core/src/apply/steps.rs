@@ -494,10 +494,11 @@ impl Applier<'_> {
 
     /// Instances of the cluster changed: whoever follows them is to look.
     pub(super) fn stir_followers(&mut self, cluster: &ClusterName) {
-        self.stir_queue(cluster);
-        let following: Vec<ServiceKey> = self
-            .state
-            .followers_in(cluster)
+        self.stir_queues(cluster);
+        let clusters = self.state.hosted_by(cluster);
+        let following: Vec<ServiceKey> = clusters
+            .iter()
+            .flat_map(|one| self.state.followers_in(one))
             .map(|service| service.key.clone())
             .collect();
         for key in following {

@@ -123,7 +123,8 @@ impl Applier<'_> {
             let instance = view.get_mut(&new.instance).expect("inserted above");
             let fits = instance.takes_tasks()
                 && !is_tied_elsewhere
-                && instance.cluster == new.cluster
+                && (instance.cluster == new.cluster
+                    || instance.cluster == self.state.fargate_host(&new.cluster))
                 && has_room(instance, new);
             if !fits || !self.is_free_for(new, origin) || !ids.insert(new.id) {
                 return Err(gone());
@@ -207,8 +208,13 @@ impl Applier<'_> {
             .collect();
         Task {
             id: new.id,
-            // The same name as the command's, and one text for all tasks of the instance.
-            cluster: instance.cluster.clone(),
+            // One text for all tasks of the instance, where the name is the same.
+            cluster: if instance.cluster == new.cluster {
+                &instance.cluster
+            } else {
+                &new.cluster
+            }
+            .clone(),
             definition: new.definition.clone(),
             instance: new.instance,
             incarnation: instance.incarnation,
@@ -356,8 +362,9 @@ impl Applier<'_> {
             .expect("a task's instance is never removed");
         release(&mut instance, task);
         self.touch(Change::Instance(instance.id));
+        let host = instance.cluster.clone();
         self.put_instance(instance);
-        self.stir_queue(&task.cluster);
+        self.stir_queues(&host);
     }
 }
 

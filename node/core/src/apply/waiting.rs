@@ -130,9 +130,18 @@ impl Applier<'_> {
         }
     }
 
-    /// Room may have become free in the cluster: whoever waits there is to be looked at.
-    pub(super) fn stir_queue(&mut self, cluster: &ClusterName) {
-        if let Some(mut queue) = self.state.queue(cluster).cloned() {
+    /// Room may have become free on the instances of `host`: whoever waits for them is to be looked at.
+    pub(super) fn stir_queues(&mut self, host: &ClusterName) {
+        let waits_there = |queue: &&Queue| {
+            queue.cluster == *host || self.state.fargate_host(&queue.cluster) == *host
+        };
+        for mut queue in self
+            .state
+            .queues()
+            .filter(waits_there)
+            .cloned()
+            .collect::<Vec<_>>()
+        {
             queue.changes += 1;
             queue.look_at = self.now;
             self.state.put_queue(queue);

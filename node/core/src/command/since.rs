@@ -35,6 +35,10 @@ impl Command {
             Command::AssignProxy(_) | Command::ReportProxy(_) | Command::ReleaseTasks { .. } => {
                 StateVersion::BALANCING
             }
+            Command::Atomic(_) => StateVersion::AUTOMATION,
+            Command::Transact(new) if new.puts.iter().any(|(_, row)| row.due_at.is_some()) => {
+                StateVersion::AUTOMATION
+            }
             Command::Transact(_)
             | Command::SetRuntimeHealth { .. }
             | Command::EvictTasks { .. }

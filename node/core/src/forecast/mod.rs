@@ -261,7 +261,10 @@ impl Run<'_> {
     fn record(&mut self, command: &Command) {
         let mut moved = Vec::new();
         if let Command::StepService(step) = command
-            && step.key.cluster == *self.cluster
+            && self
+                .state
+                .hosted_by(self.cluster)
+                .contains(&step.key.cluster)
         {
             let service = Some(&step.key);
             let starts = step.start.iter().map(|start| &start.task);
@@ -274,7 +277,8 @@ impl Run<'_> {
         }
         if let Command::LoseInstance { instance, .. } = command {
             let lost = self.state.live_tasks_on(instance);
-            let lost = lost.filter(|task| task.cluster == *self.cluster);
+            let clusters = self.state.hosted_by(self.cluster);
+            let lost = lost.filter(|task| clusters.contains(&task.cluster));
             moved.extend(lost.map(|task| {
                 self.moved(What::Lose, task.id, *instance, task.service_key().as_ref())
             }));

@@ -2,6 +2,7 @@
 
 use super::problem::Problem;
 use crate::ids::InstanceId;
+use crate::state::hosting::group_in;
 use crate::state::{Group, GroupZone};
 
 /// The group of a problem, as the state has it: tasks that are not STOPPED.
@@ -10,8 +11,9 @@ pub(super) struct Mates<'a>(Option<&'a Group>);
 
 impl<'a> Mates<'a> {
     pub(super) fn of(problem: &Problem<'a>) -> Self {
-        let placement_index = problem.state.placement_index(problem.cluster);
-        Self(placement_index.and_then(|placement_index| placement_index.groups.get(problem.group)))
+        let placement_index = problem.state.placement_index(problem.host());
+        let group = group_in(problem.host(), problem.cluster, problem.group);
+        Self(placement_index.and_then(|placement_index| placement_index.groups.get(&*group)))
     }
 
     /// How many are on an instance.

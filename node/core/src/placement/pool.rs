@@ -51,6 +51,11 @@ impl Pool {
         }
     }
 
+    /// Whether its provider is FARGATE or FARGATE_SPOT.
+    pub(super) fn is_fargate(&self) -> bool {
+        self.provider.is_reserved()
+    }
+
     /// Whether the instance is one of them: marked for it or, where the provider is ECS's own, for none.
     #[must_use]
     pub fn has(&self, instance: &Instance) -> bool {

@@ -6,7 +6,7 @@ use crate::documents::definition::features::S3_CAPABILITY;
 use crate::documents::{Launch, NetworkMode, Overrides, PortSpec};
 use crate::ids::{ClusterName, InstanceId};
 use crate::network::{NetworkNeed, NetworkRequest, TaskNetwork};
-use crate::placement::{Refusal, Rules};
+use crate::placement::{Constraint, Refusal, Rules};
 use crate::state::{HostPort, Instance, InstanceStatus, State, TaskDefinition};
 use crate::version::StateVersion;
 
@@ -46,6 +46,8 @@ pub struct Need {
     pub volumes: Vec<(String, InstanceId)>,
     /// Set for an `awsvpc` task, which takes an address on an instance that has them.
     pub network: Option<NetworkNeed>,
+    /// The other cluster whose instances it takes if it is a Fargate task; see [`State::fargate_host`].
+    pub fargate_host: Option<ClusterName>,
 }
 
 impl Need {
@@ -64,6 +66,7 @@ impl Need {
             attributes: attributes.to_vec(),
             volumes: Vec::new(),
             network: None,
+            fargate_host: None,
         }
     }
 
@@ -87,10 +90,16 @@ impl Need {
             need.volumes
                 .extend(holder.map(|holder| (name.clone(), holder.id)));
         }
+        need.fargate_host = Some(state.fargate_host(cluster))
+            .filter(|host| host != cluster && definition.features().is_confined);
         if definition.spec.network_mode == NetworkMode::Awsvpc
             && state.version() >= StateVersion::NETWORK
         {
-            let network = NetworkNeed::of(state, cluster, network);
+            let network = NetworkNeed::of(
+                state,
+                need.fargate_host.as_ref().unwrap_or(cluster),
+                network,
+            );
             if network.is_exclusive() {
                 need.ports.clear();
             }
@@ -130,10 +139,21 @@ pub struct Refused {
 }
 
 impl<'a> Problem<'a> {
+    /// The cluster whose instances it is placed on.
+    pub(super) fn host(&self) -> &'a ClusterName {
+        let is_fargate =
+            |one: &Constraint| matches!(one, Constraint::Capacity(pool) if pool.is_fargate());
+        self.need
+            .fargate_host
+            .as_ref()
+            .filter(|_| self.rules.constraints.iter().any(is_fargate))
+            .unwrap_or(self.cluster)
+    }
+
     /// The cluster's instances by id, without those that were deregistered.
     pub(super) fn live(&self) -> impl Iterator<Item = &'a Instance> + use<'a> {
         self.state
-            .instances_in(self.cluster)
+            .instances_in(self.host())
             .filter(|instance| instance.status != InstanceStatus::Inactive)
     }
 }

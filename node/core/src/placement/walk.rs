@@ -72,7 +72,7 @@ struct Zone<'a> {
 impl<'a> Zone<'a> {
     fn all(problem: &Problem<'a>, by_zone: bool) -> Vec<Self> {
         let mates = Mates::of(problem);
-        let placement_index = problem.state.placement_index(problem.cluster);
+        let placement_index = problem.state.placement_index(problem.host());
         let zones = placement_index
             .into_iter()
             .flat_map(|placement_index| placement_index.zones.iter());

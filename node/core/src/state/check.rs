@@ -22,7 +22,7 @@ pub enum Invariant {
     PortHeldOnce,
     /// Subnets do not overlap, and an address is held by one task, in the subnet of its instance.
     AddressHeldOnce,
-    /// I5: a task is on an instance of its own cluster.
+    /// I5: a task is on an instance of its own cluster, or a Fargate task on one of the default cluster.
     TaskIsWhereItsClusterIs,
     /// Every task names a cluster, a definition and an instance that exist.
     TaskRefersToWhatExists,
@@ -149,7 +149,7 @@ impl State {
         if !exists || instance.is_none() {
             found.add(Invariant::TaskRefersToWhatExists, format!("{}", task.id));
         }
-        if instance.is_some_and(|instance| instance.cluster != task.cluster) {
+        if instance.is_some_and(|instance| !task.may_run_in(&instance.cluster)) {
             found.add(Invariant::TaskIsWhereItsClusterIs, format!("{}", task.id));
         }
     }

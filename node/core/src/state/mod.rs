@@ -12,6 +12,7 @@ mod dated;
 mod definition;
 pub mod health;
 mod health_status;
+pub(crate) mod hosting;
 mod instance;
 mod node;
 mod placement_index;

@@ -292,6 +292,13 @@ impl Task {
         self.network.as_ref()?.address
     }
 
+    /// Whether it may be on an instance of `host`; see [`super::State::fargate_host`].
+    #[must_use]
+    pub fn may_run_in(&self, host: &ClusterName) -> bool {
+        *host == self.cluster
+            || self.launch_type == ProviderName::FARGATE && *host == ClusterName::default_cluster()
+    }
+
     /// The service that it belongs to.
     #[must_use]
     pub fn service_key(&self) -> Option<ServiceKey> {

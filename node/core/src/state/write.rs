@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::hosting::group_in;
 use super::{Cluster, Instance, NodeRecord, PlacementIndex, Set, State, Task, TaskDefinition};
 use crate::ids::{DefinitionId, Family, TaskId};
 use crate::state::FamilyRecord;
@@ -114,7 +115,9 @@ impl State {
             .expect("inserted above");
         if placement_index.put_instance(before, instance) {
             let tasks = self.live_tasks_on(&instance.id);
-            let groups: BTreeSet<String> = tasks.map(|task| task.group.clone()).collect();
+            let groups: BTreeSet<String> = tasks
+                .map(|task| group_in(cluster, &task.cluster, &task.group).into_owned())
+                .collect();
             let placement_index = self
                 .index
                 .placement_index
@@ -130,8 +133,13 @@ impl State {
             return;
         };
         let at = (instance.zone(), instance.takes_tasks());
-        if let Some(placement_index) = self.index.placement_index.get_mut(&task.cluster) {
-            placement_index.count(&task.group, task.instance, at, is_more);
+        if let Some(placement_index) = self.index.placement_index.get_mut(&instance.cluster) {
+            placement_index.count(
+                &group_in(&instance.cluster, &task.cluster, &task.group),
+                task.instance,
+                at,
+                is_more,
+            );
         }
     }
 

@@ -287,6 +287,7 @@ impl Stage {
             ))
         };
         let need = Need {
+            fargate_host: None,
             network: (words.text("awsvpc", "no") == "yes").then(NetworkNeed::default),
             volumes: words.list("volumes").filter_map(holder).collect(),
             cpu_units: words.number("cpu", 100),

@@ -68,6 +68,7 @@ fn load(problem: &Problem<'_>, instance: &Instance, earlier: &[Placement]) -> Lo
 fn score(case: &Case<'_>, instance: &Instance, earlier: &[Placement]) -> Option<impl Ord + use<>> {
     let problem = case.problem;
     let Need {
+        fargate_host: _,
         network: _,
         cpu_units,
         memory_mib,

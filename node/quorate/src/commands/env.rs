@@ -1,6 +1,7 @@
-//! `quorate env`: the variables that point AWS tools at a `quorate dev`, for the shell or as JSON.
+//! `quorate env`: the variables that point AWS tools at a `quorate dev`, for the shell, as JSON, or as a Terraform provider block.
 
 use clap::{Args, ValueEnum};
+use quorate_api::ENDPOINT_NAMES;
 use serde_json::{Map, Value};
 
 use crate::dev::defaults;
@@ -13,6 +14,9 @@ pub(crate) struct EnvArgs {
     /// Form of the output; auto looks at SHELL
     #[arg(long, value_enum, default_value_t)]
     shell: Shell,
+    /// Print a provider block for Terraform and OpenTofu instead
+    #[arg(long, conflicts_with = "shell")]
+    terraform: bool,
     /// Which node of `quorate dev` to point at
     #[arg(long, value_name = "K", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=99))]
     node: u16,
@@ -38,6 +42,9 @@ pub(crate) fn run(args: &EnvArgs) -> Result<(), Failure> {
         .endpoint
         .clone()
         .unwrap_or_else(|| defaults::endpoint(args.base_port, args.node));
+    if args.terraform {
+        return print(&provider_block(&endpoint, args.endpoint.is_none()));
+    }
     let shell = match args.shell {
         Shell::Auto if std::env::var("SHELL").is_ok_and(|shell| shell.ends_with("/fish")) => {
             Shell::Fish
@@ -45,32 +52,63 @@ pub(crate) fn run(args: &EnvArgs) -> Result<(), Failure> {
         Shell::Auto => Shell::Sh,
         chosen => chosen,
     };
-    let mut variables = variables(&endpoint).to_vec();
+    let mut variables = variables(&endpoint);
     if args.endpoint.is_none() {
         let nodes = (1..=args.node.max(defaults::NODES))
             .map(|node| defaults::endpoint(args.base_port, node));
-        variables.push(("QUORATE_ENDPOINTS", nodes.collect::<Vec<_>>().join(",")));
+        variables.push((
+            "QUORATE_ENDPOINTS".to_owned(),
+            nodes.collect::<Vec<_>>().join(","),
+        ));
     }
     print(&rendered(shell, &variables))
 }
 
+/// Only the keys of `quorate dev` are known here. Those of another cluster come from the environment.
+fn provider_block(endpoint: &str, is_dev: bool) -> String {
+    let keys = [
+        ("access_key", defaults::ACCESS_KEY_ID),
+        ("secret_key", defaults::SECRET_ACCESS_KEY),
+    ];
+    let settings = [("region", defaults::REGION)]
+        .into_iter()
+        .chain(keys.into_iter().filter(|_| is_dev));
+    let settings: Vec<String> = settings
+        .map(|(name, value)| {
+            format!(
+                "  {name:<23} = \"{value}\"
+"
+            )
+        })
+        .collect();
+    let quoted = Value::from(endpoint)
+        .to_string()
+        .replace("${", "$${")
+        .replace("%{", "%%{");
+    let endpoints = ENDPOINT_NAMES.map(|(_, name)| {
+        format!(
+            "    {name:<16} = {quoted}
+"
+        )
+    });
+    format!(
+        "provider \"aws\" {{
+{}  skip_metadata_api_check = true
+
+  endpoints {{
+{}  }}
+}}
+",
+        settings.concat(),
+        endpoints.concat()
+    )
+}
+
 /// Only names of services we answer: the bare `AWS_ENDPOINT_URL` would send the user's S3 calls here as well.
-fn variables(endpoint: &str) -> [(&'static str, String); 16] {
-    [
-        ("AWS_ENDPOINT_URL_ECS", endpoint.to_owned()),
-        ("AWS_ENDPOINT_URL_STS", endpoint.to_owned()),
-        ("AWS_ENDPOINT_URL_IAM", endpoint.to_owned()),
-        ("AWS_ENDPOINT_URL_SSM", endpoint.to_owned()),
-        ("AWS_ENDPOINT_URL_SECRETS_MANAGER", endpoint.to_owned()),
-        ("AWS_ENDPOINT_URL_EC2", endpoint.to_owned()),
-        (
-            "AWS_ENDPOINT_URL_ELASTIC_LOAD_BALANCING_V2",
-            endpoint.to_owned(),
-        ),
-        ("AWS_ENDPOINT_URL_ACM", endpoint.to_owned()),
-        ("AWS_ENDPOINT_URL_SERVICEDISCOVERY", endpoint.to_owned()),
-        ("AWS_ENDPOINT_URL_CLOUDWATCH", endpoint.to_owned()),
-        ("AWS_ENDPOINT_URL_CLOUDWATCH_LOGS", endpoint.to_owned()),
+fn variables(endpoint: &str) -> Vec<(String, String)> {
+    let endpoints =
+        ENDPOINT_NAMES.map(|(name, _)| (format!("AWS_ENDPOINT_URL_{name}"), endpoint.to_owned()));
+    let others = [
         // Otherwise clients send DiscoverInstances to `data-HOST`.
         ("AWS_DISABLE_HOST_PREFIX_INJECTION", "true".to_owned()),
         ("AWS_ACCESS_KEY_ID", defaults::ACCESS_KEY_ID.to_owned()),
@@ -80,10 +118,14 @@ fn variables(endpoint: &str) -> [(&'static str, String); 16] {
         ),
         ("AWS_REGION", defaults::REGION.to_owned()),
         ("AWS_DEFAULT_REGION", defaults::REGION.to_owned()),
-    ]
+    ];
+    endpoints
+        .into_iter()
+        .chain(others.map(|(name, value)| (name.to_owned(), value)))
+        .collect()
 }
 
-fn rendered(shell: Shell, variables: &[(&str, String)]) -> String {
+fn rendered(shell: Shell, variables: &[(String, String)]) -> String {
     let lines = |line: fn(&str, &str) -> String| {
         variables
             .iter()
@@ -101,7 +143,7 @@ fn rendered(shell: Shell, variables: &[(&str, String)]) -> String {
         Shell::Json => {
             let object: Map<String, Value> = variables
                 .iter()
-                .map(|(name, value)| ((*name).to_owned(), value.clone().into()))
+                .map(|(name, value)| (name.clone(), value.clone().into()))
                 .collect();
             format!("{:#}\n", Value::Object(object))
         }
@@ -114,7 +156,7 @@ mod tests {
 
     #[test]
     fn each_shell_gets_its_own_words() {
-        let variables = [("AWS_REGION", "it's".to_owned())];
+        let variables = [("AWS_REGION".to_owned(), "it's".to_owned())];
         assert_eq!(
             rendered(Shell::Sh, &variables),
             "export AWS_REGION='it'\\''s'\n"
@@ -130,8 +172,17 @@ mod tests {
     }
 
     #[test]
-    fn no_variable_concerns_other_services() {
-        let names = variables("http://127.0.0.1:6570").map(|(name, _)| name);
-        assert!(!names.contains(&"AWS_ENDPOINT_URL"));
+    fn every_service_has_a_variable_and_no_other_service_is_concerned() {
+        let (variables, services) = (
+            variables("http://127.0.0.1:6570"),
+            quorate_api::Service::all(),
+        );
+        assert!(variables.iter().all(|(name, _)| name != "AWS_ENDPOINT_URL"));
+        assert_eq!(
+            ENDPOINT_NAMES.len(),
+            services
+                .filter(|one| *one != quorate_api::Service::Quorate)
+                .count()
+        );
     }
 }

@@ -18,6 +18,7 @@ pub(crate) mod node;
 pub(crate) mod plan;
 pub(crate) mod port_forward;
 pub(crate) mod recover;
+pub(crate) mod schedule;
 pub(crate) mod secret;
 pub(crate) mod security;
 pub(crate) mod server;

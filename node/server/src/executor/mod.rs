@@ -356,20 +356,39 @@ impl Executor {
         operation: &Operation,
         request: &'a Request,
     ) -> Context<'a> {
+        let plain = self.context_of(state, &request.caller);
+        Context {
+            model: operation.model(),
+            operation: operation.name,
+            request: request.id,
+            now: request.at.map_or(plain.now, |_| state.now()),
+            ..plain
+        }
+    }
+
+    /// For the decisions of schedules and rules: the caller has no rights, and the time is the machine's.
+    pub(crate) fn with_context<T>(&self, state: &State, work: impl FnOnce(&Context<'_>) -> T) -> T {
+        let caller = Caller::default();
+        let plain = self.context_of(state, &caller);
+        work(&Context {
+            now: plain.wall,
+            ..plain
+        })
+    }
+
+    fn context_of<'a>(&'a self, state: &'a State, caller: &'a Caller) -> Context<'a> {
         Context {
             state,
             arn_scope: &self.arn_scope,
             keychain: &self.keychain,
-            caller: &request.caller,
-            model: operation.model(),
-            operation: operation.name,
-            request: request.id,
+            caller,
+            model: None,
+            operation: "",
+            request: RequestId::from_u128(0),
             rights: &self.rights,
             history: self.consensus.history(),
-            now: match request.at {
-                Some(_) => state.now(),
-                None => self.consensus.clock().wall(),
-            },
+            now: self.consensus.clock().wall(),
+            wall: self.consensus.machine_clock().wall(),
             policy: &self.policy,
             cluster_id: self.consensus.cluster_id(),
             node: self.consensus.node(),
@@ -454,7 +473,11 @@ impl Executor {
                 let by = request.caller.arn.as_str().into();
                 let run = self.planner.run(request.id, by, *ask, request.deadline);
                 let ran = run.await?;
-                let missed = ecs::missed(&ran.missed, &cluster, &self.arn_scope);
+                let missed = ecs::missed(
+                    &ran.missed,
+                    &ran.state.fargate_host(&cluster),
+                    &self.arn_scope,
+                );
                 let failures = missing.into_iter().chain(missed).collect();
                 Ok((
                     Outcome {

@@ -92,6 +92,10 @@ impl Gateway {
         self.executor.attach(security, monitor);
     }
 
+    pub(crate) fn executor(&self) -> &Executor {
+        &self.executor
+    }
+
     /// The way in for calls that other nodes pass on.
     #[must_use]
     pub fn relay_service(&self) -> InterceptedService<RelayServer<RelayService>, Handshake> {

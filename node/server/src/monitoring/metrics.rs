@@ -1,12 +1,11 @@
-//! Feeds this node's series, shares points with the other nodes, evaluates alarms at the leader, and renders the use of tasks for Prometheus.
+//! Feeds this node's series, shares points with the other nodes, and renders the use of tasks for Prometheus.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ::metrics::{counter, gauge};
-use quorate_api::cloudwatch::{Evaluation, Points, UsageLabels};
-use quorate_core::Item;
+use quorate_api::cloudwatch::{Points, UsageLabels};
 use quorate_core::ids::InstanceId;
 use quorate_proto::monitoring::node_request::Kind;
 use quorate_proto::monitoring::{
@@ -17,19 +16,15 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tonic::Status;
 
 use super::Monitor;
-use crate::entropy;
 
 const SHARE_EVERY: Duration = Duration::from_secs(1);
 /// Twice for each of the finest buckets, so that none is skipped.
 const SAMPLE_EVERY: Duration = Duration::from_secs(5);
-const EVALUATE_EVERY: Duration = Duration::from_secs(5);
 /// An agent's report is shown for this long: three of its intervals.
 const USAGE_KEPT_MS: i64 = 15_000;
 /// Series in one call when a node copies another's.
 const RESTORE_PAGE: u32 = 100;
 const RESTORE_TRIES: u32 = 5;
-/// Alarms that change in one log entry. The others follow in the next ones.
-const CHANGES_PER_ENTRY: usize = 8;
 
 type TaskGauge = (
     &'static str,
@@ -194,41 +189,6 @@ impl Monitor {
         }
     }
 
-    pub(super) async fn evaluate_alarms(self: &Arc<Self>) {
-        let mut leadership = self.consensus.leadership();
-        while leadership.wait_for(|now| now.is_me).await.is_ok() {
-            let evaluations =
-                Evaluation::all(&self.consensus.state(), self.consensus.clock().wall());
-            if !evaluations.is_empty() {
-                let query = SeriesQuery {
-                    ranges: evaluations.iter().map(|one| one.range.clone()).collect(),
-                    ..SeriesQuery::default()
-                };
-                let replies = self.ask_all(&Kind::Series(query)).await.replies;
-                let changes =
-                    Evaluation::decide_all(evaluations, replies, self.consensus.clock().wall());
-                let (mut mint, deadline) = (entropy::mint(), Instant::now() + EVALUATE_EVERY);
-                for commands in changes.chunks(CHANGES_PER_ENTRY) {
-                    let items = commands.iter().map(|command| Item {
-                        request: mint.request(),
-                        command: command.clone(),
-                        by: None,
-                    });
-                    // The next evaluation decides again.
-                    if self
-                        .consensus
-                        .propose_owed(items.collect(), deadline)
-                        .await
-                        .is_err()
-                    {
-                        break;
-                    }
-                }
-            }
-            sleep(EVALUATE_EVERY).await;
-        }
-    }
-
     /// The use of the tasks whose agents report to this node, in Prometheus's text format. Also updates the figures of the stores.
     pub(crate) fn render_for_prometheus(&self) -> String {
         let stats = self
@@ -259,12 +219,8 @@ impl Monitor {
             let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} gauge");
             // Names and ids have no character that a label would have to escape.
             for (instance, usage, labels) in &tasks {
-                let (cluster, id, service, task) = (
-                    &instance.cluster,
-                    instance.id,
-                    labels.service,
-                    &usage.task_id,
-                );
+                let (cluster, id, service, task) =
+                    (labels.cluster, instance.id, labels.service, &usage.task_id);
                 let _ = writeln!(
                     text,
                     r#"{name}{{ecs_cluster="{cluster}",ecs_service="{service}",task_id="{task}",instance_id="{id}"}} {}"#,

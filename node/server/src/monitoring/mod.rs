@@ -4,6 +4,7 @@
 //! call in on connections of their own, and the work runs outside Raft's runtime.
 
 mod agents;
+mod evaluation;
 mod ingest;
 mod local;
 mod metrics;
@@ -124,7 +125,8 @@ impl Monitor {
             self.maintain_store(),
             self.share_points(),
             self.sample_state(),
-            self.evaluate_alarms()
+            self.evaluate_alarms(),
+            self.scale_services()
         );
     }
 

@@ -121,7 +121,7 @@ impl<'a> TaskJson<'a> {
                     .max(task.created_at)
                     .as_epoch_seconds(),
             ),
-            container_instance_arn: Some(arn_scope.instance(&task.cluster, task.instance)),
+            container_instance_arn: Some(arn_scope.instance(&instance.cluster, task.instance)),
             containers: containers.collect(),
             cpu: task.reserved.cpu_units.to_string(),
             created_at: task.created_at.as_epoch_seconds(),

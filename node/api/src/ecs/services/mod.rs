@@ -30,6 +30,7 @@ pub(crate) use self::connect::namespace_name;
 pub(crate) use create::create;
 pub(crate) use read::{describe, list};
 pub(crate) use registries::list_by_namespace;
+pub(crate) use spec::DESIRED_MAX;
 pub(crate) use update::update;
 
 /// A service of `cluster` by name or ARN; INACTIVE ones included. An ARN of another cluster is a mistake.

@@ -16,7 +16,7 @@ use crate::ecs::placement::Wishes;
 use crate::ecs::{refusals, strategy};
 
 /// More tasks than any cluster here holds; ECS's quota is 5,000.
-const DESIRED_MAX: i64 = 1_000_000;
+pub(crate) const DESIRED_MAX: i64 = 1_000_000;
 /// More than this many percent mean nothing any more.
 const PERCENT_MAX: i64 = 10_000;
 

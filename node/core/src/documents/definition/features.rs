@@ -92,6 +92,8 @@ pub struct Features {
     pub roles: Roles,
     /// See [`privileges::host_access`].
     pub host_access: Vec<&'static str>,
+    /// It has no host access and no Docker volume, which other tasks could share. Only such a task runs on the instances of another cluster.
+    pub is_confined: bool,
     /// Members that a task runs without, each with the attribute of an agent that applies it, if there is one.
     best_effort: BTreeMap<String, Option<&'static str>>,
 }
@@ -120,6 +122,7 @@ impl Features {
         let mut features = Self {
             roles: Roles::of(document),
             host_access: privileges::host_access(document),
+            is_confined: privileges::is_confined(document),
             ..Self::default()
         };
         let containers = items(document.get("containerDefinitions"));

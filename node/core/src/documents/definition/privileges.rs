@@ -67,6 +67,16 @@ pub fn role_key(reference: &str) -> RowKey {
     )
 }
 
+pub(super) fn is_confined(document: &Map<String, Value>) -> bool {
+    let mut volumes = document
+        .get("volumes")
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten();
+    host_access(document).is_empty()
+        && !volumes.any(|volume| is_set(&volume["dockerVolumeConfiguration"]))
+}
+
 /// The ways in which a definition reaches beyond its containers: the values of the condition key `quorate:HostAccess`.
 #[must_use]
 pub fn host_access(document: &Map<String, Value>) -> Vec<&'static str> {

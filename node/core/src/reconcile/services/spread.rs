@@ -127,9 +127,11 @@ impl<'a> Spread<'a> {
 
 /// The fewest tasks in a zone that has an instance which takes any.
 fn least_in_a_zone(service_view: &ServiceView<'_>, level: &Level<'_>) -> u64 {
-    let placement_index = service_view
-        .state
-        .placement_index(&service_view.service.key.cluster);
+    let placement_index = service_view.state.placement_index(
+        &service_view
+            .state
+            .fargate_host(&service_view.service.key.cluster),
+    );
     let zones = placement_index
         .into_iter()
         .flat_map(|placement_index| placement_index.zones.keys());

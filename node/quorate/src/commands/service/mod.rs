@@ -1,5 +1,6 @@
 //! `quorate service`: what is to be kept running.
 
+mod autoscale;
 mod expose;
 mod stable;
 mod view;
@@ -32,6 +33,8 @@ pub(crate) enum ServiceCommand {
     Update(UpdateArgs),
     /// Put a service behind a load balancer, and print its URL
     Expose(expose::ExposeArgs),
+    /// Scale a service with its load, or show how it is scaled
+    Autoscale(autoscale::AutoscaleArgs),
     /// List the services of a cluster: tasks, definition, how far its deployment is
     Ls {
         /// Name or ARN of the cluster
@@ -113,6 +116,11 @@ pub(crate) async fn run(command: ServiceCommand, asking: &Asking) -> Result<(), 
             asking.output,
             &expose::run(&args, &client).await?,
             expose::report,
+        ),
+        ServiceCommand::Autoscale(args) => show(
+            asking.output,
+            &autoscale::run(&args, &client).await?,
+            autoscale::report,
         ),
         ServiceCommand::Ls { cluster } => show(
             asking.output,

@@ -1,6 +1,7 @@
 //! `quorate task`: run, list, describe and stop tasks.
 
 mod attach;
+mod overrides;
 mod view;
 
 use std::time::Duration;
@@ -10,9 +11,10 @@ use quorate_client::{Client, DESCRIBED_AT_ONCE, TaskStatus, client_token};
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
+pub(crate) use self::overrides::Overrides;
 use self::view::{refused, tasks_table};
 use super::Asking;
-use crate::failure::{Exit, Failure};
+use crate::failure::Failure;
 use crate::id_prefix::Kind;
 use crate::outline::outline;
 use crate::render::{Format, list, print, show, text};
@@ -40,12 +42,6 @@ pub(crate) struct RunArgs {
     /// How many
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=10))]
     count: u16,
-    /// Container that --env, the command and the exit code of --attach are for; the only one of the definition if not given
-    #[arg(long)]
-    container: Option<String>,
-    /// Variable to add to the container (repeatable)
-    #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
-    env: Vec<(String, String)>,
     /// Group of the tasks; family:FAMILY if not given
     #[arg(long)]
     group: Option<String>,
@@ -55,14 +51,13 @@ pub(crate) struct RunArgs {
     /// Allow `quorate exec` and `quorate port-forward` for the tasks
     #[arg(long)]
     enable_execute_command: bool,
-    /// Print the task's output until it stops, and exit with its container's code. --timeout limits only its start
+    /// Print the task's output until it stops, and exit with the code of its container, or of --container. --timeout limits only its start
     #[arg(long, conflicts_with_all = ["count", "wait"])]
     attach: bool,
     #[command(flatten)]
     wait: WaitArgs,
-    /// Command in place of the definition's, after `--`
-    #[arg(last = true)]
-    command: Vec<String>,
+    #[command(flatten)]
+    overrides: Overrides,
 }
 
 #[derive(Args, Debug)]
@@ -163,7 +158,11 @@ async fn start(args: &RunArgs, client: &Client, output: Format) -> Result<(), Fa
     if args.enable_execute_command {
         body["enableExecuteCommand"] = json!(true);
     }
-    if let Some(overrides) = overrides(args, client).await? {
+    if let Some(overrides) = args
+        .overrides
+        .of_container(&args.definition, client)
+        .await?
+    {
         body["overrides"] = json!({"containerOverrides": [overrides]});
     }
     let deadline = Instant::now() + Duration::from_secs(args.wait.timeout);
@@ -172,7 +171,7 @@ async fn start(args: &RunArgs, client: &Client, output: Format) -> Result<(), Fa
         return attach::attach(
             client,
             task,
-            args.container.as_deref(),
+            args.overrides.container.as_deref(),
             Duration::from_secs(args.wait.timeout),
             output,
         )
@@ -190,52 +189,6 @@ async fn start(args: &RunArgs, client: &Client, output: Format) -> Result<(), Fa
     }
     show(output, &answer, tasks_table)?;
     refused(&answer).map_or(Ok(()), Err)
-}
-
-/// The override of one container, if anything is to be overridden.
-async fn overrides(args: &RunArgs, client: &Client) -> Result<Option<Value>, Failure> {
-    // An override with only a name changes nothing, and has the name checked before the task starts.
-    if args.env.is_empty() && args.command.is_empty() && args.container.is_none() {
-        return Ok(None);
-    }
-    let name = match &args.container {
-        Some(name) => name.clone(),
-        None => only_container(&args.definition, client).await?,
-    };
-    let mut overrides = Map::from_iter([("name".to_owned(), json!(name))]);
-    if !args.env.is_empty() {
-        let pairs: Vec<Value> = args
-            .env
-            .iter()
-            .map(|(name, value)| json!({"name": name, "value": value}))
-            .collect();
-        overrides.insert("environment".to_owned(), json!(pairs));
-    }
-    if !args.command.is_empty() {
-        overrides.insert("command".to_owned(), json!(args.command));
-    }
-    Ok(Some(Value::Object(overrides)))
-}
-
-async fn only_container(definition: &str, client: &Client) -> Result<String, Failure> {
-    let answer = client
-        .call(
-            "DescribeTaskDefinition",
-            json!({"taskDefinition": definition}),
-        )
-        .await?;
-    match list(&answer, "/taskDefinition/containerDefinitions") {
-        [one] => Ok(text(one, "/name")),
-        many => {
-            let names: Vec<String> = many
-                .iter()
-                .map(|container| text(container, "/name"))
-                .collect();
-            let what = format!("{definition} has {} containers", many.len());
-            Err(Failure::new(Exit::Failed, what)
-                .next(format!("say which with --container: {}", names.join(", "))))
-        }
-    }
 }
 
 async fn found(args: &LsArgs, client: &Client) -> Result<Value, Failure> {
@@ -380,11 +333,4 @@ fn arns(answer: &Value) -> Vec<String> {
         .iter()
         .map(|task| text(task, "/taskArn"))
         .collect()
-}
-
-fn pair(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text
-        .split_once('=')
-        .ok_or("it is not of the form NAME=VALUE")?;
-    Ok((name.to_owned(), value.to_owned()))
 }

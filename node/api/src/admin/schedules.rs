@@ -1,0 +1,133 @@
+//! DescribeSchedules and RunSchedule: the next occurrences and the runs of schedules and rules, which AWS's APIs do not show.
+//!
+//! A source is the end of an ARN: `schedule/GROUP/NAME` or `rule/NAME`.
+
+use bytes::Bytes;
+use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::input::Input;
+use quorate_aws::paging::Order;
+use quorate_core::Millis;
+use quorate_core::table::Row;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::automation::runs::{self, Run, RunHistory};
+use crate::automation::timer::Timer;
+use crate::context::Context;
+use crate::events::rules::{self, Rule};
+use crate::records::{Changes, Record, Resource as _};
+use crate::scheduler::schedules::{self, Schedule};
+use crate::typed;
+
+/// Of a single source. A list has one of each.
+const NEXT_SHOWN: usize = 5;
+const RUNS_SHOWN: usize = 100;
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+struct DescribeRequest {
+    source: Option<String>,
+    #[serde(rename = "nextToken")]
+    _next_token: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RunRequest {
+    source: String,
+}
+
+fn not_found(source: &str) -> Exception {
+    Exception::new(Kind::ResourceNotFound, format!("There is no {source}."))
+}
+
+fn schedule(cx: &Context<'_>, source: &str) -> Option<Record<Schedule>> {
+    Record::get(cx.state, source.strip_prefix("schedule/")?)
+}
+
+fn rule(cx: &Context<'_>, source: &str) -> Option<Record<Rule>> {
+    Record::get(cx.state, source.strip_prefix("rule/")?)
+}
+
+pub(super) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
+    typed::list(cx, input, |cx, request: DescribeRequest, paging| {
+        if let Some(source) = request.source {
+            let shown = render(cx, &source, NEXT_SHOWN, RUNS_SHOWN);
+            let is_known = shown["state"] != "DELETED" || shown["runs"] != json!([]);
+            return is_known
+                .then(|| json!({"schedules": [shown]}))
+                .ok_or_else(|| not_found(&source));
+        }
+        let of_kind = |kind, source: fn(&str) -> String| {
+            cx.state
+                .table()
+                .resources(kind, "")
+                .map(move |row| source(&row.key.id))
+        };
+        let sources =
+            of_kind(Rule::KIND, rules::source).chain(of_kind(Schedule::KIND, schedules::source));
+        let page = paging.page(Order::Ascending, sources, Clone::clone)?;
+        Ok(
+            json!({"schedules": page.items.iter().map(|source| render(cx, source, 1, 1)).collect::<Vec<_>>(), "nextToken": page.next_token}),
+        )
+    })
+}
+
+fn render(cx: &Context<'_>, source: &str, next: usize, runs: usize) -> Value {
+    let (shown, timer, targets) = match (schedule(cx, source), rule(cx, source)) {
+        (Some(Record { data, .. }), _) => (
+            data.shown.clone(),
+            Some(data.timer),
+            vec![data.shown["Target"].clone()],
+        ),
+        (_, Some(Record { data, .. })) => (data.shown, data.timer, data.targets),
+        _ => (json!({"State": "DELETED"}), None, Vec::new()),
+    };
+    let upcoming = timer
+        .iter()
+        .flat_map(Timer::upcoming)
+        .take(next)
+        .map(Millis::as_epoch_seconds);
+    let rows = runs::rows_of(cx.state, source);
+    json!({
+        "source": source, "state": shown["State"], "expression": shown["ScheduleExpression"], "timeZone": shown["ScheduleExpressionTimezone"],
+        "eventPattern": shown["EventPattern"], "targets": targets, "next": upcoming.collect::<Vec<_>>(),
+        "runs": rows.into_iter().rev().take(runs).map(render_run).collect::<Vec<_>>(),
+    })
+}
+
+fn render_run(row: &Row) -> Value {
+    let (run, seconds) = (Record::<Run>::of(row).data, Millis::as_epoch_seconds);
+    json!({
+        "number": runs::split_id(&row.key.id).1, "status": run.status, "reason": run.reason, "exitCode": run.exit_code, "attempts": run.attempts,
+        "targetId": run.target_id, "tasks": run.tasks.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "scheduledAt": seconds(run.scheduled_at), "startedAt": run.started_at.map(seconds), "endedAt": run.ended_at.map(seconds),
+    })
+}
+
+/// Adds a run of each target now, also while the source is disabled.
+pub(super) fn run(
+    cx: &Context<'_>,
+    RunRequest { source }: RunRequest,
+    changes: &mut Changes,
+) -> Result<Value, Exception> {
+    let invocations = match (schedule(cx, &source), rule(cx, &source)) {
+        (Some(schedule), _) => {
+            changes.expect(&schedule);
+            vec![schedule.data.invocation(cx, cx.wall)]
+        }
+        (_, Some(rule)) => {
+            changes.expect(&rule);
+            rule.data
+                .invocations(&rule.data.scheduled_event(cx, cx.wall))
+        }
+        _ => return Err(not_found(&source)),
+    };
+    let (mut history, mut numbers) = (RunHistory::of(cx.state, &source), Vec::new());
+    for invocation in invocations {
+        let run = history.add(cx.wall, cx.wall, invocation, changes);
+        numbers.push(runs::split_id(run.id()).1);
+        changes.put(&run);
+    }
+    Ok(json!({"runs": numbers}))
+}

@@ -1,0 +1,105 @@
+//! Runs whose target is an API destination. The attempt is recorded before the call, so a call whose result is lost is made again. Pure.
+
+use bytes::Bytes;
+use quorate_aws::exception::Exception;
+use quorate_core::{Command, Millis, State};
+
+use super::runs::{Run, Status};
+use super::target::Invocation;
+use super::{Step, attempt};
+use crate::access::{self, Need};
+use crate::context::Context;
+use crate::events::destinations::{self, Destination};
+use crate::records::{Changes, Record};
+use crate::untyped::text;
+
+const PAUSE_MAX_S: u64 = 300;
+/// An attempt without a result is repeated after this long.
+const LEASE_MS: u64 = 15_000;
+
+/// A request that the leader has to send.
+pub struct HttpCall {
+    /// For [`finish_call`].
+    pub run: String,
+    /// With the connection's credentials.
+    pub request: http::Request<Bytes>,
+}
+
+pub(super) fn begin(
+    cx: &Context<'_>,
+    run: &mut Record<Run>,
+    invocation: &Invocation,
+    step: &mut Step<'_>,
+) {
+    match prepare(cx, invocation) {
+        Ok((mut destination, request)) => {
+            if !std::mem::take(&mut run.data.has_slot) {
+                let slot = destination.data.reserve_slot(cx.now);
+                step.changes.put(&destination);
+                if slot > cx.now {
+                    (run.due_at, run.data.has_slot) = (Some(slot), true);
+                    return;
+                }
+            }
+            run.data.attempts += 1;
+            (run.due_at, run.data.started_at) = (
+                Some(cx.now.plus_ms(LEASE_MS)),
+                run.data.started_at.or(Some(cx.now)),
+            );
+            step.call = Some(HttpCall {
+                run: run.id().to_owned(),
+                request,
+            });
+        }
+        Err(error) => {
+            run.data.attempts += 1;
+            attempt::refuse(cx, run, invocation, &error);
+        }
+    }
+}
+
+fn prepare(
+    cx: &Context<'_>,
+    invocation: &Invocation,
+) -> Result<(Record<Destination>, http::Request<Bytes>), Exception> {
+    let (arn, caller) = (text(&invocation.target["Arn"]), invocation.assume_role(cx)?);
+    access::check(
+        &Context {
+            caller: &caller,
+            ..*cx
+        },
+        Need::new("events:InvokeApiDestination", arn),
+    )?;
+    let destination = destinations::with_arn(cx, arn)?;
+    let request =
+        destination
+            .data
+            .request(cx, &invocation.target["HttpParameters"], &invocation.input)?;
+    Ok((destination, request))
+}
+
+/// Records the status of the response, or why there was none. As in EventBridge, 401, 407, 409, 429 and 5xx are retried.
+#[must_use]
+pub fn finish_call(
+    state: &State,
+    run: &str,
+    result: &Result<u16, String>,
+    now: Millis,
+) -> Option<Command> {
+    let mut run = Record::<Run>::get(state, run)?;
+    let retries_max = run.data.invocation.as_ref()?.retries_max();
+    let reason = result.as_ref().map_or_else(Clone::clone, |status| {
+        format!("the endpoint answered {status}")
+    });
+    match result {
+        Ok(200..300) => Run::finish(&mut run, now, Status::Succeeded, reason),
+        Ok(401 | 407 | 409 | 429 | 500..) | Err(_) => {
+            run.data.failures += 1;
+            Run::retry(&mut run, now, retries_max, PAUSE_MAX_S, reason);
+        }
+        Ok(_) => Run::finish(&mut run, now, Status::Failed, reason),
+    }
+    let mut changes = Changes::default();
+    changes.put(&run);
+    Some(changes.into_command())
+}

@@ -1,0 +1,249 @@
+//! The target of a schedule or a rule: its validation, its policies, its role, and the RunTask request that it stands for.
+
+use quorate_aws::arn;
+use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::input::Input;
+use quorate_aws::sigv4::{CallContext, SessionScope};
+use quorate_core::documents::definition::privileges::role_key;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use crate::context::{Caller, Context};
+use crate::iam::Entity;
+use crate::records::{Record, object};
+use crate::untyped::{check_size, items, text, validation};
+
+pub(crate) const TARGET_BYTES_MAX: usize = 32 << 10;
+/// Tags of `EcsParameters` with this prefix are policies.
+const POLICY_PREFIX: &str = "quorate:";
+/// AWS's defaults.
+const RETRIES_DEFAULT: u64 = 185;
+const AGE_DEFAULT_S: u64 = 86_400;
+
+/// What becomes of a run while an earlier one of the same target has not ended.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(crate) enum OverlapPolicy {
+    #[default]
+    Allow,
+    Skip,
+    Replace,
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(crate) enum MissedPolicy {
+    #[default]
+    RunOnce,
+    Skip,
+}
+
+#[derive(Default)]
+pub(crate) struct Policies {
+    pub(crate) overlap: OverlapPolicy,
+    pub(crate) missed: MissedPolicy,
+    pub(crate) time_limit_ms: Option<u64>,
+}
+
+impl Policies {
+    fn of(target: &Value) -> Result<Self, Exception> {
+        let mut policies = Self::default();
+        for (key, value) in tags(target) {
+            let invalid = |wanted: &str| validation(format!("The tag {key} must be {wanted}."));
+            match (key.strip_prefix(POLICY_PREFIX), value) {
+                (None, _) | (Some("overlap"), "allow") | (Some("missed"), "run-once") => {}
+                (Some("overlap"), "skip") => policies.overlap = OverlapPolicy::Skip,
+                (Some("overlap"), "replace") => policies.overlap = OverlapPolicy::Replace,
+                (Some("overlap"), _) => return Err(invalid("allow, skip or replace")),
+                (Some("missed"), "skip") => policies.missed = MissedPolicy::Skip,
+                (Some("missed"), _) => return Err(invalid("run-once or skip")),
+                (Some("time-limit"), span) => {
+                    let span = span
+                        .parse::<jiff::SignedDuration>()
+                        .ok()
+                        .and_then(|span| u64::try_from(span.as_millis()).ok());
+                    policies.time_limit_ms = Some(
+                        span.filter(|ms| *ms >= 1000)
+                            .ok_or_else(|| invalid("a span such as 90s, 30m or 2h"))?,
+                    );
+                }
+                (Some(_), _) => {
+                    return Err(invalid(
+                        "one of quorate:overlap, quorate:missed and quorate:time-limit",
+                    ));
+                }
+            }
+        }
+        Ok(policies)
+    }
+}
+
+/// Rules have `Key` and `Value`. A schedule's tag is a map: Terraform sends `key` and `value`, others the tag itself.
+fn tags(target: &Value) -> Vec<(&str, &str)> {
+    let maps = items(&target["EcsParameters"]["Tags"])
+        .iter()
+        .filter_map(Value::as_object);
+    maps.flat_map(|map| match map.get("Key").or(map.get("key")) {
+        Some(key) => vec![(
+            text(key),
+            map.get("Value").or(map.get("value")).map_or("", text),
+        )],
+        None => map
+            .iter()
+            .map(|(key, value)| (key.as_str(), text(value)))
+            .collect(),
+    })
+    .collect()
+}
+
+/// A target with its input. A run keeps its own copy, so it does not change with its schedule.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Invocation {
+    /// As the API has it.
+    pub(crate) target: Value,
+    /// A task's overrides, or the body of an HTTP call.
+    pub(crate) input: String,
+    /// The service principal that assumes the role.
+    pub(crate) principal: String,
+    /// `aws:SourceArn` in the role's trust policy.
+    pub(crate) source_arn: String,
+    pub(crate) started_by: String,
+}
+
+impl Invocation {
+    pub(crate) fn is_task(&self) -> bool {
+        !self.target["EcsParameters"].is_null()
+    }
+
+    pub(crate) fn policies(&self) -> Policies {
+        Policies::of(&self.target).unwrap_or_default()
+    }
+
+    pub(crate) fn retries_max(&self) -> u64 {
+        self.target["RetryPolicy"]["MaximumRetryAttempts"]
+            .as_u64()
+            .unwrap_or(RETRIES_DEFAULT)
+    }
+
+    /// How long a run may wait for room, or for an HTTP endpoint.
+    pub(crate) fn age_max_ms(&self) -> u64 {
+        1000 * self.target["RetryPolicy"]["MaximumEventAgeInSeconds"]
+            .as_u64()
+            .unwrap_or(AGE_DEFAULT_S)
+    }
+
+    /// Checks what does not depend on the state. The cluster and the definition may come later.
+    pub(crate) fn check_task(&self, cx: &Context<'_>) -> Result<(), Exception> {
+        check_size("A target", &self.target, TARGET_BYTES_MAX)?;
+        if cx
+            .arn_scope
+            .parse_cluster(text(&self.target["Arn"]))
+            .is_err()
+            || !self.is_task()
+        {
+            return Err(validation(
+                "The target must have the ARN of an ECS cluster of this account and region, and EcsParameters.",
+            ));
+        }
+        let parameters = &self.target["EcsParameters"];
+        cx.arn_scope
+            .parse_definition(text(&parameters["TaskDefinitionArn"]))
+            .map_err(|why| validation(format!("TaskDefinitionArn: {why}")))?;
+        Policies::of(&self.target)?;
+        crate::ecs::launch::check_alone(self.run_task()?)
+            .map_err(|error| validation(error.message()))
+    }
+
+    /// The input of RunTask.
+    pub(crate) fn run_task(&self) -> Result<Input, Exception> {
+        let invalid = |why: &str| {
+            validation(format!(
+                "The Input of an ECS target must be the task's overrides in JSON: {why}"
+            ))
+        };
+        let mut request = in_camel_case(&self.target["EcsParameters"]);
+        for (ours, of_ecs) in [
+            ("taskDefinitionArn", "taskDefinition"),
+            ("taskCount", "count"),
+        ] {
+            request[of_ecs] = request[ours].take();
+        }
+        request["cluster"] = self.target["Arn"].clone();
+        request["startedBy"] = self.started_by.as_str().into();
+        request["tags"] = tags(&self.target)
+            .iter()
+            .map(|(key, value)| json!({"key": key, "value": value}))
+            .collect();
+        if !self.input.trim().is_empty() {
+            let overrides: Map<String, Value> =
+                serde_json::from_str(&self.input).map_err(|error| invalid(&error.to_string()))?;
+            request["overrides"] = overrides.into();
+        }
+        let (request, operation) = (
+            Value::Object(object(&request)),
+            crate::find("ecs", "RunTask")?,
+        );
+        let model = operation.model().expect("ECS has a model");
+        if let Some((member, _)) = model.unknown_member(operation.name, &request) {
+            return Err(invalid(&format!("there is no member {member}")));
+        }
+        let body = request.to_string();
+        model
+            .check_input(operation.name, body.as_bytes())
+            .map_err(|error| invalid(error.message()))?;
+        operation.input(body.as_bytes())
+    }
+
+    /// The session of the target's role. The error is AccessDenied if the role exists.
+    pub(crate) fn assume_role(&self, cx: &Context<'_>) -> Result<Caller, Exception> {
+        let reference = text(&self.target["RoleArn"]);
+        let role = Record::<Entity>::at(cx.state, &role_key(reference))
+            .ok_or_else(|| validation(format!("The role {reference} does not exist.")))?;
+        if !cx
+            .task_roles()
+            .trusts(&role, &self.principal, &self.source_arn)
+        {
+            return Err(Exception::new(
+                Kind::AccessDenied,
+                format!(
+                    "The trust policy of the role {reference} does not allow {}.",
+                    self.principal
+                ),
+            ));
+        }
+        let session = self.started_by.rsplit('/').next().unwrap_or_default();
+        Ok(Caller {
+            arn: arn::global(
+                cx.arn_scope,
+                "sts",
+                &format!("assumed-role/{}/{session}", role.data.name),
+            ),
+            account: cx.arn_scope.account.clone(),
+            user_id: format!("{}:{session}", role.data.id),
+            access_key_id: String::new(),
+            context: CallContext {
+                is_tls: true,
+                session: SessionScope {
+                    role_id: Some(role.data.id),
+                    ..SessionScope::default()
+                },
+                ..CallContext::default()
+            },
+        })
+    }
+}
+
+/// Members as ECS spells them. Empty strings, which Terraform sends for what is not set, are left out.
+fn in_camel_case(value: &Value) -> Value {
+    match value {
+        Value::Object(members) => members
+            .iter()
+            .filter(|(name, member)| *name != "Tags" && *member != "")
+            .map(|(name, member)| {
+                let (first, rest) = name.split_at(name.ceil_char_boundary(1));
+                (first.to_ascii_lowercase() + rest, in_camel_case(member))
+            })
+            .collect(),
+        Value::Array(items) => items.iter().map(in_camel_case).collect(),
+        other => other.clone(),
+    }
+}

@@ -1,0 +1,196 @@
+//! One round of autoscaling: the samples that it needs, and the commands that follow from them. Pure; the leader reads and proposes.
+
+use std::collections::BTreeMap;
+
+use quorate_core::command::ServiceUpdate;
+use quorate_core::documents::Document;
+use quorate_core::monitoring::ALARM;
+use quorate_core::state::{DesiredStatus, Rollout, Service, TaskStatus};
+use quorate_core::{Command, Millis, State};
+use quorate_proto::monitoring::{NodeReply, SeriesRange};
+use serde_json::Value;
+
+use super::decide::{Decision, Situation, decide};
+use super::signals::Signal;
+use super::targets::{Target, service_of, tasks_max};
+use super::{actions, activities};
+use crate::cloudwatch::alarms;
+use crate::cloudwatch::metric::Samples;
+use crate::records::{Changes, Record};
+use crate::untyped::text;
+
+/// All scalable targets of one state, each with the policies that may act.
+pub struct Evaluation {
+    targets: Vec<(Record<Target>, Vec<Signal>)>,
+    now: Millis,
+    wall: Millis,
+}
+
+impl Evaluation {
+    /// `None` if there is no target. Metrics have the cluster's time `now`, and scheduled actions follow `wall`.
+    #[must_use]
+    pub fn of(state: &State, now: Millis, wall: Millis) -> Option<Self> {
+        let targets: Vec<Record<Target>> = Record::list(state, "").collect();
+        targets.first()?;
+        let mut invoking: BTreeMap<String, Vec<Value>> = BTreeMap::new();
+        for row in state
+            .table()
+            .resources(ALARM, "")
+            .filter(|row| row.value.body.text().contains(":scalingPolicy:"))
+        {
+            let alarm = Record::<Value>::of(row).data;
+            alarms::current_actions(&alarm).for_each(|arn| {
+                invoking
+                    .entry(arn.to_owned())
+                    .or_default()
+                    .push(alarm.clone());
+            });
+        }
+        let with_signals = targets.into_iter().map(|target| {
+            let signals = target.data.policies.values().flat_map(|policy| {
+                let alarms = invoking
+                    .get(text(&policy["PolicyARN"]))
+                    .into_iter()
+                    .flatten();
+                alarms
+                    .filter_map(|alarm| Signal::step(policy, alarm, now))
+                    .chain(Signal::tracking(policy, now))
+            });
+            let signals = signals.collect();
+            (target, signals)
+        });
+        Some(Self {
+            targets: with_signals.collect(),
+            now,
+            wall,
+        })
+    }
+
+    /// The samples to read.
+    #[must_use]
+    pub fn ranges(&self) -> Vec<SeriesRange> {
+        self.targets
+            .iter()
+            .flat_map(|(_, signals)| signals)
+            .flat_map(|signal| signal.ranges.clone())
+            .collect()
+    }
+
+    /// `state` is the one that it was made of, and `replies` answer its ranges.
+    #[must_use]
+    pub fn decide(self, state: &State, replies: Vec<NodeReply>) -> Vec<Command> {
+        let mut samples = Samples::merge(replies, self.ranges().len()).into_iter();
+        let each = self.targets.into_iter().filter_map(|(target, signals)| {
+            let signals: Vec<_> = signals
+                .into_iter()
+                .map(|signal| (samples.by_ref().take(signal.ranges.len()).collect(), signal))
+                .collect();
+            scale(state, target, &signals, (self.now, self.wall))
+        });
+        each.collect()
+    }
+}
+
+fn scale(
+    state: &State,
+    mut target: Record<Target>,
+    signals: &[(Vec<Samples>, Signal)],
+    (now, wall): (Millis, Millis),
+) -> Option<Command> {
+    let mut changes = Changes::default();
+    // As in AWS, a target ends with its service.
+    let Some(service) = service_of(state, target.id()) else {
+        changes.delete(&target);
+        return Some(Command::Atomic(vec![changes.into_command()]));
+    };
+    let running = state
+        .live_tasks_of(&service.key)
+        .filter(|task| task.last == TaskStatus::Running && task.desired == DesiredStatus::Running);
+    let starts: Vec<Millis> = running.filter_map(|task| task.started_at).collect();
+    let (desired, memory) = (service.spec.desired_count, target.data.memory.clone());
+    let was_overridden = target.data.memory.observe(desired, now);
+    let mut has_changed = actions::apply_due(&mut target.data, wall);
+    let had_new_bounds = target.data.bounds_changed_by.is_some();
+    let decision = decision(state, &mut target.data, service, &starts, signals, now);
+    has_changed |= had_new_bounds && target.data.bounds_changed_by.is_none();
+    let update = decision
+        .as_ref()
+        .filter(|decision| decision.desired != desired)
+        .map(|decision| set_desired(service, decision.desired));
+    let is_fulfilled = !was_overridden && starts.len() as u64 == desired;
+    if is_fulfilled || was_overridden || update.is_some() {
+        has_changed |= activities::close(state, &mut target, is_fulfilled, now, &mut changes);
+    }
+    if let Some(decision) = &decision {
+        activities::add(&mut target, desired, decision, now, &mut changes);
+    }
+    changes.put(&target);
+    (has_changed || target.data.memory != memory)
+        .then(|| Command::Atomic([changes.into_command()].into_iter().chain(update).collect()))
+}
+
+/// `starts` are the times at which the service's running tasks started.
+fn decision(
+    state: &State,
+    target: &mut Target,
+    service: &Service,
+    starts: &[Millis],
+    signals: &[(Vec<Samples>, Signal)],
+    now: Millis,
+) -> Option<Decision> {
+    let (desired, (min, max)) = (service.spec.desired_count, target.bounds());
+    let (min, max) = (
+        min.min(tasks_max(state, service)),
+        max.min(tasks_max(state, service)),
+    );
+    let is_deploying = service
+        .deployments
+        .iter()
+        .any(|one| one.set.is_none() && one.rollout == Rollout::InProgress)
+        || service.deployments.len() > 1;
+    if let Some(by) = target
+        .bounds_changed_by
+        .take_if(|_| desired <= max || !is_deploying)
+        .filter(|_| !(min..=max).contains(&desired))
+    {
+        let desired = desired.clamp(min, max);
+        target.memory.observe(desired, now);
+        return Some(Decision {
+            desired,
+            cause: format!("{by} set the minimum capacity to {min} and the maximum to {max}"),
+        });
+    }
+    let situation = Situation {
+        now,
+        desired,
+        running: starts.len() as u64,
+        min,
+        max,
+        may_scale_in: !is_deploying && !target.is_suspended("DynamicScalingInSuspended"),
+        may_scale_out: !target.is_suspended("DynamicScalingOutSuspended"),
+    };
+    let tasks_since = |time: Millis| starts.iter().filter(|start| **start <= time).count() as u64;
+    let tracking: Vec<_> = signals
+        .iter()
+        .filter_map(|(samples, signal)| signal.as_tracking(samples, tasks_since))
+        .collect();
+    let steps: Vec<_> = signals
+        .iter()
+        .filter_map(|(samples, signal)| signal.as_triggered(samples))
+        .collect();
+    decide(&situation, &tracking, &steps, &mut target.memory)
+}
+
+/// It is rejected if the service has been updated since.
+fn set_desired(service: &Service, desired: u64) -> Command {
+    let (mut document, mut spec) = (service.document.object(), service.spec.clone());
+    document.insert("desiredCount".to_owned(), desired.into());
+    spec.desired_count = desired;
+    Command::UpdateService(Box::new(ServiceUpdate {
+        key: service.key.clone(),
+        seen_updates: service.updates,
+        document: Document::new(&document),
+        spec,
+        deploy: None,
+    }))
+}

@@ -1,0 +1,149 @@
+//! What a target gets of an event: `Input`, `InputPath` or `InputTransformer`. Pure.
+
+use quorate_aws::exception::Exception;
+use serde_json::Value;
+
+use crate::untyped::{text, validation};
+
+/// A longer input is cut, and then fails as JSON.
+const INPUT_BYTES_MAX: usize = 128 << 10;
+
+/// A path such as `$.detail.containers[0].name` as a JSON pointer.
+fn pointer(path: &str) -> Option<String> {
+    let rest = path
+        .strip_prefix('$')
+        .filter(|rest| rest.is_empty() || rest.starts_with(['.', '[']))?;
+    let is_plain = rest
+        .chars()
+        .all(|one| one.is_alphanumeric() || ".[]-_:/".contains(one))
+        && !rest.contains("..");
+    is_plain.then(|| {
+        rest.replace('/', "~1")
+            .replace(['.', '['], "/")
+            .replace(']', "")
+    })
+}
+
+fn select<'a>(event: &'a Value, path: &str) -> &'a Value {
+    pointer(path)
+        .and_then(|pointer| event.pointer(&pointer))
+        .unwrap_or(&Value::Null)
+}
+
+pub(super) fn check(target: &Value) -> Result<(), Exception> {
+    let given = ["Input", "InputPath", "InputTransformer"]
+        .iter()
+        .filter(|member| !target[member].is_null() && target[member] != "");
+    if given.count() > 1 {
+        return Err(validation(
+            "Only one of Input, InputPath and InputTransformer can be provided for a target.",
+        ));
+    }
+    let input = text(&target["Input"]);
+    if !input.is_empty() && serde_json::from_str::<Value>(input).is_err() {
+        return Err(validation(format!(
+            "JSON syntax error in input for target {}.",
+            text(&target["Id"])
+        )));
+    }
+    let paths = target["InputTransformer"]["InputPathsMap"]
+        .as_object()
+        .into_iter()
+        .flat_map(|paths| paths.values());
+    match paths
+        .chain([&target["InputPath"]])
+        .map(text)
+        .find(|path| !path.is_empty() && pointer(path).is_none())
+    {
+        Some(path) => Err(validation(format!(
+            "The path {path:?} is invalid. Use members and indexes only, as in $.detail.containers[0].name."
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Without any of the three, an HTTP endpoint gets the event and a task gets no overrides.
+pub(super) fn of(target: &Value, event: &Value, rule: &Value) -> String {
+    let (input, path, transformer) = (
+        text(&target["Input"]),
+        text(&target["InputPath"]),
+        &target["InputTransformer"],
+    );
+    let mut input = if !path.is_empty() {
+        select(event, path).to_string()
+    } else if !transformer.is_null() {
+        fill(text(&transformer["InputTemplate"]), |name| match name {
+            "aws.events.rule-arn" => Some(&rule["Arn"]),
+            "aws.events.rule-name" => Some(&rule["Name"]),
+            "aws.events.event.ingestion-time" => Some(&event["time"]),
+            "aws.events.event" | "aws.events.event.json" => Some(event),
+            _ => transformer["InputPathsMap"][name]
+                .as_str()
+                .map(|path| select(event, path)),
+        })
+    } else if input.is_empty() && target["EcsParameters"].is_null() {
+        event.to_string()
+    } else {
+        input.to_owned()
+    };
+    input.truncate(input.floor_char_boundary(INPUT_BYTES_MAX));
+    input
+}
+
+/// Replaces each `<name>`. Inside a JSON string the value is escaped, so an event's text cannot add members.
+fn fill<'a>(mut template: &str, value_of: impl Fn(&str) -> Option<&'a Value>) -> String {
+    let (mut filled, mut is_in_string, mut is_escaped) = (String::new(), false, false);
+    while let Some(next) = template
+        .chars()
+        .next()
+        .filter(|_| filled.len() < INPUT_BYTES_MAX)
+    {
+        let variable = template
+            .strip_prefix('<')
+            .filter(|_| !is_escaped)
+            .and_then(|rest| rest.split_once('>'));
+        if let Some((value, rest)) = variable.and_then(|(name, rest)| Some((value_of(name)?, rest)))
+        {
+            let quoted = match value {
+                _ if !is_in_string => format!(" {value} "),
+                Value::Null => "\"\"".to_owned(),
+                Value::String(_) => value.to_string(),
+                other => Value::from(other.to_string()).to_string(),
+            };
+            filled += &quoted[1..quoted.len() - 1];
+            template = rest;
+            continue;
+        }
+        is_in_string ^= next == '"' && !is_escaped;
+        is_escaped = next == '\\' && !is_escaped;
+        filled.push(next);
+        template = &template[next.len_utf8()..];
+    }
+    filled
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_text_of_an_event_stays_text_in_a_template() {
+        let event = json!({"detail": {"reason": "a\", \"b\": \"<n>", "codes": [3]}});
+        let target = json!({"InputTransformer": {
+            "InputPathsMap": {"why": "$.detail.reason", "n": "$.detail.codes[0]", "none": "$.x"},
+            "InputTemplate": r#"{"text": "\"<why>\" <n><none> <b>", "why": <why>, "n": <n>, "rule": <aws.events.rule-name>}"#,
+        }});
+        assert_eq!(
+            serde_json::from_str::<Value>(&of(&target, &event, &json!({"Name": "r"}))).ok(),
+            Some(
+                json!({"text": "\"a\", \"b\": \"<n>\" 3 <b>", "why": event["detail"]["reason"], "n": 3, "rule": "r"})
+            )
+        );
+        assert!(
+            check(&json!({"InputPath": "$..a"})).is_err()
+                && check(&json!({"InputPath": "$.a[*]"})).is_err()
+        );
+    }
+}

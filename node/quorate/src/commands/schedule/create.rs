@@ -1,0 +1,194 @@
+//! `quorate schedule create`.
+
+use clap::{ArgGroup, Args};
+use jiff::SignedDuration;
+use quorate_client::{Client, client_token};
+use serde_json::{Value, json};
+
+use super::Source;
+use crate::commands::logs::warn;
+use crate::commands::task::Overrides;
+use crate::failure::{Exit, Failure};
+use crate::render::text;
+
+const DEFAULT_ROLE: &str = "quorate-scheduler";
+
+#[derive(Args, Debug)]
+#[command(group(ArgGroup::new("when").required(true)))]
+pub(crate) struct CreateArgs {
+    /// NAME or GROUP/NAME
+    #[arg(value_parser = Source::parse)]
+    name: Source,
+    /// family, for its newest revision at each run; family:revision or ARN
+    definition: String,
+    /// AWS's six fields, such as '0 3 * * ? *' or '0/15 8-17 ? * MON-FRI *'
+    #[arg(long, group = "when", value_name = "FIELDS")]
+    cron: Option<String>,
+    /// Now, and then at this interval of whole minutes, such as 15m or 6h
+    #[arg(long, group = "when", value_name = "SPAN")]
+    every: Option<SignedDuration>,
+    /// Once, such as 2030-01-31T18:00:00
+    #[arg(long, group = "when", value_name = "TIME")]
+    once: Option<String>,
+    /// Of --cron and --once, such as Europe/Berlin
+    #[arg(long, default_value = "UTC", value_name = "ZONE")]
+    time_zone: String,
+    /// Name or ARN of the cluster
+    #[arg(long, default_value = "default")]
+    cluster: String,
+    /// What a run does while an earlier one has not ended [default: allow]
+    #[arg(long, value_parser = ["allow", "skip", "replace"])]
+    overlap: Option<String>,
+    /// What becomes of the occurrences that an outage has missed [default: run-once]
+    #[arg(long, value_parser = ["run-once", "skip"])]
+    missed: Option<String>,
+    /// Stop a task that has run this long, such as 30m
+    #[arg(long, value_name = "SPAN")]
+    time_limit: Option<String>,
+    /// How long a run waits for room, from 1m to 24h
+    #[arg(long, value_name = "SPAN", default_value = "24h")]
+    deadline: SignedDuration,
+    /// Subnet of an awsvpc task (repeatable)
+    #[arg(long, value_name = "ID")]
+    subnet: Vec<String>,
+    /// Its security group (repeatable)
+    #[arg(long, value_name = "ID", requires = "subnet")]
+    security_group: Vec<String>,
+    /// Name of the role that starts the task. The default is created if it does not exist
+    #[arg(long, default_value = DEFAULT_ROLE)]
+    role: String,
+    #[command(flatten)]
+    overrides: Overrides,
+}
+
+impl CreateArgs {
+    fn expression(&self) -> Result<String, Failure> {
+        Ok(match (&self.cron, self.every, &self.once) {
+            (Some(fields), ..) => format!("cron({fields})"),
+            (_, Some(span), _) if span == SignedDuration::from_mins(span.as_mins()) => {
+                format!("rate({} minutes)", span.as_mins())
+            }
+            (_, _, Some(time)) => format!("at({time})"),
+            _ => return Err(Failure::new(Exit::Failed, "--every takes whole minutes")),
+        })
+    }
+
+    fn ecs_parameters(&self, definition: &Value) -> Result<Value, Failure> {
+        let arn = text(definition, "/taskDefinition/taskDefinitionArn");
+        let is_family = !self
+            .definition
+            .rsplit('/')
+            .next()
+            .is_some_and(|name| name.contains(':'));
+        let policies = [
+            ("overlap", &self.overlap),
+            ("missed", &self.missed),
+            ("time-limit", &self.time_limit),
+        ];
+        let tags = policies.into_iter().filter_map(|(name, value)| {
+            Some(json!({"key": format!("quorate:{name}"), "value": value.as_ref()?}))
+        });
+        let mut parameters = json!({"TaskDefinitionArn": arn.rsplit_once(':').filter(|_| is_family).map_or(&*arn, |(family, _)| family), "Tags": tags.collect::<Vec<_>>()});
+        if (definition["taskDefinition"]["networkMode"] == "awsvpc") == self.subnet.is_empty() {
+            return Err(Failure::new(
+                Exit::Failed,
+                "a definition with the network mode awsvpc needs --subnet, and no other can have it",
+            ));
+        }
+        if definition["taskDefinition"]["requiresCompatibilities"] == json!(["FARGATE"]) {
+            parameters["LaunchType"] = "FARGATE".into();
+        }
+        if !self.subnet.is_empty() {
+            parameters["NetworkConfiguration"] =
+                json!({"awsvpcConfiguration": {"Subnets": self.subnet}});
+        }
+        if !self.security_group.is_empty() {
+            parameters["NetworkConfiguration"]["awsvpcConfiguration"]["SecurityGroups"] =
+                json!(self.security_group);
+        }
+        Ok(parameters)
+    }
+}
+
+pub(super) async fn run(args: &CreateArgs, client: &Client) -> Result<Source, Failure> {
+    let Source::Schedule { group, name } = &args.name else {
+        return Err(
+            Failure::new(Exit::Failed, "this creates schedules, not rules")
+                .next("aws events put-rule"),
+        );
+    };
+    let definition = client
+        .call(
+            "DescribeTaskDefinition",
+            json!({"taskDefinition": args.definition}),
+        )
+        .await?;
+    let clusters = client
+        .call("DescribeClusters", json!({"clusters": [args.cluster]}))
+        .await?;
+    if clusters["clusters"][0]["status"] != "ACTIVE" {
+        return Err(Failure::new(
+            Exit::NotFound,
+            format!("there is no cluster {}", args.cluster),
+        ));
+    }
+    let (expression, parameters) = (args.expression()?, args.ecs_parameters(&definition)?);
+    let mut target = json!({"Arn": clusters["clusters"][0]["clusterArn"], "EcsParameters": parameters, "RetryPolicy": {"MaximumEventAgeInSeconds": args.deadline.as_secs()}});
+    if let Some(overrides) = args
+        .overrides
+        .of_container(&args.definition, client)
+        .await?
+    {
+        target["Input"] = json!({"containerOverrides": [overrides]})
+            .to_string()
+            .into();
+    }
+    target["RoleArn"] = role_arn(&args.role, client).await?;
+    let schedule = json!({
+        "GroupName": group, "Name": name, "ScheduleExpression": expression, "ScheduleExpressionTimezone": args.time_zone,
+        "FlexibleTimeWindow": {"Mode": "OFF"}, "Target": target, "ClientToken": client_token(),
+    });
+    client
+        .call_service("scheduler", "CreateSchedule", schedule)
+        .await?;
+    Ok(args.name.clone())
+}
+
+async fn role_arn(name: &str, client: &Client) -> Result<Value, Failure> {
+    let iam = async |operation, body| client.call_service("iam", operation, body).await;
+    let policy =
+        |statement: Value| json!({"Version": "2012-10-17", "Statement": statement}).to_string();
+    let mut found = match iam("GetRole", json!({"RoleName": name})).await {
+        Err(error)
+            if name == DEFAULT_ROLE
+                && error
+                    .code()
+                    .is_some_and(|code| code.starts_with("NoSuchEntity")) =>
+        {
+            let trust = policy(
+                json!([{"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "scheduler.amazonaws.com"}}]),
+            );
+            let created = iam(
+                "CreateRole",
+                json!({"RoleName": name, "AssumeRolePolicyDocument": trust}),
+            )
+            .await?;
+            // A task without an execution role gets its secrets by the rights of whoever starts it.
+            let rights = policy(json!([
+                {"Effect": "Allow", "Action": ["ecs:RunTask", "ssm:GetParameters", "secretsmanager:GetSecretValue"], "Resource": "*"},
+                {"Effect": "Allow", "Action": "iam:PassRole", "Resource": "*", "Condition": {"StringEquals": {"iam:PassedToService": "ecs-tasks.amazonaws.com"}}},
+            ]));
+            iam(
+                "PutRolePolicy",
+                json!({"RoleName": name, "PolicyName": "run-tasks", "PolicyDocument": rights}),
+            )
+            .await?;
+            warn(&format!(
+                "created the role {name}, which may start any task; --role names another"
+            ));
+            created
+        }
+        other => other?,
+    };
+    Ok(found["Role"]["Arn"].take())
+}

@@ -1,0 +1,181 @@
+//! `quorate schedule`: tasks that start at set times, and the runs of EventBridge rules.
+
+mod create;
+mod view;
+
+use clap::{Args, Subcommand};
+use quorate_client::Client;
+use serde_json::{Value, json};
+
+use super::Asking;
+use crate::failure::{Exit, Failure};
+use crate::render::{list, show};
+
+/// What can be done with schedules.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ScheduleCommand {
+    /// Start a task at set times
+    Create(Box<create::CreateArgs>),
+    /// List schedules and rules, with their next and last runs
+    Ls,
+    /// Show the next occurrences and the recent runs
+    Describe(Named),
+    /// Start a run now, also while it is paused
+    Run(Named),
+    /// Start no more runs until it is resumed
+    Pause(Named),
+    /// Go on from the next occurrence
+    Resume(Named),
+    /// Delete it with its history. Tasks that run go on
+    Rm(Named),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Named {
+    /// NAME, GROUP/NAME, or rule:NAME for an EventBridge rule
+    #[arg(value_parser = Source::parse)]
+    name: Source,
+}
+
+#[derive(Clone, Debug)]
+enum Source {
+    Schedule { group: String, name: String },
+    Rule(String),
+}
+
+impl Source {
+    fn parse(text: &str) -> Result<Self, String> {
+        let (group, name) = text.split_once('/').unwrap_or(("default", text));
+        match text.strip_prefix("rule:") {
+            Some(name) => Ok(Self::Rule(name.to_owned())),
+            None if name.is_empty() || group.is_empty() => Err("the name is empty".to_owned()),
+            None => Ok(Self::Schedule {
+                group: group.to_owned(),
+                name: name.to_owned(),
+            }),
+        }
+    }
+
+    /// The request of Quorate's own operations.
+    fn request(&self) -> Value {
+        json!({"source": match self {
+            Self::Schedule { group, name } => format!("schedule/{group}/{name}"),
+            Self::Rule(name) => format!("rule/{name}"),
+        }})
+    }
+}
+
+pub(crate) async fn run(command: ScheduleCommand, asking: &Asking) -> Result<(), Failure> {
+    let client = asking.access.client()?;
+    let source = match command {
+        ScheduleCommand::Ls => {
+            return show(asking.output, &all(&client).await?, view::schedules_table);
+        }
+        ScheduleCommand::Run(Named { name }) => {
+            describe(&client, &name).await?;
+            return show(
+                asking.output,
+                &client.call_quorate("RunSchedule", name.request()).await?,
+                view::queued,
+            );
+        }
+        ScheduleCommand::Rm(Named { name }) => {
+            let last = describe(&client, &name).await?;
+            remove(&client, &name, list(&last, "/schedules/0/targets")).await?;
+            return show(asking.output, &last, |last| {
+                format!("deleted {}\n", view::name(&last["schedules"][0]))
+            });
+        }
+        ScheduleCommand::Create(args) => create::run(&args, &client).await?,
+        ScheduleCommand::Describe(Named { name }) => name,
+        ScheduleCommand::Pause(Named { name }) => switch(&client, name, false).await?,
+        ScheduleCommand::Resume(Named { name }) => switch(&client, name, true).await?,
+    };
+    show(
+        asking.output,
+        &describe(&client, &source).await?,
+        view::in_full,
+    )
+}
+
+async fn describe(client: &Client, source: &Source) -> Result<Value, Failure> {
+    client
+        .call_quorate("DescribeSchedules", source.request())
+        .await
+        .map_err(|error| match error.code() {
+            Some("ResourceNotFoundException") => {
+                Failure::new(Exit::NotFound, error.to_string()).next("quorate schedule ls")
+            }
+            _ => error.into(),
+        })
+}
+
+async fn all(client: &Client) -> Result<Value, Failure> {
+    let (mut all, mut request) = (Vec::new(), json!({}));
+    loop {
+        let page = client.call_quorate("DescribeSchedules", request).await?;
+        all.extend_from_slice(list(&page, "/schedules"));
+        if page["nextToken"].is_null() {
+            return Ok(json!({"schedules": all}));
+        }
+        request = json!({"nextToken": page["nextToken"]});
+    }
+}
+
+async fn switch(client: &Client, source: Source, is_enabled: bool) -> Result<Source, Failure> {
+    describe(client, &source).await?;
+    match &source {
+        Source::Rule(name) => {
+            client
+                .call_service(
+                    "events",
+                    if is_enabled {
+                        "EnableRule"
+                    } else {
+                        "DisableRule"
+                    },
+                    json!({"Name": name}),
+                )
+                .await?
+        }
+        Source::Schedule { group, name } => {
+            let mut schedule = client
+                .call_service(
+                    "scheduler",
+                    "GetSchedule",
+                    json!({"GroupName": group, "Name": name}),
+                )
+                .await?;
+            schedule["State"] = if is_enabled { "ENABLED" } else { "DISABLED" }.into();
+            client
+                .call_service("scheduler", "UpdateSchedule", schedule)
+                .await?
+        }
+    };
+    Ok(source)
+}
+
+async fn remove(client: &Client, source: &Source, targets: &[Value]) -> Result<Value, Failure> {
+    Ok(match source {
+        Source::Schedule { group, name } => {
+            client
+                .call_service(
+                    "scheduler",
+                    "DeleteSchedule",
+                    json!({"GroupName": group, "Name": name}),
+                )
+                .await?
+        }
+        Source::Rule(name) => {
+            if !targets.is_empty() {
+                let ids: Vec<&Value> = targets.iter().map(|target| &target["Id"]).collect();
+                client
+                    .call_service("events", "RemoveTargets", json!({"Rule": name, "Ids": ids}))
+                    .await?;
+            }
+            client
+                .call_service("events", "DeleteRule", json!({"Name": name}))
+                .await?
+        }
+    })
+}

@@ -1,0 +1,80 @@
+//! The flags that override one container of a definition.
+
+use clap::Args;
+use quorate_client::Client;
+use serde_json::{Map, Value, json};
+
+use crate::failure::{Exit, Failure};
+use crate::render::{list, text};
+
+#[derive(Args, Debug)]
+pub(crate) struct Overrides {
+    /// Container that --env and the command are for; the only one of the definition if not given
+    #[arg(long)]
+    pub(super) container: Option<String>,
+    /// Variable to add to the container (repeatable)
+    #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
+    env: Vec<(String, String)>,
+    /// Command in place of the definition's, after `--`
+    #[arg(last = true)]
+    command: Vec<String>,
+}
+
+impl Overrides {
+    /// The override of one container, if anything is to be overridden.
+    pub(crate) async fn of_container(
+        &self,
+        definition: &str,
+        client: &Client,
+    ) -> Result<Option<Value>, Failure> {
+        // An override with only a name changes nothing, and has the name checked before the task starts.
+        if self.env.is_empty() && self.command.is_empty() && self.container.is_none() {
+            return Ok(None);
+        }
+        let name = match &self.container {
+            Some(name) => name.clone(),
+            None => only_container(definition, client).await?,
+        };
+        let mut overrides = Map::from_iter([("name".to_owned(), json!(name))]);
+        if !self.env.is_empty() {
+            let pairs: Vec<Value> = self
+                .env
+                .iter()
+                .map(|(name, value)| json!({"name": name, "value": value}))
+                .collect();
+            overrides.insert("environment".to_owned(), json!(pairs));
+        }
+        if !self.command.is_empty() {
+            overrides.insert("command".to_owned(), json!(self.command));
+        }
+        Ok(Some(Value::Object(overrides)))
+    }
+}
+
+async fn only_container(definition: &str, client: &Client) -> Result<String, Failure> {
+    let answer = client
+        .call(
+            "DescribeTaskDefinition",
+            json!({"taskDefinition": definition}),
+        )
+        .await?;
+    match list(&answer, "/taskDefinition/containerDefinitions") {
+        [one] => Ok(text(one, "/name")),
+        many => {
+            let names: Vec<String> = many
+                .iter()
+                .map(|container| text(container, "/name"))
+                .collect();
+            let what = format!("{definition} has {} containers", many.len());
+            Err(Failure::new(Exit::Failed, what)
+                .next(format!("say which with --container: {}", names.join(", "))))
+        }
+    }
+}
+
+fn pair(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text
+        .split_once('=')
+        .ok_or("it is not of the form NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
+}

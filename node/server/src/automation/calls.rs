@@ -1,0 +1,89 @@
+//! Sends the HTTP requests of rules, and proposes their results.
+
+use std::error::Error;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioExecutor;
+use quorate_api::automation::{HttpCall, finish_call};
+use quorate_raft::Consensus;
+use rustls::{ClientConfig, RootCertStore};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::reconciler::propose_all;
+
+/// As in EventBridge.
+const RESPONSE_WAIT: Duration = Duration::from_secs(5);
+/// A further call is made when its attempt has expired.
+const CALLS_MAX: usize = 256;
+
+/// Dropping it ends them.
+#[derive(Default)]
+pub(super) struct Calls(JoinSet<()>);
+
+impl Calls {
+    pub(super) fn start(&mut self, consensus: &Consensus, call: HttpCall) {
+        while self.0.try_join_next().is_some() {}
+        if self.0.len() >= CALLS_MAX {
+            return;
+        }
+        let consensus = consensus.clone();
+        self.0.spawn(async move {
+            let result = send(call.request).await;
+            let command = finish_call(
+                &consensus.state(),
+                &call.run,
+                &result,
+                consensus.machine_clock().wall(),
+            );
+            propose_all(&consensus, command.into_iter().collect()).await;
+        });
+    }
+}
+
+/// The status of the response. Redirects are not followed, and the body is not read.
+async fn send(request: http::Request<Bytes>) -> Result<u16, String> {
+    match timeout(RESPONSE_WAIT, client().request(request.map(Full::new))).await {
+        Ok(Ok(response)) => Ok(response.status().as_u16()),
+        Ok(Err(error)) => {
+            let cause =
+                std::iter::successors(Some(&error as &dyn Error), |error| (*error).source()).last();
+            Err(format!(
+                "the endpoint cannot be reached: {}",
+                cause.unwrap_or(&error)
+            ))
+        }
+        Err(_) => Err(format!(
+            "the endpoint did not answer within {} s",
+            RESPONSE_WAIT.as_secs()
+        )),
+    }
+}
+
+/// On a machine without CA certificates, only plain HTTP works.
+fn client() -> &'static Client<HttpsConnector<HttpConnector>, Full<Bytes>> {
+    static CLIENT: OnceLock<Client<HttpsConnector<HttpConnector>, Full<Bytes>>> = OnceLock::new();
+    CLIENT.get_or_init(|| {
+        let builder = HttpsConnectorBuilder::new()
+            .with_provider_and_native_roots(quorate_pki::provider())
+            .unwrap_or_else(|_| {
+                let config = ClientConfig::builder_with_provider(quorate_pki::provider())
+                    .with_safe_default_protocol_versions()
+                    .expect("the provider has the default versions");
+                HttpsConnectorBuilder::new().with_tls_config(
+                    config
+                        .with_root_certificates(RootCertStore::empty())
+                        .with_no_client_auth(),
+                )
+            });
+        Client::builder(TokioExecutor::new())
+            .pool_max_idle_per_host(0)
+            .build(builder.https_or_http().enable_http1().build())
+    })
+}
