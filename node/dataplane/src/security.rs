@@ -46,6 +46,7 @@ pub(crate) struct Policy {
     hosts: BTreeMap<String, (Ipv4Addr, Ipv4Addr)>,
     range: Option<Ipv4Net>,
     bridge: Option<Ipv4Net>,
+    pub(crate) rule_removed_at: Option<tokio::time::Instant>,
 }
 
 impl Policy {
@@ -53,11 +54,12 @@ impl Policy {
         // Removals first: an address may pass from one task to another.
         for Change { key, old, .. } in changes {
             match old {
-                Some(Value::Rule(rule)) => drop(
+                Some(Value::Rule(rule)) => {
                     self.rules
                         .get_mut(&rule.group)
-                        .map(|rules| rules.remove(key)),
-                ),
+                        .map(|rules| rules.remove(key));
+                    self.rule_removed_at = Some(tokio::time::Instant::now());
+                }
                 Some(Value::Interface(one)) => drop(self.tasks.remove(&one.address.into())),
                 Some(Value::Host(_)) => drop(self.hosts.remove(key)),
                 _ => {}

@@ -22,6 +22,8 @@ use crate::security::TCP;
 const BACKLOG: i32 = 4096;
 /// The pause after `accept` fails, as it does without file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
+/// TCP's first retransmission timeout.
+const RULE_REPLACEMENT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Port {
@@ -202,6 +204,16 @@ fn start(shared: &Arc<Shared>, socket: Socket, port: Port, purpose: &Purpose) ->
                 move |stream, peer, seat| {
                     if is_metrics {
                         tokio::spawn(async move { (telemetry::serve_scrape(stream).await, seat) });
+                    } else if may_be_admitted_soon(&shared, listener.as_ref(), peer) {
+                        let (shared, listener) = (Arc::clone(&shared), listener.clone());
+                        tokio::spawn(async move {
+                            sleep(RULE_REPLACEMENT).await;
+                            if let Some(connection) =
+                                admit(&shared, listener.as_ref(), &stream, peer, seat)
+                            {
+                                connection.spawn(stream);
+                            }
+                        });
                     } else if let Some(connection) =
                         admit(&shared, listener.as_ref(), &stream, peer, seat)
                     {
@@ -236,6 +248,20 @@ async fn accept(
             _ => sleep(ACCEPT_RETRY).await,
         }
     }
+}
+
+/// Terraform replaces a rule by removing it and then adding the new one. AWS drops a SYN in between, and the client's next one gets through.
+/// Here the connection exists already, so it waits as long and is judged again.
+fn may_be_admitted_soon(
+    shared: &Shared,
+    listener: Option<&(Arc<ArcSwap<Frontend>>, CancellationToken)>,
+    peer: SocketAddrV4,
+) -> bool {
+    let policy = shared.policy.read();
+    policy
+        .rule_removed_at
+        .is_some_and(|at| at.elapsed() < RULE_REPLACEMENT)
+        && listener.is_some_and(|(frontend, _)| !frontend.load().admits(&policy, *peer.ip(), TCP))
 }
 
 /// `None` if the client is not let in, or wants no alias that it can see.
