@@ -5,7 +5,7 @@ use quorate_bugs::Bug;
 
 use super::report::each;
 use super::{Arguments, child};
-use crate::plan::Plan;
+use crate::plan::{Plan, Schedules};
 use crate::run::Verdict;
 
 /// Seeds within which each has to be found.
@@ -90,6 +90,13 @@ fn world(arguments: &Arguments, bug: Bug, seed: u64) -> Plan {
         | Bug::HealthyFromStart
         | Bug::DrainedTakesTasks => plan.with_services(),
         Bug::StopsBeforeDrain => plan.with_balancers(),
+        Bug::OccurrenceMissed | Bug::OccurrenceTwice => Plan::of_schedules(
+            seed,
+            Schedules {
+                count: 200,
+                minutes: 1,
+            },
+        ),
         _ => plan,
     }
 }

@@ -14,7 +14,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use clap::Parser;
 
-use crate::plan::Plan;
+use crate::plan::{Plan, Schedules};
 
 /// Runs the whole control plane in simulated worlds and says whether it kept its promises.
 #[derive(Clone, Debug, Parser)]
@@ -56,6 +56,9 @@ struct Arguments {
     /// Have services in every world, or in none; otherwise the seed says so.
     #[arg(long, value_name = "true|false")]
     services: Option<bool>,
+    /// Worlds of 200 schedules that fire five times each, while leaders die and clocks jump.
+    #[arg(long, conflicts_with_all = ["usual", "services"])]
+    schedules: bool,
     /// Run a plan from a file instead of drawing one from a seed.
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
@@ -120,6 +123,15 @@ fn command(arguments: &Arguments) -> Result<bool> {
 
 impl Arguments {
     fn draw(&self, seed: u64) -> Plan {
+        if self.schedules {
+            return Plan::of_schedules(
+                seed,
+                Schedules {
+                    count: 200,
+                    minutes: 5,
+                },
+            );
+        }
         let drawn = if self.usual {
             Plan::draw_usual(seed)
         } else {

@@ -297,6 +297,7 @@ impl Plan {
                 .expect("it is not empty"),
             weather: draw_weather(rng),
             mix: Mix::draw(rng),
+            schedules: super::Schedules::default(),
             faults: Vec::new(),
         };
         plan.faults = Drawing { size, rng }.faults(plan.safety_ms);

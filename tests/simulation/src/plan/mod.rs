@@ -3,6 +3,7 @@
 
 mod draw;
 mod fault;
+mod schedules;
 
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use crate::workload::Mix;
 use crate::world::network::Weather;
 
 pub use fault::{Damage, Fault, Order, Target, What};
+pub use schedules::{SCHEDULES_BEGIN_MS, Schedules};
 
 /// Everything about a run. Two runs of equal plans are equal.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -49,6 +51,9 @@ pub struct Plan {
     pub weather: Weather,
     /// What clients do.
     pub mix: Mix,
+    /// The schedules that are created at the start.
+    #[serde(default)]
+    pub schedules: Schedules,
     /// What goes wrong, by the time at which it begins.
     pub faults: Vec<Fault>,
 }

@@ -16,6 +16,7 @@ mod endpoints;
 mod lease;
 mod lives;
 mod members;
+mod occurrences;
 mod outside;
 mod placement;
 mod reads;

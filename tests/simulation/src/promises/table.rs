@@ -31,6 +31,8 @@ pub struct Settings {
     pub seed: u64,
     /// How long the nodes wait before they give up the tasks of a silent instance.
     pub lost_after: Duration,
+    /// Of all schedules together.
+    pub occurrences: u64,
 }
 
 /// A promise, as people read of it.
@@ -181,6 +183,11 @@ rows! {
     "No task is told to stop while a live proxy may still send it new requests",
     "ECS, task lifecycle: DEACTIVATING; ELB, deregistration delay",
     "Proxies whose agents were silent for lost-after; drains past their deadline; worlds in which a machine was copied";
+
+    "I18 occurrences", |settings| super::occurrences::Occurrences::new(settings.occurrences),
+    "Each occurrence of a schedule starts exactly one task",
+    "docs/schedules.md",
+    "Outages of more than five minutes, and a majority of wrong clocks, to which the policy for missed occurrences applies";
 }
 
 #[cfg(test)]
@@ -197,7 +204,7 @@ mod tests {
             .collect();
         let wanted = [
             "I1", "I2", "I3", "I4", "I5", "I6", "I7", "I8", "I9", "I10", "I11", "I12", "I13",
-            "I15", "I16", "I17",
+            "I15", "I16", "I17", "I18",
         ];
         assert_eq!(numbers, BTreeSet::from(wanted));
         let names: BTreeSet<&str> = TABLE.iter().map(|row| row.name).collect();

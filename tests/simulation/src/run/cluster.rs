@@ -65,6 +65,7 @@ impl Cluster {
         let settings = Settings {
             seed: plan.seed,
             lost_after: Duration::from_millis(plan.lost_after_ms),
+            occurrences: plan.schedules.count * plan.schedules.minutes,
         };
         let shared = Shared {
             nodes: Mutex::new(nodes.collect()),

@@ -155,7 +155,14 @@ async fn stages(cluster: &Cluster, plan: &Plan) -> Result<(), Breach> {
         ));
     }
     cluster.start_faults();
-    cluster.looking().unbroken_for(plan.safety()).await?;
+    let began = Instant::now();
+    workload::create_schedules(gate.as_ref(), plan.schedules)
+        .await
+        .map_err(|why| breach("schedules", &why))?;
+    cluster
+        .looking()
+        .unbroken_for(plan.safety().saturating_sub(began.elapsed()))
+        .await?;
 
     cluster.end_faults().await;
     operator::finish_upgrade(cluster).await;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use tokio::time::Instant;
 
 /// What the right time is when a run begins, in Unix milliseconds: 2026-11-22.
-const BEGINNING_MS: i64 = 1_795_305_600_000;
+pub const BEGINNING_MS: i64 = 1_795_305_600_000;
 
 /// The wall clock of one machine. Clones are the same clock.
 #[derive(Clone, Debug)]

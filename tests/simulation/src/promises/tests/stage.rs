@@ -47,6 +47,7 @@ impl Stage {
         let settings = Settings {
             seed: 7,
             lost_after: Duration::from_secs(60),
+            occurrences: 0,
         };
         let mut watch = Watch::new(History::default(), &settings);
         watch.keep_only(name);

@@ -147,7 +147,7 @@ impl Node {
             network: network.clone(),
             trace: trace.clone(),
             now: Mutex::new(Now {
-                program: StateVersion::MONITORING,
+                program: StateVersion::AUTOMATION,
                 ..Now::default()
             }),
             recovered: CancellationToken::new(),

@@ -1,0 +1,73 @@
+//! Creates the schedules of a plan. Each task has the time of its occurrence in its overrides.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::api::{Api, Call, Outcome};
+use crate::plan::{SCHEDULES_BEGIN_MS, Schedules};
+use crate::world::clocks::BEGINNING_MS;
+
+const ARN: &str = "arn:aws:ecs:us-east-1:000000000000";
+const TRIES: usize = 5;
+
+async fn call(
+    api: &dyn Api,
+    service: &'static str,
+    operation: &'static str,
+    body: Value,
+) -> Result<(), String> {
+    let mut last = Outcome::NotSent;
+    for _ in 0..TRIES {
+        last = api
+            .call(Call {
+                client: 0,
+                node: api.nodes()[0],
+                service,
+                operation,
+                body: body.clone(),
+                patience: Duration::from_secs(5),
+            })
+            .await;
+        if matches!(&last, Outcome::Answered(answer) if answer.status == 200) {
+            return Ok(());
+        }
+    }
+    Err(format!("{operation}: {last:?}"))
+}
+
+/// Creates them, with their role and definition.
+///
+/// # Errors
+/// The call that failed.
+pub async fn create_schedules(api: &dyn Api, schedules: Schedules) -> Result<(), String> {
+    if schedules.count == 0 {
+        return Ok(());
+    }
+    let trust = json!({"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "scheduler.amazonaws.com"}}]});
+    call(
+        api,
+        "iam",
+        "CreateRole",
+        json!({"RoleName": "timers", "AssumeRolePolicyDocument": trust.to_string()}),
+    )
+    .await?;
+    call(api, "iam", "AttachRolePolicy", json!({"RoleName": "timers", "PolicyArn": "arn:aws:iam::aws:policy/service-role/AmazonEC2ContainerServiceEventsRole"})).await?;
+    call(api, "ecs", "RegisterTaskDefinition", json!({"family": "job", "containerDefinitions": [{"name": "m0", "image": "run", "memory": 8, "stopTimeout": 1}]})).await?;
+    let input = json!({"containerOverrides": [{"name": "m0", "environment": [{"name": "AT", "value": "<aws.scheduler.scheduled-time>"}]}]});
+    for number in 0..schedules.count {
+        let start_s = (BEGINNING_MS as u64 + SCHEDULES_BEGIN_MS + number * 60_000 / schedules.count)
+            as f64
+            / 1000.0;
+        let schedule = json!({
+            "Name": format!("s{number}"), "ClientToken": "once", "ScheduleExpression": "rate(1 minute)", "FlexibleTimeWindow": {"Mode": "OFF"},
+            "StartDate": start_s, "EndDate": start_s + (schedules.minutes * 60 - 1) as f64,
+            "Target": {
+                "Arn": format!("{ARN}:cluster/default"), "RoleArn": "arn:aws:iam::000000000000:role/timers", "Input": input.to_string(),
+                "EcsParameters": {"TaskDefinitionArn": format!("{ARN}:task-definition/job"), "Tags": [{"quorate:time-limit": "1s"}]},
+            },
+        });
+        call(api, "scheduler", "CreateSchedule", schedule).await?;
+    }
+    Ok(())
+}
