@@ -73,7 +73,7 @@ class Passage(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body)
 
-    do_GET = do_POST = pass_on
+    do_GET = do_POST = do_PUT = do_DELETE = pass_on
 
     def log_message(self, *_):
         """Nothing: what was seen is printed at the end."""

@@ -178,6 +178,12 @@ impl Hosts {
         .await
     }
 
+    /// The address of an agent's engine, for `docker --host`.
+    #[must_use]
+    pub fn docker_host(&self, agent: &str) -> String {
+        self.engines[agent].host()
+    }
+
     fn docker(&self, task: &Value) -> (String, String) {
         let mut engines = self.engines.iter();
         let (_, engine) = engines

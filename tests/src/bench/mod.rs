@@ -16,6 +16,7 @@ mod pairs;
 pub mod policy;
 pub mod proxy;
 mod report;
+pub mod schedules;
 pub mod steady;
 mod target;
 

@@ -52,6 +52,8 @@ enum Benchmark {
     Proxy(How),
     /// Collecting beside `docker logs`, searching beside `zstd | grep`, and writes during a flood
     Logs(How),
+    /// Ticks and idle CPU use with 10,000 schedules, and the delay of a scale-out
+    Schedules(How),
     /// The time of one decision over 20 policies
     Policy,
 }
@@ -98,6 +100,7 @@ async fn main() -> ExitCode {
         | Benchmark::Network(how)
         | Benchmark::Proxy(how)
         | Benchmark::Logs(how)
+        | Benchmark::Schedules(how)
             if how.tls =>
         {
             Err(anyhow::anyhow!(
@@ -118,6 +121,9 @@ async fn main() -> ExitCode {
         Benchmark::Network(how) => network::network(&how.options()),
         Benchmark::Proxy(how) => quorate_tests::bench::proxy::proxy(&how.options()),
         Benchmark::Logs(how) => quorate_tests::bench::logs::logs(&how.options()).await,
+        Benchmark::Schedules(how) => {
+            quorate_tests::bench::schedules::schedules(&how.options()).await
+        }
         Benchmark::Policy => policy::policy(),
         Benchmark::Api(how) => api::api(&how.options()).await,
     };

@@ -1,6 +1,7 @@
 //! Every integration test of the project, in one binary, so that it is linked once. Each module is one promise.
 
 mod agent;
+mod automation;
 mod bad_input;
 mod balancer;
 mod capacity;

@@ -1,5 +1,7 @@
 //! OpenTofu with the real AWS provider, through a follower: apply, plan without a difference, update, import and destroy.
 
+mod stacks;
+
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -22,6 +24,7 @@ fn tofu(judge: &Judge, folder: &Path, stage: u8, arguments: &[&str]) {
         .envs(environment.clone());
     command.envs([
         ("TF_VAR_stage", &*stage.to_string()),
+        ("TF_VAR_release", &*stage.to_string()),
         ("TF_CLI_ARGS", "-no-color"),
         ("TF_INPUT", "0"),
         ("CHECKPOINT_DISABLE", "1"),

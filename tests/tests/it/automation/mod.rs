@@ -1,0 +1,5 @@
+//! Schedules, event rules and autoscaling on real clusters.
+#![allow(clippy::unwrap_used)]
+
+mod scaling;
+mod schedules;
