@@ -337,17 +337,20 @@ async fn the_schedule_is_kept(directory: &Path, ecs: &Ecs, operator: &Operator) 
         let backups = names.filter(|path| path.extension().is_some_and(|last| last == "backup"));
         Some(backups.collect::<Vec<_>>())
     };
-    let all = eventually(
+    // A copy is inspected, because its node may delete the original at any time.
+    let copy = directory.with_file_name("scheduled.backup");
+    eventually(
         "every node has as many as it keeps",
         BACKUP_LIMIT,
         || async {
             // Where nothing changes there is nothing to save.
             ecs.register_sleeper("changing").await;
-            list().filter(|all| all.len() == 3 * KEPT)
+            let all = list().filter(|all| all.len() == 3 * KEPT)?;
+            fs::copy(&all[0], &copy).ok()
         },
     )
     .await;
-    let inspected = json_of(operator, &["backup", "inspect", &text(&all[0])]);
+    let inspected = json_of(operator, &["backup", "inspect", &text(&copy)]);
     assert!(
         inspected["contents"]["containerInstances"].is_number(),
         "{inspected}"
