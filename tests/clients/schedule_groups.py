@@ -30,5 +30,5 @@ assert scheduler.list_tags_for_resource(ResourceArn=arn)["Tags"] == [{"Key": "d"
 scheduler.delete_schedule_group(Name="nightly")
 assert refusal(scheduler.get_schedule_group, Name="nightly") == ("ResourceNotFoundException", 404)
 assert refusal(scheduler.delete_schedule_group, Name="default") == ("ValidationException", 400)
-assert refusal(scheduler.list_schedules) == ("UnknownOperationException", 400)
+assert scheduler.list_schedules()["Schedules"] == []
 print("schedule groups done")
