@@ -79,7 +79,7 @@ bugs! {
     StopsBeforeDrain = "stops-before-drain",
     /// An occurrence of a schedule that passed while there was no leader is not run.
     OccurrenceMissed = "occurrence-missed",
-    /// An occurrence is started without checking that the schedule has not moved on meanwhile.
+    /// An occurrence that passed while there was no leader gets a catch-up run as well as its own.
     OccurrenceTwice = "occurrence-twice",
 }
 

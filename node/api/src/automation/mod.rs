@@ -95,12 +95,7 @@ pub fn reconcile(cx: &Context<'_>, is_clock_trusted: bool, mint: &mut Mint) -> D
             row,
             &mut step,
         );
-        let mut transaction = step.changes.into_command();
-        if let (Command::Transact(transaction), true) =
-            (&mut transaction, is_seeded(Bug::OccurrenceTwice))
-        {
-            transaction.expected.clear();
-        }
+        let transaction = step.changes.into_command();
         let (call, mut command) = (
             step.call,
             Command::Atomic([transaction].into_iter().chain(step.commands).collect()),
@@ -155,8 +150,13 @@ pub(crate) fn occur(
     step: &mut Step<'_>,
     at_once: bool,
 ) {
-    if is_seeded(Bug::OccurrenceMissed) && cx.now.since_ms(due.last) > 1000 {
+    let was_delayed = cx.now.since_ms(due.last) > 1000;
+    if is_seeded(Bug::OccurrenceMissed) && was_delayed {
         return;
+    }
+    if is_seeded(Bug::OccurrenceTwice) && was_delayed {
+        let run = history.add(cx.now, due.last, invocation.clone(), &mut step.changes);
+        step.changes.put(&run);
     }
     let skips = due.is_late && invocation.policies().missed == MissedPolicy::Skip;
     let missed = due.count - usize::from(!skips);
