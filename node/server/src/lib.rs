@@ -17,12 +17,14 @@ pub mod telemetry;
 
 mod automation;
 mod backups;
+mod clock_trust;
 mod first_key;
 mod founding;
 mod joining;
 mod listeners;
 mod monitoring;
 mod node;
+mod proposals;
 mod released;
 mod security;
 mod services;

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{Change, Command, Item, Liveness, Mint, Policy, reconcile};
+use quorate_core::{Change, Command, Item, Liveness, Policy, reconcile};
 use quorate_raft::{ChangeSet, Consensus, Leadership, ProposeError};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
@@ -13,6 +13,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::entropy;
+use crate::proposals::{PROPOSE_PATIENCE, proposals};
 
 /// How often duties are looked at when nothing else happens: silence and deadlines are a matter of time, not of changes.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -20,11 +21,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const GATHER: Duration = Duration::from_millis(20);
 /// Duties proposed in one go; the rest is found again at the next look.
 const OWED_MAX: usize = 256;
-/// How long a proposal may take before the next look is due anyway.
-const PROPOSE_PATIENCE: Duration = Duration::from_secs(5);
-
-/// Bytes proposed together: a proposal takes no more than about thrice as much.
-const PROPOSAL_BYTES: usize = 256 << 10;
 
 /// The one who looks.
 pub struct Reconciler {
@@ -112,21 +108,6 @@ impl Reconciler {
     }
 }
 
-/// Proposes what another loop of the leader has decided, in order. Returns whether all of it was applied; the caller decides again otherwise.
-pub(crate) async fn propose_all(consensus: &Consensus, commands: Vec<Command>) -> bool {
-    let mut is_applied = true;
-    for items in proposals(commands, &mut entropy::mint()) {
-        match consensus
-            .propose_owed(items, Instant::now() + PROPOSE_PATIENCE)
-            .await
-        {
-            Ok(proposed) => is_applied &= proposed.outcomes.iter().all(Result::is_ok),
-            Err(_) => return false,
-        }
-    }
-    is_applied
-}
-
 /// Until a service changes, or anything may have. Without news there is still the next tick.
 async fn service_changed(changes: &mut broadcast::Receiver<Arc<ChangeSet>>) {
     loop {
@@ -160,27 +141,4 @@ fn log_decision(command: &Command) {
         ),
         other => tracing::info!(command = ?other, "duty"),
     }
-}
-
-/// The duties in order, in as many proposals as their size asks for. One that does not arrive outdates those behind it, which are
-/// refused then and found again.
-fn proposals(delta: Vec<Command>, mint: &mut Mint) -> Vec<Vec<Item>> {
-    let (mut all, mut bytes) = (Vec::new(), PROPOSAL_BYTES);
-    for command in delta {
-        let item = Item {
-            request: mint.request(),
-            command,
-            by: None,
-        };
-        let size = item.encode().len();
-        if bytes + size > PROPOSAL_BYTES {
-            all.push(Vec::new());
-            bytes = 0;
-        }
-        bytes += size;
-        if let Some(last) = all.last_mut() {
-            last.push(item);
-        }
-    }
-    all
 }

@@ -33,6 +33,7 @@ const CRATES: &[(&str, &[&str])] = &[
         "quorate-api",
         &[
             "quorate-aws",
+            "quorate-bugs",
             "quorate-core",
             "quorate-logstore",
             "quorate-pki",
@@ -133,7 +134,7 @@ const MODULES: &[(&str, &[&str])] = &[
     ("disaster", &[]),
     (
         "services",
-        &["gateway", "reconciler", "planner", "dispatch"],
+        &["gateway", "reconciler", "automation", "planner", "dispatch"],
     ),
     ("listeners", &["config"]),
     ("first_key", &[]),
@@ -143,6 +144,7 @@ const MODULES: &[(&str, &[&str])] = &[
     ("gateway", &["executor", "planner"]),
     ("executor", &["planner"]),
     ("reconciler", &["planner"]),
+    ("automation", &["executor"]),
     ("planner", &[]),
     ("dispatch", &[]),
 ];

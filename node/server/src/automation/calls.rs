@@ -16,7 +16,7 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::reconciler::propose_all;
+use crate::proposals::propose_all;
 
 /// As in EventBridge.
 const RESPONSE_WAIT: Duration = Duration::from_secs(5);

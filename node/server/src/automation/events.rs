@@ -8,7 +8,7 @@ use quorate_raft::Consensus;
 use tokio::time::Instant;
 
 use crate::executor::Executor;
-use crate::reconciler::propose_all;
+use crate::proposals::propose_all;
 
 /// While no event matches, the cursor is replicated this often, so that the next leader still has the events after it.
 const SAVE_AFTER: Duration = Duration::from_secs(10);

@@ -4,7 +4,6 @@
 
 mod calls;
 mod events;
-mod trust;
 
 use std::time::Duration;
 
@@ -14,10 +13,10 @@ use tokio::time::{Instant, sleep};
 
 use self::calls::Calls;
 use self::events::EventFollower;
-pub(crate) use self::trust::{ClockCheck, Trust};
+use crate::clock_trust::{ClockCheck, Trust};
 use crate::entropy;
 use crate::executor::Executor;
-use crate::reconciler::propose_all;
+use crate::proposals::propose_all;
 
 const POLL: Duration = Duration::from_millis(200);
 

@@ -9,8 +9,8 @@ use quorate_proto::monitoring::{NodeReply, SeriesQuery, SeriesRange};
 use tokio::time::{Instant, sleep};
 
 use super::Monitor;
-use crate::automation::{ClockCheck, Trust};
-use crate::reconciler::propose_all;
+use crate::clock_trust::{ClockCheck, Trust};
+use crate::proposals::propose_all;
 
 const ALARMS_EVERY: Duration = Duration::from_secs(5);
 const SCALING_EVERY: Duration = Duration::from_secs(3);
