@@ -3,33 +3,58 @@
 use std::time::Duration;
 
 use quorate_core::{Command, Item, Mint};
-use quorate_raft::Consensus;
+use quorate_raft::{Consensus, ProposeError};
 use tokio::time::Instant;
 
 use crate::entropy;
 
 /// How long a loop waits for a proposal before it decides again.
-pub(crate) const PROPOSE_PATIENCE: Duration = Duration::from_secs(5);
+const PROPOSE_PATIENCE: Duration = Duration::from_secs(5);
 /// The target size of one proposal. The hard limit is about three times as much.
 const PROPOSAL_BYTES: usize = 256 << 10;
 
 /// Proposes commands in order. Returns whether all were applied; the caller decides again otherwise.
 pub(crate) async fn propose_all(consensus: &Consensus, commands: Vec<Command>) -> bool {
+    propose_with(consensus, commands, &mut entropy::mint()).await
+}
+
+/// As [`propose_all`], with request ids from `mint`.
+pub(crate) async fn propose_with(
+    consensus: &Consensus,
+    commands: Vec<Command>,
+    mint: &mut Mint,
+) -> bool {
     let mut is_applied = true;
-    for items in proposals(commands, &mut entropy::mint()) {
+    for items in proposals(commands, mint) {
         match consensus
             .propose_owed(items, Instant::now() + PROPOSE_PATIENCE)
             .await
         {
-            Ok(proposed) => is_applied &= proposed.outcomes.iter().all(Result::is_ok),
-            Err(_) => return false,
+            Ok(proposed) => {
+                for rejection in proposed
+                    .outcomes
+                    .iter()
+                    .filter_map(|outcome| outcome.as_ref().err())
+                {
+                    tracing::info!(%rejection, "the state moved before a duty was done");
+                    is_applied = false;
+                }
+            }
+            // This leader or the next one decides the same again.
+            Err(
+                ProposeError::NotLeader { .. } | ProposeError::Timeout | ProposeError::Overloaded,
+            ) => return false,
+            Err(error) => {
+                tracing::warn!(%error, "duties not proposed");
+                return false;
+            }
         }
     }
     is_applied
 }
 
 /// Splits commands into proposals by size, in order. If one is lost, those after it are stale: they are rejected and decided again.
-pub(crate) fn proposals(delta: Vec<Command>, mint: &mut Mint) -> Vec<Vec<Item>> {
+fn proposals(delta: Vec<Command>, mint: &mut Mint) -> Vec<Vec<Item>> {
     let (mut all, mut bytes) = (Vec::new(), PROPOSAL_BYTES);
     for command in delta {
         let item = Item {

@@ -5,15 +5,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{Change, Command, Item, Liveness, Policy, reconcile};
-use quorate_raft::{ChangeSet, Consensus, Leadership, ProposeError};
+use quorate_core::{Change, Command, Liveness, Policy, reconcile};
+use quorate_raft::{ChangeSet, Consensus, Leadership};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::entropy;
-use crate::proposals::{PROPOSE_PATIENCE, proposals};
+use crate::proposals::propose_with;
 
 /// How often duties are looked at when nothing else happens: silence and deadlines are a matter of time, not of changes.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -71,39 +71,7 @@ impl Reconciler {
                 continue;
             }
             delta.iter().for_each(log_decision);
-            for items in proposals(delta, &mut mint) {
-                if !self.propose(items).await {
-                    break;
-                }
-            }
-        }
-    }
-
-    /// Whether an answer came. Without one, what was decided behind it is outdated.
-    async fn propose(&self, items: Vec<Item>) -> bool {
-        match self
-            .consensus
-            .propose_owed(items, Instant::now() + PROPOSE_PATIENCE)
-            .await
-        {
-            Ok(proposed) => {
-                for rejection in proposed
-                    .outcomes
-                    .iter()
-                    .filter_map(|outcome| outcome.as_ref().err())
-                {
-                    tracing::info!(%rejection, "the state moved before a duty was done");
-                }
-                true
-            }
-            // The next look, here or at the next leader, finds the same duties.
-            Err(
-                ProposeError::NotLeader { .. } | ProposeError::Timeout | ProposeError::Overloaded,
-            ) => false,
-            Err(error) => {
-                tracing::warn!(%error, "duties not proposed");
-                false
-            }
+            propose_with(&self.consensus, delta, &mut mint).await;
         }
     }
 }
