@@ -119,6 +119,8 @@ pub struct Table {
     referrers: OrdSet<(RowKey, RowKey)>,
     expiries: OrdSet<(Millis, RowKey)>,
     deadlines: OrdSet<(Millis, RowKey)>,
+    /// The number of resources of each kind that has any.
+    counts: OrdMap<String, usize>,
 }
 
 impl Table {
@@ -145,6 +147,12 @@ impl Table {
         rows.take_while(move |(key, _)| key.kind == kind && key.id.starts_with(prefix))
             .filter(|(key, _)| key.part.is_empty())
             .map(|(_, row)| row.as_ref())
+    }
+
+    /// The number of resources of one kind, without reading them.
+    #[must_use]
+    pub fn count(&self, kind: &str) -> usize {
+        self.counts.get(kind).copied().unwrap_or(0)
     }
 
     /// The parts of a resource whose names start with `prefix`, in name order.
@@ -247,6 +255,9 @@ impl Table {
         if let Some(at) = row.value.due_at {
             self.deadlines.insert((at, row.key.clone()));
         }
+        if row.key.part.is_empty() {
+            *self.counts.entry(row.key.kind.clone()).or_insert(0) += 1;
+        }
         self.rows.insert(row.key.clone(), Arc::new(row));
     }
 
@@ -283,6 +294,12 @@ impl Table {
         }
         if let Some(at) = row.value.due_at {
             self.deadlines.remove(&(at, key.clone()));
+        }
+        if key.part.is_empty() {
+            match self.count(&key.kind) {
+                1 => self.counts.remove(&key.kind),
+                count => self.counts.insert(key.kind.clone(), count - 1),
+            };
         }
     }
 }
@@ -362,7 +379,10 @@ mod tests {
             (table.resources("thing", "a").count(), table.rows().len()),
             (2, 3)
         );
+        table.transact(&put(key("ab"), &[], None)).unwrap();
+        assert_eq!((table.count("thing"), table.count("other")), (2, 0));
         table.expire(Millis(10), 10);
+        assert_eq!(table.count("thing"), 1);
         assert!(table.rows().map(|row| &row.key).eq([&key("ab")]));
     }
 }

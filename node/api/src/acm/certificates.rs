@@ -25,7 +25,7 @@ fn create(
     request: &Request,
     source: Source,
 ) -> Result<Record<Certificate>, Exception> {
-    if cx.state.table().resources(CERTIFICATE, "").count() >= CERTIFICATES_MAX {
+    if cx.state.table().count(CERTIFICATE) >= CERTIFICATES_MAX {
         return Err(error(
             "LimitExceededException",
             format!("There can be at most {CERTIFICATES_MAX} certificates."),

@@ -301,7 +301,7 @@ pub(super) fn register(cx: &Context<'_>, request: &Request, changes: &mut Change
 }
 
 fn new(cx: &Context<'_>, request: &Request) -> Result<Record<Target>, Exception> {
-    if cx.state.table().resources(Target::KIND, "").count() >= TARGETS_MAX {
+    if cx.state.table().count(Target::KIND) >= TARGETS_MAX {
         return Err(error(
             "LimitExceededException",
             format!("An account can have at most {TARGETS_MAX} scalable targets"),

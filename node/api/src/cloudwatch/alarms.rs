@@ -123,7 +123,7 @@ pub(super) fn put(cx: &Context<'_>, request: &Request, changes: &mut Changes) ->
             .for_each(|member| data[member] = old.data[member].clone());
         old.replaced(data)
     } else {
-        if cx.state.table().resources(ALARM, "").count() >= ALARMS_MAX {
+        if cx.state.table().count(ALARM) >= ALARMS_MAX {
             return Err(error(
                 "LimitExceededFault",
                 format!("An account can have at most {ALARMS_MAX} alarms."),

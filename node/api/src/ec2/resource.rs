@@ -215,7 +215,7 @@ impl ResourceType {
     }
 
     pub(super) fn check_quota(&self, cx: &Context<'_>) -> Result<(), Exception> {
-        if cx.state.table().resources(self.kind, "").count() >= RESOURCES_MAX {
+        if cx.state.table().count(self.kind) >= RESOURCES_MAX {
             return Err(error(
                 "ResourceLimitExceeded",
                 format!(

@@ -84,7 +84,7 @@ pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes)
         }
         None => {
             rows::check_limit(
-                cx.state.table().resources(GROUP, "").count() + 1,
+                cx.state.table().count(GROUP) + 1,
                 GROUPS_MAX,
                 "TooManyTargetGroupsException",
                 "target groups",

@@ -186,7 +186,7 @@ pub(super) fn new_record<T: Resource>(
             format!("The {kind} {name} already exists."),
         ));
     }
-    if cx.state.table().resources(T::KIND, "").count() >= RECORDS_MAX {
+    if cx.state.table().count(T::KIND) >= RECORDS_MAX {
         return Err(error(
             "LimitExceededException",
             format!("An account can have at most {RECORDS_MAX} of the type {kind}."),

@@ -212,7 +212,7 @@ pub(super) fn put(cx: &Context<'_>, request: &Request, changes: &mut Changes) ->
     // As in EventBridge, an update keeps the tags.
     let mut rule = match named(cx, name) {
         Ok(rule) => rule,
-        Err(_) if cx.state.table().resources(Rule::KIND, "").count() >= RULES_MAX => {
+        Err(_) if cx.state.table().count(Rule::KIND) >= RULES_MAX => {
             return Err(error(
                 "LimitExceededException",
                 format!("An account can have at most {RULES_MAX} rules."),

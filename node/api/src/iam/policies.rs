@@ -51,7 +51,7 @@ pub(super) fn create(
     let mut policy = Stored::new(&id, data);
     check_quota(
         "PoliciesPerAccount",
-        cx.state.table().resources(&policy.key.kind, "").count() + 1,
+        cx.state.table().count(&policy.key.kind) + 1,
         POLICIES_MAX,
     )?;
     add_version(cx, &mut policy.data, &request)?;

@@ -23,7 +23,7 @@ pub(super) const PAGE_DEFAULT: usize = 50;
 
 /// The default group of a cluster is exempt, so that output always has a place.
 pub(super) fn check_room(state: &State) -> Result<(), Exception> {
-    if state.table().resources(LOG_GROUP, "").count() >= GROUPS_MAX {
+    if state.table().count(LOG_GROUP) >= GROUPS_MAX {
         return Err(Exception::new(
             Kind::LimitExceeded,
             format!("An account can have at most {GROUPS_MAX} log groups."),

@@ -171,7 +171,7 @@ pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes)
                 format!("Schedule {} already exists.", text(request.get("Name"))),
             ));
         }
-        Err(_) if cx.state.table().resources(Schedule::KIND, "").count() >= SCHEDULES_MAX => {
+        Err(_) if cx.state.table().count(Schedule::KIND) >= SCHEDULES_MAX => {
             return Err(error(
                 "ServiceQuotaExceededException",
                 format!("An account can have at most {SCHEDULES_MAX} schedules."),
