@@ -39,6 +39,8 @@ pub struct Caller {
 pub struct Context<'a> {
     /// The replicated state.
     pub state: &'a State,
+    /// In a point-in-time read, the present state, which decides rights.
+    pub present: Option<&'a State>,
     /// The region and account in ARNs.
     pub arn_scope: &'a ArnScope,
     /// Who signed the request.

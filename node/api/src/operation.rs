@@ -133,8 +133,31 @@ impl Operation {
         self.kind() == Kind::Write
             || matches!(
                 self.name,
-                "AssumeRole" | "SaveBackup" | "ExecuteCommand" | "ForwardPort"
+                "AssumeRole"
+                    | "CreateConsoleLink"
+                    | "SaveBackup"
+                    | "ExecuteCommand"
+                    | "ForwardPort"
             )
+    }
+
+    /// Whether it takes `X-Quorate-At`. No operation that returns a secret's value or credentials does.
+    #[must_use]
+    pub fn supports_point_in_time_reads(&self) -> bool {
+        matches!(self.handler, Handler::Read(_) | Handler::ExpensiveRead(_))
+            && match self.service {
+                "ecs" | "quorate" => !matches!(self.name, "ExecuteCommand" | "ForwardPort"),
+                "elasticloadbalancing" | "application-autoscaling" => true,
+                _ => matches!(
+                    self.name,
+                    "ListSecrets"
+                        | "DescribeParameters"
+                        | "DescribeAlarms"
+                        | "ListCertificates"
+                        | "ListUsers"
+                        | "ListRoles"
+                ),
+            }
     }
 
     /// Which node has to answer.

@@ -129,11 +129,6 @@ impl Service {
     pub const fn operations(self) -> &'static [Operation] {
         self.0.operations
     }
-
-    /// Whether its reads support `X-Quorate-At`.
-    pub fn supports_point_in_time_reads(self) -> bool {
-        self == Self::Ecs || self == Self::Quorate
-    }
 }
 
 impl PartialEq for Service {

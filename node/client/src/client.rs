@@ -421,6 +421,12 @@ impl Client {
         Err(answer.into_refusal())
     }
 
+    /// The endpoint that the next call tries first: after a call, the one that answered it.
+    #[must_use]
+    pub fn endpoint(&self) -> String {
+        self.shared.endpoints[self.shared.preferred.load(Ordering::Relaxed)].to_string()
+    }
+
     /// Lets the next call begin at another endpoint, unless a concurrent one has already moved on.
     pub(crate) fn leave(&self, index: usize) {
         let next = (index + 1) % self.shared.endpoints.len();

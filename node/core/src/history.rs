@@ -163,6 +163,14 @@ impl History {
         drop(gone);
     }
 
+    /// The log index and the time of the oldest state that is kept.
+    #[must_use]
+    pub fn first(&self) -> Option<(u64, Millis)> {
+        let ring = self.ring.lock();
+        ring.front()
+            .map(|one| (one.before.applied_index(), one.before.now()))
+    }
+
     /// The state at a moment. Costs applying what passed since the stretch began.
     pub fn state(&self, at: At) -> Result<State, Gone> {
         Ok(self.between(at, at)?.before)

@@ -5,15 +5,13 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use quorate_api::ecs::model;
+use quorate_presentation::definition::member_hint;
 use serde_json::{Map, Value};
 
 use crate::failure::{Exit, Failure};
 
 /// The API takes no larger request.
 const FILE_MAX_BYTES: u64 = 1 << 20;
-
-/// A known member is suggested from this similarity on (Jaro-Winkler, 0 to 1).
-const SIMILAR: f64 = 0.8;
 
 /// The object in a file; in standard input where the file is `-`.
 pub(crate) fn object(path: &Path) -> Result<Map<String, Value>, Failure> {
@@ -53,22 +51,11 @@ pub(crate) fn check_members(
     else {
         return Ok(());
     };
-    let name = member.rsplit('.').next().unwrap_or_default().to_lowercase();
-    let scored = known
-        .iter()
-        .map(|one| (strsim::jaro_winkler(&name, &one.to_lowercase()), one));
-    let closest = scored
-        .filter(|(score, _)| *score >= SIMILAR)
-        .max_by(|a, b| a.0.total_cmp(&b.0));
-    let next = match closest {
-        Some((_, closest)) => format!("did you mean {closest}?"),
-        None => format!("the members there are {}", known.join(", ")),
-    };
     Err(Failure::new(
         Exit::Usage,
         format!("{}: {operation} has no member {member}", path.display()),
     )
-    .next(next))
+    .next(member_hint(&member, &known)))
 }
 
 fn read(path: &Path) -> io::Result<Vec<u8>> {

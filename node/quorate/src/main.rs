@@ -96,6 +96,11 @@ enum Command {
         #[command(flatten)]
         asking: Asking,
     },
+    /// Print a link that signs in to the web console with this access key. It works once, within 15 minutes
+    Console {
+        #[command(flatten)]
+        asking: Asking,
+    },
     /// Run, list, describe and stop tasks
     Task {
         #[command(subcommand)]
@@ -325,6 +330,7 @@ async fn run_small(command: Command) -> Result<(), Failure> {
     match command {
         Command::Dev(args) => commands::dev::run(args).await,
         Command::Status { asking } => status::run(&asking).await,
+        Command::Console { asking } => commands::console::run(&asking).await,
         Command::Task { command, asking } => task::run(command, &asking).await,
         Command::Service { command, asking } => service::run(command, &asking).await,
         Command::Deploy { args, asking } => deploy::run(&args, &asking).await,

@@ -14,7 +14,9 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use quorate_api::keychain::{Encryptor, Keychain};
 use quorate_core::snapshot::Digest;
+use quorate_proto::peer::BackupStatus;
 use quorate_raft::{Backup, Consensus};
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::clock;
@@ -52,19 +54,37 @@ enum Done {
 }
 
 /// Goes on until dropped.
-pub(crate) async fn keep(consensus: Consensus, schedule: Schedule) {
+pub(crate) async fn keep(
+    consensus: Consensus,
+    schedule: Schedule,
+    published: watch::Sender<Option<BackupStatus>>,
+) {
     let node = consensus.status().node.0;
     let last = schedule
         .kept(&Fs, node)
         .ok()
         .and_then(|kept| kept.last().cloned());
+    let mut status = BackupStatus {
+        directory: schedule.directory.display().to_string(),
+        checked_at_ms: last
+            .as_ref()
+            .map_or(0, |last| last.at.as_millisecond().unsigned_abs()),
+        error: String::new(),
+    };
+    published.send_replace(Some(status.clone()));
     sleep(schedule.due(last.map(|last| last.at), now())).await;
     loop {
         let (backup, round) = (consensus.backup(), schedule.clone());
         let done = consensus
             .spawn_blocking(move || round.save(&Fs, &backup, now()))
             .await;
-        let is_done = done.flatten().map(told).map_err(|error| {
+        let done = done.flatten();
+        match &done {
+            Ok(_) => (status.checked_at_ms, status.error) = (clock::wall().0, String::new()),
+            Err(error) => status.error = error.to_string(),
+        }
+        published.send_replace(Some(status.clone()));
+        let is_done = done.map(told).map_err(|error| {
             metrics::counter!("quorate_backups_total", "result" => "failed").increment(1);
             tracing::error!(directory = %schedule.directory.display(), %error, "no backup was written; it is tried again");
         });

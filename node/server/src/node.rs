@@ -398,7 +398,8 @@ impl Node {
                 keep: usize::try_from(config.backup_keep).unwrap_or(usize::MAX),
                 keychain: config.backup_encrypt.then(|| Arc::clone(keychain)),
             };
-            self.spawn(backups::keep(consensus.clone(), schedule));
+            let status = self.services.gateway().executor().backup_status.clone();
+            self.spawn(backups::keep(consensus.clone(), schedule, status));
         }
         self.spawn(async move { alarm(consensus, &data_dir).await });
     }
@@ -469,6 +470,7 @@ fn http_config(config: &Config, node: &Node) -> HttpConfig {
         access_keys: config.access_key.clone(),
         security: Some(Arc::clone(&node.security)),
         monitor: Some(Arc::clone(&node.monitor)),
+        console: Some(node.services.gateway()),
     }
 }
 

@@ -3,6 +3,7 @@
 
 pub mod api;
 mod ceiling;
+pub mod console;
 pub mod containers;
 pub mod cost;
 mod disk;

@@ -54,6 +54,8 @@ enum Benchmark {
     Logs(How),
     /// Ticks and idle CPU use with 10,000 schedules, and the delay of a scale-out
     Schedules(How),
+    /// Time and size of the console's pages with 100,000 tasks, and writes beside 50 open pages
+    Console(How),
     /// The time of one decision over 20 policies
     Policy,
 }
@@ -100,6 +102,7 @@ async fn main() -> ExitCode {
         | Benchmark::Network(how)
         | Benchmark::Proxy(how)
         | Benchmark::Logs(how)
+        | Benchmark::Console(how)
         | Benchmark::Schedules(how)
             if how.tls =>
         {
@@ -107,6 +110,7 @@ async fn main() -> ExitCode {
                 "--tls applies to writes, reads and failover only"
             ))
         }
+        Benchmark::Console(how) => quorate_tests::bench::console::console(&how.options()).await,
         Benchmark::Writes(how) => steady::writes(&how.options()).await,
         Benchmark::Reads(how) => steady::reads(&how.options()).await,
         Benchmark::Failover(how) => failover::failover(&how.options()).await,

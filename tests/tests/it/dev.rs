@@ -10,7 +10,7 @@ use quorate_tests::ecs::{Ecs, IMAGE};
 use quorate_tests::engine::{Engine, assert_isolated};
 use quorate_tests::harness::{eventually, quorate_binary};
 use quorate_tests::hosts::SERVER;
-use quorate_tests::tools::run;
+use quorate_tests::tools::{client, run};
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -234,4 +234,19 @@ fn cgroups() -> Vec<String> {
     let mut found: Vec<String> = found.lines().map(str::to_owned).collect();
     found.sort();
     found
+}
+
+#[test]
+fn the_console_works_in_a_browser_with_containers() {
+    let (script, binary) = (client("javascript/console.cjs"), quorate_binary());
+    let printed = run(
+        "node",
+        &[
+            &script.to_string_lossy(),
+            &binary.to_string_lossy(),
+            IMAGE,
+            BASE_PORT,
+        ],
+    );
+    assert!(printed.ends_with("passed\n"), "{printed}");
 }

@@ -16,6 +16,8 @@ const CRATES: &[(&str, &[&str])] = &[
     ("quorate-core", &["quorate-bugs"]),
     ("quorate-client", &[]),
     ("quorate-pki", &[]),
+    ("quorate-presentation", &[]),
+    ("quorate-console", &["quorate-presentation"]),
     (
         "quorate-agent",
         &[
@@ -50,6 +52,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "quorate-api",
             "quorate-aws",
             "quorate-bugs",
+            "quorate-console",
             "quorate-core",
             "quorate-logstore",
             "quorate-pki",
@@ -62,6 +65,7 @@ const CRATES: &[(&str, &[&str])] = &[
         &[
             "quorate-api",
             "quorate-pki",
+            "quorate-presentation",
             "quorate-raft",
             "quorate-server",
             "quorate-agent",

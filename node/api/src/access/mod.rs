@@ -24,6 +24,15 @@ const TEXT_BYTES_MAX: usize = 2048;
 /// A call with a longer list is denied.
 pub(crate) const LIST_MAX: usize = 1000;
 
+/// Operations that give callers nothing beyond their own rights.
+const OPEN_TO_ALL: [&str; 5] = [
+    "GetCallerIdentity",
+    "DescribeAccess",
+    "DescribeHistory",
+    "CreateConsoleLink",
+    "RevokeConsoleToken",
+];
+
 /// The decision on one call.
 #[derive(Debug)]
 pub struct Verdict {
@@ -37,7 +46,7 @@ pub struct Verdict {
 #[must_use]
 pub fn authorize(cx: &Context<'_>, operation: &Operation, input: &Input) -> Verdict {
     let subject = Subject::of(cx);
-    if operation.name == "GetCallerIdentity" || subject.is_unrestricted() && !operation.is_audited()
+    if OPEN_TO_ALL.contains(&operation.name) || subject.is_unrestricted() && !operation.is_audited()
     {
         return Verdict {
             resources: Vec::new(),
@@ -52,6 +61,21 @@ pub fn authorize(cx: &Context<'_>, operation: &Operation, input: &Input) -> Verd
     Verdict {
         resources: needs.into_iter().map(|need| need.resource).collect(),
         denial,
+    }
+}
+
+/// Decides many calls of one operation. An input is built only if the caller's rights are limited.
+pub(crate) fn checker<'a>(
+    cx: &'a Context<'a>,
+    operation: &'a Operation,
+) -> impl Fn(&dyn Fn() -> Value) -> bool + 'a {
+    let cx = cx.present.map_or(Context { ..*cx }, |state| Context { state, now: cx.wall, ..*cx });
+    let subject = Subject::of(&cx);
+    move |input| {
+        subject.is_unrestricted()
+            || input().as_object().is_some_and(|input| {
+                first_denial(&cx, &subject, &operation.needs(&cx, input), input).is_none()
+            })
     }
 }
 

@@ -31,11 +31,12 @@ const CAUSES_MAX: usize = 10;
 const NOISE: [&str; 2] = ["version", "events"];
 
 #[derive(Default, Deserialize)]
-#[serde(default)]
+#[serde(rename_all = "camelCase", default)]
 struct DescribeChangesRequest {
     cluster: Option<String>,
     from: String,
     to: Option<String>,
+    without_tasks: bool,
 }
 
 /// DescribeChanges: `from` a moment `to` another, or now.
@@ -61,7 +62,7 @@ pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exceptio
         ));
     }
     let passage = cx.history.between(from, to).map_err(past::gone)?;
-    let mut differences = differences(cx, passage);
+    let mut differences = differences(cx, passage, asked.without_tasks);
     differences.retain(|one| cluster.is_none_or(|name| one.cluster.as_ref() == Some(name)));
     let left_out = differences.len().saturating_sub(SHOWN_MAX);
     differences.truncate(SHOWN_MAX);
@@ -84,14 +85,17 @@ struct Difference {
 }
 
 /// Carries out again what passed, and compares the objects that it touched.
-fn differences(cx: &Context<'_>, passage: Passage) -> Vec<Difference> {
+fn differences(cx: &Context<'_>, passage: Passage, without_tasks: bool) -> Vec<Difference> {
     let Passage { before, entries } = passage;
     let mut after = before.clone();
     let mut touched: BTreeMap<Change, Vec<Value>> = BTreeMap::new();
     for (index, entry) in &entries {
         let applied = apply_each(&mut after, *index, entry);
         for (item, applied) in entry.items.iter().zip(applied) {
-            for change in applied.changes {
+            let is_wanted = |change: &Change| {
+                !without_tasks || !matches!(change, Change::Task { .. } | Change::Waiting(_))
+            };
+            for change in applied.changes.into_iter().filter(is_wanted) {
                 let cause = cause(item, *index, entry.at);
                 touched.entry(change).or_default().push(cause);
             }
@@ -130,10 +134,12 @@ fn difference(was: Option<Object>, is: Option<Object>, causes: Vec<Value>) -> Op
     })
 }
 
-/// Of many causes the newest, and the first of all: what was created has that for its own.
+/// Of many causes the newest, the first, and the newest API calls between them, which the scheduler's steps would otherwise hide.
 fn newest_first(mut causes: Vec<Value>) -> Vec<Value> {
     if causes.len() > CAUSES_MAX {
-        causes.drain(1..=causes.len() - CAUSES_MAX);
+        let older: Vec<Value> = causes.drain(1..=causes.len() - CAUSES_MAX).collect();
+        let calls = older.into_iter().rev().filter(|cause| cause["principal"].is_string());
+        calls.take(CAUSES_MAX).for_each(|call| causes.insert(1, call));
     }
     causes.reverse();
     causes
@@ -295,5 +301,8 @@ mod tests {
         assert_eq!(causes(3), [3, 2, 1]);
         assert_eq!(causes(10).len(), 10);
         assert_eq!(causes(30), [30, 29, 28, 27, 26, 25, 24, 23, 22, 1]);
+        let steps = (1..=30).map(|index| json!({"index": index, "principal": matches!(index, 5 | 7).then_some("alice")}));
+        let kept = newest_first(steps.collect());
+        assert_eq!(Vec::from_iter(kept[8..].iter().map(|cause| &cause["index"])), [22, 7, 5, 1]);
     }
 }

@@ -1,8 +1,10 @@
 //! Quorate's own operations: nodes, access keys, security, sticky volumes, and explanations of the past and of plans.
 
+mod access;
 pub(crate) mod access_keys;
 mod causes;
 mod changes;
+pub mod console;
 mod explain;
 mod forecast;
 mod members;
@@ -12,7 +14,9 @@ mod past;
 #[cfg(feature = "next-version")]
 mod rehearsal;
 mod schedules;
+mod search;
 mod settings;
+mod summaries;
 mod volumes;
 
 use bytes::Bytes;
@@ -90,6 +94,13 @@ const OPERATIONS: &[Operation] = &[
     row("RunSchedule", "*", handler!(write, schedules::run)).since(StateVersion::AUTOMATION),
     row("ValidateTaskDefinition", "*", Read(unsupported::validate)),
     row("DescribeSettings", "*", Local(settings::describe)),
+    row("CreateConsoleLink", "*", handler!(local, console::create_link)),
+    row("RevokeConsoleToken", "*", handler!(write, console::revoke)).since(StateVersion::AUTOMATION),
+    row("DescribeAccess", "*", handler!(local, access::describe)),
+    row("SearchTasks", "*", ExpensiveRead(|cx, input| typed::read(cx, input, search::tasks))),
+    row("ListServiceSummaries", "*", ExpensiveRead(|cx, input| typed::read(cx, input, summaries::services))),
+    row("ListInstanceSummaries", "*", ExpensiveRead(|cx, input| typed::read(cx, input, summaries::instances))),
+    row("DescribeHistory", "*", handler!(local, past::describe)),
     row("DescribeChanges", "cluster/{cluster}", ExpensiveRead(changes::describe)),
     row("DescribePlacement", "cluster/{cluster}", ExpensiveRead(explain::describe)),
     row("DescribePlan", "cluster/{cluster}", ExpensiveRead(forecast::describe)),

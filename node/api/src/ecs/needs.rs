@@ -20,6 +20,15 @@ use crate::task_secrets;
 type Members = Map<String, Value>;
 
 pub(crate) fn of(cx: &Context<'_>, operation: &Operation, input: &Members) -> Vec<Need> {
+    let listing = match operation.name {
+        "SearchTasks" => Some("ListTasks"),
+        "ListServiceSummaries" => Some("ListServices"),
+        "ListInstanceSummaries" => Some("ListContainerInstances"),
+        _ => None,
+    };
+    let operation = listing.map_or(operation, |name| {
+        crate::find("ecs", name).expect("ECS has these operations")
+    });
     let named = texts(input, "cluster").next();
     if named.is_none() && matches!(operation.name, "DescribeChanges" | "WatchEvents") {
         return vec![Need::new(operation.action(), "*")];

@@ -87,11 +87,15 @@ pub(crate) fn check_sticky(definition: &TaskDefinition, is_single: bool) -> Resu
 pub(crate) fn validate(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let mut request = serde_json::Value::Object(input.object().clone());
     model::validate_input("RegisterTaskDefinition", &request)?;
+    let unknown = model::ecs().unknown_member("RegisterTaskDefinition", &request);
+    let unknown = unknown.map(|(path, known)| serde_json::json!({"path": path, "known": known}));
     model::prune_input("RegisterTaskDefinition", &mut request);
     let document = request.as_object().cloned().unwrap_or_default();
     let spec = DefinitionSpec::parse(&document).map_err(|error| refusals::definition(&error))?;
     check_features(cx, &Features::of(&document))?;
-    Ok(render::body(
-        &serde_json::json!({ "stickyVolumes": spec.sticky_volumes }),
-    ))
+    let mut response = serde_json::json!({ "stickyVolumes": spec.sticky_volumes });
+    if let Some(unknown) = unknown {
+        response["unknownMember"] = unknown;
+    }
+    Ok(render::body(&response))
 }

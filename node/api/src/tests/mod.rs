@@ -311,6 +311,7 @@ impl TestApi {
             request: self.request,
             keychain: &self.keychain,
             rights: &self.rights,
+present: None,
             history: &self.history,
             now: self.state.now(),
             wall: self.state.now(),

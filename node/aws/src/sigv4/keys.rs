@@ -121,6 +121,10 @@ impl KeyRing {
             .map(|signer| signer.principal.clone())
     }
 
+    pub(super) fn holder(&self, key_id: &str) -> Option<Principal> {
+        Some(self.signer(key_id, None)?.principal.clone())
+    }
+
     pub(super) fn region(&self) -> &str {
         &self.region
     }

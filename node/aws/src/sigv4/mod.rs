@@ -116,6 +116,11 @@ impl Verifier {
         }
     }
 
+    /// Who has this long-term access key now. It proves nothing: the caller has to know by other means that the key may be used.
+    pub fn holder(&self, key_id: &str) -> Option<Principal> {
+        self.keys.holder(key_id)
+    }
+
     /// Verifies a long-term access key that a client sent as it is, in place of a signature.
     pub fn verify_secret(
         &self,

@@ -341,6 +341,27 @@ impl State {
         ids.filter_map(|id| self.task(&id))
     }
 
+    /// The number of [`Self::live_tasks_on`], without reading them.
+    #[must_use]
+    pub fn live_task_count(&self, instance: &InstanceId) -> usize {
+        self.index.tasks_by_instance.live(instance).count()
+    }
+
+    /// Whether no resource was written between two states of one node. It compares only pointers, so `false` does not prove a difference.
+    #[must_use]
+    pub fn shares_resources_with(&self, other: &Self) -> bool {
+        self.tasks.ptr_eq(&other.tasks)
+            && self.waiting.ptr_eq(&other.waiting)
+            && self.services.ptr_eq(&other.services)
+            && self.service_deployments.ptr_eq(&other.service_deployments)
+            && self.instances.ptr_eq(&other.instances)
+            && self.definitions.ptr_eq(&other.definitions)
+            && self.clusters.ptr_eq(&other.clusters)
+            && self.nodes.ptr_eq(&other.nodes)
+            && self.access_keys.ptr_eq(&other.access_keys)
+            && self.table.rows.ptr_eq(&other.table.rows)
+    }
+
     /// All nodes that were ever heard of, by id.
     pub fn nodes(&self) -> impl Iterator<Item = &NodeRecord> {
         self.nodes.values()

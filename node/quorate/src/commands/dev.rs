@@ -177,6 +177,12 @@ impl Scene<'_> {
             program: &self.program,
         };
         print(&report.render())?;
+        let link = super::console::link(self.client).await?;
+        print(&format!(
+            "\nOpen the web console (`{} console` prints a new link):\n  {}\n",
+            self.program,
+            crate::render::text(&link, "/url")
+        ))?;
         if !self.args.empty && !self.layout.agents.is_empty() {
             print(&self.sample().await)?;
         }

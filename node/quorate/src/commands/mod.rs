@@ -3,6 +3,7 @@
 pub(crate) mod agent;
 pub(crate) mod backup;
 pub(crate) mod cluster;
+pub(crate) mod console;
 pub(crate) mod deploy;
 pub(crate) mod dev;
 pub(crate) mod diff;
@@ -45,4 +46,23 @@ pub(crate) struct Asking {
     /// Form of the output
     #[arg(long, short, global = true, value_enum, default_value_t)]
     pub(crate) output: Format,
+}
+
+/// Parses `NAME=VALUE`. The value may contain `=`.
+fn pair(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text
+        .split_once('=')
+        .ok_or("it is not of the form NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pair_is_split_at_its_first_equals_sign() {
+        assert_eq!(pair("zone=a=b"), Ok(("zone".to_owned(), "a=b".to_owned())));
+        assert!(pair("zone").is_err());
+    }
 }

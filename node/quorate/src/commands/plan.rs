@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use quorate_presentation::definition::registrable;
 use serde_json::{Value, json};
 
-use super::Asking;
-use super::deploy::definition::registrable;
+use super::{Asking, pair};
 use crate::failure::{Exit, Failure};
 use crate::handed_in;
 use crate::render::{list, short, show, table, text};
@@ -87,13 +87,6 @@ struct Within {
     /// Name or ARN of the cluster
     #[arg(long, default_value = "default")]
     cluster: String,
-}
-
-fn pair(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text
-        .split_once('=')
-        .ok_or("it is not of the form ATTRIBUTE=VALUE")?;
-    Ok((name.to_owned(), value.to_owned()))
 }
 
 pub(crate) async fn run(mut command: PlanCommand, asking: &Asking) -> Result<(), Failure> {
@@ -315,11 +308,5 @@ mi-1      0456  family:job
         assert!(verdict(&fits).is_none());
         fits["settled"] = json!(false);
         assert_eq!(verdict(&fits).unwrap().code, 1);
-    }
-
-    #[test]
-    fn an_attribute_has_a_value() {
-        assert_eq!(pair("zone=a=b"), Ok(("zone".to_owned(), "a=b".to_owned())));
-        assert!(pair("zone").is_err());
     }
 }

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use quorate_client::Client;
+use quorate_presentation::placement::strategy_scores;
 use serde_json::{Value, json};
 
 use super::Asking;
@@ -150,12 +151,10 @@ fn instances_table(answer: &Value) -> String {
             Some(true) => "fits".to_owned(),
             _ => text(instance, "/reason"),
         };
-        let strategies = list(instance, "/score/strategies").iter();
-        let strategies = strategies.map(strategy_score);
         vec![
             short(&arn).to_owned(),
             result,
-            strategies.collect::<Vec<_>>().join(", "),
+            strategy_scores(instance),
             text(instance, "/score/groupTasks"),
             text(instance, "/score/memoryLeft"),
             text(instance, "/score/cpuLeft"),
@@ -172,24 +171,6 @@ fn instances_table(answer: &Value) -> String {
         "DETAIL",
     ];
     table(&heads, list(answer, "/containerInstances").iter().map(row))
-}
-
-/// What one strategy counts on an instance. The lowest value wins.
-fn strategy_score(score: &Value) -> String {
-    let (strategy, value) = (text(score, "/strategy"), text(score, "/value"));
-    match strategy.trim_end_matches(')').split_once('(') {
-        Some(("spread", field)) => format!(
-            "{value} in its {}",
-            field
-                .rsplit([':', '.'])
-                .next()
-                .unwrap_or(field)
-                .replace("instanceId", "instance")
-        ),
-        Some(("binpack", "memory")) => format!("{value} MiB left"),
-        Some(("binpack", _)) => format!("{value} CPU left"),
-        _ => format!("drew {value}"),
-    }
 }
 
 #[cfg(test)]

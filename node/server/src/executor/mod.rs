@@ -23,8 +23,9 @@ use quorate_core::history::At;
 use quorate_core::ids::RequestId;
 use quorate_core::table::TransactionError;
 use quorate_core::{ArnScope, Command, Item, Policy, Rejection, Reply, State};
+use quorate_proto::peer::BackupStatus;
 use quorate_raft::Consensus;
-use tokio::sync::{Mutex, MutexGuard, Semaphore};
+use tokio::sync::{Mutex, MutexGuard, Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
 use crate::entropy;
@@ -113,6 +114,8 @@ pub struct Executor {
     monitor: Arc<OnceLock<Arc<Monitor>>>,
     /// Held by a write that could remove the last administrator. True if the outcome of the previous one is unknown.
     rights_change: Arc<Mutex<bool>>,
+    /// For `ListNodes`. The task that makes backups writes it.
+    pub(crate) backup_status: watch::Sender<Option<BackupStatus>>,
 }
 
 impl Executor {
@@ -137,6 +140,7 @@ impl Executor {
             security: Arc::default(),
             monitor: Arc::default(),
             rights_change: Arc::default(),
+            backup_status: watch::Sender::default(),
         }
     }
 
@@ -183,7 +187,12 @@ impl Executor {
                 read(&self.context(&state, operation, request), input).map(Response::without_state)
             }
             Handler::Nodes => Ok(Response::without_state(
-                nodes::list(self, request.deadline).await,
+                nodes::list(
+                    self,
+                    input.object().get("withoutDigest") == Some(&true.into()),
+                    request.deadline,
+                )
+                .await,
             )),
             Handler::Upgrade => Ok(Response::without_state(
                 upgrade::describe(self, request.deadline).await,
@@ -203,8 +212,9 @@ impl Executor {
         input: Input,
     ) -> Result<Response, Exception> {
         self.blocking(&self.turns, request, move |this, request| {
-            let state = state_at(&this.consensus, request.at)?;
-            let body = read(&this.context(&state, operation, request), input)?;
+            let (state, present) = (state_at(&this.consensus, request.at)?, this.consensus.state());
+            let cx = Context { present: request.at.map(|_| &*present), ..this.context(&state, operation, request) };
+            let body = read(&cx, input)?;
             Ok(Response::of(&state, body))
         })
         .await
@@ -386,6 +396,7 @@ impl Executor {
             operation: "",
             request: RequestId::from_u128(0),
             rights: &self.rights,
+present: None,
             history: self.consensus.history(),
             now: self.consensus.clock().wall(),
             wall: self.consensus.machine_clock().wall(),

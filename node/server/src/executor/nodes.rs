@@ -61,11 +61,16 @@ struct SaidJson {
     security_revision: u64,
     requires_node_tls: bool,
     plain_http_callers: Vec<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup: Option<Value>,
 }
 
 /// ListNodes: all members by id.
-pub(crate) async fn list(executor: &Executor, deadline: Instant) -> Bytes {
-    let (consensus, nodes) = (&executor.consensus, ask_all(executor, deadline).await);
+pub(crate) async fn list(executor: &Executor, without_digest: bool, deadline: Instant) -> Bytes {
+    let (consensus, nodes) = (
+        &executor.consensus,
+        ask_all(executor, StatusRequest { without_digest }, deadline).await,
+    );
     // All were asked at one moment.
     let vitals: Vec<NodeHealth> = nodes.iter().filter_map(|(_, said)| vitals(said)).collect();
     let voters = consensus.status().voters;
@@ -90,6 +95,7 @@ pub(crate) async fn list(executor: &Executor, deadline: Instant) -> Bytes {
 /// All members by id, with what each says of itself.
 pub(crate) async fn ask_all(
     executor: &Executor,
+    request: StatusRequest,
     deadline: Instant,
 ) -> Vec<(Member, Option<StatusReply>)> {
     let deadline = deadline.min(Instant::now() + PATIENCE);
@@ -97,9 +103,9 @@ pub(crate) async fn ask_all(
     let status = consensus.status();
     let asked = status.members.into_iter().map(async |member| {
         let said = if member.node == status.node {
-            Some(here(executor).await)
+            Some(here(executor, request).await)
         } else {
-            ask(consensus, &member, deadline).await
+            ask(consensus, &member, request, deadline).await
         };
         (member, said)
     });
@@ -109,12 +115,15 @@ pub(crate) async fn ask_all(
 }
 
 /// What this node says of itself.
-pub(crate) async fn here(executor: &Executor) -> StatusReply {
+pub(crate) async fn here(executor: &Executor, request: StatusRequest) -> StatusReply {
     let (consensus, security) = (&executor.consensus, executor.security());
     let (status, state) = (consensus.status(), consensus.state());
     let applied_index = state.applied_index();
     let disk = consensus.clone();
-    let weighed = consensus.spawn_blocking(move || (state.digest().to_string(), disk.disk_bytes()));
+    let weighed = consensus.spawn_blocking(move || {
+        let digest = (!request.without_digest).then(|| state.digest().to_string());
+        (digest.unwrap_or_default(), disk.disk_bytes())
+    });
     let (digest, disk_bytes) = weighed
         .await
         .expect("a digest is taken without failing, and never aborted");
@@ -133,6 +142,7 @@ pub(crate) async fn here(executor: &Executor) -> StatusReply {
         plain_callers: security
             .map(|security| security.plain_callers())
             .unwrap_or_default(),
+        backup: executor.backup_status.borrow().clone(),
         has_slow_disk,
         wall_ms: wall.0,
         cluster_id: consensus.cluster_id().to_owned(),
@@ -149,9 +159,14 @@ pub(crate) async fn here(executor: &Executor) -> StatusReply {
     }
 }
 
-async fn ask(consensus: &Consensus, member: &Member, deadline: Instant) -> Option<StatusReply> {
+async fn ask(
+    consensus: &Consensus,
+    member: &Member,
+    request: StatusRequest,
+    deadline: Instant,
+) -> Option<StatusReply> {
     let mut client = RelayClient::new(consensus.channel(member));
-    let reply = timeout_at(deadline, client.status(StatusRequest {})).await;
+    let reply = timeout_at(deadline, client.status(request)).await;
     let reply = reply.ok()?.ok()?.into_inner();
     // Another node may have the address now; after a recovery even one of the same id, which leads another cluster.
     let is_ours = reply.cluster_id.is_empty() || reply.cluster_id == consensus.cluster_id();
@@ -189,6 +204,7 @@ fn node(member: Member, votes: bool, said: Option<StatusReply>, ailments: Vec<St
             ailments,
             security_revision: reply.security_revision,
             requires_node_tls: reply.requires_node_tls,
+            backup: reply.backup.map(|one| json!({"directory": one.directory, "checkedAt": (one.checked_at_ms > 0).then_some(one.checked_at_ms as f64 / 1000.0), "error": one.error})),
             plain_http_callers: reply.plain_callers.iter().map(|one| json!({"principal": one.principal, "source": one.source, "lastCallAt": one.at_ms as f64 / 1000.0})).collect(),
         }),
     }

@@ -6,6 +6,7 @@ use quorate_api::json_body;
 use quorate_core::StateVersion;
 use quorate_core::ids::NodeId;
 use quorate_core::upgrade::{Runs, plan};
+use quorate_proto::peer::StatusRequest;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -42,7 +43,15 @@ struct NodeJson {
 pub(crate) async fn describe(executor: &super::Executor, deadline: Instant) -> Bytes {
     let consensus = &executor.consensus;
     let state = consensus.state();
-    let asked = nodes::ask_all(executor, deadline).await.into_iter();
+    let asked = nodes::ask_all(
+        executor,
+        StatusRequest {
+            without_digest: true,
+        },
+        deadline,
+    )
+    .await
+    .into_iter();
     let members: Vec<Runs> = asked
         .map(|(member, said)| {
             let record = state.node(member.node);

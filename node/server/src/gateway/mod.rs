@@ -96,6 +96,14 @@ impl Gateway {
         &self.executor
     }
 
+    pub(crate) fn consensus(&self) -> &Consensus {
+        &self.consensus
+    }
+
+    pub(crate) fn keychain(&self) -> &Keychain {
+        self.executor.keychain()
+    }
+
     /// The way in for calls that other nodes pass on.
     #[must_use]
     pub fn relay_service(&self) -> InterceptedService<RelayServer<RelayService>, Handshake> {
@@ -193,11 +201,7 @@ impl Gateway {
         call: &Call,
     ) -> Result<Answer, Exception> {
         let kind = operation.kind();
-        let is_live = matches!(operation.handler, quorate_api::Handler::Monitoring(_))
-            || matches!(operation.name, "ExecuteCommand" | "ForwardPort");
-        if call.at.is_some()
-            && (kind != Kind::Read || is_live || !call.service.supports_point_in_time_reads())
-        {
+        if call.at.is_some() && !operation.supports_point_in_time_reads() {
             return Err(Exception::invalid_parameter(format!(
                 "{} does not support point-in-time reads. Remove the X-Quorate-At header.",
                 operation.name

@@ -63,8 +63,11 @@ impl Relay for RelayService {
         Ok(Response::new(answers))
     }
 
-    async fn status(&self, _: Message<StatusRequest>) -> Result<Response<StatusReply>, Status> {
-        let here = crate::executor::nodes::here(&self.gateway.executor).await;
+    async fn status(
+        &self,
+        message: Message<StatusRequest>,
+    ) -> Result<Response<StatusReply>, Status> {
+        let here = crate::executor::nodes::here(&self.gateway.executor, message.into_inner()).await;
         Ok(Response::new(here))
     }
 

@@ -22,6 +22,7 @@ use tracing::{Instrument, debug, debug_span, error, info};
 use super::backup::{self, Backups};
 use super::body::{BODY, Bodies, LARGE_BODY, busy};
 use super::connection::Origin;
+use super::console::{self, Console};
 use super::data_channel::{self, DataChannels};
 use super::events::{self, Events};
 use super::outgoing::Outgoing;
@@ -46,14 +47,15 @@ const GRACE: Duration = Duration::from_secs(1);
 
 /// Answers requests.
 pub(super) struct ApiService {
-    verifier: Verifier,
+    pub(super) verifier: Verifier,
     handler: Handler,
     events: Events,
     backups: Backups,
     data_channels: Option<DataChannels>,
     call_time: Duration,
     calls: Semaphore,
-    bodies: Bodies,
+    pub(super) bodies: Bodies,
+    console: Option<Console>,
     tally: Tally,
     pub(super) security: Option<Arc<Security>>,
 }
@@ -90,18 +92,22 @@ impl ApiService {
             call_time,
             calls: Semaphore::new(CALLS),
             bodies: Bodies::default(),
+            console: config.console.map(Console::new),
             tally: Tally::default(),
             security: config.security,
         }
     }
 
     /// Answers one request, whatever it is.
-    pub(super) async fn answer(&self, request: Request<Incoming>) -> Response<Outgoing> {
+    pub(super) async fn answer(self: &Arc<Self>, request: Request<Incoming>) -> Response<Outgoing> {
         let started = Instant::now();
         let request_id = request_id();
         let (mut parts, body) = request.into_parts();
         if let Some(response) = wrong_port(&parts) {
             return response;
+        }
+        if let Some(console) = self.console.as_ref().filter(|_| console::is_asked(&parts)) {
+            return Box::pin(console.answer(self, &parts, body)).await;
         }
         if let Some(channels) = self
             .data_channels
@@ -341,6 +347,17 @@ impl ApiService {
         Ok(verified)
     }
 
+    /// Handles a call that did not arrive as a request of its own, within the limit of concurrent calls.
+    pub(super) async fn handle_admitted(&self, call: Call) -> Answer {
+        match self.calls.try_acquire() {
+            Ok(_room) => {
+                let request_id = call.request_id.clone();
+                self.handle(call, &request_id).await
+            }
+            Err(full) => busy(full).into(),
+        }
+    }
+
     /// The handler's answer, or ours if it panics or forgets the time.
     async fn handle(&self, call: Call, request_id: &str) -> Answer {
         // Only those who debug pay for it. What is logged of calls at higher levels names the request itself.
@@ -381,7 +398,7 @@ impl ApiService {
     }
 }
 
-fn origin(parts: &Parts) -> Origin {
+pub(super) fn origin(parts: &Parts) -> Origin {
     *parts.extensions.get().expect("the connection adds it")
 }
 
@@ -392,7 +409,7 @@ fn moment(parts: &Parts) -> Result<Option<At>, Exception> {
         .transpose()
 }
 
-fn check_size(parts: &Parts) -> Result<(), Refusal> {
+pub(super) fn check_size(parts: &Parts) -> Result<(), Refusal> {
     let size: usize = parts
         .headers
         .iter()
@@ -405,7 +422,7 @@ fn check_size(parts: &Parts) -> Result<(), Refusal> {
 }
 
 /// A UUID, as AWS has it. It begins with the time (version 7 of RFC 9562), so that what the state remembers of calls is written in one place.
-fn request_id() -> String {
+pub(super) fn request_id() -> String {
     uuid::Builder::from_unix_timestamp_millis(clock::wall().0, &entropy::bytes())
         .into_uuid()
         .to_string()

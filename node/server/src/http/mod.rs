@@ -1,12 +1,13 @@
 //! The API listener: bytes in, a validated [`Call`] out, and the response in the caller's protocol.
 //!
 //! `connection` owns sockets and their limits, `api_service` one request, `body` its bytes, `protocol` the wire formats, `tally` the metrics,
-//! `events` and `backup` the two streams, and `health` the health listener. This is the only module of the server that uses hyper.
+//! `events` and `backup` the two streams, `console` the web console, and `health` the health listener. This is the only module of the server that uses hyper.
 
 mod api_service;
 mod backup;
 mod body;
 mod connection;
+mod console;
 mod data_channel;
 mod events;
 pub mod health;
@@ -34,7 +35,7 @@ use self::connection::{Patience, Service};
 use self::events::Events;
 pub use self::events::Watcher;
 use crate::config::AccessKey;
-use crate::gateway::{Answer, Call};
+use crate::gateway::{Answer, Call, Gateway};
 pub use crate::monitoring::Monitor;
 pub use crate::security::Security;
 
@@ -54,6 +55,8 @@ pub struct HttpConfig {
     pub security: Option<Arc<Security>>,
     /// Without it, there are no exec sessions.
     pub monitor: Option<Arc<Monitor>>,
+    /// The state and the key file, for sessions. Without them, there is no web console.
+    pub console: Option<Gateway>,
 }
 
 /// Who stands behind the API listener.

@@ -7,19 +7,6 @@ use serde_json::{Map, Value, json};
 use crate::failure::{Exit, Failure};
 use crate::render::text;
 
-/// Members of a described definition that RegisterTaskDefinition does not take.
-const DESCRIBED_ONLY: [&str; 9] = [
-    "taskDefinitionArn",
-    "revision",
-    "status",
-    "requiresAttributes",
-    "compatibilities",
-    "registeredAt",
-    "registeredBy",
-    "deregisteredAt",
-    "deleteRequestedAt",
-];
-
 /// `[CONTAINER=]IMAGE`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct NewImage {
@@ -44,19 +31,6 @@ impl FromStr for NewImage {
             image: image.to_owned(),
         })
     }
-}
-
-/// What RegisterTaskDefinition takes of a definition, or of an answer of DescribeTaskDefinition, where tags stand beside it.
-pub(crate) fn registrable(mut given: Map<String, Value>) -> Map<String, Value> {
-    if let Some(Value::Object(mut inside)) = given.remove("taskDefinition") {
-        let tags = given.remove("tags").filter(|tags| *tags != json!([]));
-        inside.extend(tags.map(|tags| ("tags".to_owned(), tags)));
-        given = inside;
-    }
-    for member in DESCRIBED_ONLY {
-        given.remove(member);
-    }
-    given
 }
 
 /// Puts the images in place.
@@ -137,6 +111,8 @@ pub(super) fn has_health_check(definition: &Map<String, Value>) -> bool {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+
+    use quorate_presentation::definition::registrable;
 
     use super::*;
 

@@ -1,8 +1,7 @@
 //! `quorate deploy`: a new revision of what a service runs, watched until it is there or given up. What a look at it means is decided in
 //! `watch`; here it is asked for.
 
-mod cause;
-pub(super) mod definition;
+mod definition;
 mod screen;
 mod watch;
 
@@ -11,11 +10,12 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_client::{Client, ClientError};
+use quorate_presentation::cause::Cause;
+use quorate_presentation::definition::registrable;
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep};
 
-use self::cause::Cause;
-use self::definition::{NewImage, has_health_check, registrable, replace};
+use self::definition::{NewImage, has_health_check, replace};
 use self::screen::{Outcome, Screen};
 use self::watch::{Progress, Seen, Target, Verdict, Watch};
 use super::Asking;

@@ -6,10 +6,10 @@ use std::io::{IsTerminal, stdout};
 use std::time::Duration;
 
 use quorate_client::ClientError;
+use quorate_presentation::cause::Cause;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::cause::Cause;
 use super::watch::{Progress, Target, View};
 use crate::escape;
 use crate::failure::Failure;

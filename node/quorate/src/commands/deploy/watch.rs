@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use quorate_presentation::cause::Cause;
 use serde_json::Value;
 
-use super::cause::Cause;
 use crate::render::{list, text};
 
 /// The `healthy-after` of nodes that do not report theirs.

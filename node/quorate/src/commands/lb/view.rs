@@ -1,5 +1,6 @@
 //! Load balancers as tables.
 
+use quorate_presentation::balancer::{action, conditions};
 use serde_json::Value;
 
 use crate::escape;
@@ -29,7 +30,6 @@ fn of_balancers(balancers: &[Value]) -> String {
 pub(super) fn in_full(balancer: &Value) -> String {
     let rules = list(balancer, "/Listeners").iter().flat_map(|listener| {
         list(listener, "/Rules").iter().map(move |rule| {
-            let conditions: Vec<String> = list(rule, "/Conditions").iter().map(condition).collect();
             vec![
                 format!(
                     "{}:{}",
@@ -37,7 +37,7 @@ pub(super) fn in_full(balancer: &Value) -> String {
                     text(listener, "/Port")
                 ),
                 text(rule, "/Priority"),
-                conditions.join(" and "),
+                conditions(rule),
                 action(&rule["Actions"][0]),
             ]
         })
@@ -69,68 +69,6 @@ pub(super) fn in_full(balancer: &Value) -> String {
         ),
     ]
     .join("\n")
-}
-
-fn condition(condition: &Value) -> String {
-    let config = condition
-        .as_object()
-        .into_iter()
-        .flatten()
-        .find(|(name, _)| name.ends_with("Config"))
-        .map_or(&Value::Null, |(_, config)| config);
-    let value = |value: &Value| {
-        value.as_str().map_or_else(
-            || format!("{}={}", text(value, "/Key"), text(value, "/Value")),
-            str::to_owned,
-        )
-    };
-    let subject = config["HttpHeaderName"]
-        .as_str()
-        .map_or_else(|| text(condition, "/Field"), str::to_owned);
-    format!(
-        "{subject} {}",
-        list(config, "/Values")
-            .iter()
-            .map(value)
-            .collect::<Vec<_>>()
-            .join("|")
-    )
-}
-
-fn action(action: &Value) -> String {
-    let name = |group: &Value| {
-        text(group, "/TargetGroupArn")
-            .split('/')
-            .nth(1)
-            .unwrap_or_default()
-            .to_owned()
-    };
-    let part = |member| text(&action["RedirectConfig"], member);
-    match (
-        action["Type"].as_str(),
-        list(action, "/ForwardConfig/TargetGroups"),
-    ) {
-        (Some("redirect"), _) => format!(
-            "redirect to {}://{}:{}{}",
-            part("/Protocol").to_lowercase(),
-            part("/Host"),
-            part("/Port"),
-            part("/Path")
-        ),
-        (Some("fixed-response"), _) => format!(
-            "respond {}",
-            text(action, "/FixedResponseConfig/StatusCode")
-        ),
-        (_, [only]) => format!("forward to {}", name(only)),
-        (_, groups) => format!(
-            "forward to {}",
-            groups
-                .iter()
-                .map(|group| format!("{} (weight {})", name(group), text(group, "/Weight")))
-                .collect::<Vec<_>>()
-                .join(", ")
-        ),
-    }
 }
 
 pub(super) fn settings(answer: &Value) -> String {

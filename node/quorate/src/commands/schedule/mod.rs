@@ -83,7 +83,10 @@ pub(crate) async fn run(command: ScheduleCommand, asking: &Asking) -> Result<(),
             let last = describe(&client, &name).await?;
             remove(&client, &name, list(&last, "/schedules/0/targets")).await?;
             return show(asking.output, &last, |last| {
-                format!("deleted {}\n", view::name(&last["schedules"][0]))
+                format!(
+                    "deleted {}\n",
+                    quorate_presentation::schedule::name(&last["schedules"][0])
+                )
             });
         }
         ScheduleCommand::Create(args) => create::run(&args, &client).await?,

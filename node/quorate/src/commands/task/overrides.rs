@@ -4,6 +4,7 @@ use clap::Args;
 use quorate_client::Client;
 use serde_json::{Map, Value, json};
 
+use crate::commands::pair;
 use crate::failure::{Exit, Failure};
 use crate::render::{list, text};
 
@@ -70,11 +71,4 @@ async fn only_container(definition: &str, client: &Client) -> Result<String, Fai
                 .next(format!("say which with --container: {}", names.join(", "))))
         }
     }
-}
-
-fn pair(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text
-        .split_once('=')
-        .ok_or("it is not of the form NAME=VALUE")?;
-    Ok((name.to_owned(), value.to_owned()))
 }

@@ -134,6 +134,11 @@ fn json(signed_for: Service, headers: &HeaderMap, body: Bytes) -> Result<Decoded
         );
         return Err(Exception::new(Kind::InvalidSignature, message));
     }
+    checked(service, name, body)
+}
+
+/// Validates the JSON input of the operation `name`.
+pub(crate) fn checked(service: Service, name: &str, body: Bytes) -> Result<Decoded, Exception> {
     let operation = find(service.name(), name)?.name;
     match service.model() {
         Some(model) => model.check_input(operation, &body)?,

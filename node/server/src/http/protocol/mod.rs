@@ -16,7 +16,7 @@ use quorate_aws::codec::{Protocol, cbor, rest_json, xml};
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::model::Model;
 
-pub(super) use self::decode::decode;
+pub(super) use self::decode::{checked, decode};
 use super::outgoing::Outgoing;
 use crate::gateway::{Answer, Service};
 

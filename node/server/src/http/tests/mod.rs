@@ -48,6 +48,7 @@ impl Server {
         let (calls, stop) = (Arc::new(Mutex::new(Vec::new())), CancellationToken::new());
         let config = HttpConfig {
             monitor: None,
+            console: None,
             security: None,
             region: REGION.into(),
             account: ACCOUNT.into(),

@@ -1,25 +1,25 @@
-//! Why a deployment does not get on: the first of its tasks that failed, else what the service says of placement.
+//! Why a deployment makes no progress: the first of its tasks that failed, or else the service's placement event.
 
 use serde_json::Value;
 
-use crate::render::{list, short, text};
+use crate::{list, short, text};
 
 /// The first cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Cause {
+pub struct Cause {
     /// What went wrong.
-    pub(super) what: String,
+    pub what: String,
     /// Where there is more to read, if anywhere.
-    pub(super) look: Option<String>,
+    pub look: Option<String>,
     /// ARN of the task that failed.
-    pub(super) task: Option<String>,
+    pub task: Option<String>,
     /// What its containers printed last, line by line, once that was asked for.
-    pub(super) printed: Vec<String>,
+    pub printed: Vec<String>,
 }
 
 impl Cause {
     /// Of the tasks of a deployment that ended, the first that nobody had told to.
-    pub(super) fn of_tasks(ended: &[Value]) -> Option<Self> {
+    pub fn of_tasks(ended: &[Value]) -> Option<Self> {
         let at = |task: &Value| task["stoppedAt"].as_f64().unwrap_or(f64::MAX);
         let failed = ended.iter().filter(|task| has_failed(task));
         let first = failed.min_by(|one, other| {
@@ -53,7 +53,7 @@ impl Cause {
     }
 
     /// The same with what an answer of DescribeTaskOutput says of it.
-    pub(super) fn with_output(mut self, answer: &Value) -> Self {
+    pub fn with_output(mut self, answer: &Value) -> Self {
         let containers = list(answer, "/tasks")
             .iter()
             .flat_map(|task| list(task, "/containers"));
@@ -70,7 +70,7 @@ impl Cause {
     }
 
     /// Of a service's events since the deployment began, newest first: the last word on what is in the way.
-    pub(super) fn of_events<'a>(mut newest_first: impl Iterator<Item = &'a str>) -> Option<Self> {
+    pub fn of_events<'a>(mut newest_first: impl Iterator<Item = &'a str>) -> Option<Self> {
         // ECS's words: "was unable to place a task", "is unable to consistently start tasks".
         let found = newest_first.find(|message| message.contains(" unable to "));
         found.map(|message| Self {

@@ -1,0 +1,28 @@
+//! DescribeAccess: whether the caller may make a call, without making it.
+
+use quorate_aws::exception::Exception;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use crate::context::{Context, json_body};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Request {
+    service: String,
+    operation: String,
+    #[serde(default)]
+    input: Map<String, Value>,
+}
+
+pub(super) fn describe(cx: &Context<'_>, request: Request) -> Result<Value, Exception> {
+    let operation = crate::find(&request.service, &request.operation)?;
+    let input = operation.input(&json_body(&request.input))?;
+    let cx = Context {
+        model: operation.model(),
+        operation: operation.name,
+        ..*cx
+    };
+    let denial = crate::access::authorize(&cx, operation, &input).denial;
+    Ok(json!({"allowed": denial.is_none(), "reason": denial.as_ref().map(Exception::message)}))
+}

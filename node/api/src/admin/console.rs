@@ -1,0 +1,176 @@
+//! The console's sign-in links and session cookies.
+//!
+//! Both are encrypted tokens that name an access key, so any node can check them, also without a quorum. Only a token that was used up has a row.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use quorate_aws::exception::{Exception, Kind};
+use quorate_core::state::Sealed;
+use quorate_core::table::RowKey;
+use quorate_core::{Millis, State};
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::context::Context;
+use crate::entropy;
+use crate::keychain::Keychain;
+use crate::records::{Changes, Record, Resource};
+
+const SEALED_AS: &str = "console token";
+/// Any key holder can add rows, and each stays until its token expires.
+const REVOKED_MAX: usize = 100_000;
+/// A row outlives its token by this much, for nodes whose clocks are behind.
+const CLOCK_MARGIN_MS: u64 = 3_600_000;
+
+/// What a token is good for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Purpose {
+    /// Starts one session.
+    Link,
+    /// Identifies a browser.
+    Session,
+}
+
+impl Purpose {
+    /// How long a new token is valid.
+    #[must_use]
+    pub const fn lifetime_ms(self) -> u64 {
+        match self {
+            Self::Link => 15 * 60_000,
+            Self::Session => 12 * 3_600_000,
+        }
+    }
+}
+
+/// The content of a link or a cookie.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Token {
+    /// Random. That of a session is also its CSRF token.
+    pub id: String,
+    /// The key whose rights it has.
+    pub access_key_id: String,
+    purpose: Purpose,
+    expires_at: Millis,
+}
+
+impl Token {
+    /// The text of a new token.
+    #[must_use]
+    pub fn issue(
+        keychain: &Keychain,
+        purpose: Purpose,
+        access_key_id: &str,
+        now: Millis,
+    ) -> String {
+        let token = Self {
+            id: hex::encode(entropy::bytes::<16>()),
+            access_key_id: access_key_id.to_owned(),
+            purpose,
+            expires_at: now.plus_ms(purpose.lifetime_ms()),
+        };
+        let text = serde_json::to_string(&token).expect("a token has only text and numbers");
+        URL_SAFE_NO_PAD.encode(keychain.seal(SEALED_AS, &text, entropy::bytes()).bytes)
+    }
+
+    /// The token, if it was issued for `purpose` and is neither expired nor revoked.
+    #[must_use]
+    pub fn check(
+        keychain: &Keychain,
+        state: &State,
+        purpose: Purpose,
+        text: &str,
+        now: Millis,
+    ) -> Option<Self> {
+        Self::open(keychain, state, text, now).filter(|token| token.purpose == purpose)
+    }
+
+    fn open(keychain: &Keychain, state: &State, text: &str, now: Millis) -> Option<Self> {
+        let sealed = Sealed {
+            with: keychain.fingerprint().to_owned(),
+            bytes: URL_SAFE_NO_PAD.decode(text).ok()?,
+        };
+        let token: Self = serde_json::from_str(&keychain.open(SEALED_AS, &sealed).ok()?).ok()?;
+        let is_revoked = state
+            .table()
+            .get(&RowKey::new(Revoked::KIND, &token.id))
+            .is_some();
+        (now < token.expires_at && !is_revoked).then_some(token)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Revoked {}
+
+impl Resource for Revoked {
+    const KIND: &'static str = "quorate:revoked-console-token";
+}
+
+/// CreateConsoleLink. It needs no permission, because the caller could sign in with the key itself.
+pub(super) fn create_link(cx: &Context<'_>, _: IgnoredAny) -> Result<Value, Exception> {
+    if !cx.caller.arn.starts_with("arn:aws:iam:") {
+        return Err(Exception::invalid_parameter(
+            "The console does not accept temporary credentials. Use an access key.",
+        ));
+    }
+    let code = Token::issue(cx.keychain, Purpose::Link, &cx.caller.access_key_id, cx.now);
+    let expires_at = cx.now.plus_ms(Purpose::Link.lifetime_ms());
+    Ok(
+        json!({"path": format!("/console/enter?code={code}"), "expiresAt": expires_at.as_epoch_seconds()}),
+    )
+}
+
+#[derive(Deserialize)]
+pub(super) struct RevokeRequest {
+    /// In an object, which the audit log masks.
+    token: TokenText,
+}
+
+#[derive(Deserialize)]
+struct TokenText {
+    text: String,
+}
+
+/// RevokeConsoleToken. It succeeds once for a token, and holding the token is the permission.
+pub(super) fn revoke(
+    cx: &Context<'_>,
+    request: RevokeRequest,
+    changes: &mut Changes,
+) -> Result<Value, Exception> {
+    let token = Token::open(cx.keychain, cx.state, &request.token.text, cx.now);
+    let token =
+        token.ok_or_else(|| Exception::invalid_parameter("The token has expired or was used."))?;
+    if cx.state.table().count(Revoked::KIND) >= REVOKED_MAX {
+        let message = format!(
+            "More than {REVOKED_MAX} console links and sessions ended in the last hours. Retry later."
+        );
+        return Err(Exception::new(Kind::LimitExceeded, message));
+    }
+    let mut row = Record::new(&token.id, Revoked {});
+    row.expires_at = Some(token.expires_at.plus_ms(CLOCK_MARGIN_MS));
+    changes.put(&row);
+    Ok(json!({}))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_is_good_for_one_purpose_one_key_file_and_its_lifetime() {
+        let (keychain, state) = (Keychain::new([1; 32]), State::default());
+        let text = Token::issue(&keychain, Purpose::Link, "AK", Millis(0));
+        let check = |keychain, purpose, now| {
+            Token::check(keychain, &state, purpose, &text, Millis(now))
+                .map(|token| token.access_key_id)
+        };
+        assert_eq!(
+            check(&keychain, Purpose::Link, 899_999).as_deref(),
+            Some("AK")
+        );
+        assert_eq!(check(&keychain, Purpose::Link, 900_000), None);
+        assert_eq!(check(&keychain, Purpose::Session, 0), None);
+        let other = Keychain::new([2; 32]);
+        assert_eq!(check(&other, Purpose::Link, 0), None);
+    }
+}

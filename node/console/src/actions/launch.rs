@@ -1,0 +1,217 @@
+//! Runs tasks or creates a service from a task definition.
+
+use maud::{Markup, html};
+use quorate_presentation::{list, text};
+use serde_json::{Value, json};
+
+use super::Outcome;
+use super::form::{Form, count, hidden_field, number_field, select_field, text_field, value};
+use crate::api::{ApiCall, ApiError, Result, ecs};
+use crate::context::Context;
+use crate::pages::definitions;
+use crate::ui::layout::Page;
+use crate::ui::widgets::{card, shell};
+
+pub(crate) fn task_of(cx: &Context, definition: &str) -> ApiCall {
+    ecs(
+        "RunTask",
+        json!({"cluster": cx.cluster, "taskDefinition": definition}),
+    )
+}
+
+pub(crate) fn service_of(cx: &Context, definition: &str) -> ApiCall {
+    ecs(
+        "CreateService",
+        json!({"cluster": cx.cluster, "serviceName": "*", "taskDefinition": definition}),
+    )
+}
+
+pub(crate) fn any_task(cx: &Context) -> ApiCall {
+    task_of(cx, "*")
+}
+
+pub(crate) fn any_service(cx: &Context) -> ApiCall {
+    service_of(cx, "*")
+}
+
+/// The fields that tasks and services share.
+struct Launch {
+    definition: String,
+    fields: Markup,
+    /// Null unless subnets or security groups were entered.
+    network: Value,
+    /// Makes a second submission of the same form idempotent.
+    token: String,
+}
+
+impl Launch {
+    /// `None` if there is no definition to choose.
+    async fn read(cx: &Context) -> Result<Option<Self>> {
+        let names = match cx.param("definition") {
+            "" => definitions::family_names(cx).await?,
+            named => vec![named.to_owned()],
+        };
+        let Some(first) = names.first() else {
+            return Ok(None);
+        };
+        let (definition, nonce) = (
+            value(cx, "definition", first),
+            uuid::Uuid::new_v4().to_string(),
+        );
+        let (subnets, groups) = (value(cx, "subnets", ""), value(cx, "groups", ""));
+        let ids = |typed: &str| {
+            typed
+                .split([',', ' '])
+                .filter(|id| !id.is_empty())
+                .collect::<Value>()
+        };
+        let has_network = !subnets.is_empty() || !groups.is_empty();
+        let needs_network = definitions::describe(cx, definition).await?["taskDefinition"]["networkMode"]
+            == "awsvpc";
+        let fields = html! {
+            (select_field("Task definition", "definition", definition, &names))
+            details open[has_network || needs_network] { summary { "Network, for a definition in awsvpc mode" } div.fields {
+                (text_field("Subnets", "subnets", subnets, false, "Ids, separated by commas."))
+                (text_field("Security groups", "groups", groups, false, ""))
+            } }
+            (hidden_field("token", &nonce))
+        };
+        let network = has_network.then(|| json!({"awsvpcConfiguration": {"subnets": ids(subnets), "securityGroups": ids(groups)}}));
+        Ok(Some(Self {
+            definition: definition.to_owned(),
+            fields,
+            network: network.into(),
+            token: value(cx, "token", &nonce).to_owned(),
+        }))
+    }
+
+    fn complete(&self, mut call: ApiCall) -> ApiCall {
+        call.input["networkConfiguration"] = self.network.clone();
+        call.input["clientToken"] = Some(self.token.as_str())
+            .filter(|token| !token.is_empty())
+            .into();
+        call
+    }
+
+    /// `quorate` has no flags for the network, so a launch with one is shown as the aws CLI's.
+    fn command(&self, cx: &Context, own: &[&str], aws: &[&str]) -> String {
+        match &self.network {
+            Value::Null => shell(&cx.cluster, own, &[]),
+            network => shell(
+                &cx.cluster,
+                aws,
+                &[
+                    ("--task-definition", &self.definition),
+                    ("--network-configuration", &network.to_string()),
+                ],
+            ),
+        }
+    }
+}
+
+fn needs_definition(cx: &Context, section: &'static str, title: &str) -> Outcome {
+    let body = html! { p.empty { "Tasks start from a task definition, and there is none yet. " a href=(cx.url(&["edit-definition"])) { "Write the first one" } "." } };
+    Page::new(section, title, card("Task definition", "", body)).into()
+}
+
+pub(super) async fn create_service(cx: &Context) -> Result<Outcome> {
+    let Some(launch) = Launch::read(cx).await? else {
+        return Ok(needs_definition(cx, "services", "Create service"));
+    };
+    let (name, typed) = (value(cx, "name", ""), value(cx, "count", "1"));
+    let (desired, problem) = count(typed);
+    let fields = html! { (text_field("Name", "name", name, true, "Letters, digits, - and _.")) (number_field("Desired tasks", typed, 0)) (launch.fields) };
+    let shown = if name.is_empty() { "NAME" } else { name };
+    let command = launch.command(
+        cx,
+        &[
+            "quorate",
+            "service",
+            "create",
+            shown,
+            "--task-definition",
+            &launch.definition,
+            "--desired-count",
+            typed,
+        ],
+        &[
+            "aws",
+            "ecs",
+            "create-service",
+            "--service-name",
+            shown,
+            "--desired-count",
+            typed,
+        ],
+    );
+    let mut call = launch.complete(service_of(cx, &launch.definition));
+    (call.input["serviceName"], call.input["desiredCount"]) = (name.into(), desired.into());
+    let form = Form::new(
+        "services",
+        "Create service".to_owned(),
+        "Create",
+        cx.url(&["services"]),
+    )
+    .fields(fields)
+    .command(command)
+    .problem(problem);
+    let submit = async {
+        cx.send(call)
+            .await
+            .map(|_| Outcome::Redirect(cx.url(&["services", name]).with("done", "create")))
+    };
+    form.run(cx, &[any_service(cx)], submit).await
+}
+
+pub(super) async fn run_task(cx: &Context) -> Result<Outcome> {
+    let Some(launch) = Launch::read(cx).await? else {
+        return Ok(needs_definition(cx, "tasks", "Run task"));
+    };
+    let typed = value(cx, "count", "1");
+    let (tasks, problem) = count(typed);
+    let command = launch.command(
+        cx,
+        &[
+            "quorate",
+            "task",
+            "run",
+            &launch.definition,
+            "--count",
+            typed,
+        ],
+        &["aws", "ecs", "run-task", "--count", typed],
+    );
+    let mut call = launch.complete(task_of(cx, &launch.definition));
+    call.input["count"] = tasks.into();
+    let form = Form::new("tasks", "Run task".to_owned(), "Run", cx.url(&["tasks"]))
+        .fields(html! { (number_field("Tasks", typed, 1)) (launch.fields) });
+    let submit = async {
+        let ran = cx.send(call).await?;
+        let (started, failure) = (list(&ran, "/tasks"), &ran["failures"][0]);
+        if started.len() < tasks as usize {
+            return Err(ApiError::invalid(format!(
+                "{} of {tasks} tasks started. {} {}",
+                started.len(),
+                text(failure, "/reason"),
+                text(failure, "/detail")
+            )));
+        }
+        let url = match started {
+            [only] => cx.url(&[
+                "tasks",
+                quorate_presentation::short(&text(only, "/taskArn")),
+            ]),
+            _ => cx.url(&["tasks"]),
+        };
+        Ok(Outcome::Redirect(url.with("done", "run")))
+    };
+    let needs = [if cx.param("definition").is_empty() {
+        any_task(cx)
+    } else {
+        task_of(cx, &launch.definition)
+    }];
+    form.command(command)
+        .problem(problem)
+        .run(cx, &needs, submit)
+        .await
+}

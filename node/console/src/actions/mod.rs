@@ -1,0 +1,69 @@
+//! The pages that change something. A GET shows the form and the equivalent command, and a POST makes the calls.
+
+pub(crate) mod editor;
+mod form;
+pub(crate) mod instance;
+pub(crate) mod join;
+pub(crate) mod launch;
+pub(crate) mod schedule;
+pub(crate) mod service;
+pub(crate) mod task;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+
+use crate::api::Result;
+use crate::context::Context;
+use crate::ui::layout::Page;
+use crate::url::Url;
+
+pub(crate) enum Outcome {
+    Page(Box<Page>),
+    Redirect(Url),
+}
+
+impl From<Page> for Outcome {
+    fn from(page: Page) -> Self {
+        Self::Page(Box::new(page))
+    }
+}
+
+pub(crate) fn find<'a>(
+    cx: &'a Context,
+    path: &[&'a str],
+) -> Option<BoxFuture<'a, Result<Outcome>>> {
+    Some(match *path {
+        ["create-service"] => launch::create_service(cx).boxed(),
+        ["run-task"] => launch::run_task(cx).boxed(),
+        ["edit-definition"] => editor::edit(cx).boxed(),
+        ["join"] => join::create_token(cx).boxed(),
+        ["services", name, "scale"] => service::scale(cx, name).boxed(),
+        ["services", name, "deploy"] => service::deploy(cx, name).boxed(),
+        ["services", name, "roll-back"] => service::roll_back(cx, name).boxed(),
+        ["services", name, "continue"] => service::resume(cx, name).boxed(),
+        ["services", name, "delete"] => service::delete(cx, name).boxed(),
+        ["tasks", id, "stop"] => task::stop(cx, id).boxed(),
+        ["instances", id, "drain"] => instance::drain(cx, id).boxed(),
+        ["instances", id, "activate"] => instance::activate(cx, id).boxed(),
+        ["schedules", "run"] => schedule::run(cx).boxed(),
+        _ => return None,
+    })
+}
+
+/// What the page after an action says. The URL has only a key, so a link cannot put words on a page.
+pub(crate) fn confirmation(done: &str) -> Option<&'static str> {
+    Some(match done {
+        "create" => "Service created.",
+        "run" => "Started.",
+        "register" => "Revision registered.",
+        "scale" => "Desired count changed.",
+        "deploy" => "Deployment started.",
+        "roll-back" => "Rollback started.",
+        "continue" => "Deployment continued.",
+        "delete" => "Service deleted.",
+        "stop" => "The task is stopping.",
+        "drain" => "The instance is draining.",
+        "activate" => "The instance is active.",
+        _ => return None,
+    })
+}

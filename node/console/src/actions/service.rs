@@ -1,0 +1,284 @@
+//! Actions on a service: scale, deploy an image, roll back, continue and delete.
+
+use maud::{Markup, html};
+use quorate_presentation::{list, short, text};
+use serde_json::{Value, json};
+
+use super::form::{Form, count, hidden_field, number_field, select_field, text_field, value};
+use super::{Outcome, editor};
+use crate::api::{ApiCall, ApiError, Result, ecs};
+use crate::context::Context;
+use crate::pages::definitions;
+use crate::pages::service::deployments::{self, Deployment};
+use crate::pages::service::describe;
+use crate::ui::widgets::{button, primary_button, shell};
+
+fn update(cx: &Context, name: &str, member: &str, value: impl Into<Value>) -> ApiCall {
+    ecs(
+        "UpdateService",
+        json!({"cluster": cx.cluster, "service": name, member: value.into()}),
+    )
+}
+
+fn stop_call(deployment: &str) -> ApiCall {
+    ecs(
+        "StopServiceDeployment",
+        json!({"serviceDeploymentArn": deployment, "stopType": "ROLLBACK"}),
+    )
+}
+
+fn continue_call(deployment: &str, hook: &str) -> ApiCall {
+    ecs(
+        "ContinueServiceDeployment",
+        json!({"serviceDeploymentArn": deployment, "hookId": hook, "action": "CONTINUE"}),
+    )
+}
+
+fn delete_call(cx: &Context, name: &str) -> ApiCall {
+    ecs(
+        "DeleteService",
+        json!({"cluster": cx.cluster, "service": name, "force": true}),
+    )
+}
+
+fn form(cx: &Context, name: &str, verb: &'static str) -> Form {
+    Form::new(
+        "services",
+        format!("{verb} {name}"),
+        verb,
+        cx.url(&["services", name]),
+    )
+}
+
+/// The newest successful deployment before the newest one.
+fn previous(history: &[Value]) -> Option<&Value> {
+    history
+        .iter()
+        .skip(1)
+        .find(|one| one["status"] == "SUCCESSFUL")
+}
+
+/// The buttons of the actions that apply now and that the user may take.
+pub(crate) async fn offered(
+    cx: &Context,
+    service: &Value,
+    newest: Option<&Deployment>,
+    history: &[Value],
+) -> Markup {
+    if service["status"] != "ACTIVE" {
+        return Markup::default();
+    }
+    let (name, definition) = (
+        text(service, "/serviceName"),
+        text(service, "/taskDefinition"),
+    );
+    let arn = newest
+        .map(|one| text(&one.0, "/serviceDeploymentArn"))
+        .unwrap_or_default();
+    let may_update = service["deploymentController"]["type"] == "ECS"
+        && cx
+            .may(&update(cx, &name, "taskDefinition", definition.as_str()))
+            .await;
+    let may_deploy = may_update
+        && cx
+            .may(&editor::any_revision(
+                short(&definition).split(':').next().unwrap_or_default(),
+            ))
+            .await;
+    let may_scale = service["schedulingStrategy"] != "DAEMON"
+        && cx.may(&update(cx, &name, "desiredCount", 1)).await;
+    let may_continue =
+        newest.is_some_and(|one| one.pause().is_some()) && cx.may(&continue_call(&arn, "")).await;
+    let may_roll_back = previous(history).is_some()
+        && match newest {
+            Some(one) if one.is_in_progress() => cx.may(&stop_call(&arn)).await,
+            Some(one) => may_update && !text(&one.0, "/status").starts_with("ROLLBACK"),
+            None => false,
+        };
+    let (may_delete, url) = (cx.may(&delete_call(cx, &name)).await, |action| {
+        cx.url(&["services", &name, action])
+    });
+    html! {
+        (button(may_delete, url("delete"), "Delete"))
+        (button(may_scale, url("scale"), "Scale"))
+        (button(may_roll_back, url("roll-back"), "Roll back"))
+        @if may_continue { (button(may_deploy, url("deploy"), "Deploy")) (primary_button(true, url("continue"), "Continue")) }
+        @else { (primary_button(may_deploy, url("deploy"), "Deploy")) }
+    }
+}
+
+pub(super) async fn scale(cx: &Context, name: &str) -> Result<Outcome> {
+    let current = text(&describe(cx, name).await?, "/desiredCount");
+    let typed = value(cx, "count", &current);
+    let (desired, problem) = count(typed);
+    let form = form(cx, name, "Scale")
+        .fields(number_field("Desired tasks", typed, 0))
+        .problem(problem);
+    let form = form.command(shell(
+        &cx.cluster,
+        &["quorate", "service", "update", name],
+        &[("--desired-count", typed)],
+    ));
+    form.send(cx, update(cx, name, "desiredCount", desired), "scale")
+        .await
+}
+
+pub(super) async fn deploy(cx: &Context, name: &str) -> Result<Outcome> {
+    let current = text(&describe(cx, name).await?, "/taskDefinition");
+    let mut source = definitions::source(&definitions::describe(cx, &current).await?);
+    let names: Vec<String> = list(&source, "/containerDefinitions")
+        .iter()
+        .map(|one| text(one, "/name"))
+        .collect();
+    let (first_name, first_image) = (
+        text(&source, "/containerDefinitions/0/name"),
+        text(&source, "/containerDefinitions/0/image"),
+    );
+    let (container, image) = (
+        value(cx, "container", &first_name),
+        value(cx, "image", &first_image),
+    );
+    let place = names.iter().position(|one| one == container);
+    if let Some(place) = place {
+        source["containerDefinitions"][place]["image"] = image.into();
+    }
+    let problem = if image.is_empty() {
+        Some("Enter an image.")
+    } else {
+        place
+            .is_none()
+            .then_some("The definition has no such container.")
+    };
+    let fields = html! {
+        p { "This registers a copy of " (short(&current)) " with another image, and deploys it." }
+        @if names.len() > 1 { (select_field("Container", "container", container, &names)) } @else { (hidden_field("container", container)) }
+        (text_field("Image", "image", image, true, ""))
+    };
+    let argument = if names.len() > 1 {
+        format!("{container}={image}")
+    } else {
+        image.to_owned()
+    };
+    let form = form(cx, name, "Deploy")
+        .fields(fields)
+        .problem(problem)
+        .command(shell(
+            &cx.cluster,
+            &["quorate", "deploy", name],
+            &[("--image", &argument)],
+        ));
+    let needs = [
+        editor::register(source),
+        update(cx, name, "taskDefinition", current),
+    ];
+    let submit = async {
+        // Checked first, so that a denial leaves no unused revision.
+        cx.check(&needs[1]).await?;
+        let registered = cx.send(needs[0].clone()).await?;
+        cx.send(update(
+            cx,
+            name,
+            "taskDefinition",
+            text(&registered, "/taskDefinition/taskDefinitionArn"),
+        ))
+        .await?;
+        Ok(Outcome::Redirect(
+            cx.url(&["services", name]).with("done", "deploy"),
+        ))
+    };
+    form.run(cx, &needs, submit).await
+}
+
+/// Stops a deployment in progress. After one has ended, it deploys the definition of the last successful one.
+pub(super) async fn roll_back(cx: &Context, name: &str) -> Result<Outcome> {
+    let history = deployments::history(cx, name).await?;
+    let earlier = previous(&history)
+        .ok_or_else(|| ApiError::invalid("The service has no earlier successful deployment."))?;
+    let revisions =
+        deployments::revisions(cx, &[earlier["targetServiceRevisionArn"].clone()]).await?;
+    let earlier = revisions
+        .first()
+        .map(|one| text(one, "/taskDefinition"))
+        .unwrap_or_default();
+    let running = Some(&history[0])
+        .filter(|one| one["status"] == "IN_PROGRESS")
+        .map(|one| text(one, "/serviceDeploymentArn"))
+        .unwrap_or_default();
+    let (definition, deployment) = (
+        value(cx, "definition", short(&earlier)),
+        value(cx, "deployment", &running),
+    );
+    let (what, call, command) = if deployment.is_empty() {
+        let command = shell(
+            &cx.cluster,
+            &["quorate", "service", "update", name],
+            &[("--task-definition", definition)],
+        );
+        (
+            "This starts a deployment of ",
+            update(cx, name, "taskDefinition", definition),
+            command,
+        )
+    } else {
+        let command = shell(
+            "",
+            &["aws", "ecs", "stop-service-deployment"],
+            &[
+                ("--service-deployment-arn", deployment),
+                ("--stop-type", "ROLLBACK"),
+            ],
+        );
+        (
+            "This stops the deployment in progress and returns to ",
+            stop_call(deployment),
+            command,
+        )
+    };
+    let fields = html! { p { (what) strong { (definition) } "." } (hidden_field("definition", definition)) (hidden_field("deployment", deployment)) };
+    form(cx, name, "Roll back")
+        .fields(fields)
+        .command(command)
+        .send(cx, call, "roll-back")
+        .await
+}
+
+pub(super) async fn resume(cx: &Context, name: &str) -> Result<Outcome> {
+    let history = deployments::history(cx, name).await?;
+    let newest = Deployment::read(cx, history.first()).await?;
+    let paused = newest.as_ref().and_then(|one| {
+        Some((
+            text(&one.0, "/serviceDeploymentArn"),
+            text(one.pause()?, "/hookId"),
+        ))
+    });
+    let (arn, hook) =
+        paused.ok_or_else(|| ApiError::invalid("The service has no paused deployment."))?;
+    let (deployment, hook) = (value(cx, "deployment", &arn), value(cx, "hook", &hook));
+    let fields = html! { p { "The deployment goes on to its next stage." } (hidden_field("deployment", deployment)) (hidden_field("hook", hook)) };
+    let options = [
+        ("--service-deployment-arn", deployment),
+        ("--hook-id", hook),
+        ("--action", "CONTINUE"),
+    ];
+    let form = form(cx, name, "Continue").fields(fields).command(shell(
+        "",
+        &["aws", "ecs", "continue-service-deployment"],
+        &options,
+    ));
+    form.send(cx, continue_call(deployment, hook), "continue")
+        .await
+}
+
+pub(super) async fn delete(cx: &Context, name: &str) -> Result<Outcome> {
+    let running = text(&describe(cx, name).await?, "/runningCount");
+    let form = form(cx, name, "Delete").destructive().fields(
+        html! { p { "This stops all its tasks (" (running) " running), and cannot be undone." } },
+    );
+    form.command(shell(
+        &cx.cluster,
+        &["quorate", "service", "delete", name, "--force"],
+        &[],
+    ))
+    .send(cx, delete_call(cx, name), "delete")
+    .await
+}

@@ -1,0 +1,85 @@
+//! Calls of API operations, as values.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use serde_json::Value;
+
+/// Executes a call as the signed-in user.
+pub type Api = Arc<dyn Fn(ApiCall) -> BoxFuture<'static, Result<Value>> + Send + Sync>;
+
+pub(crate) type Result<T> = std::result::Result<T, ApiError>;
+
+/// One call.
+#[derive(Clone)]
+pub struct ApiCall {
+    /// The prefix of its IAM action.
+    pub service: &'static str,
+    /// Its name.
+    pub operation: &'static str,
+    /// With the member names of the service's model.
+    pub input: Value,
+    /// As in the header `X-Quorate-At`.
+    pub at: Option<String>,
+}
+
+pub(crate) fn call(service: &'static str, operation: &'static str, input: Value) -> ApiCall {
+    ApiCall {
+        service,
+        operation,
+        input,
+        at: None,
+    }
+}
+
+pub(crate) fn ecs(operation: &'static str, input: Value) -> ApiCall {
+    call("ecs", operation, input)
+}
+
+pub(crate) fn quorate(operation: &'static str, input: Value) -> ApiCall {
+    call("quorate", operation, input)
+}
+
+/// Why a call or a page failed.
+#[derive(Clone, Debug)]
+pub struct ApiError {
+    /// The HTTP status of a page that shows only this error.
+    pub(crate) status: u16,
+    pub(crate) message: String,
+}
+
+impl ApiError {
+    /// From an operation's HTTP status, exception name and message.
+    #[must_use]
+    pub fn new(status: u16, name: &str, message: &str) -> Self {
+        let status = match status {
+            500.. => 503,
+            _ if name.contains("AccessDenied") => 403,
+            _ if name.contains("NotFound") => 404,
+            _ if name.contains("Throttling") => 429,
+            _ => 400,
+        };
+        Self {
+            status,
+            message: message.to_owned(),
+        }
+    }
+
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+        Self {
+            status: 400,
+            message: message.into(),
+        }
+    }
+
+    pub(crate) fn not_found(message: impl Into<String>) -> Self {
+        Self {
+            status: 404,
+            message: message.into(),
+        }
+    }
+
+    pub(crate) const fn is_unavailable(&self) -> bool {
+        self.status == 503
+    }
+}

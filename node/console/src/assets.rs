@@ -1,0 +1,56 @@
+//! The style sheet, the script and the icon, embedded in the binary.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::LazyLock;
+
+use crate::ROOT;
+
+/// A static file.
+pub struct Asset {
+    /// Its media type.
+    pub content_type: &'static str,
+    /// Its content.
+    pub text: &'static str,
+    /// Whether the path names this content, and not that of another release. Only then may it be cached.
+    pub is_current: bool,
+}
+
+const FILES: [(&str, &str, &str); 3] = [
+    (
+        "console.css",
+        "text/css; charset=utf-8",
+        include_str!("../assets/console.css"),
+    ),
+    (
+        "console.js",
+        "text/javascript; charset=utf-8",
+        include_str!("../assets/console.js"),
+    ),
+    (
+        "icon.svg",
+        "image/svg+xml",
+        include_str!("../assets/icon.svg"),
+    ),
+];
+
+static HASH: LazyLock<String> = LazyLock::new(|| {
+    let mut hasher = DefaultHasher::new();
+    FILES.hash(&mut hasher);
+    format!("{:x}", hasher.finish())
+});
+
+/// The file at a path after [`ROOT`].
+#[must_use]
+pub fn asset(path: &str) -> Option<Asset> {
+    let (hash, name) = path.strip_prefix("assets/")?.split_once('/')?;
+    let (_, content_type, text) = FILES.into_iter().find(|file| file.0 == name)?;
+    Some(Asset {
+        content_type,
+        text,
+        is_current: hash == *HASH,
+    })
+}
+
+pub(crate) fn url(name: &str) -> String {
+    format!("{ROOT}assets/{}/{name}", *HASH)
+}

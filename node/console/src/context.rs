@@ -1,0 +1,252 @@
+//! What every page knows: the user, the cluster and the moment that it shows, and how to call the API for them.
+
+use futures::future::try_join_all;
+use percent_encoding::percent_decode_str;
+use quorate_presentation::{list, short, text};
+use serde_json::{Value, json};
+
+use crate::Request;
+use crate::api::{ApiCall, ApiError, Result, ecs, quorate};
+use crate::url::{Params, Url};
+
+pub(crate) const DEFAULT_CLUSTER: &str = "default";
+/// A list that the API pages is read this far. The list says so when it has more.
+pub(crate) const ITEMS_MAX: usize = 5000;
+/// Of clusters, for the selector and the overview.
+pub(crate) const CLUSTERS_MAX: usize = 100;
+
+pub(crate) struct Context {
+    pub(crate) request: Request,
+    pub(crate) segments: Vec<String>,
+    pub(crate) cluster: String,
+    /// Those that the user may see.
+    pub(crate) clusters: Vec<String>,
+    /// The past moment that the page shows.
+    pub(crate) at: Option<String>,
+    /// Ages are measured from this time, in seconds since 1970.
+    pub(crate) clock_s: f64,
+    /// Names the action that led here.
+    pub(crate) done: String,
+    /// Once one read has timed out for lack of a leader, the others fail at once.
+    unavailable: Option<ApiError>,
+}
+
+impl Context {
+    pub(crate) fn new(mut request: Request) -> Self {
+        let segments = request.path.split('/').filter(|one| !one.is_empty());
+        Self {
+            segments: segments
+                .map(|one| percent_decode_str(one).decode_utf8_lossy().into_owned())
+                .collect(),
+            cluster: request.query.get("cluster").to_owned(),
+            clusters: Vec::new(),
+            at: Some(request.query.get("at").trim().to_owned()).filter(|at| !at.is_empty()),
+            clock_s: request.now_s,
+            done: request.query.take("done"),
+            unavailable: None,
+            request,
+        }
+    }
+
+    /// Finds the user's clusters, and chooses one if the URL names none.
+    pub(crate) async fn load_clusters(&mut self) {
+        let listed = self.send_if_allowed(ecs("ListClusters", json!({"maxResults": CLUSTERS_MAX}))).await;
+        let is_denied = listed.as_ref().is_err_and(|error| error.status == 403);
+        match listed {
+            Ok(found) => {
+                for arn in list(&found, "/clusterArns") {
+                    let name = short(&text(arn, "")).to_owned();
+                    if self
+                        .check(&ecs("ListServices", json!({"cluster": name})))
+                        .await
+                        .is_ok()
+                    {
+                        self.clusters.push(name);
+                    }
+                }
+            }
+            Err(error) => self.unavailable = Some(error).filter(ApiError::is_unavailable),
+        }
+        if self.cluster.is_empty() {
+            let usual = self
+                .clusters
+                .iter()
+                .find(|name| *name == DEFAULT_CLUSTER)
+                .or(self.clusters.first());
+            self.cluster = usual.map_or(DEFAULT_CLUSTER, String::as_str).to_owned();
+        }
+        // A user who may not list clusters can still open one.
+        if (is_denied || !self.param("cluster").is_empty()) && !self.clusters.contains(&self.cluster) {
+            self.clusters.push(self.cluster.clone());
+        }
+    }
+
+    pub(crate) fn param(&self, name: &str) -> &str {
+        self.request.query.get(name)
+    }
+
+    /// Another page, of the same cluster and moment.
+    pub(crate) fn url(&self, segments: &[&str]) -> Url {
+        Url::new(segments, Params::default())
+            .with("cluster", self.param("cluster"))
+            .with("at", self.param("at"))
+    }
+
+    /// The same as text, for a row of a list.
+    pub(crate) fn link(&self, segments: &[&str]) -> String {
+        self.url(segments).to_string()
+    }
+
+    /// The page of a service, task, instance or task definition, by its ARN.
+    pub(crate) fn link_to(&self, arn: &str) -> Option<String> {
+        let resource: Vec<&str> = arn.splitn(6, ':').nth(5)?.split('/').collect();
+        let (section, cluster, id) = match resource[..] {
+            ["task-definition", id] => return Some(self.definition_link(id)),
+            ["service", cluster, id] => ("services", cluster, id),
+            ["task", cluster, id] => ("tasks", cluster, id),
+            ["container-instance", cluster, id] => ("instances", cluster, id),
+            _ => return None,
+        };
+        Some(self.in_cluster(cluster, &[section, id]).to_string())
+    }
+
+    pub(crate) fn in_cluster(&self, cluster: &str, segments: &[&str]) -> Url {
+        let url = self.url(segments);
+        if cluster == self.cluster {
+            url
+        } else {
+            url.with("cluster", cluster)
+        }
+    }
+
+    /// `id` is `FAMILY:REVISION`.
+    pub(crate) fn definition_link(&self, id: &str) -> String {
+        let (family, revision) = id.split_once(':').unwrap_or((id, ""));
+        self.link(&["definitions", family, revision])
+    }
+
+    /// This page.
+    pub(crate) fn here(&self) -> Url {
+        Url::new(&self.segments, self.request.query.clone())
+    }
+
+    /// Calls an operation on the present state.
+    pub(crate) async fn send(&self, call: ApiCall) -> Result<Value> {
+        let needs_leader = !matches!(
+            call.operation,
+            "ListNodes" | "DescribeUpgrade" | "DescribeAccess"
+        );
+        match &self.unavailable {
+            Some(error) if needs_leader => Err(error.clone()),
+            _ => (self.request.api)(call).await,
+        }
+    }
+
+    /// Calls an operation on the state that the page shows.
+    pub(crate) async fn read(&self, call: ApiCall) -> Result<Value> {
+        self.send(ApiCall {
+            at: self.at.clone(),
+            ..call
+        })
+        .await
+    }
+
+    /// Fails with the denial that the call would get. Unlike the call, this leaves nothing in the audit log.
+    pub(crate) async fn check(&self, call: &ApiCall) -> Result<()> {
+        let input =
+            json!({"service": call.service, "operation": call.operation, "input": call.input});
+        let verdict = self.send(quorate("DescribeAccess", input)).await?;
+        match verdict["reason"].as_str() {
+            Some(reason) => Err(ApiError::new(403, "AccessDenied", reason)),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether to offer an action that makes this call.
+    pub(crate) async fn may(&self, call: &ApiCall) -> bool {
+        self.at.is_none() && self.check(call).await.is_ok()
+    }
+
+    /// For a part of a page that the user did not ask for, and that would otherwise be denied at every update.
+    pub(crate) async fn send_if_allowed(&self, call: ApiCall) -> Result<Value> {
+        self.check(&call).await?;
+        self.send(call).await
+    }
+
+    /// The same on the state that the page shows.
+    pub(crate) async fn read_if_allowed(&self, call: ApiCall) -> Result<Value> {
+        self.send_if_allowed(ApiCall {
+            at: self.at.clone(),
+            ..call
+        })
+        .await
+    }
+
+    /// The items at `pointer` of all pages, up to [`ITEMS_MAX`].
+    pub(crate) async fn read_all(&self, mut call: ApiCall, pointer: &str) -> Result<Vec<Value>> {
+        const TOKENS: [(&str, &str); 4] = [
+            ("nextToken", "nextToken"),
+            ("NextToken", "NextToken"),
+            ("NextMarker", "Marker"),
+            ("Marker", "Marker"),
+        ];
+        self.check(&call).await?;
+        let mut items = Vec::new();
+        loop {
+            let mut page = self.read(call.clone()).await?;
+            items.extend(take_list(&mut page, pointer));
+            match TOKENS.iter().find(|(given, _)| page[given].is_string()) {
+                Some((given, sent)) if items.len() < ITEMS_MAX => {
+                    call.input[sent] = page[given].take()
+                }
+                _ => return Ok(items),
+            }
+        }
+    }
+
+    /// Describes `ids`, `at_once` in each call, and returns the items at `pointer` in order.
+    pub(crate) async fn describe(
+        &self,
+        ids: &[Value],
+        at_once: usize,
+        pointer: &str,
+        call: impl Fn(&[Value]) -> ApiCall,
+    ) -> Result<Vec<Value>> {
+        let pages = try_join_all(ids.chunks(at_once).map(|chunk| self.read(call(chunk)))).await?;
+        Ok(pages
+            .into_iter()
+            .flat_map(|mut page| take_list(&mut page, pointer))
+            .collect())
+    }
+
+    /// Until the first agent joins, the default cluster does not exist. Its lists are empty then.
+    pub(crate) fn or_empty<T: Default>(&self, result: Result<T>) -> Result<T> {
+        match result {
+            Err(error) if error.status == 404 && self.param("cluster").is_empty() => {
+                Ok(T::default())
+            }
+            result => result,
+        }
+    }
+
+    /// The only item of a Describe call.
+    pub(crate) async fn read_one(&self, call: ApiCall, pointer: &str, what: &str) -> Result<Value> {
+        let found = take_list(&mut self.read(call).await?, pointer).pop();
+        let then = if self.at.is_some() {
+            " at that time"
+        } else {
+            ""
+        };
+        found.ok_or_else(|| {
+            ApiError::not_found(format!("The cluster {} has no {what}{then}.", self.cluster))
+        })
+    }
+}
+
+pub(crate) fn take_list(response: &mut Value, pointer: &str) -> Vec<Value> {
+    response
+        .pointer_mut(pointer)
+        .and_then(Value::as_array_mut)
+        .map(std::mem::take)
+        .unwrap_or_default()
+}

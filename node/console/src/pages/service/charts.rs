@@ -1,0 +1,127 @@
+//! A service's CPU, memory and request charts.
+
+use maud::{Markup, html};
+use quorate_presentation::{list, text};
+use serde_json::{Value, json};
+
+use crate::api::call;
+use crate::context::Context;
+use crate::pages::balancers::elb;
+use crate::ui::chart::{Window, chart};
+use crate::ui::widgets::{self, choices, section};
+
+const RANGES: [(&str, &str, f64); 3] = [
+    ("", "15 min", 900.0),
+    ("3h", "3 h", 10_800.0),
+    ("24h", "24 h", 86_400.0),
+];
+
+pub(super) async fn card(cx: &Context, service: &Value) -> Markup {
+    let span_s = RANGES
+        .iter()
+        .find(|range| range.0 == cx.param("range"))
+        .unwrap_or(&RANGES[0])
+        .2;
+    // The finest period that nodes keep for the start of the window.
+    let period_s = match cx.request.now_s - cx.clock_s + span_s {
+        ..=900.0 => 10.0,
+        ..=10_800.0 => 60.0,
+        _ => 300.0,
+    };
+    let window = Window {
+        start_s: cx.clock_s - span_s,
+        end_s: cx.clock_s,
+        period_s,
+    };
+    let query = |id: &str, namespace, name, dimensions: &Value, statistic| json!({"Id": id, "MetricStat": {"Metric": {"Namespace": namespace, "MetricName": name, "Dimensions": dimensions}, "Period": period_s as u32, "Stat": statistic}});
+    let of_service = json!([{"Name": "ClusterName", "Value": cx.cluster}, {"Name": "ServiceName", "Value": service["serviceName"]}]);
+    let mut queries = vec![
+        query("cpu", "AWS/ECS", "CPUUtilization", &of_service, "Average"),
+        query(
+            "memory",
+            "AWS/ECS",
+            "MemoryUtilization",
+            &of_service,
+            "Average",
+        ),
+    ];
+    let routes = routes(cx, service).await;
+    queries.extend(routes.iter().enumerate().map(|(place, route)| {
+        query(
+            &format!("requests{place}"),
+            "AWS/ApplicationELB",
+            "RequestCount",
+            route,
+            "Sum",
+        )
+    }));
+    let input = json!({"MetricDataQueries": queries, "StartTime": window.start_s + period_s, "EndTime": window.end_s});
+    section(
+        "Metrics",
+        cx.send_if_allowed(call("cloudwatch", "GetMetricData", input))
+            .await,
+        |data| {
+            // The newest period is incomplete, so its sum would look like a drop.
+            let whole = points(&data, "requests")
+                .into_iter()
+                .filter(|(time, _)| time + period_s + 5.0 <= cx.request.now_s);
+            let rates: Vec<_> = whole.map(|(time, sum)| (time, sum / period_s)).collect();
+            widgets::card(
+                "Metrics",
+                choices(cx, "range", &RANGES.map(|(value, label, _)| (value, label))),
+                html! { div.charts {
+                    (chart("CPU", "%", window, &points(&data, "cpu")))
+                    (chart("Memory", "%", window, &points(&data, "memory")))
+                    @if !routes.is_empty() { (chart("Requests", "/s", window, &rates)) }
+                } },
+            )
+        },
+    )
+}
+
+/// The dimensions of each pair of a target group of the service and its balancer.
+async fn routes(cx: &Context, service: &Value) -> Vec<Value> {
+    let arns = super::target_groups(service);
+    if arns.is_empty() {
+        return Vec::new();
+    }
+    let groups = cx
+        .read_if_allowed(elb(
+            "DescribeTargetGroups",
+            json!({"TargetGroupArns": arns}),
+        ))
+        .await
+        .unwrap_or_default();
+    let dimensions = |group: &Value| {
+        let (balancer, group) = (
+            text(group, "/LoadBalancerArns/0"),
+            text(group, "/TargetGroupArn"),
+        );
+        Some(
+            json!([{"Name": "LoadBalancer", "Value": balancer.split_once(":loadbalancer/")?.1}, {"Name": "TargetGroup", "Value": group.rsplit(':').next()}]),
+        )
+    };
+    list(&groups, "/TargetGroups")
+        .iter()
+        .filter_map(dimensions)
+        .collect()
+}
+
+/// The sum of the results whose ids start with `prefix`, in time order.
+fn points(data: &Value, prefix: &str) -> Vec<(f64, f64)> {
+    let results = list(data, "/MetricDataResults")
+        .iter()
+        .filter(|result| text(result, "/Id").starts_with(prefix));
+    let pairs = results.flat_map(|result| {
+        list(result, "/Timestamps")
+            .iter()
+            .zip(list(result, "/Values"))
+    });
+    let mut all: Vec<(f64, f64)> = pairs
+        .filter_map(|(time, value)| time.as_f64().zip(value.as_f64()))
+        .collect();
+    all.sort_by(|a, b| a.0.total_cmp(&b.0));
+    all.chunk_by(|a, b| a.0 == b.0)
+        .map(|same| (same[0].0, same.iter().map(|point| point.1).sum()))
+        .collect()
+}

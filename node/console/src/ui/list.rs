@@ -1,0 +1,277 @@
+//! Tables that can be filtered, sorted and paged. Their state is in the URL.
+
+use std::cmp::Ordering;
+
+use maud::{Markup, html};
+use quorate_presentation::{short, text};
+use serde_json::Value;
+
+use super::format::{amount, number, visible};
+use super::widgets::{Tone, badge, card, gauge, hidden, moment, resource};
+use crate::context::{Context, ITEMS_MAX};
+use crate::url::Url;
+
+pub(crate) const PAGE_ROWS: usize = 50;
+/// Of a cell. It keeps a page of the longest texts within its size.
+const CHARACTERS_MAX: usize = 500;
+
+/// How a column shows and orders its value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Text,
+    /// Long text that wraps.
+    Prose,
+    /// An id, an address or an expression.
+    Code,
+    /// Shown by its end, as a link if it has a page.
+    Arn,
+    Number,
+    Percent,
+    /// Seconds since 1970.
+    Time,
+    /// Ordered by its tone.
+    Status,
+}
+
+/// A title, a JSON pointer into each row, and a kind.
+pub(crate) type Column = (&'static str, &'static str, Kind);
+
+/// A row's member `link` makes its first cell a link.
+pub(crate) struct List<'a> {
+    cx: &'a Context,
+    title: &'a str,
+    /// Starts the names of its parameters, on a page with several lists.
+    prefix: &'a str,
+    columns: &'a [Column],
+    default_sort: &'a str,
+    /// Only so many of the first columns can be sorted by.
+    sortable: usize,
+    tools: Markup,
+}
+
+impl<'a> List<'a> {
+    pub(crate) fn new(cx: &'a Context, title: &'a str, columns: &'a [Column]) -> Self {
+        Self {
+            cx,
+            title,
+            prefix: "",
+            columns,
+            default_sort: "",
+            sortable: columns.len(),
+            tools: Markup::default(),
+        }
+    }
+
+    pub(crate) fn prefix(self, prefix: &'a str) -> Self {
+        Self { prefix, ..self }
+    }
+
+    /// A column's title in lower case, after `-` for descending order. Without it, rows keep their order.
+    pub(crate) fn sorted(self, default_sort: &'a str) -> Self {
+        Self {
+            default_sort,
+            ..self
+        }
+    }
+
+    pub(crate) fn sortable(self, sortable: usize) -> Self {
+        Self { sortable, ..self }
+    }
+
+    pub(crate) fn tools(self, tools: Markup) -> Self {
+        Self { tools, ..self }
+    }
+
+    fn name(&self, param: &str) -> String {
+        format!("{}{param}", self.prefix)
+    }
+
+    pub(crate) fn filter(&self) -> &str {
+        self.cx.param(&self.name("q")).trim()
+    }
+
+    /// The key of the sorted column, and whether the order is descending.
+    pub(crate) fn sort(&self) -> (&str, bool) {
+        let is_known = |sort: &&str| {
+            self.columns[..self.sortable]
+                .iter()
+                .any(|column| key(column) == split(sort).0)
+        };
+        split(
+            Some(self.cx.param(&self.name("sort")))
+                .filter(is_known)
+                .unwrap_or(self.default_sort),
+        )
+    }
+
+    pub(crate) fn offset(&self) -> usize {
+        let page: u32 = self.cx.param(&self.name("page")).parse().unwrap_or(1);
+        (page.max(1) as usize - 1) * PAGE_ROWS
+    }
+
+    /// The rows of the current page, and the number that match the filter.
+    pub(crate) fn select(&self, mut rows: Vec<Value>) -> (Vec<Value>, usize) {
+        let (filter, (sort, is_descending)) = (self.filter().to_lowercase(), self.sort());
+        if !filter.is_empty() {
+            rows.retain(|row| {
+                self.columns
+                    .iter()
+                    .any(|column| searched(row, column).to_lowercase().contains(&filter))
+            });
+        }
+        if let Some(column) = self.columns.iter().find(|column| key(column) == sort) {
+            let mut keyed: Vec<_> = rows
+                .into_iter()
+                .map(|row| (sort_key(&row, column), row))
+                .collect();
+            keyed.sort_by(|(a, _), (b, _)| {
+                if is_descending {
+                    compare(b, a)
+                } else {
+                    compare(a, b)
+                }
+            });
+            rows = keyed.into_iter().map(|(_, row)| row).collect();
+        }
+        let total = rows.len();
+        (
+            rows.into_iter()
+                .skip(self.offset())
+                .take(PAGE_ROWS)
+                .collect(),
+            total,
+        )
+    }
+
+    /// Shows a list whose rows are all known. `empty` says how to begin.
+    pub(crate) fn show(&self, rows: Vec<Value>, empty: impl maud::Render) -> Markup {
+        let (page, total) = self.select(rows);
+        self.show_page(&page, total, empty)
+    }
+
+    /// The same for the result of [`Context::read_all`], which may be incomplete.
+    pub(crate) fn show_read(&self, rows: Vec<Value>, empty: impl maud::Render) -> Markup {
+        html! { (cut_short(rows.len())) (self.show(rows, empty)) }
+    }
+
+    pub(crate) fn show_page(
+        &self,
+        rows: &[Value],
+        total: usize,
+        empty: impl maud::Render,
+    ) -> Markup {
+        let (here, is_empty) = (
+            self.cx.here().without(&self.name("page")),
+            total == 0 && self.filter().is_empty(),
+        );
+        let tools = html! {
+            (self.tools)
+            @if !is_empty { form.filter action=(here.path()) data-filter {
+                (hidden(&here.clone().without(&self.name("q"))))
+                input type="search" name=(self.name("q")) value=(self.filter()) maxlength="255" placeholder="Filter" aria-label={ "Filter: " (self.title) };
+            } }
+        };
+        let body = html! {
+            @if is_empty { div.empty { (empty) } }
+            @else if total == 0 { p.empty { "Nothing matches the filter." } }
+            @else {
+                div.scroll { table {
+                    thead { tr { @for (place, column) in self.columns.iter().enumerate() { (self.heading(&here, column, place < self.sortable)) } } }
+                    tbody { @for row in rows { (self.row(row)) } }
+                } }
+                @if total > PAGE_ROWS || self.offset() > 0 { (self.pager(&here, rows.len(), total)) }
+            }
+        };
+        card(self.title, tools, body)
+    }
+
+    fn heading(&self, here: &Url, column: &Column, is_sortable: bool) -> Markup {
+        let (key, (sort, is_descending)) = (key(column), self.sort());
+        let order = (key == sort).then_some(if is_descending {
+            "descending"
+        } else {
+            "ascending"
+        });
+        let next = if order == Some("ascending") {
+            format!("-{key}")
+        } else {
+            key
+        };
+        html! { th.number[column.2 == Kind::Number] scope="col" aria-sort=[order] {
+            @if is_sortable { a href=(here.clone().with(&self.name("sort"), next)) { (column.0) } } @else { (column.0) }
+        } }
+    }
+
+    fn row(&self, row: &Value) -> Markup {
+        html! { tr { @for (place, column) in self.columns.iter().enumerate() {
+            @let cell = cell(self.cx, row, column);
+            td.number[column.2 == Kind::Number].prose[column.2 == Kind::Prose].code[column.2 == Kind::Code] {
+                @if let Some(link) = row["link"].as_str().filter(|_| place == 0) { a href=(link) { (cell) } } @else { (cell) }
+            }
+        } } }
+    }
+
+    fn pager(&self, here: &Url, shown: usize, total: usize) -> Markup {
+        let (offset, to) = (self.offset(), |page: usize| {
+            here.clone().with(&self.name("page"), page.to_string())
+        });
+        html! { footer {
+            span { @if shown > 0 { (amount((offset + 1) as f64)) "–" (amount((offset + shown) as f64)) } @else { "None" } " of " (amount(total as f64)) }
+            @if offset > 0 { a.button href=(to((offset / PAGE_ROWS).min(total.div_ceil(PAGE_ROWS)))) rel="prev" { "Previous" } }
+            @if offset + PAGE_ROWS < total { a.button href=(to(offset / PAGE_ROWS + 2)) rel="next" { "Next" } }
+        } }
+    }
+}
+
+/// Says so if a list was not read to its end.
+pub(crate) fn cut_short(count: usize) -> Markup {
+    html! { @if count >= ITEMS_MAX { p.hint { "Only the first " (amount(count as f64)) " are listed. The CLI lists all." } } }
+}
+
+fn key(column: &Column) -> String {
+    column.0.to_lowercase()
+}
+
+fn split(sort: &str) -> (&str, bool) {
+    sort.strip_prefix('-')
+        .map_or((sort, false), |key| (key, true))
+}
+
+fn searched(row: &Value, (_, pointer, kind): &Column) -> String {
+    match kind {
+        Kind::Arn => short(&text(row, pointer)).to_owned(),
+        Kind::Status => text(row, pointer).replace('_', " "),
+        Kind::Time | Kind::Percent => String::new(),
+        Kind::Text | Kind::Prose | Kind::Code | Kind::Number => text(row, pointer),
+    }
+}
+
+fn sort_key(row: &Value, column: &Column) -> (f64, String) {
+    let text = searched(row, column).to_lowercase();
+    match column.2 {
+        Kind::Status => (f64::from(Tone::of(&text) as u8), text),
+        _ => (number(row, column.1), text),
+    }
+}
+
+fn compare(a: &(f64, String), b: &(f64, String)) -> Ordering {
+    a.0.total_cmp(&b.0).then_with(|| a.1.cmp(&b.1))
+}
+
+fn cell(cx: &Context, row: &Value, (_, pointer, kind): &Column) -> Markup {
+    let (value, text) = (
+        row.pointer(pointer).unwrap_or(&Value::Null),
+        text(row, pointer),
+    );
+    match kind {
+        _ if text.is_empty() || *kind == Kind::Status && text == "UNKNOWN" => html! { span.none { "–" } },
+        Kind::Arn => resource(cx, &text),
+        Kind::Number if value.is_number() => html! { (amount(number(value, ""))) },
+        Kind::Percent => gauge(number(value, "")),
+        Kind::Time => moment(cx, value),
+        Kind::Status => badge(&text),
+        // The style sheet cuts it, and the title has the rest.
+        Kind::Text | Kind::Code if text.len() > 40 => html! { span title=(visible(&text, CHARACTERS_MAX)) { (visible(&text, 80)) } },
+        Kind::Text | Kind::Prose | Kind::Code | Kind::Number => html! { (visible(&text, CHARACTERS_MAX)) },
+    }
+}

@@ -1,0 +1,77 @@
+//! The console's responses, with their security headers.
+
+use bytes::Bytes;
+use http::StatusCode;
+use http::header::{self, HeaderName, HeaderValue};
+use http_body_util::Full;
+use quorate_console::{Asset, ROOT};
+
+use crate::http::outgoing::Outgoing;
+
+pub(super) type Response = http::Response<Outgoing>;
+
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
+const HEADERS: [(HeaderName, &str); 5] = [
+    (header::CONTENT_SECURITY_POLICY, POLICY),
+    (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    (header::REFERRER_POLICY, "same-origin"),
+    (
+        HeaderName::from_static("cross-origin-resource-policy"),
+        "same-origin",
+    ),
+    (header::CACHE_CONTROL, "no-store"),
+];
+
+fn with_body(status: StatusCode, content_type: &'static str, body: Bytes) -> Response {
+    let mut response = Response::new(Full::new(body).into());
+    *response.status_mut() = status;
+    for (name, value) in HEADERS
+        .into_iter()
+        .chain([(header::CONTENT_TYPE, content_type)])
+    {
+        response
+            .headers_mut()
+            .insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+pub(super) fn empty(status: StatusCode) -> Response {
+    html(status, String::new())
+}
+
+pub(super) fn html(status: StatusCode, html: String) -> Response {
+    with_body(status, "text/html; charset=utf-8", html.into())
+}
+
+pub(super) fn refusal(status: StatusCode, message: &str) -> Response {
+    html(status, quorate_console::refusal_page(message))
+}
+
+pub(super) fn asset(asset: &Asset) -> Response {
+    let mut response = with_body(
+        StatusCode::OK,
+        asset.content_type,
+        Bytes::from_static(asset.text.as_bytes()),
+    );
+    if asset.is_current {
+        response.headers_mut().insert(
+            header::CACHE_CONTROL,
+            HeaderValue::from_static("max-age=31536000, immutable"),
+        );
+    }
+    response
+}
+
+/// A target outside the console becomes its first page.
+pub(super) fn redirect(target: &str) -> Response {
+    let location = HeaderValue::from_str(target)
+        .ok()
+        .filter(|_| target.starts_with(ROOT));
+    let mut response = empty(StatusCode::SEE_OTHER);
+    response.headers_mut().insert(
+        header::LOCATION,
+        location.unwrap_or(HeaderValue::from_static(ROOT)),
+    );
+    response
+}

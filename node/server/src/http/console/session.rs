@@ -1,0 +1,211 @@
+//! Signing in and out, and the session cookie.
+
+use http::StatusCode;
+use http::header::{COOKIE, HeaderValue, SET_COOKIE};
+use http::request::Parts;
+use quorate_api::admin::console::{Purpose, Token};
+use quorate_console::{ApiCall, Params, ROOT, sign_in_page};
+use serde_json::json;
+
+use super::response::{self, Response, redirect};
+use super::{Console, Failure, execute};
+use crate::clock;
+use crate::gateway::{Principal, Service};
+use crate::http::api_service::{ApiService, origin, request_id};
+use crate::security::AuditRecord;
+
+pub(super) struct Session {
+    pub(super) principal: Principal,
+    pub(super) csrf: String,
+    /// The token's text.
+    text: String,
+}
+
+/// The sign-in form, in place of the page that was asked for.
+pub(super) fn ask_to_sign_in(parts: &Parts) -> Response {
+    if parts.method == http::Method::POST || parts.headers.contains_key("x-console-version") {
+        return failed("The session has ended. Sign in again.", "", ROOT);
+    }
+    let here = parts
+        .uri
+        .path_and_query()
+        .map_or(ROOT, http::uri::PathAndQuery::as_str);
+    response::html(StatusCode::OK, sign_in_page(None, "", here))
+}
+
+fn failed(problem: &str, key_id: &str, next: &str) -> Response {
+    response::html(
+        StatusCode::UNAUTHORIZED,
+        sign_in_page(Some(problem), key_id, next),
+    )
+}
+
+fn audit(api: &ApiService, parts: &Parts, key_id: &str, outcome: Result<&Principal, &str>) {
+    if let Some(security) = &api.security {
+        security.audit.record(AuditRecord {
+            request_id: &request_id(),
+            principal: outcome.ok().map(|principal| principal.arn.as_str()),
+            access_key_id: Some(key_id),
+            source: Some(origin(parts).address),
+            action: "quorate:ConsoleSignIn",
+            reason: outcome.err(),
+            ..AuditRecord::default()
+        });
+    }
+}
+
+async fn revoke(api: &ApiService, session: &Session) -> Result<(), Failure> {
+    let call = ApiCall {
+        service: "quorate",
+        operation: "RevokeConsoleToken",
+        input: json!({"token": {"text": session.text}}),
+        at: None,
+    };
+    execute(api, session.principal.clone(), call)
+        .await
+        .map(drop)
+}
+
+impl Console {
+    /// Browsers share cookies between the ports of a host, so each deployment has its own name.
+    fn cookie_name(&self) -> String {
+        format!("quorate-{}", self.gateway.keychain().fingerprint())
+    }
+
+    fn set_cookie(
+        &self,
+        mut response: Response,
+        parts: &Parts,
+        value: &str,
+        max_age_s: u64,
+    ) -> Response {
+        let secure = if origin(parts).is_tls { "; Secure" } else { "" };
+        let cookie = format!(
+            "{}={value}; Path=/console; Max-Age={max_age_s}; HttpOnly; SameSite=Lax{secure}",
+            self.cookie_name()
+        );
+        response.headers_mut().insert(
+            SET_COOKIE,
+            HeaderValue::from_str(&cookie).expect("a token is base64"),
+        );
+        response
+    }
+
+    /// A token is good only while its access key is.
+    fn open(
+        &self,
+        api: &ApiService,
+        parts: &Parts,
+        purpose: Purpose,
+        text: &str,
+    ) -> Option<Session> {
+        let token = Token::check(
+            self.gateway.keychain(),
+            &self.gateway.consensus().state(),
+            purpose,
+            text,
+            clock::wall(),
+        )?;
+        let mut principal = api.verifier.holder(&token.access_key_id)?;
+        (principal.context.source_ip, principal.context.is_tls) =
+            (Some(origin(parts).address), origin(parts).is_tls);
+        Some(Session {
+            principal,
+            csrf: token.id,
+            text: text.to_owned(),
+        })
+    }
+
+    pub(super) fn session(&self, api: &ApiService, parts: &Parts) -> Option<Session> {
+        let name = self.cookie_name();
+        let cookies = parts
+            .headers
+            .get_all(COOKIE)
+            .iter()
+            .flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+        let mut values = cookies.filter_map(|cookie| {
+            str::from_utf8(cookie)
+                .ok()?
+                .trim()
+                .strip_prefix(&name)?
+                .strip_prefix('=')
+        });
+        values.find_map(|text| self.open(api, parts, Purpose::Session, text))
+    }
+
+    fn start(
+        &self,
+        api: &ApiService,
+        parts: &Parts,
+        principal: &Principal,
+        next: &str,
+    ) -> Response {
+        audit(api, parts, &principal.access_key_id, Ok(principal));
+        let token = Token::issue(
+            self.gateway.keychain(),
+            Purpose::Session,
+            &principal.access_key_id,
+            clock::wall(),
+        );
+        self.set_cookie(
+            redirect(next),
+            parts,
+            &token,
+            Purpose::Session.lifetime_ms() / 1000,
+        )
+    }
+
+    pub(super) fn sign_in(&self, api: &ApiService, parts: &Parts, form: &Params) -> Response {
+        let (key_id, next) = (form.get("key").trim(), form.get("next"));
+        match api.verifier.verify_secret(
+            key_id,
+            form.get("secret").trim(),
+            Service::Quorate.signing_name(),
+        ) {
+            Ok(verified) => self.start(api, parts, &verified.principal, next),
+            Err(error) => {
+                // An unknown id is not logged: it may be a secret in the wrong field.
+                audit(
+                    api,
+                    parts,
+                    api.verifier.holder(key_id).map_or("", |_| key_id),
+                    Err(error.message()),
+                );
+                failed(error.message(), key_id, next)
+            }
+        }
+    }
+
+    pub(super) async fn enter(&self, api: &ApiService, parts: &Parts, code: &str) -> Response {
+        let problem = match self.open(api, parts, Purpose::Link, code) {
+            None if self.session(api, parts).is_some() => return redirect(ROOT),
+            None => "The link has expired or was used.".to_owned(),
+            Some(link) => match revoke(api, &link).await {
+                Ok(()) => return self.start(api, parts, &link.principal, ROOT),
+                Err(error) => error.message,
+            },
+        };
+        audit(api, parts, "", Err(&problem));
+        failed(&problem, "", ROOT)
+    }
+
+    pub(super) async fn sign_out(
+        &self,
+        api: &ApiService,
+        parts: &Parts,
+        session: &Session,
+    ) -> Response {
+        let response = match revoke(api, session).await {
+            Ok(()) => redirect(ROOT),
+            Err(error) => failed(
+                &format!(
+                    "This browser is signed out, but a copy of its cookie would work until it expires. {}",
+                    error.message
+                ),
+                "",
+                ROOT,
+            ),
+        };
+        self.set_cookie(response, parts, "", 0)
+    }
+}

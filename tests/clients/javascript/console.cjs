@@ -1,0 +1,325 @@
+// Drives the web console with Chromium against a `quorate dev` that it starts: node console.cjs BINARY IMAGE BASE_PORT
+// With CONSOLE_SCREENSHOTS=DIR it checks and saves every page in both themes and both widths.
+/* global require, process, console, fetch, document, window, setTimeout, URLSearchParams */
+const assert = require("node:assert/strict");
+const { execFileSync, spawn } = require("node:child_process");
+const { once } = require("node:events");
+const { readFileSync, readdirSync, mkdtempSync, rmSync } = require("node:fs");
+const { tmpdir } = require("node:os");
+const { AxeBuilder } = require("@axe-core/playwright");
+const { chromium } = require("playwright-core");
+
+const [binary, image, basePort] = process.argv.slice(2);
+const origins = [0, 10, 20].map((offset) => `http://127.0.0.1:${Number(basePort) + offset}`);
+const screenshots = process.env.CONSOLE_SCREENSHOTS;
+const data = mkdtempSync(`${tmpdir()}/console-`);
+const MARKUP = '<img src=x onerror="window.injected=1">';
+const LIMIT_MS = 60000;
+const env = {
+  ...process.env, QUORATE_ENDPOINTS: origins.join(), AWS_ENDPOINT_URL_ECS: origins[0], AWS_REGION: "us-east-1",
+  AWS_ACCESS_KEY_ID: "AKIAQUORATEDEV000000", AWS_SECRET_ACCESS_KEY: "quorate-dev-secret-not-for-production",
+};
+const quorate = (words, input = "") => execFileSync(binary, words, { env, input, encoding: "utf8" });
+const json = (...words) => JSON.parse(quorate([...words, "--output", "json"]));
+const step = (name) => console.log(`${process.uptime().toFixed(0)} s: ${name}`);
+
+async function until(what, check) {
+  const deadline = Date.now() + LIMIT_MS;
+  while (!(await check())) {
+    assert(Date.now() < deadline, `timed out: ${what}`);
+    await new Promise((resolve) => setTimeout(resolve, 200));
+  }
+}
+
+const visit = (page, path) => page.goto(`${origins[0]}/console/${path}`);
+const follow = (page, name) => page.locator("main").getByRole("link", { name, exact: true }).first().click();
+const press = (page, name) => page.getByRole("button", { name, exact: true }).click();
+const see = (page, text, within = "main") => page.locator(within).getByText(text).first().waitFor();
+
+const findings = [];
+
+/** Notes serious findings of axe, and content that is wider than the window. */
+async function inspect(page, name) {
+  const looks = screenshots ? [["light", 1280], ["dark", 1280], ["dark", 390], ["light", 390]] : [name.length % 2 ? ["light", 1280] : ["dark", 390]];
+  for (const [colorScheme, width] of looks) {
+    await page.emulateMedia({ colorScheme });
+    await page.setViewportSize({ width, height: 800 });
+    if (screenshots) await page.screenshot({ path: `${screenshots}/${name}-${colorScheme}-${width}.png`, fullPage: true, caret: "initial" });
+    const look = `${name}, ${colorScheme}, ${width} px`;
+    if (await page.evaluate(() => document.documentElement.scrollWidth > window.innerWidth)) findings.push(`${look}: too wide`);
+    assert(await page.evaluate(() => !window.injected), look);
+    if (screenshots && (colorScheme === "dark") !== (width === 390)) continue;
+    const { violations } = await new AxeBuilder({ page }).setLegacyMode().options({ preload: false }).analyze();
+    const serious = violations.filter((one) => ["serious", "critical"].includes(one.impact));
+    findings.push(...serious.map((one) => `${look}: ${one.id}: ${one.nodes[0].html}`));
+  }
+  await page.setViewportSize({ width: 1280, height: 800 });
+}
+
+async function signIn(page, key, secret) {
+  await page.getByLabel("Access key ID").fill(key);
+  await page.getByLabel("Secret access key").fill(secret);
+  await press(page, "Sign in");
+}
+
+async function createService(page) {
+  await visit(page, "services");
+  await inspect(page, "services-empty");
+  await follow(page, "Create service");
+  await follow(page, "Write the first one");
+  const script = `trap exit TERM; httpd -p 8080 -h /; i=0; while :; do echo "line $i" '${MARKUP}'; i=$((i+1)); sleep 0.5; done`;
+  const container = { name: "web", image, cpu: 128, memory: 64, portMappings: [{ containerPort: 8080 }], command: ["sh", "-c", script] };
+  const source = JSON.stringify({ family: "web", containerDefinitions: [container] }, null, 2);
+  await page.locator("textarea").fill(source.replace('"cpu"', '"cpus"'));
+  await see(page, "did you mean cpu?");
+  assert.equal(await page.locator(".gutter mark").textContent(), "7");
+  await inspect(page, "editor");
+  await page.locator("textarea").fill(source);
+  await press(page, "Register");
+  await follow(page, "Create service");
+  await page.getByLabel("Name").fill("web");
+  await page.getByLabel("Desired tasks").fill("2");
+  await see(page, "quorate service create web --task-definition web:1 --desired-count 2");
+  await inspect(page, "create-service");
+  await press(page, "Create");
+  await see(page, "Healthy", ".heading");
+}
+
+async function deployAndRollBack(page) {
+  await follow(page, "Deploy");
+  await page.getByLabel("Image").fill("127.0.0.1:1/missing:1");
+  await see(page, "quorate deploy web --image");
+  await inspect(page, "deploy");
+  await press(page, "Deploy");
+  await see(page, /First cause: .*CannotPullContainerError/);
+  await inspect(page, "service-failing");
+  await visit(page, "");
+  await see(page, "Failing");
+  await inspect(page, "overview-attention");
+  await follow(page, "web");
+  await follow(page, "Roll back");
+  await see(page, "returns to web:1");
+  await press(page, "Roll back");
+  await see(page, "Rollback successful");
+  await see(page, "Healthy", ".heading");
+  assert.match(quorate(["service", "describe", "web"]), /web:1/);
+}
+
+async function followLogs(page) {
+  await follow(page, "Logs");
+  await see(page, MARKUP, ".logs");
+  const lines = page.locator(".logs div");
+  const before = await lines.count();
+  await until("new lines arrive", async () => (await lines.count()) > before + 4);
+  const texts = await lines.allTextContents();
+  assert.equal(new Set(texts).size, texts.length, "no line is repeated");
+  await inspect(page, "service-logs");
+}
+
+async function drain(page) {
+  await visit(page, "services/web/tasks");
+  await page.locator("tbody a").first().click();
+  await see(page, "Best instance");
+  await inspect(page, "task");
+  const task = await page.locator("h1").textContent();
+  await page.locator(".facts").getByRole("link", { name: /^mi-/ }).first().click();
+  await inspect(page, "instance");
+  await follow(page, "Drain");
+  await see(page, "Everything fits");
+  await see(page, task);
+  await inspect(page, "drain");
+  await press(page, "Drain");
+  await see(page, "Draining", ".heading");
+  await see(page, "It has no such tasks.");
+  await follow(page, "Activate");
+  await press(page, "Activate");
+  await see(page, "Active", ".heading");
+}
+
+async function otherPages(page) {
+  quorate(["secret", "set", "db-password"], "hunter2");
+  quorate(["schedule", "create", "nightly", "web:1", "--once", "2199-01-01T00:00:00", "--", "true"]);
+  quorate(["service", "autoscale", "web", "--min", "2", "--max", "4", "--cpu", "90"]);
+  quorate(["service", "expose", "web", "--port", String(Number(basePort) + 50)]);
+  await visit(page, "schedules");
+  await follow(page, "nightly");
+  await follow(page, "Run now");
+  await press(page, "Run now");
+  await see(page, "Succeeded");
+  await inspect(page, "schedule");
+  await visit(page, "run-task?definition=web:1");
+  await press(page, "Run");
+  await follow(page, "Stop");
+  await page.getByLabel("Reason").fill(MARKUP);
+  await press(page, "Stop");
+  await see(page, `Stop reason: ${MARKUP}`);
+  await inspect(page, "task-stopped");
+  await visit(page, "balancers");
+  const balancer = await page.locator("tbody a").first().textContent();
+  const expected = {
+    "": "Nothing needs attention", "services": "web:1", "services/web": "Requests", "services/web/deployments": "Rollback successful", "services/web/tasks": "service:web",
+    "services/web/events": "has started", "services/web/targets": "Healthy", "services/web/scaling": "2 to 4", "services/web/placement": "2 of 2 instances fit",
+    "tasks?status=stopped": MARKUP, "instances": "By zone", "definitions": "missing:1", "definitions/web": image, "definitions/web/1": "containerDefinitions",
+    "diff?from=web:1&to=web:2": /\+ +"image": "127/, "balancers": balancer, [`balancers/${balancer}`]: "forward to", "schedules": "nightly", "secrets": "db-password",
+    "access": "viewer", "control-plane": "CA fingerprint", "history": "UpdateService by AKIAQUORATEDEV000000",
+  };
+  for (const [path, text] of Object.entries(expected)) {
+    assert.equal((await visit(page, path)).status(), 200, path);
+    await see(page, text);
+    assert(!(await page.content()).includes("hunter2"));
+    await inspect(page, path.split("?")[0].replaceAll("/", "-") || "overview");
+  }
+  await visit(page, "join");
+  await press(page, "Create token");
+  await see(page, /quorate join \S{40}/);
+}
+
+async function remainingActions(page) {
+  const hooks = [{ targetType: "PAUSE", lifecycleStages: ["PRE_SCALE_UP"] }];
+  quorate(["service", "create", "api", "--task-definition=web:1", "--desired-count=0", "--wait"]);
+  await visit(page, "services/api/scale");
+  await page.getByLabel("Desired tasks").fill("1");
+  await press(page, "Scale");
+  await see(page, "1 running, 0 pending, 1 desired");
+  quorate(["service", "update", "api", "--force-new-deployment", "--file=-"], JSON.stringify({ deploymentConfiguration: { lifecycleHooks: hooks } }));
+  await see(page, "Paused", ".heading");
+  await follow(page, "Continue");
+  await press(page, "Continue");
+  await see(page, "Successful");
+  await follow(page, "Roll back");
+  await see(page, "quorate service update api --task-definition web:1");
+  await follow(page, "Cancel");
+  await follow(page, "Delete");
+  await press(page, "Delete");
+  await see(page, "Deleted", ".heading");
+  await visit(page, "services/web");
+  await until("the chart shows requests", async () => {
+    await fetch(`http://127.0.0.1:${Number(basePort) + 50}/`);
+    return page.getByRole("img", { name: /^Requests: at most/ }).isVisible();
+  });
+}
+
+async function listsAndHistory(page, beforeDeployment) {
+  await visit(page, "definitions/web");
+  await page.locator("th a").click();
+  await page.waitForURL(/sort=revision/);
+  assert.deepEqual(await page.locator("td:first-child").allTextContents(), ["1", "2"]);
+  await visit(page, "tasks?status=all");
+  await page.keyboard.press("/");
+  await page.keyboard.type("family:");
+  await until("two tasks match", async () => (await page.locator("tbody tr").count()) <= 2 && page.url().includes("q=family%3A"));
+  await visit(page, `services/web?at=${beforeDeployment}`);
+  await see(page, `As of ${beforeDeployment}`);
+  assert.equal(await page.locator(".actions a").count(), 0);
+  await inspect(page, "service-past");
+  await visit(page, `secrets?at=${beforeDeployment}`);
+  await see(page, "Store one from standard input");
+}
+
+/** Requests that no page of the console makes. */
+async function guards(browser, viewerKey) {
+  const page = await (await browser.newContext()).newPage();
+  await visit(page, "services/web");
+  await inspect(page, "sign-in");
+  await signIn(page, viewerKey.accessKeyId, "wrong");
+  await see(page, "is wrong");
+  await signIn(page, viewerKey.accessKeyId, viewerKey.secretAccessKey);
+  await see(page, "web", "h1");
+  const csrf = await page.locator("main").getAttribute("data-csrf");
+  for (const path of ["services/web", "services", "tasks", "instances", "definitions", "definitions/web/1", "control-plane"]) {
+    assert.equal((await visit(page, path)).status(), 200, path);
+    assert.deepEqual(await page.locator(".actions a").allTextContents(), [], path);
+  }
+  const [cookie] = await page.context().cookies();
+  assert(cookie.httpOnly && cookie.sameSite === "Lax");
+  const send = (path, form, headers = {}, origin = origins[0]) => fetch(`${origin}/console/${path}`, {
+    method: form ? "POST" : "GET", body: form && new URLSearchParams(form), redirect: "manual", headers: { cookie: `${cookie.name}=${cookie.value}`, ...headers },
+  });
+  const refused = async (text, ...request) => {
+    const response = await send(...request);
+    assert.equal(response.status, 403, text);
+    assert.match(await response.text(), new RegExp(text));
+  };
+  await refused("not authorized to perform: ecs:UpdateService", "services/web/scale");
+  await refused("not authorized to perform: ecs:UpdateService", "services/web/scale", { csrf, count: 9 });
+  await refused("not of this session", "services/web/scale", { csrf: "", count: 9 });
+  await refused("another origin", "services/web/scale", { csrf, count: 9 }, { origin: origins[1] });
+  await refused("another origin", "services", undefined, { "sec-fetch-site": "same-site", "sec-fetch-dest": "iframe" });
+  for (const [path, status] of [["nothing", 404], ["services/%ff%00", 404], ["services/gone", 404], ["tasks?at=soon", 400], ["tasks?page=99999&sort=x", 200], [`tasks?q=${"x".repeat(3000)}`, 400]]) {
+    assert.equal((await send(path)).status, status, path);
+  }
+  assert.match(await (await send("services", undefined, {}, origins[2])).text(), /All services/, "the cookie is valid at every node");
+  assert.equal((await send("sign-out", { csrf })).status, 303);
+  await until("a copy of the cookie is refused", async () => /Secret access key/.test(await (await send("services")).text()));
+  const signedIn = await send("sign-in", { key: viewerKey.accessKeyId, secret: viewerKey.secretAccessKey, next: "//example.invalid/" });
+  assert.equal(signedIn.headers.get("location"), "/console/");
+  const second = { cookie: signedIn.headers.get("set-cookie").split(";")[0] };
+  assert.match(await (await send("services", undefined, second)).text(), /All services/);
+  quorate(["key", "disable", viewerKey.accessKeyId]);
+  await until("the session ends with its key", async () => /Secret access key/.test(await (await send("services", undefined, second)).text()));
+  const audit = readdirSync(data, { recursive: true }).filter((path) => path.endsWith("audit.log")).flatMap((path) => readFileSync(`${data}/${path}`, "utf8").trim().split("\n"));
+  const denials = audit.map((line) => JSON.parse(line)).filter((line) => line.decision === "deny" && line.principal?.endsWith("/viewer"));
+  assert.deepEqual(denials.map((line) => line.action), ["ecs:UpdateService"], "only the forged request is logged as denied");
+}
+
+async function killLeader(page, report) {
+  const leader = json("node", "ls").nodes.find((node) => node.role === "LEADER");
+  await page.goto(`http://${leader.apiAddress}/console/services/web`);
+  await page.evaluate(() => (window.sameDocument = true));
+  process.kill(Number(report.match(new RegExp(`(\\d+) +${leader.apiAddress}`))[1]), "SIGKILL");
+  await page.locator("#lost").waitFor();
+  await page.locator("#lost").waitFor({ state: "hidden" });
+  quorate(["service", "update", "web", "--desired-count", "3"]);
+  await see(page, "3 running, 0 pending, 3 desired");
+  assert(await page.evaluate(() => window.sameDocument));
+}
+
+async function main() {
+  const words = ["dev", "--empty", "--runtime=docker", "--task-network=off", "--healthy-after=1s", `--base-port=${basePort}`, `--data-dir=${data}`];
+  const dev = spawn(binary, words, { stdio: ["ignore", "pipe", "inherit"] });
+  const ended = once(dev, "exit");
+  let [report, browser, page] = [""];
+  dev.stdout.on("data", (text) => (report += text));
+  try {
+    browser = await chromium.launch({ executablePath: execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim() });
+    await until("dev is ready", () => report.includes("Ctrl-C"));
+    page = await (await browser.newContext()).newPage();
+    page.setDefaultTimeout(LIMIT_MS);
+    const errors = [];
+    page.on("console", (message) => message.type() === "error" && errors.push(message.text()));
+    page.on("pageerror", (error) => errors.push(error.message));
+    const link = report.match(/http\S+\/console\/enter\S+/)[0];
+    await page.goto(link);
+    await see(page, "Overview", "h1");
+    assert.equal((await fetch(link, { redirect: "manual" })).status, 401, "a link works once");
+    assert.equal((await fetch(quorate(["console"]).trim(), { redirect: "manual" })).status, 303);
+    await page.goto(origins[0]);
+    await see(page, "Overview", "h1");
+    const viewerKey = json("key", "create", "viewer", "--read-only").accessKey;
+    await createService(page);
+    const created = new Date().toISOString();
+    for (const part of [deployAndRollBack, followLogs, drain, otherPages, remainingActions]) {
+      step(part.name);
+      await part(page);
+    }
+    step("lists, history and guards");
+    await listsAndHistory(page, created);
+    await guards(browser, viewerKey);
+    assert.deepEqual([...errors, ...findings], []);
+    step("leader kill");
+    await killLeader(page, report);
+    // Chromium itself logs each request that the lost node did not answer.
+    assert.deepEqual(errors.filter((text) => !text.startsWith("Failed to load resource")), []);
+  } catch (error) {
+    console.error(findings, page?.url(), await page?.locator("body").innerText());
+    throw error;
+  } finally {
+    await browser?.close();
+    dev.kill("SIGINT");
+    await ended;
+    rmSync(data, { recursive: true });
+  }
+  step("passed");
+}
+
+main();
