@@ -50,7 +50,9 @@ impl Context {
 
     /// Finds the user's clusters, and chooses one if the URL names none.
     pub(crate) async fn load_clusters(&mut self) {
-        let listed = self.send_if_allowed(ecs("ListClusters", json!({"maxResults": CLUSTERS_MAX}))).await;
+        let listed = self
+            .send_if_allowed(ecs("ListClusters", json!({"maxResults": CLUSTERS_MAX})))
+            .await;
         let is_denied = listed.as_ref().is_err_and(|error| error.status == 403);
         match listed {
             Ok(found) => {
@@ -76,7 +78,9 @@ impl Context {
             self.cluster = usual.map_or(DEFAULT_CLUSTER, String::as_str).to_owned();
         }
         // A user who may not list clusters can still open one.
-        if (is_denied || !self.param("cluster").is_empty()) && !self.clusters.contains(&self.cluster) {
+        if (is_denied || !self.param("cluster").is_empty())
+            && !self.clusters.contains(&self.cluster)
+        {
             self.clusters.push(self.cluster.clone());
         }
     }
@@ -197,7 +201,7 @@ impl Context {
             items.extend(take_list(&mut page, pointer));
             match TOKENS.iter().find(|(given, _)| page[given].is_string()) {
                 Some((given, sent)) if items.len() < ITEMS_MAX => {
-                    call.input[sent] = page[given].take()
+                    call.input[sent] = page[given].take();
                 }
                 _ => return Ok(items),
             }

@@ -21,6 +21,7 @@ const env = {
 };
 const quorate = (words, input = "") => execFileSync(binary, words, { env, input, encoding: "utf8" });
 const json = (...words) => JSON.parse(quorate([...words, "--output", "json"]));
+const pidOf = (report, address) => Number(report.match(new RegExp(`(\\d+) +${address}`))[1]);
 const step = (name) => console.log(`${process.uptime().toFixed(0)} s: ${name}`);
 
 async function until(what, check) {
@@ -161,7 +162,7 @@ async function otherPages(page) {
     "services/web/events": "has started", "services/web/targets": "Healthy", "services/web/scaling": "2 to 4", "services/web/placement": "2 of 2 instances fit",
     "tasks?status=stopped": MARKUP, "instances": "By zone", "definitions": "missing:1", "definitions/web": image, "definitions/web/1": "containerDefinitions",
     "diff?from=web:1&to=web:2": /\+ +"image": "127/, "balancers": balancer, [`balancers/${balancer}`]: "forward to", "schedules": "nightly", "secrets": "db-password",
-    "access": "viewer", "control-plane": "CA fingerprint", "history": "UpdateService by AKIAQUORATEDEV000000",
+    "access": "viewer", "control-plane": "CA fingerprint", "history": "AKIAQUORATEDEV000000: CreateService, UpdateService",
   };
   for (const [path, text] of Object.entries(expected)) {
     assert.equal((await visit(page, path)).status(), 200, path);
@@ -262,11 +263,32 @@ async function guards(browser, viewerKey) {
   assert.deepEqual(denials.map((line) => line.action), ["ecs:UpdateService"], "only the forged request is logged as denied");
 }
 
+async function loseQuorum(page, report) {
+  const others = origins.slice(1).map((origin) => pidOf(report, origin.replace("http://", "")));
+  await visit(page, "services");
+  others.forEach((pid) => process.kill(pid, "SIGSTOP"));
+  try {
+    await page.locator("#leaderless").waitFor();
+    await see(page, "web:1");
+    await visit(page, "");
+    await see(page, "Quorum is lost: 1 of 3");
+  } finally {
+    others.forEach((pid) => process.kill(pid, "SIGCONT"));
+  }
+  await see(page, "3 of 3");
+  await see(page, "vCPU reserved");
+}
+
 async function killLeader(page, report) {
-  const leader = json("node", "ls").nodes.find((node) => node.role === "LEADER");
+  let leader;
+  await until("one node leads", () => {
+    const leaders = json("node", "ls").nodes.filter((node) => node.role === "LEADER");
+    [leader] = leaders;
+    return leaders.length === 1;
+  });
   await page.goto(`http://${leader.apiAddress}/console/services/web`);
   await page.evaluate(() => (window.sameDocument = true));
-  process.kill(Number(report.match(new RegExp(`(\\d+) +${leader.apiAddress}`))[1]), "SIGKILL");
+  process.kill(pidOf(report, leader.apiAddress), "SIGKILL");
   await page.locator("#lost").waitFor();
   await page.locator("#lost").waitFor({ state: "hidden" });
   quorate(["service", "update", "web", "--desired-count", "3"]);
@@ -306,7 +328,8 @@ async function main() {
     await listsAndHistory(page, created);
     await guards(browser, viewerKey);
     assert.deepEqual([...errors, ...findings], []);
-    step("leader kill");
+    step("lost quorum and leader");
+    await loseQuorum(page, report);
     await killLeader(page, report);
     // Chromium itself logs each request that the lost node did not answer.
     assert.deepEqual(errors.filter((text) => !text.startsWith("Failed to load resource")), []);

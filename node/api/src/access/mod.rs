@@ -69,7 +69,11 @@ pub(crate) fn checker<'a>(
     cx: &'a Context<'a>,
     operation: &'a Operation,
 ) -> impl Fn(&dyn Fn() -> Value) -> bool + 'a {
-    let cx = cx.present.map_or(Context { ..*cx }, |state| Context { state, now: cx.wall, ..*cx });
+    let cx = cx.present.map_or(Context { ..*cx }, |state| Context {
+        state,
+        now: cx.wall,
+        ..*cx
+    });
     let subject = Subject::of(&cx);
     move |input| {
         subject.is_unrestricted()

@@ -27,7 +27,7 @@ impl TestApi {
     }
 
     /// The same, as a new user with these statements.
-    fn sign_in_with(&mut self, user: &str, statements: Value) {
+    pub(crate) fn sign_in_with(&mut self, user: &str, statements: Value) {
         self.caller.context = CallContext::internal();
         self.iam("CreateUser", json!({"UserName": user}));
         self.iam(
@@ -62,7 +62,7 @@ fn definition(more: Value, container: Value) -> Value {
 }
 
 #[test]
-fn a_user_without_policies_can_call_nothing_but_get_caller_identity() {
+fn a_user_without_policies_can_only_identify_itself_and_sign_in() {
     let mut api = TestApi::with_room();
     api.iam("CreateUser", json!({"UserName": "nobody"}));
     api.sign_in("nobody");
@@ -77,7 +77,13 @@ fn a_user_without_policies_can_call_nothing_but_get_caller_identity() {
         });
         assert_eq!(
             allowed.map(|row| row.name).collect::<Vec<_>>(),
-            ["GetCallerIdentity"]
+            [
+                "CreateConsoleLink",
+                "RevokeConsoleToken",
+                "DescribeAccess",
+                "DescribeHistory",
+                "GetCallerIdentity"
+            ]
         );
     }
 }

@@ -138,8 +138,13 @@ fn difference(was: Option<Object>, is: Option<Object>, causes: Vec<Value>) -> Op
 fn newest_first(mut causes: Vec<Value>) -> Vec<Value> {
     if causes.len() > CAUSES_MAX {
         let older: Vec<Value> = causes.drain(1..=causes.len() - CAUSES_MAX).collect();
-        let calls = older.into_iter().rev().filter(|cause| cause["principal"].is_string());
-        calls.take(CAUSES_MAX).for_each(|call| causes.insert(1, call));
+        let calls = older
+            .into_iter()
+            .rev()
+            .filter(|cause| cause["principal"].is_string());
+        calls
+            .take(CAUSES_MAX)
+            .for_each(|call| causes.insert(1, call));
     }
     causes.reverse();
     causes
@@ -301,8 +306,13 @@ mod tests {
         assert_eq!(causes(3), [3, 2, 1]);
         assert_eq!(causes(10).len(), 10);
         assert_eq!(causes(30), [30, 29, 28, 27, 26, 25, 24, 23, 22, 1]);
-        let steps = (1..=30).map(|index| json!({"index": index, "principal": matches!(index, 5 | 7).then_some("alice")}));
+        let steps = (1..=30).map(
+            |index| json!({"index": index, "principal": matches!(index, 5 | 7).then_some("alice")}),
+        );
         let kept = newest_first(steps.collect());
-        assert_eq!(Vec::from_iter(kept[8..].iter().map(|cause| &cause["index"])), [22, 7, 5, 1]);
+        assert_eq!(
+            Vec::from_iter(kept[8..].iter().map(|cause| &cause["index"])),
+            [22, 7, 5, 1]
+        );
     }
 }

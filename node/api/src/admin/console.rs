@@ -18,8 +18,8 @@ use crate::keychain::Keychain;
 use crate::records::{Changes, Record, Resource};
 
 const SEALED_AS: &str = "console token";
-/// Any key holder can add rows, and each stays until its token expires.
-const REVOKED_MAX: usize = 100_000;
+/// Rows of one access key. Any key can add them, and each stays until its token expires.
+const REVOKED_MAX: usize = 1000;
 /// A row outlives its token by this much, for nodes whose clocks are behind.
 const CLOCK_MARGIN_MS: u64 = 3_600_000;
 
@@ -85,6 +85,10 @@ impl Token {
         Self::open(keychain, state, text, now).filter(|token| token.purpose == purpose)
     }
 
+    fn row_id(&self) -> String {
+        format!("{}/{}", self.access_key_id, self.id)
+    }
+
     fn open(keychain: &Keychain, state: &State, text: &str, now: Millis) -> Option<Self> {
         let sealed = Sealed {
             with: keychain.fingerprint().to_owned(),
@@ -93,7 +97,7 @@ impl Token {
         let token: Self = serde_json::from_str(&keychain.open(SEALED_AS, &sealed).ok()?).ok()?;
         let is_revoked = state
             .table()
-            .get(&RowKey::new(Revoked::KIND, &token.id))
+            .get(&RowKey::new(Revoked::KIND, &token.row_id()))
             .is_some();
         (now < token.expires_at && !is_revoked).then_some(token)
     }
@@ -140,13 +144,19 @@ pub(super) fn revoke(
     let token = Token::open(cx.keychain, cx.state, &request.token.text, cx.now);
     let token =
         token.ok_or_else(|| Exception::invalid_parameter("The token has expired or was used."))?;
-    if cx.state.table().count(Revoked::KIND) >= REVOKED_MAX {
+    if cx
+        .state
+        .table()
+        .resources(Revoked::KIND, &format!("{}/", token.access_key_id))
+        .count()
+        >= REVOKED_MAX
+    {
         let message = format!(
-            "More than {REVOKED_MAX} console links and sessions ended in the last hours. Retry later."
+            "This access key has used {REVOKED_MAX} console links and sessions in the last hours. Retry later."
         );
         return Err(Exception::new(Kind::LimitExceeded, message));
     }
-    let mut row = Record::new(&token.id, Revoked {});
+    let mut row = Record::new(&token.row_id(), Revoked {});
     row.expires_at = Some(token.expires_at.plus_ms(CLOCK_MARGIN_MS));
     changes.put(&row);
     Ok(json!({}))

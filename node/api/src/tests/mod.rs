@@ -11,6 +11,7 @@ mod capacity;
 mod cloud_map;
 mod cloudwatch;
 mod clusters;
+mod console;
 mod coverage;
 mod definitions;
 mod exec;
@@ -311,7 +312,7 @@ impl TestApi {
             request: self.request,
             keychain: &self.keychain,
             rights: &self.rights,
-present: None,
+            present: None,
             history: &self.history,
             now: self.state.now(),
             wall: self.state.now(),

@@ -58,7 +58,11 @@ pub(crate) fn service(summary: &Value, now_s: f64) -> Health {
         }
         _ if is_unfinished && failed > 0.0 => Health::new(
             "Failing",
-            format!("{} of {} failed in a row.", counted(failed, "task"), short(&text(summary, "/taskDefinition"))),
+            format!(
+                "{} of {} failed in a row.",
+                counted(failed, "task"),
+                short(&text(summary, "/taskDefinition"))
+            ),
         ),
         _ if is_unfinished && !blocked.is_empty() => Health::new("Blocked", blocked),
         _ if summary["isPaused"] == true => {

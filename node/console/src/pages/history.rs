@@ -1,5 +1,7 @@
 //! Who changed what since an earlier time.
 
+use std::collections::BTreeMap;
+
 use maud::html;
 use quorate_presentation::{list, short, text};
 use serde_json::{Value, json};
@@ -70,16 +72,6 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
 
 fn row(cx: &Context, change: &Value) -> Value {
     let (arn, causes) = (text(change, "/resourceArn"), list(change, "/causes"));
-    let mut by: Vec<String> = Vec::new();
-    for cause in causes.iter().rev() {
-        let line = match cause["principal"].as_str() {
-            Some(principal) => format!("{} by {}", text(cause, "/name"), short(principal)),
-            None => text(cause, "/name"),
-        };
-        if !by.contains(&line) {
-            by.push(line);
-        }
-    }
     let (newest, oldest) = (&change["causes"][0], causes.last().unwrap_or(&Value::Null));
     let page = cx
         .link_to(&arn)
@@ -94,7 +86,29 @@ fn row(cx: &Context, change: &Value) -> Value {
         .splitn(6, ':')
         .last()
         .and_then(|resource| resource.split('/').next());
-    json!({"at": newest["at"], "link": before, "kind": kind, "arn": arn, "change": change["change"], "by": by.join("\n"), "members": members(list(change, "/members"))})
+    json!({"at": newest["at"], "link": before, "kind": kind, "arn": arn, "change": change["change"], "by": by_principal(causes), "members": members(list(change, "/members"))})
+}
+
+/// A line for each principal with its calls, the oldest first, and then one for Quorate's own components.
+fn by_principal(newest_first: &[Value]) -> String {
+    let mut groups: BTreeMap<Option<&str>, Vec<&str>> = BTreeMap::new();
+    for cause in newest_first.iter().rev() {
+        let (names, name) = (
+            groups.entry(cause["principal"].as_str()).or_default(),
+            cause["name"].as_str().unwrap_or_default(),
+        );
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    let lines = groups.iter().rev().map(|(principal, names)| {
+        format!(
+            "{}: {}",
+            principal.map_or("Quorate", short),
+            names.join(", ")
+        )
+    });
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 fn members(members: &[Value]) -> String {

@@ -102,7 +102,7 @@ fn map(instances: &[Value]) -> Markup {
         zones
             .entry(one["zone"].as_str().unwrap_or("No zone"))
             .or_default()
-            .push(one)
+            .push(one);
     });
     let (has_cards, mut bytes) = (instances.len() <= CARDS_MAX, 0);
     let shown = zones.iter().take(ZONES_MAX).map(|(zone, members)| {

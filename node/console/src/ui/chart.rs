@@ -53,7 +53,10 @@ pub(crate) fn chart(title: &str, unit: &str, window: Window, points: &[(f64, f64
 }
 
 fn clock(seconds: f64) -> String {
-    jiff::Timestamp::from_second(seconds as i64).unwrap_or_default().strftime("%R").to_string()
+    jiff::Timestamp::from_second(seconds as i64)
+        .unwrap_or_default()
+        .strftime("%R")
+        .to_string()
 }
 
 /// The first of 1, 2, 5, 10, 20, ... that is not below `peak`.

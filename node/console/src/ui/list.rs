@@ -264,14 +264,20 @@ fn cell(cx: &Context, row: &Value, (_, pointer, kind): &Column) -> Markup {
         text(row, pointer),
     );
     match kind {
-        _ if text.is_empty() || *kind == Kind::Status && text == "UNKNOWN" => html! { span.none { "–" } },
+        _ if text.is_empty() || *kind == Kind::Status && text == "UNKNOWN" => {
+            html! { span.none { "–" } }
+        }
         Kind::Arn => resource(cx, &text),
         Kind::Number if value.is_number() => html! { (amount(number(value, ""))) },
         Kind::Percent => gauge(number(value, "")),
         Kind::Time => moment(cx, value),
         Kind::Status => badge(&text),
         // The style sheet cuts it, and the title has the rest.
-        Kind::Text | Kind::Code if text.len() > 40 => html! { span title=(visible(&text, CHARACTERS_MAX)) { (visible(&text, 80)) } },
-        Kind::Text | Kind::Prose | Kind::Code | Kind::Number => html! { (visible(&text, CHARACTERS_MAX)) },
+        Kind::Text | Kind::Code if text.len() > 40 => {
+            html! { span title=(visible(&text, CHARACTERS_MAX)) { (visible(&text, 80)) } }
+        }
+        Kind::Text | Kind::Prose | Kind::Code | Kind::Number => {
+            html! { (visible(&text, CHARACTERS_MAX)) }
+        }
     }
 }

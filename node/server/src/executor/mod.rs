@@ -212,8 +212,14 @@ impl Executor {
         input: Input,
     ) -> Result<Response, Exception> {
         self.blocking(&self.turns, request, move |this, request| {
-            let (state, present) = (state_at(&this.consensus, request.at)?, this.consensus.state());
-            let cx = Context { present: request.at.map(|_| &*present), ..this.context(&state, operation, request) };
+            let (state, present) = (
+                state_at(&this.consensus, request.at)?,
+                this.consensus.state(),
+            );
+            let cx = Context {
+                present: request.at.map(|_| &*present),
+                ..this.context(&state, operation, request)
+            };
             let body = read(&cx, input)?;
             Ok(Response::of(&state, body))
         })
@@ -396,7 +402,7 @@ impl Executor {
             operation: "",
             request: RequestId::from_u128(0),
             rights: &self.rights,
-present: None,
+            present: None,
             history: self.consensus.history(),
             now: self.consensus.clock().wall(),
             wall: self.consensus.machine_clock().wall(),
