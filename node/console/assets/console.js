@@ -24,7 +24,7 @@ if (localStorage.theme) document.documentElement.dataset.theme = localStorage.th
  * @param {Node} old @param {Node} fresh
  */
 function morph(old, fresh) {
-  if (old.nodeName !== fresh.nodeName) return old.replaceWith(fresh);
+  if (old.nodeName !== fresh.nodeName || (old.nodeName === "INPUT" && old.name !== fresh.name)) return old.replaceWith(fresh);
   if (old.nodeType !== Node.ELEMENT_NODE) {
     if (old.nodeValue !== fresh.nodeValue) old.nodeValue = fresh.nodeValue;
     return;
@@ -41,7 +41,6 @@ function morph(old, fresh) {
 async function request(url, options = {}) {
   try {
     const response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT_MS), ...options });
-    if (response.status === 401) location.assign(location.href);
     return { status: response.status, html: await response.text() };
   } catch {
     return null;
@@ -64,6 +63,7 @@ async function update() {
     ? await request(url, { headers: { "X-Console-Version": isDue ? "expired" : main.dataset.version } })
     : await request("/console/alive");
   if (!response || response.status === 503) return showConnection(response ? "leaderless" : "lost");
+  if (response.status === 401) return location.reload();
   showConnection("");
   if (url === location.href && ![204, 429].includes(response.status)) show(response.html);
 }

@@ -1,6 +1,6 @@
 // Drives the web console with Chromium against a `quorate dev` that it starts: node console.cjs BINARY IMAGE BASE_PORT
 // With CONSOLE_SCREENSHOTS=DIR it checks and saves every page in both themes and both widths.
-/* global require, process, console, fetch, document, window, setTimeout, URLSearchParams */
+/* global process, console, fetch, document, window, setTimeout, URLSearchParams */
 const assert = require("node:assert/strict");
 const { execFileSync, spawn } = require("node:child_process");
 const { once } = require("node:events");

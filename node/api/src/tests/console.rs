@@ -113,3 +113,39 @@ fn no_secret_value_can_be_read_in_the_past() {
             && !supports("ssm", "GetParameter")
     );
 }
+
+/// DescribeAccess passes its input to the authorization of any operation without validating it.
+#[test]
+fn an_access_check_takes_members_of_any_type() {
+    let mut api = TestApi::with_room();
+    api.sign_in_with(
+        "ada",
+        json!([{"Effect": "Allow", "Action": "ecs:List*", "Resource": "*"}]),
+    );
+    for service in crate::Service::all() {
+        let words = service
+            .model_source()
+            .unwrap_or_default()
+            .split('"')
+            .filter(|word| word.bytes().all(|byte| byte.is_ascii_alphabetic()));
+        let members: std::collections::BTreeSet<&str> = words.collect();
+        for value in [
+            json!(-1),
+            json!("é:/"),
+            json!([null, "", [], {}]),
+            json!({"é": []}),
+        ] {
+            let input: Value = members
+                .iter()
+                .map(|member| (*member, value.clone()))
+                .collect();
+            for row in service.operations() {
+                let verdict = api.own_ok(
+                    "DescribeAccess",
+                    json!({"service": row.service, "operation": row.name, "input": input}),
+                );
+                assert!(verdict["allowed"].is_boolean(), "{}", row.name);
+            }
+        }
+    }
+}
