@@ -110,12 +110,14 @@ async fn cluster(cx: &Context, name: &str, attention: &mut Vec<Value>) -> Result
         ));
     }
     for one in &instances {
+        let id = text(one, "/instanceId");
+        let label = format!("{} {id}", text(one, "/hostname"));
         attention.extend(item(
             &health::instance(one),
-            &text(one, "/hostname"),
+            label.trim(),
             "Instance",
             name,
-            || link("instances", &text(one, "/instanceId")),
+            || link("instances", &id),
         ));
     }
     let mut row = instances::totals(&instances);
