@@ -45,7 +45,8 @@ pub(crate) fn quorate(operation: &'static str, input: Value) -> ApiCall {
 pub struct ApiError {
     /// The HTTP status of a page that shows only this error.
     pub(crate) status: u16,
-    pub(crate) message: String,
+    /// For the user.
+    pub message: String,
 }
 
 impl ApiError {

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Options;
 use super::figure::{Figure, conclude};
+use super::report::median;
 use crate::ecs::{Ecs, IMAGE};
 use crate::fleet::Fleet;
 use crate::harness::eventually;
@@ -125,11 +126,6 @@ pub async fn console(options: &Options) -> Result<bool> {
     figures.extend(live(options, &ecs, &browser, &paths).await?);
     fleet.check()?;
     Ok(conclude("console", &figures, options))
-}
-
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
 }
 
 /// Starts the services, and returns the paths of the pages that update themselves.

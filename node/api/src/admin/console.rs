@@ -2,10 +2,7 @@
 //!
 //! Both are encrypted tokens that name an access key, so any node can check them, also without a quorum. Only a token that was used up has a row.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use quorate_aws::exception::{Exception, Kind};
-use quorate_core::state::Sealed;
 use quorate_core::table::RowKey;
 use quorate_core::{Millis, State};
 use serde::de::IgnoredAny;
@@ -69,8 +66,7 @@ impl Token {
             purpose,
             expires_at: now.plus_ms(purpose.lifetime_ms()),
         };
-        let text = serde_json::to_string(&token).expect("a token has only text and numbers");
-        URL_SAFE_NO_PAD.encode(keychain.seal(SEALED_AS, &text, entropy::bytes()).bytes)
+        keychain.seal_token(SEALED_AS, &token)
     }
 
     /// The token, if it was issued for `purpose` and is neither expired nor revoked.
@@ -90,11 +86,7 @@ impl Token {
     }
 
     fn open(keychain: &Keychain, state: &State, text: &str, now: Millis) -> Option<Self> {
-        let sealed = Sealed {
-            with: keychain.fingerprint().to_owned(),
-            bytes: URL_SAFE_NO_PAD.decode(text).ok()?,
-        };
-        let token: Self = serde_json::from_str(&keychain.open(SEALED_AS, &sealed).ok()?).ok()?;
+        let token: Self = keychain.open_token(SEALED_AS, text)?;
         let is_revoked = state
             .table()
             .get(&RowKey::new(Revoked::KIND, &token.row_id()))

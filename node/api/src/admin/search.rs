@@ -4,13 +4,12 @@ use std::cmp::Ordering;
 
 use quorate_aws::exception::Exception;
 use quorate_aws::input::check_length;
-use quorate_core::Millis;
-use quorate_core::ids::{DefinitionId, InstanceId, TaskId};
-use quorate_core::state::{DesiredStatus, Task, TaskStatus, WaitingTask};
+use quorate_core::state::{DesiredStatus, Task};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::context::Context;
+use crate::ecs::tasks::Row;
 use crate::ecs::{clusters, instances, services};
 
 /// As many as one DescribeTasks takes.
@@ -53,45 +52,7 @@ enum Sort {
     Instance,
 }
 
-/// What placed and waiting tasks have in common.
-struct Row<'a> {
-    id: TaskId,
-    created_at: Millis,
-    status: TaskStatus,
-    desired: DesiredStatus,
-    definition: &'a DefinitionId,
-    group: &'a str,
-    started_by: &'a str,
-    instance: Option<&'a InstanceId>,
-}
-
-impl<'a> Row<'a> {
-    fn placed(task: &'a Task) -> Self {
-        Self {
-            id: task.id,
-            created_at: task.created_at,
-            status: task.shown_status(),
-            desired: task.desired,
-            definition: &task.definition,
-            group: &task.group,
-            started_by: &task.started_by,
-            instance: Some(&task.instance),
-        }
-    }
-
-    fn waiting(task: &'a WaitingTask) -> Self {
-        Self {
-            id: task.new.id,
-            created_at: task.created_at,
-            status: task.last(),
-            desired: task.desired(),
-            definition: &task.new.wish.definition,
-            group: &task.new.wish.group,
-            started_by: &task.new.started_by,
-            instance: None,
-        }
-    }
-
+impl Row<'_> {
     fn compare(&self, other: &Self, sort: Sort) -> Ordering {
         let first = match sort {
             Sort::Created => self.created_at.cmp(&other.created_at),
@@ -148,15 +109,8 @@ pub(super) fn tasks(cx: &Context<'_>, request: Request) -> Result<Value, Excepti
         .transpose()?;
     let is_ours = |task: &&Task| task.cluster == cluster.name;
     let all: Box<dyn Iterator<Item = Row<'_>>> = match (service, instance) {
-        (Some(service), _) => Box::new(
-            state
-                .tasks_of(&service.key)
-                .map(Row::placed)
-                .chain(state.waiting_of(&service.key).map(Row::waiting)),
-        ),
-        (None, Some(instance)) => {
-            Box::new(state.tasks_on(instance).filter(is_ours).map(Row::placed))
-        }
+        (Some(service), _) => Box::new(Row::of_service(state, &service.key)),
+        (None, Some(instance)) => Box::new(state.tasks_on(instance).filter(is_ours).map(Row::of)),
         // Reading all tasks in order is faster than looking up those of the cluster.
         (None, None) => {
             let waiting = state
@@ -166,8 +120,8 @@ pub(super) fn tasks(cx: &Context<'_>, request: Request) -> Result<Value, Excepti
                 state
                     .tasks()
                     .filter(is_ours)
-                    .map(Row::placed)
-                    .chain(waiting.map(Row::waiting)),
+                    .map(Row::of)
+                    .chain(waiting.map(Row::of_waiting)),
             )
         }
     };

@@ -1,18 +1,15 @@
 //! ExecuteCommand, and Quorate's own ForwardPort. Both only issue a token; the session begins when a client shows it on the data channel.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::{Input, check_length};
-use quorate_core::state::{Container, ContainerStatus, Sealed, Task};
+use quorate_core::state::{Container, ContainerStatus, Task};
 use quorate_core::{Millis, StateVersion, version};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{clusters, tasks};
 use crate::context::{Context, json_body};
-use crate::entropy;
 use crate::keychain::Keychain;
 use crate::untyped::derived_id;
 
@@ -48,12 +45,8 @@ impl Grant {
     /// `None` for a token that is forged or has expired.
     #[must_use]
     pub fn open(keychain: &Keychain, token: &str, now: Millis) -> Option<Self> {
-        let sealed = Sealed {
-            with: keychain.fingerprint().to_owned(),
-            bytes: URL_SAFE_NO_PAD.decode(token).ok()?,
-        };
-        serde_json::from_str::<Self>(&keychain.open(TOKEN_NAME, &sealed).ok()?)
-            .ok()
+        keychain
+            .open_token::<Self>(TOKEN_NAME, token)
             .filter(|grant| now < grant.expires_at)
     }
 }
@@ -209,11 +202,7 @@ fn session(
         notice: notice(cx, task),
         expires_at: cx.now.plus_ms(TOKEN_MS),
     };
-    let token = URL_SAFE_NO_PAD.encode(
-        cx.keychain
-            .seal(TOKEN_NAME, &json!(grant).to_string(), entropy::bytes())
-            .bytes,
-    );
+    let token = cx.keychain.seal_token(TOKEN_NAME, &grant);
     Ok(
         json!({"sessionId": grant.session_id, "streamUrl": format!("{DATA_CHANNEL_PATH}{}", grant.session_id), "tokenValue": token}),
     )

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::{Input, check_length, check_list};
 use quorate_aws::paging::{Order, Page, Paging};
-use quorate_core::ids::{InstanceId, ServiceKey, TaskId};
-use quorate_core::state::{Cluster, DesiredStatus, StopCode, Task, WaitingTask};
-use quorate_core::{Command, Reply, State};
+use quorate_core::ids::{DefinitionId, InstanceId, ServiceKey, TaskId};
+use quorate_core::state::{Cluster, DesiredStatus, StopCode, Task, TaskStatus, WaitingTask};
+use quorate_core::{Command, Millis, Reply, State};
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::render::task::TaskJson;
@@ -158,7 +158,7 @@ impl Filter {
             wanted.as_deref().is_none_or(|wanted| wanted == have)
         };
         task.desired.as_str() == desired
-            && is(&self.family, task.family)
+            && is(&self.family, task.definition.family.as_str())
             && is(&self.started_by, task.started_by)
             && is(&self.launch_type, task.launch_type)
             // There are no daemons yet, so that no task is one's.
@@ -176,31 +176,43 @@ impl Filter {
 }
 
 /// What filters and pages look at.
-struct Row<'a> {
-    id: TaskId,
-    desired: DesiredStatus,
-    family: &'a str,
-    started_by: &'a str,
+pub(crate) struct Row<'a> {
+    pub(crate) id: TaskId,
+    pub(crate) created_at: Millis,
+    pub(crate) status: TaskStatus,
+    pub(crate) desired: DesiredStatus,
+    pub(crate) definition: &'a DefinitionId,
+    pub(crate) group: &'a str,
+    pub(crate) started_by: &'a str,
+    pub(crate) instance: Option<&'a InstanceId>,
     launch_type: &'a str,
 }
 
 impl<'a> Row<'a> {
-    fn of(task: &'a Task) -> Self {
+    pub(crate) fn of(task: &'a Task) -> Self {
         Self {
             id: task.id,
             desired: task.desired,
-            family: task.definition.family.as_str(),
+            created_at: task.created_at,
+            status: task.shown_status(),
+            definition: &task.definition,
+            group: &task.group,
+            instance: Some(&task.instance),
             started_by: &task.started_by,
             launch_type: &task.launch_type,
         }
     }
 
-    fn of_waiting(task: &'a WaitingTask) -> Self {
+    pub(crate) fn of_waiting(task: &'a WaitingTask) -> Self {
         let wish = &task.new.wish;
         Self {
             id: task.new.id,
             desired: task.desired(),
-            family: wish.definition.family.as_str(),
+            created_at: task.created_at,
+            status: task.last(),
+            definition: &wish.definition,
+            group: &wish.group,
+            instance: None,
             started_by: &task.new.started_by,
             launch_type: wish.provider.launch_type(),
         }
@@ -214,7 +226,10 @@ impl<'a> Row<'a> {
     }
 
     /// The tasks of a service, placed and waiting, by id.
-    fn of_service(state: &'a State, service: &'a ServiceKey) -> impl Iterator<Item = Self> {
+    pub(crate) fn of_service(
+        state: &'a State,
+        service: &'a ServiceKey,
+    ) -> impl Iterator<Item = Self> {
         let waiting = state.waiting_tasks();
         let waiting = waiting.filter(|task| task.is_of(service));
         Self::merged(state.tasks_of(service), waiting)

@@ -9,10 +9,14 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use chacha20poly1305::aead::{Aead as _, Payload};
 use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, XNonce};
 use hmac::{Hmac, Mac as _};
 use quorate_core::state::Sealed;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use sha2::Sha256;
 
 pub use self::file::KeyFileError;
@@ -106,6 +110,21 @@ impl Keychain {
             .decrypt(&XNonce::from(*nonce), Payload { msg, aad });
         let opened = opened.map_err(|_| NotOpened)?;
         String::from_utf8(opened).map_err(|_| NotOpened)
+    }
+
+    /// Encrypts `content` as a URL-safe token, which opens only under `name`.
+    pub(crate) fn seal_token(&self, name: &str, content: &impl Serialize) -> String {
+        let text = serde_json::to_string(content).expect("a token has only string keys");
+        URL_SAFE_NO_PAD.encode(self.seal(name, &text, crate::entropy::bytes()).bytes)
+    }
+
+    /// The content of a token, if this deployment made it under `name`.
+    pub(crate) fn open_token<T: DeserializeOwned>(&self, name: &str, token: &str) -> Option<T> {
+        let sealed = Sealed {
+            with: self.fingerprint.clone(),
+            bytes: URL_SAFE_NO_PAD.decode(token).ok()?,
+        };
+        serde_json::from_str(&self.open(name, &sealed).ok()?).ok()
     }
 
     /// A key for one purpose; two purposes know nothing of each other.

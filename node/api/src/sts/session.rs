@@ -2,17 +2,15 @@
 //! So any node knows any session, and none outlives its time.
 
 use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
+use base64::engine::general_purpose::STANDARD_NO_PAD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use quorate_aws::arn;
 use quorate_aws::sigv4::SessionScope;
-use quorate_core::state::Sealed;
 use quorate_core::{ArnScope, Millis};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 
 use crate::admin::access_keys;
-use crate::entropy;
 use crate::keychain::Keychain;
 
 /// What a token is sealed for.
@@ -63,20 +61,14 @@ impl Session {
 
     /// The token, which its holder sends with each request, and the secret.
     pub(crate) fn seal(&self, keychain: &Keychain) -> (String, String) {
-        let text = serde_json::to_string(self).expect("a session is plain");
-        let token = URL_SAFE_NO_PAD.encode(keychain.seal(NAME, &text, entropy::bytes()).bytes);
+        let token = keychain.seal_token(NAME, self);
         let secret = secret(keychain, &token);
         (token, secret)
     }
 
     /// What the token says, if this deployment made it.
     pub fn open(keychain: &Keychain, token: &str) -> Option<Self> {
-        let sealed = Sealed {
-            with: keychain.fingerprint().to_owned(),
-            bytes: URL_SAFE_NO_PAD.decode(token).ok()?,
-        };
-        let text = keychain.open(NAME, &sealed).ok()?;
-        serde_json::from_str(&text).ok()
+        keychain.open_token(NAME, token)
     }
 }
 

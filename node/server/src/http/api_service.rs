@@ -114,9 +114,8 @@ impl ApiService {
             .as_ref()
             .filter(|_| data_channel::is_asked(&parts))
         {
-            let plain = self.security.as_ref().filter(|_| !origin(&parts).is_tls);
-            let upgraded = plain
-                .map_or(Ok(()), |security| security.check_plain_http())
+            let upgraded = self
+                .check_transport(&parts)
                 .and_then(|()| channels.upgrade(&mut parts));
             return upgraded.unwrap_or_else(|error| {
                 WireFormat::Json.render(None, None, error.into(), &request_id, now())
@@ -300,6 +299,12 @@ impl ApiService {
         Ok(answer)
     }
 
+    /// Refuses plain HTTP once the cluster is closed to it.
+    pub(super) fn check_transport(&self, parts: &Parts) -> Result<(), Exception> {
+        let plain = self.security.as_ref().filter(|_| !origin(parts).is_tls);
+        plain.map_or(Ok(()), |security| security.check_plain_http())
+    }
+
     /// Checks the transport and the signature. A refusal goes into the audit log.
     fn authenticate(
         &self,
@@ -309,20 +314,18 @@ impl ApiService {
     ) -> Result<Verified, Exception> {
         let origin = origin(parts);
         let plain = self.security.as_ref().filter(|_| !origin.is_tls);
-        let verified = plain
-            .map_or(Ok(()), |security| security.check_plain_http())
-            .and_then(|()| {
-                match targets::is_asked(parts)
-                    .then(|| targets::basic_credentials(parts))
-                    .flatten()
-                {
-                    Some((id, secret)) => {
-                        self.verifier
-                            .verify_secret(&id, &secret, Service::Quorate.signing_name())
-                    }
-                    None => self.verifier.verify(&Head::of(parts), body, now()),
+        let verified = self.check_transport(parts).and_then(|()| {
+            match targets::is_asked(parts)
+                .then(|| targets::basic_credentials(parts))
+                .flatten()
+            {
+                Some((id, secret)) => {
+                    self.verifier
+                        .verify_secret(&id, &secret, Service::Quorate.signing_name())
                 }
-            });
+                None => self.verifier.verify(&Head::of(parts), body, now()),
+            }
+        });
         let mut verified = verified.inspect_err(|error| {
             if let Some(security) = &self.security {
                 let (access_key_id, action) = claimed_call(parts, body);

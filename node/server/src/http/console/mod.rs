@@ -115,12 +115,7 @@ impl Console {
         if let Some(asset) = quorate_console::asset(path) {
             return response::asset(&asset);
         }
-        if let Some(Err(error)) = api
-            .security
-            .as_ref()
-            .filter(|_| !origin(parts).is_tls)
-            .map(|security| security.check_plain_http())
-        {
+        if let Err(error) = api.check_transport(parts) {
             return refusal(StatusCode::FORBIDDEN, error.message());
         }
         let form = match parts.method {
@@ -247,42 +242,21 @@ fn caller(api: &Arc<ApiService>, principal: Principal) -> quorate_console::Api {
     let api = Arc::clone(api);
     Arc::new(move |call| {
         let (api, principal) = (Arc::clone(&api), principal.clone());
-        async move {
-            execute(&api, principal, call)
-                .await
-                .map_err(|error| ApiError::new(error.status, &error.name, &error.message))
-        }
-        .boxed()
+        async move { execute(&api, principal, call).await }.boxed()
     })
 }
 
-/// An operation's error.
-struct Failure {
-    status: u16,
-    name: String,
-    message: String,
-}
-
 /// Takes the same path as a signed call, from validation to the audit log.
-async fn execute(api: &ApiService, principal: Principal, call: ApiCall) -> Result<Value, Failure> {
+async fn execute(api: &ApiService, principal: Principal, call: ApiCall) -> Result<Value, ApiError> {
     let answer = match prepare(principal, call) {
         Ok(call) => api.handle_admitted(call).await,
         Err(error) => error.into(),
     };
     let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-    let text = |member| {
-        body.get(member)
-            .and_then(Value::as_str)
-            .unwrap_or_default()
-            .to_owned()
-    };
+    let text = |member| body.get(member).and_then(Value::as_str).unwrap_or_default();
     match answer.status {
         200 => Ok(body),
-        status => Err(Failure {
-            status,
-            name: text("__type"),
-            message: text("message"),
-        }),
+        status => Err(ApiError::new(status, text("__type"), text("message"))),
     }
 }
 

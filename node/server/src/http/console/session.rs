@@ -4,11 +4,11 @@ use http::StatusCode;
 use http::header::{COOKIE, HeaderValue, SET_COOKIE};
 use http::request::Parts;
 use quorate_api::admin::console::{Purpose, Token};
-use quorate_console::{ApiCall, Params, ROOT, sign_in_page};
+use quorate_console::{ApiCall, ApiError, Params, ROOT, sign_in_page};
 use serde_json::json;
 
 use super::response::{self, Response, redirect};
-use super::{Console, Failure, execute};
+use super::{Console, execute};
 use crate::clock;
 use crate::gateway::{Principal, Service};
 use crate::http::api_service::{ApiService, origin, request_id};
@@ -54,7 +54,7 @@ fn audit(api: &ApiService, parts: &Parts, key_id: &str, outcome: Result<&Princip
     }
 }
 
-async fn revoke(api: &ApiService, session: &Session) -> Result<(), Failure> {
+async fn revoke(api: &ApiService, session: &Session) -> Result<(), ApiError> {
     let call = ApiCall {
         service: "quorate",
         operation: "RevokeConsoleToken",
