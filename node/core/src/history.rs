@@ -74,6 +74,8 @@ pub struct Passage {
 pub struct History {
     limits: HistoryLimits,
     ring: Arc<Mutex<VecDeque<Stretch>>>,
+    /// The state that was rebuilt last. A page of the past makes several calls for one moment, and each would replay the same entries.
+    rebuilt: Arc<Mutex<Option<State>>>,
 }
 
 /// Entries in a row, and the state that the first of them found.
@@ -104,6 +106,7 @@ impl History {
         Self {
             limits,
             ring: Arc::default(),
+            rebuilt: Arc::default(),
         }
     }
 
@@ -136,6 +139,9 @@ impl History {
         last.bytes += passed.entry.len() + ENTRY_OVERHEAD_BYTES;
         last.passed.push(passed);
         drop(ring);
+        if !gone.is_empty() {
+            self.forget_rebuilt();
+        }
         // What only the oldest state still held is freed now, while nobody waits for the lock.
         drop(gone);
     }
@@ -161,6 +167,12 @@ impl History {
     pub fn clear(&self) {
         let gone = std::mem::take(&mut *self.ring.lock());
         drop(gone);
+        self.forget_rebuilt();
+    }
+
+    fn forget_rebuilt(&self) {
+        let rebuilt = self.rebuilt.lock().take();
+        drop(rebuilt);
     }
 
     /// The log index and the time of the oldest state that is kept.
@@ -188,8 +200,19 @@ impl History {
     pub fn between(&self, from: At, to: At) -> Result<Passage, Gone> {
         let (mut before, passed) = self.entries_since_base(from, to)?;
         let since = passed.partition_point(|one| from.is_behind(one.index, one.now));
-        for one in &passed[..since] {
+        let (rebuilt, mut applied) = (self.rebuilt.lock().clone(), 0);
+        if let Some(rebuilt) = rebuilt
+            && let Ok(last) =
+                passed[..since].binary_search_by_key(&rebuilt.applied_index(), |one| one.index)
+        {
+            (before, applied) = (rebuilt, last + 1);
+        }
+        for one in &passed[applied..since] {
             apply(&mut before, one.index, &one.read());
+        }
+        if applied < since {
+            let replaced = self.rebuilt.lock().replace(before.clone());
+            drop(replaced);
         }
         let entries = passed[since..].iter().map(|one| (one.index, one.read()));
         Ok(Passage {
