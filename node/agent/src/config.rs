@@ -32,6 +32,8 @@ pub struct Config {
     pub cpu: Option<u32>,
     /// Memory to offer in MiB; what the machine has if not given.
     pub memory: Option<u32>,
+    /// MiB that are taken off the memory on offer.
+    pub reserved_memory: u32,
     /// Ids of the GPUs that tasks may be given; those that NVIDIA's driver shows if not given. Agents that share a host must not
     /// share any.
     pub gpus: Option<BTreeSet<String>>,
@@ -72,6 +74,12 @@ pub struct Config {
     pub proxy_metrics: SocketAddrV4,
     /// The proxy's worker threads; by default one for each core, up to four.
     pub proxy_threads: Option<NonZeroU8>,
+    /// Registry credentials in the format of `ECS_ENGINE_AUTH_DATA`.
+    pub registry_auth: Option<String>,
+    /// Shell commands that the control plane may run by name.
+    pub hooks: BTreeMap<String, String>,
+    /// The settings file of Amazon's agent. If empty, neither that file nor the `ECS_*` variables are read.
+    pub ecs_config: PathBuf,
 }
 
 impl Default for Config {
@@ -85,6 +93,7 @@ impl Default for Config {
             attributes: BTreeMap::new(),
             cpu: None,
             memory: None,
+            reserved_memory: 0,
             gpus: None,
             reserved_ports: Vec::new(),
             dynamic_ports: None,
@@ -104,6 +113,9 @@ impl Default for Config {
             ingress_address: Ipv4Addr::UNSPECIFIED,
             proxy_metrics: SocketAddrV4::new(Ipv4Addr::LOCALHOST, 6576),
             proxy_threads: None,
+            registry_auth: None,
+            hooks: BTreeMap::new(),
+            ecs_config: PathBuf::from("/etc/ecs/ecs.config"),
         }
     }
 }

@@ -86,6 +86,33 @@ pub async fn join(config: &Config, token: &JoinToken) -> Result<(), AgentError> 
     }
 }
 
+/// The peer addresses that an agent with these settings starts with; empty if it has neither `nodes` nor has joined.
+#[must_use]
+pub fn first_nodes(config: &Config) -> Vec<String> {
+    if config.nodes != Config::default().nodes {
+        return config.nodes.clone();
+    }
+    let record = fs::read(config.data_dir.join(FILE))
+        .ok()
+        .and_then(|bytes| serde_json::from_slice::<Record>(&bytes).ok());
+    record
+        .and_then(|record| record.joined)
+        .map(|joined| joined.nodes)
+        .unwrap_or_default()
+}
+
+impl Connect {
+    /// Mutual TLS, as an agent has it that joins with `token` and keeps its key in `directory`.
+    pub fn enrolled(
+        directory: &Path,
+        token: JoinToken,
+        identity: &Identity,
+    ) -> Result<Self, AgentError> {
+        let enrollment = Enrollment::open(directory, Some(token), identity)?;
+        Ok(Arc::new(enrollment.expect("there is a token")).connect(Purpose::Control))
+    }
+}
+
 impl Enrollment {
     /// `None` for an agent that has no token and has never joined with one.
     pub(crate) fn open(

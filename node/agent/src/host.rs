@@ -52,7 +52,9 @@ impl Host {
             || i64::try_from(cores * UNITS_PER_CORE).unwrap_or(i64::MAX),
             i64::from,
         );
-        let memory_mib = config.memory.map_or_else(memory_mib, i64::from);
+        let memory_mib = (config.memory.map_or_else(memory_mib, i64::from)
+            - i64::from(config.reserved_memory))
+        .max(0);
         let mut attributes = found_attributes(runtime.0);
         attributes.extend(address(&config.nodes).map(|address| (ADDRESS.to_owned(), address)));
         let hostname = rustix::system::uname()
@@ -66,6 +68,12 @@ impl Host {
                 config.ingress_address.to_string(),
             );
         }
+        attributes.extend(
+            config
+                .hooks
+                .keys()
+                .map(|name| (format!("quorate.hook.{name}"), String::new())),
+        );
         attributes.extend(config.attributes.clone());
         Self {
             dynamic_ports: config.dynamic_ports,

@@ -16,6 +16,7 @@ mod durable;
 mod enrollment;
 mod firelens;
 mod gpus;
+mod hooks;
 mod host;
 mod identity;
 mod launch;
@@ -39,7 +40,7 @@ pub use config::{
     AgentError, Config, PortRange, PullBehavior, RuntimeChoice, Span, TaskNetworkChoice,
 };
 pub use connect::{Connect, Wire};
-pub use enrollment::join;
+pub use enrollment::{first_nodes, join};
 pub use host::Host;
 pub use identity::{Identity, IdentityStore};
 pub use network::{DATAPLANE_COMMAND, NetworkMember};

@@ -20,6 +20,7 @@ use crate::addresses::Addresses;
 use crate::clock;
 use crate::config::AgentError;
 use crate::connect::Connect;
+use crate::hooks::Hooks;
 use crate::host::Host;
 use crate::identity::Identity;
 use crate::monitor::Contact;
@@ -86,6 +87,7 @@ pub(crate) struct Session {
     pub(crate) network: Option<Arc<dyn NetworkMember>>,
     /// Tells logs and metrics which node has accepted the agent.
     pub(crate) contact: Option<watch::Sender<Option<Contact>>>,
+    pub(crate) hooks: Option<Hooks>,
 }
 
 /// What one stream has carried that is not complete yet.
@@ -99,6 +101,8 @@ struct InFlight {
     /// The last assignment that carried its definition.
     previous: wire::Assignment,
     last_request: u64,
+    /// The run that the last heartbeat asked for.
+    hook: Option<wire::HookRequest>,
     responses: BTreeMap<u64, oneshot::Sender<wire::Response>>,
 }
 
@@ -368,7 +372,8 @@ impl Session {
                     let runtime_error = self.runtime_error.borrow().clone().unwrap_or_default();
                     let check = self.network.as_ref().and_then(|network| network.check());
                     let proxy = self.network.as_ref().and_then(|network| network.proxy_status());
-                    let _ = say.try_send(from_agent(Say::Heartbeat(wire::Heartbeat { sent_ms, runtime_error, check, proxy })));
+                    let hook_report = self.hooks.as_ref().zip(stream.hook.as_ref()).map(|(hooks, request)| hooks.poll(request));
+                    let _ = say.try_send(from_agent(Say::Heartbeat(wire::Heartbeat { sent_ms, runtime_error, check, proxy, hook: None, hook_report })));
                     if heard_at.elapsed() > silence {
                         return End::Parted("it fell silent".to_owned());
                     }
@@ -424,7 +429,11 @@ impl Session {
                 return None;
             }
             Some(Hear::Refused(refused)) => return Some(refusal(refused)),
-            Some(Hear::Heartbeat(_) | Hear::Welcome(_)) | None => return None,
+            Some(Hear::Heartbeat(heartbeat)) => {
+                stream.hook = heartbeat.hook;
+                return None;
+            }
+            Some(Hear::Welcome(_)) | None => return None,
         };
         self.heard
             .send(heard)

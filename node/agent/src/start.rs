@@ -13,6 +13,7 @@ use crate::clock::Clock;
 use crate::config::{AgentError, Config, RuntimeChoice, TaskNetworkChoice};
 use crate::connect::{Connect, Purpose};
 use crate::enrollment::Enrollment;
+use crate::hooks::{HOOKS_MAX, Hooks};
 use crate::host::{self, Host};
 use crate::identity::{DataDir, Identity};
 use crate::metadata::Endpoint;
@@ -141,6 +142,7 @@ fn services(config: &Config, has_key: bool, s3: Option<S3>) -> Result<(Services,
             proxy: Some(Arc::new(proxy)),
             s3,
             monitor: None,
+            hooks: Some(Hooks::new(config)),
         },
         port,
     ))
@@ -217,6 +219,16 @@ fn check(config: &Config) -> Result<(), AgentError> {
             && id.len() <= 64
             && id.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
     };
+    if config.hooks.len() > HOOKS_MAX
+        || config
+            .hooks
+            .iter()
+            .any(|(name, line)| !is_id(name) || line.trim().is_empty())
+    {
+        return Err(AgentError::Config(format!(
+            "hooks: at most {HOOKS_MAX}, each with a command and a name of up to 64 letters, digits and hyphens"
+        )));
+    }
     match config
         .efs
         .iter()

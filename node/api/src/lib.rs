@@ -11,6 +11,7 @@ pub mod autoscaling;
 pub mod cloudwatch;
 pub mod ecs;
 pub mod events;
+pub mod fleet;
 pub mod keychain;
 pub mod logs;
 pub mod monitoring;

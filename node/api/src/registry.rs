@@ -165,8 +165,6 @@ pub fn find(service: &str, name: &str) -> Result<&'static Operation, Exception> 
         .ok_or_else(unknown)?;
     let found = service.operations().iter().find(|row| row.name == name);
     found.ok_or_else(|| match service.model_of(name) {
-        // Quorate's own agent is updated like any other program of its machine.
-        Some(_) if name == "UpdateContainerAgent" => Exception::of_agents(name),
         Some(_) => Exception::unsupported(name),
         None => unknown(),
     })

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::documents::{Capacity, DefinitionSpec, Document, Tags};
-use crate::events::Event;
+use crate::events::{Event, FleetEvent};
 use crate::ids::{
     ClusterName, DefinitionId, DeploymentId, Family, InstanceId, NodeId, ProviderName, RequestId,
     ServiceKey, SessionId, StoreId, TaskId, TaskSetKey,
@@ -368,6 +368,8 @@ pub enum Command {
     },
     /// Applies all of these in order, or none if one is rejected. They are not `Atomic` themselves.
     Atomic(Vec<Command>),
+    /// Emits an event about a roll or about managed scaling, and changes nothing.
+    EmitFleetEvent(Box<FleetEvent>),
 }
 
 impl Command {

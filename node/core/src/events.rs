@@ -6,7 +6,9 @@ use std::num::ParseIntError;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use crate::ids::{ClusterName, DeploymentId, ServiceKey};
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{ClusterName, DeploymentId, ProviderName, ServiceKey};
 use crate::state::{Instance, Rollout, Task, WaitingTask};
 use crate::time::Millis;
 
@@ -46,6 +48,21 @@ pub enum What {
         /// The same for people.
         reason: String,
     },
+    /// A step of a roll or of managed scaling.
+    Fleet(Box<FleetEvent>),
+}
+
+/// A step of a roll or of managed scaling. ECS has no such event.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FleetEvent {
+    /// The cluster of the machines.
+    pub cluster: ClusterName,
+    /// The capacity provider that scales; `None` for a roll.
+    pub provider: Option<ProviderName>,
+    /// The `eventName`. That of a failure ends in `_FAILED`.
+    pub name: String,
+    /// The details, for people.
+    pub reason: String,
 }
 
 /// A service's action.
@@ -121,13 +138,21 @@ pub enum Kind {
     Service,
     /// ECS Deployment State Change.
     Deployment,
+    /// Quorate Fleet Action.
+    Fleet,
 }
 
 impl Kind {
     /// The kind that a reader calls so.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        let all = [Self::Task, Self::Instance, Self::Service, Self::Deployment];
+        let all = [
+            Self::Task,
+            Self::Instance,
+            Self::Service,
+            Self::Deployment,
+            Self::Fleet,
+        ];
         all.into_iter().find(|kind| kind.as_str() == text)
     }
 
@@ -139,6 +164,7 @@ impl Kind {
             Self::Instance => "instance",
             Self::Service => "service",
             Self::Deployment => "deployment",
+            Self::Fleet => "fleet",
         }
     }
 }
@@ -152,6 +178,7 @@ impl Event {
             What::Instance(_) => Kind::Instance,
             What::Service(_) => Kind::Service,
             What::Deployment { .. } => Kind::Deployment,
+            What::Fleet(_) => Kind::Fleet,
         }
     }
 
@@ -164,6 +191,7 @@ impl Event {
             What::Instance(instance) => &instance.cluster,
             What::Service(action) => &action.service.cluster,
             What::Deployment { service, .. } => &service.cluster,
+            What::Fleet(event) => &event.cluster,
         }
     }
 }

@@ -32,8 +32,10 @@ impl StateVersion {
     pub const MONITORING: Self = Self(6);
     /// Adds schedules, event rules and autoscaling: rows that are due at a time, and atomic groups of commands.
     pub const AUTOMATION: Self = Self(7);
+    /// Adds hooks, rolls, managed scaling and their events.
+    pub const FLEET: Self = Self(8);
     /// The newest that this program knows.
-    pub const NEWEST: Self = Self(if cfg!(feature = "next-version") { 8 } else { 7 });
+    pub const NEWEST: Self = Self(if cfg!(feature = "next-version") { 9 } else { 8 });
 }
 
 impl Default for StateVersion {

@@ -1,11 +1,13 @@
 //! What a node is told at its start. Read from flags, environment and file by the binary; checked here.
 
+mod scaling;
+mod span;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
-use std::time::Duration;
 
 use ipnet::Ipv4Net;
 use quorate_api::keychain::TokenSecret;
@@ -14,6 +16,9 @@ use quorate_core::network::NetworkSettings;
 use quorate_core::{ArnScope, Policy};
 use quorate_raft::EngineKind;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
+pub use self::scaling::ScalingGroup;
+pub use self::span::{Span, SpanRange};
 
 const TLS_NAMES_MAX: usize = 100;
 
@@ -95,6 +100,8 @@ pub struct Config {
     pub history: Span,
     /// Memory for it: MiB of log entries.
     pub history_mib: u64,
+    /// The groups of machines that managed scaling can use, by the name in `autoScalingGroupArn`.
+    pub scaling_groups: BTreeMap<String, ScalingGroup>,
 }
 
 impl Default for Config {
@@ -141,6 +148,7 @@ impl Default for Config {
             stopped_kept: Span::from_millis(Policy::default().stopped_kept_ms),
             history: Span::from_millis(24 * 60 * 60 * 1000),
             history_mib: 32,
+            scaling_groups: BTreeMap::new(),
         }
     }
 }
@@ -205,6 +213,12 @@ impl Config {
         }
         self.check_security()
             .and_then(|()| self.policy().network.check())
+            .and_then(|()| {
+                self.scaling_groups
+                    .values()
+                    .try_for_each(ScalingGroup::check)
+                    .map_err(|why| ("scaling-groups", why))
+            })
             .or_else(|(key, why)| wrong(key, why))
     }
 
@@ -414,84 +428,6 @@ impl fmt::Display for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (node, secret, hosts) = (self.node, self.secret.text(), self.hosts.join(","));
         write!(f, "{node}.{}.{secret}@{hosts}", self.cluster_id)
-    }
-}
-
-/// A span of time: `250ms`, `60s`, `5m`, `2h`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Span(u64);
-
-impl Span {
-    /// A span of so many milliseconds.
-    #[must_use]
-    pub const fn from_millis(ms: u64) -> Self {
-        Self(ms)
-    }
-
-    /// Its milliseconds.
-    #[must_use]
-    pub const fn as_millis(self) -> u64 {
-        self.0
-    }
-
-    /// As the standard library has it.
-    #[must_use]
-    pub const fn duration(self) -> Duration {
-        Duration::from_millis(self.0)
-    }
-}
-
-impl FromStr for Span {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let span = text
-            .trim()
-            .parse::<jiff::SignedDuration>()
-            .ok()
-            .filter(|span| span.subsec_nanos() % 1_000_000 == 0 && !text.trim().contains(' '));
-        let ms = span.and_then(|span| u64::try_from(span.as_millis()).ok());
-        ms.map(Self)
-            .ok_or_else(|| format!("{text:?} is not a span like 250ms, 60s, 5m or 2h"))
-    }
-}
-
-impl fmt::Display for Span {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.0.is_multiple_of(1000) {
-            write!(f, "{}s", self.0 / 1000)
-        } else {
-            write!(f, "{}ms", self.0)
-        }
-    }
-}
-
-/// A range of spans: `600ms..1200ms`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SpanRange {
-    /// Its start.
-    pub min: Span,
-    /// Its end.
-    pub max: Span,
-}
-
-impl FromStr for SpanRange {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let (min, max) = text
-            .split_once("..")
-            .ok_or_else(|| format!("{text:?} is not a range like 600ms..1200ms"))?;
-        Ok(Self {
-            min: min.parse()?,
-            max: max.parse()?,
-        })
-    }
-}
-
-impl fmt::Display for SpanRange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}..{}", self.min, self.max)
     }
 }
 

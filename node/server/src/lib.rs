@@ -19,6 +19,7 @@ mod automation;
 mod backups;
 mod clock_trust;
 mod first_key;
+mod fleet;
 mod founding;
 mod joining;
 mod listeners;

@@ -391,6 +391,12 @@ impl Node {
         let (consensus, data_dir) = (self.services.consensus().clone(), config.data_dir.clone());
         self.spawn(Arc::clone(&self.security).monitor(consensus.clone()));
         self.spawn(Box::pin(Arc::clone(&self.monitor).run()));
+        let executor = self.services.gateway().executor().clone();
+        self.spawn(crate::fleet::run(
+            consensus.clone(),
+            executor,
+            config.scaling_groups.clone(),
+        ));
         if let Some(directory) = config.backup_dir.clone() {
             let schedule = Schedule {
                 directory,

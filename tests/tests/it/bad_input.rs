@@ -251,7 +251,6 @@ fn operations(call: &impl Fn(&str, &str) -> Request) {
     for operation in [
         "CreateDaemon",
         "CreateGateway",
-        "UpdateContainerAgent",
         "RegisterDaemonTaskDefinition",
     ] {
         let (name, message) = call(operation, "{}").send().exception();

@@ -126,6 +126,7 @@ const MODULES: &[(&str, &[&str])] = &[
             "disaster",
             "joining",
             "founding",
+            "fleet",
         ],
     ),
     (
@@ -149,6 +150,7 @@ const MODULES: &[(&str, &[&str])] = &[
     ("executor", &["planner"]),
     ("reconciler", &["planner"]),
     ("automation", &["executor"]),
+    ("fleet", &["automation", "config", "executor"]),
     ("planner", &[]),
     ("dispatch", &[]),
 ];

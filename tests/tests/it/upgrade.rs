@@ -290,7 +290,7 @@ async fn an_old_program_is_refused(cluster: &mut TestCluster, node: &str, old: &
     let log = cluster.log_tail(node);
     assert_eq!(code, Some(DISK), "{log}");
     assert!(
-        log.contains("the cluster's state has version 7") && log.contains("start this node with"),
+        log.contains("the cluster's state has version 8") && log.contains("start this node with"),
         "{log}"
     );
 }

@@ -413,7 +413,7 @@ impl<R: Runtime> Agent<R> {
                 } else {
                     ""
                 };
-                info!(container = %key, health = health.status.as_str(), %output, "checked");
+                info!(container = %key, health = health.status.as_str(), ?output, "checked");
             }
         }
     }

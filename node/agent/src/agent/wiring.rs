@@ -16,6 +16,7 @@ use crate::assigned::Assigned;
 use crate::clock::Clock;
 use crate::config::AgentError;
 use crate::connect::Connect;
+use crate::hooks::Hooks;
 use crate::host::Host;
 use crate::identity::Identity;
 use crate::launch::Launcher;
@@ -39,6 +40,7 @@ const REPORTS: usize = 4;
 pub(crate) struct Services {
     pub(crate) metadata: Option<(Endpoint, mpsc::UnboundedReceiver<Listening>)>,
     pub(crate) s3: Option<S3>,
+    pub(crate) hooks: Option<Hooks>,
     pub(crate) monitor: Option<Arc<Monitor>>,
     /// Used unless the runtime is on the task network.
     pub(crate) proxy: Option<Arc<ProxyOnly>>,
@@ -162,6 +164,7 @@ pub(crate) async fn run_with<R: Runtime>(
         requests,
         network,
         contact: monitor.as_ref().map(|monitor| monitor.contact.clone()),
+        hooks: services.hooks,
     };
     let agent = Agent {
         launcher: Arc::new(Launcher {

@@ -62,10 +62,7 @@ pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exceptio
         ));
     }
     let passage = cx.history.between(from, to).map_err(past::gone)?;
-    let mut differences = differences(cx, passage, asked.without_tasks);
-    differences.retain(|one| cluster.is_none_or(|name| one.cluster.as_ref() == Some(name)));
-    let left_out = differences.len().saturating_sub(SHOWN_MAX);
-    differences.truncate(SHOWN_MAX);
+    let (differences, left_out) = differences(cx, passage, cluster, asked.without_tasks);
     let shown = json!({ "changes": differences, "leftOutCount": left_out });
     Ok(render::body(&shown))
 }
@@ -80,15 +77,21 @@ struct Difference {
     members: Vec<Value>,
     /// The newest first.
     causes: Vec<Value>,
-    #[serde(skip)]
-    cluster: Option<ClusterName>,
 }
 
-/// Carries out again what passed, and compares the objects that it touched.
-fn differences(cx: &Context<'_>, passage: Passage, without_tasks: bool) -> Vec<Difference> {
+/// A command that touched an object, with its entry's index and time.
+type Cause<'a> = (&'a Item, u64, Millis);
+
+/// Replays what passed, and compares the objects that it touched. Those after the first [`SHOWN_MAX`] differences are only counted.
+fn differences(
+    cx: &Context<'_>,
+    passage: Passage,
+    cluster: Option<&ClusterName>,
+    without_tasks: bool,
+) -> (Vec<Difference>, usize) {
     let Passage { before, entries } = passage;
     let mut after = before.clone();
-    let mut touched: BTreeMap<Change, Vec<Value>> = BTreeMap::new();
+    let mut touched: BTreeMap<Change, Vec<Cause<'_>>> = BTreeMap::new();
     for (index, entry) in &entries {
         let applied = apply_each(&mut after, *index, entry);
         for (item, applied) in entry.items.iter().zip(applied) {
@@ -96,22 +99,46 @@ fn differences(cx: &Context<'_>, passage: Passage, without_tasks: bool) -> Vec<D
                 !without_tasks || !matches!(change, Change::Task { .. } | Change::Waiting(_))
             };
             for change in applied.changes.into_iter().filter(is_wanted) {
-                let cause = cause(item, *index, entry.at);
-                touched.entry(change).or_default().push(cause);
+                touched
+                    .entry(change)
+                    .or_default()
+                    .push((item, *index, entry.at));
             }
         }
     }
-    let compared = touched.into_iter().filter_map(|(change, causes)| {
-        let (was, is) = (
+    touched.retain(|change, _| {
+        cluster.is_none_or(|name| {
+            [&after, &before]
+                .into_iter()
+                .any(|state| cluster_of(state, change) == Some(name))
+        })
+    });
+    let mut touched = touched.into_iter();
+    let compared = touched.by_ref().filter_map(|(change, causes)| {
+        difference(
             Object::find(cx, &before, &change),
             Object::find(cx, &after, &change),
-        );
-        difference(was, is, causes)
+            causes,
+        )
     });
-    compared.collect()
+    (compared.take(SHOWN_MAX).collect(), touched.len())
 }
 
-fn difference(was: Option<Object>, is: Option<Object>, causes: Vec<Value>) -> Option<Difference> {
+fn cluster_of<'a>(state: &'a State, change: &'a Change) -> Option<&'a ClusterName> {
+    match change {
+        Change::Cluster(name) => Some(name),
+        Change::Service(key) => Some(&key.cluster),
+        Change::Instance(id) => Some(&state.instance(id)?.cluster),
+        Change::Task { task, .. } | Change::Waiting(task) => state.cluster_of_task(task),
+        Change::Definition(_) | Change::Node(_) | Change::Provider(_) => None,
+    }
+}
+
+fn difference(
+    was: Option<Object>,
+    is: Option<Object>,
+    causes: Vec<Cause<'_>>,
+) -> Option<Difference> {
     let mut members = Vec::new();
     let (change, object) = match (was, is) {
         (None, None) => return None,
@@ -129,19 +156,18 @@ fn difference(was: Option<Object>, is: Option<Object>, causes: Vec<Value>) -> Op
         resource_arn: object.arn,
         change,
         members,
-        causes: newest_first(causes),
-        cluster: object.cluster,
+        causes: newest_first(causes, |(item, ..)| item.by.is_some())
+            .into_iter()
+            .map(cause)
+            .collect(),
     })
 }
 
 /// Of many causes the newest, the first, and the newest API calls between them, which the scheduler's steps would otherwise hide.
-fn newest_first(mut causes: Vec<Value>) -> Vec<Value> {
+fn newest_first<T>(mut causes: Vec<T>, is_call: impl Fn(&T) -> bool) -> Vec<T> {
     if causes.len() > CAUSES_MAX {
-        let older: Vec<Value> = causes.drain(1..=causes.len() - CAUSES_MAX).collect();
-        let calls = older
-            .into_iter()
-            .rev()
-            .filter(|cause| cause["principal"].is_string());
+        let older: Vec<T> = causes.drain(1..=causes.len() - CAUSES_MAX).collect();
+        let calls = older.into_iter().rev().filter(is_call);
         calls
             .take(CAUSES_MAX)
             .for_each(|call| causes.insert(1, call));
@@ -178,7 +204,7 @@ fn compare(path: String, was: &Value, is: &Value, found: &mut Vec<Value>) {
 }
 
 /// The command that touched an object, and whose call it was.
-fn cause(item: &Item, index: u64, at: Millis) -> Value {
+fn cause((item, index, at): Cause<'_>) -> Value {
     let request = item.by.as_ref().map(|_| {
         let id = uuid::Uuid::from_u128(item.request.as_u128());
         id.to_string()
@@ -187,8 +213,16 @@ fn cause(item: &Item, index: u64, at: Millis) -> Value {
     let is_named =
         matches!(&item.command, Command::StartTasks { asked: Some(asked), .. } if asked.is_named);
     let is_scaling = matches!(item.command.parts(), [_, Command::UpdateService(_)]);
+    let is_fleet = item.command.parts().iter().skip(1).any(|part| {
+        matches!(
+            part,
+            Command::SetDraining { .. }
+                | Command::DeregisterInstance { .. }
+                | Command::PutAttributes { .. }
+        )
+    });
     json!({
-        "name": if is_named { "StartTask" } else if is_scaling { "autoscaling" } else { cause_name(&command) },
+        "name": if is_named { "StartTask" } else if is_scaling { "autoscaling" } else if is_fleet { "roll or managed scaling" } else { cause_name(&command) },
         "command": command,
         "principal": item.by,
         "requestId": request,
@@ -220,21 +254,20 @@ fn name(command: &Command) -> String {
 /// Something that changes, as its Describe call shows it.
 struct Object {
     arn: String,
-    cluster: Option<ClusterName>,
     shown: Value,
 }
 
 impl Object {
     fn find(cx: &Context<'_>, state: &State, change: &Change) -> Option<Self> {
         let arn_scope = cx.arn_scope;
-        let (arn, cluster, shown) = match change {
+        let (arn, shown) = match change {
             Change::Cluster(name) => {
                 let shown = ClusterJson::of(state, arn_scope, state.cluster(name)?, clusters::ALL);
-                (arn_scope.cluster(name), Some(name.clone()), value(&shown))
+                (arn_scope.cluster(name), value(&shown))
             }
             Change::Definition(id) => {
                 let shown = definition(arn_scope, state.definition(id)?);
-                (arn_scope.definition(id), None, value(&shown))
+                (arn_scope.definition(id), value(&shown))
             }
             Change::Task { task, .. } | Change::Waiting(task) => {
                 return Self::task(cx, state, *task);
@@ -247,46 +280,32 @@ impl Object {
                 };
                 let shown = value(&InstanceJson::of(state, arn_scope, instance, include));
                 let cluster = &instance.cluster;
-                (
-                    arn_scope.instance(cluster, *id),
-                    Some(cluster.clone()),
-                    shown,
-                )
+                (arn_scope.instance(cluster, *id), shown)
             }
             Change::Node(id) => {
                 let node = state.node(*id)?;
                 let shown = json!({
                     "peerAddress": node.peer_address, "apiAddress": node.api_address, "version": node.version,
                 });
-                (format!("node/{id}"), None, shown)
+                (format!("node/{id}"), shown)
             }
             Change::Service(key) => {
                 let shown = service(state, arn_scope, state.service(key)?, true);
-                (
-                    arn_scope.service(key),
-                    Some(key.cluster.clone()),
-                    value(&shown),
-                )
+                (arn_scope.service(key), value(&shown))
             }
             Change::Provider(name) => {
-                let shown = ProviderJson::of(arn_scope, state.provider(name)?, true);
-                (arn_scope.provider(name), None, value(&shown))
+                let shown = ProviderJson::of(state, arn_scope, state.provider(name)?, true);
+                (arn_scope.provider(name), value(&shown))
             }
         };
-        Some(Self {
-            arn,
-            cluster,
-            shown,
-        })
+        Some(Self { arn, shown })
     }
 
     fn task(cx: &Context<'_>, state: &State, id: TaskId) -> Option<Self> {
-        let placed = state.task(&id).map(|task| &task.cluster);
-        let cluster = placed.or_else(|| Some(&state.waiting_task(&id)?.new.cluster))?;
+        let cluster = state.cluster_of_task(&id)?;
         let shown = TaskJson::find(state, cx.arn_scope, id, true)?;
         Some(Self {
             arn: cx.arn_scope.task(cluster, id),
-            cluster: Some(cluster.clone()),
             shown: value(&shown),
         })
     }
@@ -302,17 +321,11 @@ mod tests {
 
     #[test]
     fn of_many_causes_the_first_is_told_too() {
-        let causes = |count: u64| newest_first((1..=count).map(Value::from).collect());
+        let causes = |count: u64| newest_first((1..=count).collect(), |_| false);
         assert_eq!(causes(3), [3, 2, 1]);
         assert_eq!(causes(10).len(), 10);
         assert_eq!(causes(30), [30, 29, 28, 27, 26, 25, 24, 23, 22, 1]);
-        let steps = (1..=30).map(
-            |index| json!({"index": index, "principal": matches!(index, 5 | 7).then_some("alice")}),
-        );
-        let kept = newest_first(steps.collect());
-        assert_eq!(
-            Vec::from_iter(kept[8..].iter().map(|cause| &cause["index"])),
-            [22, 7, 5, 1]
-        );
+        let kept = newest_first((1..=30).collect(), |index| matches!(index, 5 | 7));
+        assert_eq!(kept[8..], [22, 7, 5, 1]);
     }
 }

@@ -31,6 +31,7 @@ pub use self::network::record_check as record_network_check;
 pub use self::past::{gone, moment};
 use crate::context::Context;
 use crate::ecs::unsupported;
+use crate::fleet::{roll_operations, scaling};
 use crate::iam::presets;
 use crate::operation::Handler::{
     self, ExpensiveRead, Local, Membership, Monitoring, Nodes, Read, Upgrade, Write,
@@ -92,6 +93,11 @@ const OPERATIONS: &[Operation] = &[
     row("DescribeLoadBalancing", "*", handler!(read, crate::elbv2::settings::describe)),
     row("DescribeSchedules", "*", Read(schedules::describe)),
     row("RunSchedule", "*", handler!(write, schedules::run)).since(StateVersion::AUTOMATION),
+    row("StartInstanceRoll", "cluster/{cluster}", handler!(write, roll_operations::start)).since(StateVersion::FLEET),
+    row("ResumeInstanceRoll", "cluster/{cluster}", handler!(write, roll_operations::resume)).since(StateVersion::FLEET),
+    row("StopInstanceRoll", "cluster/{cluster}", handler!(write, roll_operations::stop)).since(StateVersion::FLEET),
+    row("DescribeInstanceRoll", "cluster/{cluster}", handler!(read, roll_operations::describe)),
+    row("DescribeManagedScaling", "*", handler!(read, scaling::describe)),
     row("ValidateTaskDefinition", "*", Read(unsupported::validate)),
     row("DescribeSettings", "*", Local(settings::describe)),
     row("CreateConsoleLink", "*", handler!(local, console::create_link)),

@@ -1,18 +1,17 @@
 //! Capacity providers: CreateCapacityProvider, DescribeCapacityProviders, UpdateCapacityProvider, DeleteCapacityProvider; and
 //! PutClusterCapacityProviders, what a cluster runs tasks on.
 //!
-//! Instances are their owners' business: nothing here starts or ends one. So what would (managed scaling, managed draining, managed
-//! termination protection, managed instances) is refused unless it is switched off.
+//! [`crate::fleet`] carries out managed scaling. Managed instances are refused.
 
 use bytes::Bytes;
-use quorate_aws::exception::Exception;
+use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::{Input, check_at_most};
 use quorate_aws::paging::Order;
 use quorate_core::command::NewProvider;
 use quorate_core::documents::{ProviderSpec, Tags, tags};
 use quorate_core::ids::ProviderName;
 use quorate_core::state::{CapacityProvider, ProviderStatus};
-use quorate_core::{Command, Reply};
+use quorate_core::{Command, Reply, StateVersion, version};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -38,7 +37,7 @@ struct Create {
 }
 
 /// CreateCapacityProvider. One without an Auto Scaling group has the instances that are marked with its name.
-pub(crate) fn create(_: &Context<'_>, mut input: Input) -> Result<Intent, Exception> {
+pub(crate) fn create(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception> {
     let create: Create = input.clone().read()?;
     refuse_managed_instances(
         create.managed_instances_provider.as_ref(),
@@ -52,7 +51,7 @@ pub(crate) fn create(_: &Context<'_>, mut input: Input) -> Result<Intent, Except
     check_prefix(&create.name)?;
     tags::check(&create.tags).map_err(|error| refusals::tags(&error))?;
     let provider = create.auto_scaling_group_provider.as_ref();
-    provider.map(refuse_managed).transpose()?;
+    provider.map(|one| check_managed(cx, one)).transpose()?;
     let arn = provider.and_then(|one| one.get("autoScalingGroupArn"));
     let group = arn.and_then(Value::as_str).map(group_of).transpose()?;
     for member in ["name", "tags", "cluster"] {
@@ -94,25 +93,34 @@ fn check_prefix(name: &str) -> Result<(), Exception> {
     Ok(())
 }
 
-/// What starts or ends instances, unless it is switched off.
-fn refuse_managed(provider: &Map<String, Value>) -> Result<(), Exception> {
-    let scaling = provider.get("managedScaling");
-    let is_on = |value: Option<&Value>| value.is_some_and(|value| value == "ENABLED");
-    let asked = [
-        (
-            "managedScaling",
-            is_on(scaling.and_then(|one| one.get("status"))),
-        ),
-        ("managedDraining", is_on(provider.get("managedDraining"))),
-        (
-            "managedTerminationProtection",
-            is_on(provider.get("managedTerminationProtection")),
-        ),
-    ];
-    match asked.iter().find(|(_, is_on)| *is_on) {
-        Some((what, _)) => Err(refusals::unsupported(&format!("{what} ENABLED"))),
-        None => Ok(()),
+/// Draining and protection apply to the machines that managed scaling removes. An older leader would ignore all three.
+fn check_managed(cx: &Context<'_>, provider: &Map<String, Value>) -> Result<(), Exception> {
+    let scaling = provider.get("managedScaling").unwrap_or(&Value::Null);
+    let is_on = |member: &str| provider.get(member).is_some_and(|value| value == "ENABLED");
+    let (scales, protects) = (
+        scaling["status"] == "ENABLED",
+        is_on("managedTerminationProtection"),
+    );
+    if scales || is_on("managedDraining") {
+        version::admit(cx.state, StateVersion::FLEET)
+            .map_err(|why| Exception::new(Kind::UnsupportedFeature, why.to_string()))?;
     }
+    if protects && !scales {
+        return Err(Exception::invalid_parameter(
+            "Managed termination protection requires managed scaling. Enable managed scaling and try again.",
+        ));
+    }
+    if scales
+        && scaling["minimumScalingStepSize"].as_u64()
+            > scaling["maximumScalingStepSize"]
+                .as_u64()
+                .or(Some(u64::MAX))
+    {
+        return Err(Exception::invalid_parameter(
+            "The minimum scaling step size cannot be greater than the maximum scaling step size.",
+        ));
+    }
+    Ok(())
 }
 
 /// The name at the end of an ARN of an Auto Scaling group, which may be the name alone.
@@ -149,10 +157,12 @@ pub(crate) fn update(cx: &Context<'_>, input: Input) -> Result<Intent, Exception
     )?;
     let provider = made(cx, &update.name)?;
     let given = update.auto_scaling_group_provider.unwrap_or_default();
-    refuse_managed(&given)?;
     let mut document = provider.document.object();
     match document.get_mut("autoScalingGroupProvider") {
-        Some(Value::Object(before)) => before.extend(given),
+        Some(Value::Object(settings)) => {
+            settings.extend(given);
+            check_managed(cx, settings)?;
+        }
         _ if given.is_empty() => {}
         _ => {
             return Err(Exception::invalid_parameter(
@@ -211,7 +221,7 @@ pub(crate) fn changed(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exce
     let provider = cx.state.provider(name);
     let provider = provider.expect("capacity providers are never removed from the state");
     Ok(render::body(&Answer {
-        capacity_provider: ProviderJson::of(cx.arn_scope, provider, true),
+        capacity_provider: ProviderJson::of(cx.state, cx.arn_scope, provider, true),
     }))
 }
 
@@ -248,7 +258,7 @@ pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exceptio
         .transpose()?;
     let with_tags = describe.include.iter().any(|field| field == "TAGS");
     let show = |name: &ProviderName| match cx.state.provider(name) {
-        Some(made) => ProviderJson::of(cx.arn_scope, made, with_tags),
+        Some(made) => ProviderJson::of(cx.state, cx.arn_scope, made, with_tags),
         None => ProviderJson::reserved(cx.arn_scope, name),
     };
     let is_wanted = |name: &ProviderName| {

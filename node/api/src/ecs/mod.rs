@@ -29,6 +29,7 @@ pub(crate) mod tasks;
 pub(crate) mod unsupported;
 
 use quorate_aws::codec::Protocol;
+use quorate_core::StateVersion;
 
 pub use self::launch::failures_again;
 pub use self::protection::protect_task;
@@ -37,6 +38,7 @@ pub use self::render::event_line;
 use self::services::task_sets;
 use crate::operation::Handler::{self, Read, Write};
 use crate::operation::{EmbeddedModel, Operation, ServiceDefinition};
+use crate::typed::handler;
 
 const NAME: &str = "ecs";
 
@@ -107,6 +109,7 @@ const OPERATIONS: &[Operation] = &[
     row("DescribeContainerInstances", "container-instance/{cluster}/{containerInstances}", Read(instances::describe)),
     row("ListContainerInstances", "cluster/{cluster}", Read(instances::list)),
     row("UpdateContainerInstancesState", "container-instance/{cluster}/{containerInstances}", Write(instances::update_state, instances::state_updated)),
+    row("UpdateContainerAgent", "container-instance/{cluster}/{containerInstance}", handler!(write, crate::fleet::hooks::update_agent)).since(StateVersion::FLEET),
     row("PutAttributes", "container-instance/{cluster}/*", Write(attributes::put, attributes::changed)),
     row("DeleteAttributes", "container-instance/{cluster}/*", Write(attributes::delete, attributes::changed)),
     row("ListAttributes", "cluster/{cluster}", Read(attributes::list)),

@@ -106,6 +106,7 @@ fn policy(access: Access, cluster_arn: Option<String>) -> Value {
             "events:Describe*",
             "events:List*",
             "quorate:DescribeSchedules",
+            "quorate:DescribeManagedScaling",
             "cloudwatch:Describe*",
             "cloudwatch:Get*",
             "cloudwatch:List*",

@@ -146,6 +146,7 @@ fn enroll_agent(
     token.data.consume(cx.now)?;
     let instance =
         adopted(cx, request, &cluster)?.unwrap_or_else(|| Mint::new(entropy::bytes()).instance());
+    token.data.instance = Some(instance);
     let machine = Machine {
         instance,
         cluster,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::time::timestamp;
-use quorate_core::ids::ClusterName;
+use quorate_core::ids::{ClusterName, InstanceId};
 use quorate_core::{Millis, State};
 use quorate_pki::{JoinToken, MachineRole};
 use serde::de::IgnoredAny;
@@ -43,6 +43,9 @@ pub(super) struct Token {
     pub(super) node_keys: BTreeMap<String, Millis>,
     pub(super) is_revoked: bool,
     created_by: String,
+    /// The instance of the agent that used it last.
+    #[serde(default)]
+    pub(super) instance: Option<InstanceId>,
 }
 
 impl Resource for Token {
@@ -102,21 +105,58 @@ pub(crate) fn create(
             format!("A cluster can have at most {TOKENS_MAX} active tokens. Revoke one."),
         ));
     }
-    let expires_at = cx.now.plus_ms(ttl_s * 1000);
+    let mut token = new(cx, cluster, cx.caller.arn.clone(), ttl_s * 1000);
+    (token.data.replaces, token.data.uses) = (request.replaces, uses);
+    changes.put(&token);
+    Ok(shown(cx, &token))
+}
+
+/// A token with one use.
+fn new(
+    cx: &Context<'_>,
+    cluster: Option<ClusterName>,
+    created_by: String,
+    ttl_ms: u64,
+) -> Record<Token> {
+    let expires_at = cx.now.plus_ms(ttl_ms);
     let data = Token {
         cluster,
-        replaces: request.replaces,
+        replaces: None,
         expires_at,
-        uses,
+        uses: 1,
         used: 0,
         node_keys: BTreeMap::new(),
         is_revoked: false,
-        created_by: cx.caller.arn.clone(),
+        created_by,
+        instance: None,
     };
     let mut token = Record::new(&hex::encode(entropy::bytes::<8>()), data);
     token.expires_at = Some(expires_at.plus_ms(KEPT_MS));
+    token
+}
+
+/// Adds the token of a machine that managed scaling creates, and returns its id.
+pub(crate) fn issue_for_machine(
+    cx: &Context<'_>,
+    cluster: &ClusterName,
+    created_by: String,
+    ttl_ms: u64,
+    changes: &mut Changes,
+) -> String {
+    let token = new(cx, Some(cluster.clone()), created_by, ttl_ms);
     changes.put(&token);
-    Ok(shown(cx, &token))
+    token.key.id
+}
+
+pub(crate) fn used_by(state: &State, id: &str) -> Option<InstanceId> {
+    Record::<Token>::get(state, id)?.data.instance
+}
+
+pub(crate) fn revoke_if_kept(state: &State, id: &str, changes: &mut Changes) {
+    if let Some(mut token) = Record::<Token>::get(state, id) {
+        token.data.is_revoked = true;
+        changes.put(&token);
+    }
 }
 
 /// Agents create the default cluster. Any other has to exist.
@@ -132,7 +172,13 @@ fn joinable(cx: &Context<'_>, text: Option<&str>) -> Result<ClusterName, Excepti
 pub(crate) fn created(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let mut response: Value =
         serde_json::from_slice(&typed::respond(cx, outcome)?).unwrap_or_default();
-    let token = find(cx.state, response["tokenId"].as_str().unwrap_or_default())?;
+    response["token"] = text(cx, response["tokenId"].as_str().unwrap_or_default())?.into();
+    Ok(json_body(&response))
+}
+
+/// What a machine joins with.
+pub(crate) fn text(cx: &Context<'_>, id: &str) -> Result<String, Exception> {
+    let token = find(cx.state, id)?;
     let addresses = cx
         .state
         .present_nodes()
@@ -155,8 +201,7 @@ pub(crate) fn created(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exce
         uses: token.data.uses,
         addresses: addresses.collect(),
     };
-    response["token"] = text.to_string().into();
-    Ok(json_body(&response))
+    Ok(text.to_string())
 }
 
 pub(crate) fn list(cx: &Context<'_>, _: IgnoredAny) -> Result<Value, Exception> {

@@ -169,14 +169,21 @@ fn what_is_no_provider_is_refused() {
             .extend(more.as_object().unwrap().clone());
         json!({"name": "p", "autoScalingGroupProvider": group})
     };
-    for beyond in [
-        json!({"name": "p", "cluster": "default", "managedInstancesProvider": instances}),
-        group(json!({"managedScaling": {"status": "ENABLED"}})),
-        group(json!({"managedDraining": "ENABLED"})),
+    let managed = json!({"name": "p", "cluster": "default", "managedInstancesProvider": instances});
+    assert_eq!(
+        api.refused("CreateCapacityProvider", managed).0,
+        Refused::UnsupportedFeature
+    );
+    for wrong in [
+        group(
+            json!({"managedScaling": {"status": "ENABLED", "minimumScalingStepSize": 3, "maximumScalingStepSize": 2}}),
+        ),
         group(json!({"managedTerminationProtection": "ENABLED"})),
     ] {
-        let refused = api.refused("CreateCapacityProvider", beyond.clone());
-        assert_eq!(refused.0, Refused::UnsupportedFeature, "{beyond}");
+        assert_eq!(
+            api.refused("CreateCapacityProvider", wrong).0,
+            Refused::InvalidParameter
+        );
     }
     for reserved in ["FARGATE", "FARGATE_SPOT"] {
         let refused = api.refused(

@@ -88,12 +88,3 @@ fn the_page_of_operations_is_true() {
         "docs/api-coverage.md is not what the table says: UPDATE_OPERATIONS=1 writes it"
     );
 }
-
-#[test]
-fn what_only_agents_of_ecs_call_says_what_to_run_instead() {
-    let exception = find("ecs", "UpdateContainerAgent")
-        .map(|row| row.name)
-        .unwrap_err();
-    assert_eq!(exception.kind(), Refused::UnsupportedFeature);
-    assert!(exception.message().contains("quorate agent"), "{exception}");
-}

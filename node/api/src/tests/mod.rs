@@ -16,6 +16,7 @@ mod coverage;
 mod definitions;
 mod exec;
 mod explain;
+mod fleet;
 mod forecast;
 mod instances;
 mod launch;
@@ -120,7 +121,7 @@ impl TestApi {
             },
         };
         let raise = Raise {
-            to: StateVersion::AUTOMATION,
+            to: StateVersion::FLEET,
             members: Vec::new(),
         };
         let create = Command::CreateCluster {

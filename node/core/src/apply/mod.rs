@@ -269,6 +269,7 @@ impl Applier<'_> {
             Command::ReportProxy(report) => self.report_proxy(report),
             Command::ReleaseTasks { tasks } => Ok(self.release_tasks(tasks)),
             Command::Atomic(parts) => self.execute_all(parts),
+            Command::EmitFleetEvent(event) => Ok(self.emit_fleet_event(event)),
         }
     }
 
@@ -349,6 +350,7 @@ fn is_worth_remembering(command: &Command) -> bool {
         | Command::ReportProxy(_)
         | Command::ReleaseTasks { .. }
         | Command::Atomic(_)
+        | Command::EmitFleetEvent(_)
         | Command::PlaceTasks(_) => false,
         #[cfg(feature = "next-version")]
         Command::Rehearse => false,

@@ -2,14 +2,19 @@
 //! them, so that no change goes untold.
 
 use super::Applier;
-use crate::command::NewEvent;
-use crate::events::{Action, Event, ServiceAction, What};
+use crate::command::{NewEvent, Reply};
+use crate::events::{Action, Event, FleetEvent, ServiceAction, What};
 use crate::ids::ServiceKey;
 use crate::state::{Instance, Rollout, Service, Task, Topic, WaitingTask};
 
 impl Applier<'_> {
     fn note(&mut self, what: What) {
         self.events.push(Event { at: self.now, what });
+    }
+
+    pub(super) fn emit_fleet_event(&mut self, event: &FleetEvent) -> Reply {
+        self.note(What::Fleet(Box::new(event.clone())));
+        Reply::Done
     }
 
     /// A version that rose is an event.

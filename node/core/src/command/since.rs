@@ -35,6 +35,7 @@ impl Command {
             Command::AssignProxy(_) | Command::ReportProxy(_) | Command::ReleaseTasks { .. } => {
                 StateVersion::BALANCING
             }
+            Command::EmitFleetEvent(_) => StateVersion::FLEET,
             Command::Atomic(_) => StateVersion::AUTOMATION,
             Command::Transact(new) if new.puts.iter().any(|(_, row)| row.due_at.is_some()) => {
                 StateVersion::AUTOMATION

@@ -41,6 +41,7 @@ impl Reader {
                 assert!(is_newer, "{} after {before:?}", instance.change_count);
             }
             What::Service(action) => assert!(!action.action.as_str().is_empty()),
+            What::Fleet(event) => assert!(!event.name.is_empty()),
             What::Deployment { id, rollout, .. } => {
                 let before = self.deployments.insert(*id, *rollout);
                 assert_ne!(before, Some(*rollout), "{id} told twice");

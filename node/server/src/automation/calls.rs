@@ -35,7 +35,7 @@ impl Calls {
         }
         let consensus = consensus.clone();
         self.0.spawn(async move {
-            let result = send(call.request).await;
+            let result = send(call.request, RESPONSE_WAIT).await;
             let command = finish_call(
                 &consensus.state(),
                 &call.run,
@@ -48,8 +48,8 @@ impl Calls {
 }
 
 /// The status of the response. Redirects are not followed, and the body is not read.
-async fn send(request: http::Request<Bytes>) -> Result<u16, String> {
-    match timeout(RESPONSE_WAIT, client().request(request.map(Full::new))).await {
+pub(crate) async fn send(request: http::Request<Bytes>, limit: Duration) -> Result<u16, String> {
+    match timeout(limit, client().request(request.map(Full::new))).await {
         Ok(Ok(response)) => Ok(response.status().as_u16()),
         Ok(Err(error)) => {
             let cause =
@@ -61,7 +61,7 @@ async fn send(request: http::Request<Bytes>) -> Result<u16, String> {
         }
         Err(_) => Err(format!(
             "the endpoint did not answer within {} s",
-            RESPONSE_WAIT.as_secs()
+            limit.as_secs()
         )),
     }
 }

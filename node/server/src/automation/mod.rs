@@ -2,7 +2,7 @@
 //!
 //! It holds nothing that a new leader needs: timers, runs and the cursor of events are replicated.
 
-mod calls;
+pub(crate) mod calls;
 mod events;
 
 use std::time::Duration;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Fuse, FusedFuture};
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use quorate_api::fleet::hooks;
 use quorate_core::command::TaskObserved;
 use quorate_core::ids::TaskId;
 use quorate_core::network::PROBLEM_ATTRIBUTE;
@@ -25,7 +26,7 @@ use super::enrol::Enrolled;
 use super::network::{DelayedStops, full_set_delay};
 use super::roster::{Entered, News};
 use super::submit::{item, submit};
-use super::words::{HEARTBEAT, SILENCE, Word, as_ms, nodes};
+use super::words::{SILENCE, Word, as_ms, nodes, pace};
 use super::{Dispatcher, assignment, report, requests};
 use crate::entropy;
 
@@ -81,6 +82,8 @@ pub(super) struct Session {
     mint: Mint,
     /// The last sign of life: a message from the agent, or its taking one that had to wait.
     heard_at: Instant,
+    /// How long the agent may be silent.
+    silence: Duration,
     responses: FuturesUnordered<BoxFuture<'static, Response>>,
     /// What a heartbeat reported and is being committed: the runtime's health, or a network check.
     health_update: Fuse<BoxFuture<'static, ()>>,
@@ -102,6 +105,7 @@ impl Session {
             reports: Reports::default(),
             mint: entropy::mint(),
             heard_at: Instant::now(),
+            silence: SILENCE,
             responses: FuturesUnordered::new(),
             health_update: Fuse::terminated(),
             endpoints: None,
@@ -131,13 +135,13 @@ impl Session {
         let (dispatcher, say) = (Arc::clone(&self.dispatcher), self.say.clone());
         let mut leaving = pin!(dispatcher.stop.cancelled());
         let mut parting = pin!(say.closed());
-        let mut silence = pin!(sleep_until(self.heard_at + SILENCE));
+        let mut silence = pin!(sleep_until(self.heard_at + self.silence));
         loop {
             tokio::select! {
                 () = &mut leaving => return Err(Ending::Leaving),
                 () = &mut parting => return Err(Ending::Parted),
                 () = &mut silence => {
-                    let due = self.heard_at + SILENCE;
+                    let due = self.heard_at + self.silence;
                     if due <= Instant::now() {
                         return Err(Ending::Silent);
                     }
@@ -160,6 +164,8 @@ impl Session {
         let state = self.dispatcher.consensus.state();
         self.subscribe(&state);
         self.nodes = nodes(&state);
+        let (heartbeat, silence) = pace(&state);
+        self.silence = silence;
         let instance = state.instance(&self.me.instance);
         let network = instance.and_then(|one| one.network.as_ref());
         let (arn_scope, me) = (&self.dispatcher.arn_scope, &self.me);
@@ -168,8 +174,8 @@ impl Session {
             instance_arn: arn_scope.instance(&me.cluster, me.instance),
             cluster_arn: arn_scope.cluster(&me.cluster),
             incarnation: me.incarnation,
-            heartbeat_ms: as_ms(HEARTBEAT),
-            silence_ms: as_ms(SILENCE),
+            heartbeat_ms: as_ms(heartbeat),
+            silence_ms: as_ms(self.silence),
             nodes: Some(self.nodes.clone()),
             raft_cluster_id: self.dispatcher.consensus.cluster_id().to_owned(),
             superseded: super::identity::proofs(&self.dispatcher),
@@ -290,6 +296,11 @@ impl Session {
                         .take()
                         .and_then(|status| super::balancing::report(&state, session, status)),
                 );
+                let now = self.dispatcher.consensus.clock().wall();
+                let (hook, result) =
+                    hooks::exchange(&state, self.me.instance, heartbeat.hook_report.take(), now);
+                heartbeat.hook = hook;
+                self.record(result);
                 if self.me.awaits_network_version && state.version() >= StateVersion::NETWORK {
                     return Err(Ending::Lapsed);
                 }

@@ -113,7 +113,7 @@ pub struct Executor {
     security: Arc<OnceLock<Arc<Security>>>,
     monitor: Arc<OnceLock<Arc<Monitor>>>,
     /// Held by a write that could remove the last administrator. True if the outcome of the previous one is unknown.
-    rights_change: Arc<Mutex<bool>>,
+    exclusive_write: Arc<Mutex<bool>>,
     /// For `ListNodes`. The task that makes backups writes it.
     pub(crate) backup_status: watch::Sender<Option<BackupStatus>>,
 }
@@ -139,7 +139,7 @@ impl Executor {
             rights: Arc::default(),
             security: Arc::default(),
             monitor: Arc::default(),
-            rights_change: Arc::default(),
+            exclusive_write: Arc::default(),
             backup_status: watch::Sender::default(),
         }
     }
@@ -283,9 +283,7 @@ impl Executor {
             unreachable!("the gateway takes reads to answer()")
         };
         let term = self.catch_up(request.deadline).await?;
-        let mut exclusive = self
-            .exclude_other_rights_changes(operation, request)
-            .await?;
+        let mut exclusive = self.exclude_conflicting_writes(operation, request).await?;
         let mut tries = 0;
         let done = loop {
             tries += 1;
@@ -337,19 +335,22 @@ impl Executor {
         }
     }
 
-    /// Two writes that each leave an administrator could together leave none, so they are decided one after the other.
-    async fn exclude_other_rights_changes(
+    /// Two writes that each leave an administrator could together leave none, so they are decided one after the other. So are joins, of which
+    /// all but one would conflict on their token's row.
+    async fn exclude_conflicting_writes(
         &self,
         operation: &Operation,
         request: &Request,
     ) -> Result<Option<MutexGuard<'_, bool>>, Unsettled> {
-        if !access::may_remove_administrator(
-            &self.context(&self.consensus.state(), operation, request),
-            operation,
-        ) {
+        if operation.name != "UseJoinToken"
+            && !access::may_remove_administrator(
+                &self.context(&self.consensus.state(), operation, request),
+                operation,
+            )
+        {
             return Ok(None);
         }
-        let mut is_unknown = self.rights_change.lock().await;
+        let mut is_unknown = self.exclusive_write.lock().await;
         if *is_unknown {
             // Once an empty change is applied, so is every earlier one.
             let item = Item {

@@ -1,10 +1,14 @@
 //! What the nodes run and how the next program gets onto each of them: Quorate's own DescribeUpgrade. Each node speaks for itself; for one that
 //! does not answer its record speaks. No leader is needed.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
+use quorate_api::fleet::hooks;
 use quorate_api::json_body;
 use quorate_core::StateVersion;
 use quorate_core::ids::NodeId;
+use quorate_core::state::{InstanceStatus, State};
 use quorate_core::upgrade::{Runs, plan};
 use quorate_proto::peer::StatusRequest;
 use serde::Serialize;
@@ -26,6 +30,7 @@ struct Answer {
     /// Who is left to be restarted, in order.
     restart: Vec<NodeId>,
     nodes: Vec<NodeJson>,
+    agents: Vec<AgentsJson>,
 }
 
 #[derive(Serialize)]
@@ -37,6 +42,34 @@ struct NodeJson {
     knows_state_version: Option<StateVersion>,
     is_leader: bool,
     reachable: bool,
+}
+
+/// The agents of one version, in all clusters.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct AgentsJson {
+    version: String,
+    count: usize,
+    connected_count: usize,
+    with_update_hook_count: usize,
+}
+
+fn agents(state: &State) -> Vec<AgentsJson> {
+    let mut versions = BTreeMap::new();
+    for instance in state
+        .instances()
+        .filter(|one| one.status != InstanceStatus::Inactive)
+    {
+        let version = &instance.version.agent_version;
+        let agents = versions.entry(version).or_insert_with(|| AgentsJson {
+            version: version.clone(),
+            ..AgentsJson::default()
+        });
+        agents.count += 1;
+        agents.connected_count += usize::from(instance.connected);
+        agents.with_update_hook_count += usize::from(hooks::can_update(instance));
+    }
+    versions.into_values().collect()
 }
 
 /// DescribeUpgrade.
@@ -80,6 +113,7 @@ pub(crate) async fn describe(executor: &super::Executor, deadline: Instant) -> B
         is_under_way: plan.is_under_way,
         restart: plan.restart,
         nodes: members.into_iter().map(shown).collect(),
+        agents: agents(&state),
     })
 }
 

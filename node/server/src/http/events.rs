@@ -181,7 +181,7 @@ fn point(text: &str) -> Result<Point, Exception> {
 fn kind(text: &str) -> Result<Kind, Exception> {
     Kind::parse(text).ok_or_else(|| {
         Exception::invalid_parameter(format!(
-            "Invalid type {text}. Use task, instance, service or deployment."
+            "Invalid type {text}. Use task, instance, service, deployment or fleet."
         ))
     })
 }

@@ -150,7 +150,7 @@ impl Nemesis {
                 self.exchange(target, StateVersion::NEWEST);
                 operator::rehearse(cluster).await;
             }
-            Order::Downgrade(target) => self.exchange(target, StateVersion::AUTOMATION),
+            Order::Downgrade(target) => self.exchange(target, StateVersion::FLEET),
             Order::Spoil(target, damage) => {
                 if let Some(id) = node(target) {
                     operator::spoil(cluster, id, damage).await;

@@ -1,5 +1,5 @@
-//! Registry credentials of this host: `ECS_ENGINE_AUTH_DATA`, then Docker's `config.json` with its credential helpers.
-//! Both are read at each pull, so a `docker login` needs no restart of the agent.
+//! Registry credentials of this host: `registry-auth` or `ECS_ENGINE_AUTH_DATA`, then Docker's `config.json` with its credential helpers.
+//! The file is read at each pull, so a `docker login` needs no restart of the agent.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -47,8 +47,8 @@ struct HelperOutput {
 }
 
 /// The host's credentials for the registry of `image`, if it has any.
-pub(super) async fn of_host(image: &str) -> Option<DockerCredentials> {
-    let variable = std::env::var("ECS_ENGINE_AUTH_DATA").ok();
+pub(super) async fn of_host(image: &str, configured: Option<String>) -> Option<DockerCredentials> {
+    let variable = configured.or_else(|| std::env::var("ECS_ENGINE_AUTH_DATA").ok());
     let entries = variable
         .and_then(|text| parse::<BTreeMap<String, Entry>>("ECS_ENGINE_AUTH_DATA", text.as_bytes()));
     if let Some(entry) = entries.as_ref().and_then(|entries| find(entries, image)) {

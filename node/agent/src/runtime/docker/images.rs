@@ -174,9 +174,14 @@ impl Docker {
             .get(&key)
             .and_then(WeakShared::upgrade)
             .unwrap_or_else(|| {
-                let attempt = attempt(self.engine.clone(), key.0.clone(), key.1.clone())
-                    .boxed()
-                    .shared();
+                let attempt = attempt(
+                    self.engine.clone(),
+                    key.0.clone(),
+                    key.1.clone(),
+                    self.registry_auth.clone(),
+                )
+                .boxed()
+                .shared();
                 pulls.extend(attempt.downgrade().map(|weak| (key, weak)));
                 attempt
             })
@@ -221,6 +226,7 @@ async fn attempt(
     engine: Engine,
     image: String,
     login: Option<RegistryLogin>,
+    registry_auth: Option<String>,
 ) -> Result<(), String> {
     let credentials = match login {
         Some(RegistryLogin { username, password }) => Some(DockerCredentials {
@@ -228,7 +234,7 @@ async fn attempt(
             password: Some(password),
             ..DockerCredentials::default()
         }),
-        None => auth::of_host(&image).await,
+        None => auth::of_host(&image, registry_auth).await,
     };
     let (name, tag) = reference::split(&image);
     let options = CreateImageOptionsBuilder::default()

@@ -85,6 +85,7 @@ pub(crate) struct Docker {
     cgroups: Option<task_cgroup::Driver>,
     task_files: TaskFiles,
     pulls: images::Pulls,
+    registry_auth: Option<String>,
     pulled_images: PulledImages,
     starts: Semaphore,
     /// Held while the holder of a task's namespaces is created.
@@ -123,6 +124,7 @@ impl Docker {
             config: config.clone(),
             task_files: TaskFiles::new(&config.data_dir),
             pulls: images::Pulls::default(),
+            registry_auth: config.registry_auth.clone(),
             pulled_images: PulledImages::load(config.data_dir.join("images.json")),
             starts: Semaphore::new(STARTS_AT_ONCE as usize),
             networks: Semaphore::new(1),

@@ -1,9 +1,9 @@
 //! A capacity provider as its operations show it.
 
-use quorate_core::ArnScope;
 use quorate_core::documents::Tag;
 use quorate_core::ids::ProviderName;
 use quorate_core::state::{CapacityProvider, ProviderStatus};
+use quorate_core::{ArnScope, State};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -20,12 +20,19 @@ pub(crate) struct ProviderJson {
     r#type: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     update_status: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    update_status_reason: Option<String>,
     tags: Vec<Tag>,
 }
 
 impl ProviderJson {
     /// One that somebody made.
-    pub(crate) fn of(arn_scope: &ArnScope, one: &CapacityProvider, with_tags: bool) -> Self {
+    pub(crate) fn of(
+        state: &State,
+        arn_scope: &ArnScope,
+        one: &CapacityProvider,
+        with_tags: bool,
+    ) -> Self {
         let mut document = one.document.object();
         let group = document.remove("autoScalingGroupProvider");
         let update_status = match (one.status, one.updated_at) {
@@ -40,6 +47,7 @@ impl ProviderJson {
             r#type: group.is_some().then_some("EC2_AUTOSCALING"),
             auto_scaling_group_provider: group.map(with_defaults),
             update_status: Some(update_status),
+            update_status_reason: crate::fleet::scaling::problem(state, one),
             tags: super::tags(&one.tags, with_tags).to_vec(),
         }
     }
@@ -54,19 +62,32 @@ impl ProviderJson {
             auto_scaling_group_provider: None,
             r#type: Some(if is_spot { "FARGATE_SPOT" } else { "FARGATE" }),
             update_status: None,
+            update_status_reason: None,
             tags: Vec::new(),
         }
     }
 }
 
-/// What holds where nothing was given: nothing is managed.
+/// Adds the values that hold where none were given.
 fn with_defaults(mut group: Value) -> Value {
-    if let Some(members) = group.as_object_mut() {
-        for member in ["managedDraining", "managedTerminationProtection"] {
-            members.entry(member).or_insert_with(|| "DISABLED".into());
+    let is_managed = group["managedScaling"]["status"] == "ENABLED";
+    let defaults = match is_managed {
+        true => {
+            json!({"targetCapacity": 100, "minimumScalingStepSize": 1, "maximumScalingStepSize": 10_000, "instanceWarmupPeriod": 300})
         }
-        let scaling = members.entry("managedScaling").or_insert_with(|| json!({}));
-        scaling["status"] = "DISABLED".into();
-    }
+        false => json!({"status": "DISABLED"}),
+    };
+    let fill = |object: &mut Value, defaults: Value| {
+        for (member, value) in defaults.as_object().into_iter().flatten() {
+            if object[member].is_null() {
+                object[member] = value.clone();
+            }
+        }
+    };
+    fill(&mut group["managedScaling"], defaults);
+    fill(
+        &mut group,
+        json!({"managedDraining": if is_managed { "ENABLED" } else { "DISABLED" }, "managedTerminationProtection": "DISABLED"}),
+    );
     group
 }

@@ -46,6 +46,20 @@ pub(crate) fn event(arn_scope: &ArnScope, point: Point, event: &Event) -> Value 
             arn_scope.service(service),
             of_deployment(arn_scope, service, (*id, *rollout), reason, event.at),
         ),
+        What::Fleet(fleet) => (
+            "Quorate Fleet Action",
+            fleet.provider.as_ref().map_or_else(
+                || arn_scope.cluster(&fleet.cluster),
+                |name| arn_scope.provider(name),
+            ),
+            json!({
+                "eventType": if fleet.name.ends_with("_FAILED") { "ERROR" } else { "INFO" },
+                "eventName": fleet.name,
+                "clusterArn": arn_scope.cluster(&fleet.cluster),
+                "createdAt": event.at.as_epoch_seconds(),
+                "reason": fleet.reason,
+            }),
+        ),
     };
     write_times(&mut detail);
     json!({

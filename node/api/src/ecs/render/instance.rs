@@ -22,6 +22,10 @@ pub(crate) struct InstanceJson<'a> {
     capacity_provider_name: Option<String>,
     #[serde(flatten)]
     facts: FactsJson<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    agent_update_status: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status_reason: Option<String>,
     running_tasks_count: usize,
     pending_tasks_count: usize,
     attachments: Nothing,
@@ -55,7 +59,11 @@ impl<'a> InstanceJson<'a> {
     ) -> Self {
         let tasks = || state.tasks_on(&instance.id);
         let is_pending = |task: &&Task| task.last < TaskStatus::Running;
+        let (agent_update_status, reason) =
+            crate::fleet::hooks::update_status(state, instance.id).unzip();
         Self {
+            agent_update_status,
+            status_reason: reason.flatten(),
             capacity_provider_name: state.provider_of(instance).map(|name| name.to_string()),
             facts: facts(arn_scope, instance),
             running_tasks_count: tasks()
