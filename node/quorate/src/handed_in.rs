@@ -16,9 +16,8 @@ const FILE_MAX_BYTES: u64 = 1 << 20;
 /// The object in a file; in standard input where the file is `-`.
 pub(crate) fn object(path: &Path) -> Result<Map<String, Value>, Failure> {
     let shown = path.display();
-    let text = read(path).and_then(|bytes| decode(&bytes));
-    let text =
-        text.map_err(|error| Failure::new(Exit::Usage, format!("read {shown}")).because(error))?;
+    let text = text(path)
+        .map_err(|error| Failure::new(Exit::Usage, format!("read {shown}")).because(error))?;
     let is_named_yaml = path
         .extension()
         .is_some_and(|ending| ending == "yaml" || ending == "yml");
@@ -58,6 +57,11 @@ pub(crate) fn check_members(
     .next(member_hint(&member, &known)))
 }
 
+/// A text file of up to 1 MiB, in any encoding that editors write.
+pub(crate) fn text(path: &Path) -> io::Result<String> {
+    decode(&read(path)?)
+}
+
 fn read(path: &Path) -> io::Result<Vec<u8>> {
     let source: Box<dyn Read> = match path == Path::new("-") {
         true => Box::new(io::stdin()),
@@ -95,7 +99,7 @@ fn decode(bytes: &[u8]) -> io::Result<String> {
 }
 
 /// Only `true` and `false` are booleans, so that a value such as `no` or `on` stays text.
-fn parse_yaml(text: &str) -> Result<Value, String> {
+pub(crate) fn parse_yaml(text: &str) -> Result<Value, String> {
     let options = serde_saphyr::options! { strict_booleans: true, with_snippet: false };
     serde_saphyr::from_str_with_options(text, options).map_err(|error| error.to_string())
 }

@@ -21,7 +21,7 @@ mod unit;
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, Parser, Subcommand};
 use quorate_raft::Threads;
 use tokio::runtime::{Builder, Runtime};
 
@@ -129,6 +129,20 @@ enum Command {
         #[command(flatten)]
         asking: Asking,
     },
+    /// Run the services of a Compose file. Shows the plan, and changes only what differs
+    Up {
+        #[command(flatten)]
+        args: commands::compose::UpArgs,
+        #[command(flatten)]
+        asking: Asking,
+    },
+    /// Remove what `up` made. Volumes are kept
+    Down {
+        #[command(flatten)]
+        args: commands::compose::ProjectArgs,
+        #[command(flatten)]
+        asking: Asking,
+    },
     /// Show the output of a service's tasks, or of one task
     Logs {
         #[command(flatten)]
@@ -164,10 +178,15 @@ enum Command {
         #[command(flatten)]
         asking: Asking,
     },
-    /// List, describe and drain container instances
+    /// List, describe, drain and patch container instances
     Instance {
         #[command(subcommand)]
         command: instance::InstanceCommand,
+        #[command(flatten)]
+        asking: Asking,
+    },
+    /// Show the machines of capacity providers with managed scaling
+    Capacity {
         #[command(flatten)]
         asking: Asking,
     },
@@ -258,6 +277,20 @@ enum Command {
         #[command(flatten)]
         asking: Asking,
     },
+    /// Check this machine, and say how to fix each finding. Exits with 1 if a check fails
+    Doctor(commands::doctor::DoctorArgs),
+    /// Collect what a bug report needs
+    Debug {
+        #[command(subcommand)]
+        command: commands::debug::DebugCommand,
+        #[command(flatten)]
+        asking: Asking,
+    },
+    /// Print the completion script for a shell
+    Completion { shell: clap_complete::Shell },
+    /// Write the man pages into a directory
+    #[command(hide = true)]
+    Manual { directory: std::path::PathBuf },
     /// Run one node of the control plane
     Server(Box<server::ServerArgs>),
     /// Run an agent: it runs tasks on this machine
@@ -359,6 +392,13 @@ async fn run_small(command: Command) -> Result<(), Failure> {
         Command::Diff { args, asking } => diff::run(&args, &asking).await,
         Command::Why { args, asking } => why::run(&args, &asking).await,
         Command::Plan { command, asking } => plan::run(command, &asking).await,
+        Command::Up { args, asking } => Box::pin(commands::compose::up(&args, &asking)).await,
+        Command::Down { args, asking } => Box::pin(commands::compose::down(&args, &asking)).await,
+        Command::Capacity { asking } => commands::capacity::run(&asking).await,
+        Command::Doctor(args) => commands::doctor::run(&args).await,
+        Command::Debug { command, asking } => commands::debug::run(command, &asking).await,
+        Command::Completion { shell } => commands::manual::completion(shell, Cli::command()),
+        Command::Manual { directory } => commands::manual::pages(&directory, Cli::command()),
         Command::SampleApp(args) => sample_app::run(&args).await,
         Command::Server(_)
         | Command::Agent(_)

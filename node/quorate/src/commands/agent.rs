@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::failure::{Exit, Failure};
 use crate::logging::{LogArgs, LogSettings};
-use crate::settings::{Given, Key, Role, Shape, load};
+use crate::settings::{Given, Key, Role, Shape, ecs_config, load};
 use crate::supervisor::supervised;
 
 pub(crate) const ROLE: Role = Role {
@@ -18,6 +18,7 @@ pub(crate) const ROLE: Role = Role {
         Key::with_flag("attributes", "--attribute", Shape::Pairs),
         Key::new("cpu", Shape::Number),
         Key::new("memory", Shape::Number),
+        Key::new("reserved-memory", Shape::Number),
         Key::new("efs", Shape::Pairs),
         Key::new("image-cleanup-disk-percent", Shape::Number),
         Key::new("log-buffer-mib", Shape::Number),
@@ -30,7 +31,7 @@ pub(crate) const ROLE: Role = Role {
 };
 
 /// Every flag is also a key of the file, and a variable: --data-dir, `data-dir = "..."`, QUORATE_AGENT_DATA_DIR. Flags
-/// win over variables, and these over the file.
+/// win over variables, and these over the file. `hooks` and `registry-auth` have no flag.
 #[derive(Args, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct AgentArgs {
@@ -74,6 +75,10 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "MIB")]
     #[serde(skip_serializing_if = "Option::is_none")]
     memory: Option<String>,
+    /// Memory to keep for the system, in MiB [default: 0]
+    #[arg(long, value_name = "MIB")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reserved_memory: Option<String>,
     /// Id of a GPU that tasks may be given (repeatable; in the file: `gpus`) [default: those that NVIDIA's driver shows]
     #[arg(long = "gpu", value_name = "ID")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -146,6 +151,10 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
     proxy_threads: Option<String>,
+    /// Settings file of Amazon's agent; if empty, neither it nor the ECS_* variables are read [default: /etc/ecs/ecs.config]
+    #[arg(long, value_name = "FILE")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ecs_config: Option<String>,
     #[command(flatten)]
     #[serde(flatten)]
     log: LogArgs,
@@ -157,16 +166,27 @@ pub(crate) struct AgentArgs {
 
 /// Runs an agent until it is told to end. Its tasks go on without it; the next agent on this directory adopts them.
 pub(crate) async fn run(args: AgentArgs) -> Result<(), Failure> {
-    let (config, log) = load(
-        &ROLE,
-        Given::here(&args, args.config.clone()),
-        |_: &Config| Ok(()),
-    )?;
-    serve(config, &log).await
+    serve(Given::here(&args, args.config.clone())).await
 }
 
-pub(crate) async fn serve(config: Config, log: &LogSettings) -> Result<(), Failure> {
+/// The settings with those of Amazon's agent beneath them, and the names of Amazon's that are ignored.
+pub(crate) fn settings(mut given: Given) -> Result<(Config, LogSettings, Vec<String>), Failure> {
+    let (own, _) = load(&ROLE, given.clone(), |_: &Config| Ok(()))?;
+    let ecs = ecs_config::read(&own.ecs_config, &given.variables)?;
+    given.defaults = ecs.settings;
+    let (config, log) = load(&ROLE, given, |_: &Config| Ok(()))?;
+    Ok((config, log, ecs.ignored))
+}
+
+pub(crate) async fn serve(given: Given) -> Result<(), Failure> {
+    let (config, log, ignored) = settings(given)?;
     log.start()?;
+    if !ignored.is_empty() {
+        tracing::warn!(
+            names = ignored.join(", "),
+            "these settings of Amazon's agent have no counterpart and are ignored"
+        );
+    }
     let result = supervised(async move |told, mut turns| {
         quorate_agent::run(config, told, || turns.turn()).await
     })

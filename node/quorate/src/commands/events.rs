@@ -36,6 +36,8 @@ enum Kind {
     Service,
     /// Deployments of services
     Deployment,
+    /// Rolls and managed scaling
+    Fleet,
 }
 
 impl Kind {

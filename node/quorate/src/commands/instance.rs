@@ -33,6 +33,8 @@ pub(crate) enum InstanceCommand {
     Drain(DrainArgs),
     /// Give drained instances tasks again
     Activate(InstancesArgs),
+    /// Patch instances zone by zone: drain, run a hook of the machine, wait until it is back, activate
+    Roll(super::roll::RollArgs),
 }
 
 #[derive(Args, Debug)]
@@ -80,6 +82,7 @@ pub(crate) async fn run(mut command: InstanceCommand, asking: &Asking) -> Result
             }
             refused(&answer).map_or(Ok(()), Err)
         }
+        InstanceCommand::Roll(args) => super::roll::run(&client, &args, asking.output).await,
         InstanceCommand::Drain(args) => drain(&client, &args, asking.output).await,
         InstanceCommand::Activate(which) => {
             let answer = set_status(&client, &which, "ACTIVE").await?;

@@ -314,6 +314,6 @@ pub(crate) async fn join_as_agent(token: JoinToken, args: AgentArgs) -> Result<(
     if setup.is_packaged {
         Ok(())
     } else {
-        agent::serve(setup.config, &setup.log).await
+        agent::serve(Given::here(&args, setup.file)).await
     }
 }

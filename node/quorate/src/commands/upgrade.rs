@@ -5,12 +5,12 @@ use serde_json::{Value, json};
 
 use super::Asking;
 use crate::failure::Failure;
-use crate::render::{list, show, table, text};
+use crate::render::{list, rows, show, table, text};
 
 /// What can be done about upgrades.
 #[derive(Debug, Subcommand)]
 pub(crate) enum UpgradeCommand {
-    /// Say which node runs what, which to restart next, and what holds the cluster's state back; changes nothing
+    /// Say what nodes and agents run, which to restart next, and what holds the cluster's state back; changes nothing
     Plan,
 }
 
@@ -23,7 +23,7 @@ pub(crate) async fn run(command: UpgradeCommand, asking: &Asking) -> Result<(), 
                 .call_quorate("DescribeUpgrade", json!({}))
                 .await?;
             show(asking.output, &plan, |plan| {
-                format!("{}\n{}", nodes_table(plan), in_words(plan))
+                format!("{}\n{}{}", nodes_table(plan), in_words(plan), agents(plan))
             })
         }
     }
@@ -53,6 +53,42 @@ fn nodes_table(plan: &Value) -> String {
         "RESTART",
     ];
     table(&heads, list(plan, "/nodes").iter().map(row))
+}
+
+fn agents(plan: &Value) -> String {
+    let versions = list(plan, "/agents");
+    if versions.is_empty() {
+        return String::new();
+    }
+    let is_current = |agents: &Value| {
+        list(plan, "/nodes")
+            .iter()
+            .all(|node| node["version"] == agents["version"])
+    };
+    let next = match versions.iter().all(is_current) {
+        true => "All agents run the nodes' version. Upgrade them after the nodes:",
+        false => "Once all nodes run the new version, upgrade the agents that do not:",
+    };
+    format!(
+        "\n{}\n{next} install the package, or run their update hook with `aws ecs update-container-agent` or `quorate instance roll --hook update`.\n",
+        table(
+            &[
+                "AGENT VERSION",
+                "INSTANCES",
+                "CONNECTED",
+                "WITH UPDATE HOOK"
+            ],
+            rows(
+                versions,
+                &[
+                    "/version",
+                    "/count",
+                    "/connectedCount",
+                    "/withUpdateHookCount"
+                ]
+            )
+        )
+    )
 }
 
 /// What the table means, and what to do now.

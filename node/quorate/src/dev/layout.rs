@@ -107,6 +107,7 @@ impl Layout {
                 ("--nodes", peers.join(",")),
                 ("--data-dir", data_dir.display().to_string()),
                 ("--runtime", runtime.to_owned()),
+                ("--ecs-config", String::new()),
                 ("--dynamic-ports", dynamic_ports(number, agents)),
                 ("--ingress-address", Ipv4Addr::LOCALHOST.to_string()),
                 (

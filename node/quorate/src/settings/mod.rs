@@ -4,6 +4,7 @@
 //! `node-id = 1`. Which keys exist and what they mean is the affair of the crate that takes them; what is wrong with a
 //! value is said together with the place it came from.
 
+pub(crate) mod ecs_config;
 mod shape;
 
 use std::path::{Path, PathBuf};
@@ -56,8 +57,10 @@ pub(crate) struct Role {
 }
 
 /// Everything that was given, not yet laid over each other.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Given {
+    /// Values that every other source overrides.
+    pub(crate) defaults: Dict,
     /// The flags by their keys, each a text or a list of texts.
     pub(crate) flags: Dict,
     /// All variables of the process.
@@ -74,6 +77,7 @@ impl Given {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         });
         Self {
+            defaults: Dict::new(),
             flags: flags.into_dict().unwrap_or_default(),
             variables: variables.collect(),
             file,
@@ -92,10 +96,12 @@ pub(crate) enum SettingsError {
         path: PathBuf,
         source: std::io::Error,
     },
-    #[error("{path} is not TOML")]
+    /// It does not quote the line, which may hold a secret.
+    #[error("{path} is not TOML: line {line}: {what}")]
     Syntax {
         path: PathBuf,
-        source: Box<toml::de::Error>,
+        line: usize,
+        what: String,
     },
     #[error("there is no setting {place}{}", guess(.near))]
     Unknown { place: String, near: Option<String> },
@@ -127,6 +133,14 @@ impl Provider for Layer {
     }
 }
 
+/// Settings whose values no error repeats.
+const SECRET_KEYS: [&str; 5] = [
+    "join",
+    "access-key",
+    "registry-auth",
+    "hooks",
+    "scaling-groups",
+];
 const FLAGS: &str = "flags";
 const VARIABLES: &str = "variables";
 
@@ -137,7 +151,7 @@ pub(crate) fn load<C: DeserializeOwned>(
     check: impl FnOnce(&C) -> Result<(), Objection>,
 ) -> Result<(C, LogSettings), SettingsError> {
     let file = role.file(&given);
-    let mut layers = Vec::new();
+    let mut layers = vec![role.layer("ecs.config".to_owned(), given.defaults)];
     if let Some(path) = &file {
         layers.push(role.file_layer(path)?);
     }
@@ -200,9 +214,14 @@ impl Role {
             path: path.to_owned(),
             source,
         })?;
-        let syntax = |error| SettingsError::Syntax {
+        let syntax = |error: toml::de::Error| SettingsError::Syntax {
             path: path.to_owned(),
-            source: Box::new(error),
+            line: 1 + text
+                .bytes()
+                .take(error.span().map_or(0, |span| span.start))
+                .filter(|byte| *byte == b'\n')
+                .count(),
+            what: error.message().to_owned(),
         };
         let table: toml::Table = text.parse().map_err(syntax)?;
         let value = Value::serialize(table).expect("what TOML can say, figment can hold");
@@ -321,6 +340,17 @@ impl Role {
                 SettingsError::Value {
                     place: self.place_at(figment, &error.path),
                     what,
+                }
+            }
+            Kind::InvalidType(_, expected)
+                if error
+                    .path
+                    .first()
+                    .is_some_and(|key| SECRET_KEYS.contains(&key.as_str())) =>
+            {
+                SettingsError::Value {
+                    place: self.place_at(figment, &error.path),
+                    what: format!("expected {expected}"),
                 }
             }
             kind => SettingsError::Value {

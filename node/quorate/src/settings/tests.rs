@@ -47,6 +47,7 @@ fn given(
         .collect();
     (
         Given {
+            defaults: Dict::new(),
             flags,
             variables,
             file: Some(path),
@@ -210,6 +211,15 @@ fn what_is_wrong_with_the_whole_is_said_of_a_key() {
 #[test]
 fn a_file_that_is_none_or_no_toml_is_named() {
     assert!(refusal(&[], &[], "node-id = ").contains("test.toml is not TOML"));
+    for unquoted in [
+        "\naccess-key = [\"ID:hunter2]",
+        "scaling-groups = \"https://hunter2\"",
+    ] {
+        assert!(
+            !refusal(&[], &[], unquoted).contains("hunter2"),
+            "{unquoted}"
+        );
+    }
     let given = Given {
         file: Some(PathBuf::from("nowhere.toml")),
         ..Given::default()

@@ -2,6 +2,7 @@
 
 use quorate_client::{Client, ClientError};
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 
 use super::{all, elb};
 use crate::failure::{Exit, Failure};
@@ -9,6 +10,25 @@ use crate::render::{list, text};
 
 /// One balancer for all exposed services, because they share the ports of the ingress instances.
 const BALANCER: &str = "quorate";
+/// Of a name's 32 characters, the rest are a hyphen and a hash.
+const NAME_KEPT: usize = 23;
+
+/// A name for a balancer or a target group: the start of `readable`, and a hash of `identity`.
+pub(crate) fn unique_name(readable: &str, identity: &str) -> String {
+    let start: String = readable
+        .replace('_', "-")
+        .trim_start_matches('-')
+        .chars()
+        .take(NAME_KEPT)
+        .collect();
+    let hash = Sha256::digest(identity);
+    format!(
+        "{start}-{:08x}",
+        u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]])
+    )
+    .trim_start_matches('-')
+    .to_owned()
+}
 
 pub(crate) async fn balancer(client: &Client) -> Result<Value, ClientError> {
     match all(client, "LoadBalancers", json!({}))

@@ -3,15 +3,11 @@
 use clap::Args;
 use quorate_client::Client;
 use serde_json::{Value, json};
-use sha2::{Digest, Sha256};
 
 use crate::commands::lb::provision;
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::render::{list, text};
-
-/// Of a target group's 32 characters, the rest are a hyphen and a hash.
-const NAME_KEPT: usize = 23;
 
 #[derive(Args, Debug)]
 pub(crate) struct ExposeArgs {
@@ -147,22 +143,10 @@ fn container_port(definition: &Value, wanted: Option<u16>) -> Result<(String, u1
 }
 
 fn group_name(service: &Value, target_type: &str, port: u16) -> String {
-    let name: String = text(service, "/serviceName")
-        .replace('_', "-")
-        .trim_start_matches('-')
-        .chars()
-        .take(NAME_KEPT)
-        .collect();
-    let hash = Sha256::digest(format!(
-        "{} {target_type} {port}",
-        text(service, "/serviceArn")
-    ));
-    format!(
-        "{name}-{:08x}",
-        u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]])
+    provision::unique_name(
+        &text(service, "/serviceName"),
+        &format!("{} {target_type} {port}", text(service, "/serviceArn")),
     )
-    .trim_start_matches('-')
-    .to_owned()
 }
 
 /// The URL has the first line to itself.

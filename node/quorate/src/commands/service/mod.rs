@@ -2,7 +2,7 @@
 
 mod autoscale;
 mod expose;
-mod stable;
+pub(super) mod stable;
 mod view;
 mod wanted;
 

@@ -24,7 +24,7 @@ enum Standing {
 }
 
 /// Waits for the service of an answer of CreateService or UpdateService, and gives it as it is then.
-pub(super) async fn wait(
+pub(crate) async fn wait(
     client: &Client,
     answer: &Value,
     limit: Duration,

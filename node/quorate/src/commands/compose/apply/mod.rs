@@ -1,0 +1,184 @@
+//! Makes a cluster match a project. Every step reads first and changes only what differs, so a run that was interrupted can be repeated.
+//!
+//! The project's VPC is its record: it is created first and deleted last, and its tags name the project and the cluster.
+
+mod balancer;
+mod network;
+mod secrets;
+mod services;
+
+use std::time::Duration;
+
+use quorate_client::Client;
+use serde::Serialize;
+use serde_json::Value;
+
+use super::file::Project;
+use crate::failure::{Exit, Failure};
+use crate::render::{list, print, text};
+
+const PROJECT_TAG: &str = "quorate:compose-project";
+const CLUSTER_TAG: &str = "quorate:compose-cluster";
+
+type Result<T> = std::result::Result<T, Failure>;
+
+/// A line of the plan.
+#[derive(Serialize)]
+pub(super) struct Change {
+    pub(super) action: &'static str,
+    pub(super) kind: &'static str,
+    pub(super) name: String,
+}
+
+#[derive(Serialize)]
+pub(super) struct Endpoint {
+    pub(super) service: String,
+    pub(super) address: String,
+}
+
+pub(super) struct Applier<'a> {
+    client: &'a Client,
+    project: &'a Project,
+    cluster: String,
+    timeout: Duration,
+    /// Changes are only listed. What they would create is null, and what lies within it counts as missing.
+    is_plan: bool,
+    pub(super) is_verbose: bool,
+    pub(super) changes: Vec<Change>,
+    pub(super) endpoints: Vec<Endpoint>,
+}
+
+impl<'a> Applier<'a> {
+    /// Lists the changes, and refuses what the cluster would refuse halfway.
+    pub(super) async fn plan(
+        client: &'a Client,
+        project: &'a Project,
+        cluster: Option<&str>,
+        timeout: Duration,
+    ) -> Result<Self> {
+        let mut applier = Self {
+            client,
+            project,
+            cluster: cluster.unwrap_or("default").to_owned(),
+            timeout,
+            is_plan: true,
+            is_verbose: false,
+            changes: Vec::new(),
+            endpoints: Vec::new(),
+        };
+        match tag(&applier.vpc().await?["Tags"], CLUSTER_TAG) {
+            Some(own) if cluster.is_some_and(|given| given != own) => {
+                return Err(Failure::new(
+                    Exit::Usage,
+                    format!("the project {} is in the cluster {own}", project.name),
+                )
+                .next("choose another --project-name"));
+            }
+            Some(own) => applier.cluster = own,
+            None => {}
+        }
+        applier.validate().await?;
+        applier.converge(false).await?;
+        Ok(applier)
+    }
+
+    pub(super) async fn apply(&mut self, waits: bool) -> Result<()> {
+        self.is_plan = false;
+        self.converge(waits).await
+    }
+
+    async fn converge(&mut self, waits: bool) -> Result<()> {
+        self.endpoints.clear();
+        let network = self.ensure_network().await?;
+        let secrets = self.ensure_secrets().await?;
+        let groups = self.ensure_balancer(&network).await?;
+        let deployed = self.ensure_services(&network, &secrets, &groups).await?;
+        self.remove_services().await?;
+        if waits {
+            for service in &deployed {
+                self.wait_until_stable(service).await?;
+            }
+        }
+        // A rollback needs the old secrets and target groups, so the next run removes them.
+        let may_roll_back = !self.is_plan
+            && !waits
+            && deployed
+                .iter()
+                .any(|answer| list(answer, "/service/deployments").len() > 1);
+        self.prune_balancer(&network, may_roll_back).await?;
+        if !may_roll_back {
+            self.prune_secrets().await?;
+        }
+        self.prune_network(&network).await
+    }
+
+    /// `target` is `SERVICE:Operation`.
+    async fn call(&self, target: &'static str, body: Value) -> Result<Value> {
+        Ok(
+            match target.split_once(':').expect("a target names its service") {
+                ("ecs", operation) => self.client.call(operation, body).await?,
+                (service, operation) => self.client.call_service(service, operation, body).await?,
+            },
+        )
+    }
+
+    /// All pages of a list outside ECS.
+    async fn list(
+        &self,
+        target: &'static str,
+        mut body: Value,
+        member: &str,
+    ) -> Result<Vec<Value>> {
+        let mut all = Vec::new();
+        loop {
+            let mut page = self.call(target, body.clone()).await?;
+            all.extend_from_slice(list(&page, member));
+            body["NextToken"] = page["NextToken"].take();
+            if body["NextToken"].is_null() {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// A call that is a line of the plan.
+    async fn change(
+        &mut self,
+        (action, kind, name): (&'static str, &'static str, &str),
+        target: &'static str,
+        body: Value,
+    ) -> Result<Value> {
+        self.changes.push(Change {
+            action,
+            kind,
+            name: name.to_owned(),
+        });
+        self.write(target, body).await.map_err(|error| {
+            Failure::with_code(error.code, format!("{action} {kind} {name}: {error}"))
+        })
+    }
+
+    /// A call that belongs to another line of the plan.
+    async fn write(&self, target: &'static str, body: Value) -> Result<Value> {
+        if self.is_plan {
+            Ok(Value::Null)
+        } else {
+            self.call(target, body).await
+        }
+    }
+
+    fn say(&self, line: &str) -> Result<()> {
+        if self.is_verbose {
+            print(&format!("{line}\n"))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// ECS writes a tag's members in lower case, and other services capitalize them.
+fn tag(tags: &Value, key: &str) -> Option<String> {
+    let found = list(tags, "")
+        .iter()
+        .find(|one| one["key"] == key || one["Key"] == key)?;
+    Some(text(found, "/value") + &text(found, "/Value"))
+}

@@ -1,0 +1,418 @@
+//! A project's task definitions, services and one-off tasks.
+
+use quorate_client::{TaskStatus, client_token};
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+use tokio::time::{Duration, Instant, sleep};
+
+use super::super::file::{Condition, Service};
+use super::balancer::Groups;
+use super::network::Network;
+use super::secrets::References;
+use super::{Applier, PROJECT_TAG, Result, tag};
+use crate::commands::service::stable;
+use crate::failure::{Exit, Failure};
+use crate::render::{list, short, text};
+
+/// Of the definition as it was sent, which the API returns with defaults added.
+const HASH_TAG: &str = "quorate:compose-hash";
+/// On the revision of a one-off task that has succeeded.
+const DONE_TAG: &str = "quorate:compose-completed";
+const POLL: Duration = Duration::from_millis(500);
+/// Compose never stops a container for starting slowly.
+const GRACE_S: u64 = 300;
+
+impl Applier<'_> {
+    pub(super) fn taken(&self, kind: &str, name: &str) -> Failure {
+        Failure::new(
+            Exit::Failed,
+            format!(
+                "the {kind} {name} exists and does not belong to the project {}",
+                self.project.name
+            ),
+        )
+        .next("choose another --project-name")
+    }
+
+    pub(super) fn is_own(&self, tags: &Value) -> bool {
+        tag(tags, PROJECT_TAG).is_some_and(|name| name == self.project.name)
+    }
+
+    pub(super) async fn validate(&self) -> Result<()> {
+        if let Some(found) = self
+            .describe(&self.project.disabled)
+            .await?
+            .iter()
+            .find(|one| self.is_own(&one["tags"]))
+        {
+            let what = format!(
+                "the service {} exists, and none of its profiles is enabled",
+                text(found, "/serviceName")
+            );
+            return Err(Failure::new(Exit::Usage, what)
+                .next("keep it with --profile, or remove it from the file"));
+        }
+        for service in &self.project.services {
+            let validated = self
+                .client
+                .call_quorate("ValidateTaskDefinition", service.definition.clone())
+                .await;
+            validated.map_err(|error| match error.code() {
+                Some(
+                    "ClientException"
+                    | "InvalidParameterException"
+                    | "UnsupportedFeatureException"
+                    | "SerializationException",
+                ) => Failure::new(Exit::Usage, format!("services.{}: {error}", service.name)),
+                _ => error.into(),
+            })?;
+        }
+        Ok(())
+    }
+
+    async fn describe(&self, names: &[String]) -> Result<Vec<Value>> {
+        let described = self
+            .client
+            .describe(
+                "DescribeServices",
+                json!({"cluster": self.cluster, "include": ["TAGS"]}),
+                "services",
+                names,
+            )
+            .await?;
+        Ok(list(&described, "/services")
+            .iter()
+            .filter(|one| one["status"] != "INACTIVE")
+            .cloned()
+            .collect())
+    }
+
+    /// The newest revision with its tags, or null.
+    async fn newest(&self, family: &str) -> Result<Value> {
+        match self
+            .client
+            .call(
+                "DescribeTaskDefinition",
+                json!({"taskDefinition": family, "include": ["TAGS"]}),
+            )
+            .await
+        {
+            Err(error) if error.code() == Some("ClientException") => Ok(Value::Null),
+            other => Ok(other?),
+        }
+    }
+
+    async fn ensure_definition(
+        &mut self,
+        service: &Service,
+        secrets: &References,
+    ) -> Result<Value> {
+        let mut body = service.definition.clone();
+        for secret in body
+            .pointer_mut("/containerDefinitions/0/secrets")
+            .and_then(Value::as_array_mut)
+            .into_iter()
+            .flatten()
+        {
+            if let Some(reference) = secrets.get(&text(secret, "/valueFrom")) {
+                secret["valueFrom"] = reference.as_str().into();
+            }
+        }
+        let hash: String = Sha256::digest(body.to_string())
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect();
+        let newest = self.newest(&service.family).await?;
+        if tag(&newest["tags"], HASH_TAG).as_ref() == Some(&hash) {
+            return Ok(newest);
+        }
+        // `quorate deploy` may have registered revisions without the tags.
+        if tag(&newest["tags"], PROJECT_TAG).is_some_and(|owner| owner != self.project.name) {
+            return Err(self.taken("task definition", &service.family));
+        }
+        body["tags"] = json!([{"key": PROJECT_TAG, "value": self.project.name}, {"key": HASH_TAG, "value": hash}]);
+        self.change(
+            (
+                if newest.is_null() { "create" } else { "update" },
+                "task definition",
+                &service.family,
+            ),
+            "ecs:RegisterTaskDefinition",
+            body,
+        )
+        .await
+    }
+
+    /// Returns the services that nobody has waited for yet.
+    pub(super) async fn ensure_services(
+        &mut self,
+        network: &Network,
+        secrets: &References,
+        groups: &Groups,
+    ) -> Result<Vec<Value>> {
+        let mut deployed = Vec::new();
+        for service in &self.project.services {
+            let definition = self.ensure_definition(service, secrets).await?;
+            let mut body = json!({"cluster": self.cluster, "taskDefinition": definition["taskDefinition"]["taskDefinitionArn"]});
+            if service.has_own_address() {
+                body["networkConfiguration"] = json!({"awsvpcConfiguration": {"subnets": [network.subnet], "securityGroups": [network.group]}});
+            }
+            if service.is_job() {
+                if tag(&definition["tags"], DONE_TAG).is_none() {
+                    self.run_once(service, body).await?;
+                }
+                continue;
+            }
+            let container = &service.definition["containerDefinitions"][0];
+            let balancers = service.ports.iter().map(|port| json!({"targetGroupArn": groups[&port.published], "containerName": container["name"], "containerPort": port.target}));
+            let registry = network
+                .names
+                .get(&service.name.to_lowercase())
+                .filter(|_| service.has_own_address());
+            (body["loadBalancers"], body["serviceRegistries"]) = (
+                balancers.collect(),
+                registry
+                    .map(|one| json!({"registryArn": one["Arn"]}))
+                    .into_iter()
+                    .collect(),
+            );
+            let answer = self.ensure_service(service, body).await?;
+            match service.awaited.filter(|_| !self.is_plan) {
+                // A name resolves only once the task's checks pass.
+                Some(Condition::Started)
+                    if container["healthCheck"].is_null() && service.ports.is_empty() =>
+                {
+                    let runs = |found: &[Value]| {
+                        found.iter().all(|one| {
+                            one["runningCount"] != 0
+                                || one["desiredCount"] == 0
+                                || one["deployments"][0]["rolloutState"] == "FAILED"
+                        })
+                    };
+                    self.wait_for(&service.family, "running", runs).await?;
+                    deployed.push(answer);
+                }
+                Some(_) => self.wait_until_stable(&answer).await?,
+                None => deployed.push(answer),
+            }
+        }
+        Ok(deployed)
+    }
+
+    async fn ensure_service(&mut self, service: &Service, mut body: Value) -> Result<Value> {
+        let (name, strategy) = (
+            &service.family,
+            if service.replicas.is_some() {
+                "REPLICA"
+            } else {
+                "DAEMON"
+            },
+        );
+        if let Some(count) = service.replicas {
+            body["desiredCount"] = count.into();
+        }
+        match self.describe(std::slice::from_ref(name)).await?.pop() {
+            Some(found) if !self.is_own(&found["tags"]) => return Err(self.taken("service", name)),
+            Some(found)
+                if found["status"] == "ACTIVE" && found["schedulingStrategy"] == strategy =>
+            {
+                if [
+                    "taskDefinition",
+                    "desiredCount",
+                    "loadBalancers",
+                    "serviceRegistries",
+                ]
+                .iter()
+                .all(|member| {
+                    body.get(member)
+                        .is_none_or(|wanted| found[member] == *wanted)
+                }) {
+                    return Ok(json!({"service": found}));
+                }
+                body["service"] = name.as_str().into();
+                return self
+                    .change(("update", "service", name), "ecs:UpdateService", body)
+                    .await;
+            }
+            Some(_) => self.remove(std::slice::from_ref(name)).await?,
+            None => {}
+        }
+        (
+            body["serviceName"],
+            body["schedulingStrategy"],
+            body["clientToken"],
+        ) = (name.as_str().into(), strategy.into(), client_token().into());
+        (body["tags"], body["healthCheckGracePeriodSeconds"]) = (
+            json!([{"key": PROJECT_TAG, "value": self.project.name}]),
+            GRACE_S.into(),
+        );
+        body["deploymentConfiguration"] =
+            json!({"deploymentCircuitBreaker": {"enable": true, "rollback": true}});
+        self.change(("create", "service", name), "ecs:CreateService", body)
+            .await
+    }
+
+    async fn run_once(&mut self, service: &Service, mut body: Value) -> Result<()> {
+        let definition = body["taskDefinition"].clone();
+        (body["clientToken"], body["startedBy"]) = (client_token().into(), "quorate-up".into());
+        let started = self
+            .change(("run", "task", &service.family), "ecs:RunTask", body)
+            .await?;
+        if self.is_plan {
+            return Ok(());
+        }
+        let failed = |why: String| {
+            Failure::new(
+                Exit::Failed,
+                format!("{} has not completed: {why}", service.name),
+            )
+        };
+        let arn = started["tasks"][0]["taskArn"]
+            .as_str()
+            .ok_or_else(|| failed(text(&started, "/failures/0/reason")))?;
+        let task = self
+            .client
+            .wait_tasks(
+                &self.cluster,
+                &[arn.to_owned()],
+                TaskStatus::Stopped,
+                self.timeout,
+            )
+            .await?
+            .pop()
+            .unwrap_or_default();
+        match task["containers"][0]["exitCode"].as_i64() {
+            Some(0) => self.say(&format!("{} has completed", service.family))?,
+            Some(code) => {
+                return Err(failed(format!("it exited with {code}"))
+                    .next(format!("quorate logs {}", short(arn))));
+            }
+            None => return Err(failed(text(&task, "/stoppedReason"))),
+        }
+        self.call(
+            "ecs:TagResource",
+            json!({"resourceArn": definition, "tags": [{"key": DONE_TAG, "value": "true"}]}),
+        )
+        .await
+        .map(drop)
+    }
+
+    pub(super) async fn wait_until_stable(&self, answer: &Value) -> Result<()> {
+        let service = &stable::wait(self.client, answer, self.timeout).await?["service"];
+        self.say(&format!(
+            "{} is stable, with {} running",
+            text(service, "/serviceName"),
+            service["runningCount"]
+        ))
+    }
+
+    async fn wait_for(
+        &self,
+        name: &str,
+        what: &str,
+        holds: impl Fn(&[Value]) -> bool,
+    ) -> Result<()> {
+        let deadline = Instant::now() + self.timeout;
+        while !self.is_plan && !holds(&self.describe(&[name.to_owned()]).await?) {
+            if Instant::now() > deadline {
+                let failure = Failure::new(
+                    Exit::WaitTimedOut,
+                    format!("{name} is not {what} after {} s", self.timeout.as_secs()),
+                );
+                return Err(failure.next(format!(
+                    "`quorate service describe {name}` shows its events"
+                )));
+            }
+            sleep(POLL).await;
+        }
+        Ok(())
+    }
+
+    async fn remove(&mut self, names: &[String]) -> Result<()> {
+        for name in names {
+            self.change(
+                ("remove", "service", name),
+                "ecs:DeleteService",
+                json!({"cluster": self.cluster, "service": name, "force": true}),
+            )
+            .await?;
+        }
+        for name in names {
+            self.wait_for(name, "removed", <[Value]>::is_empty).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the project's services and definitions that the file no longer has.
+    pub(super) async fn remove_services(&mut self) -> Result<()> {
+        let (services, prefix) = (&self.project.services, format!("{}-", self.project.name));
+        let arns = self
+            .client
+            .paginate(
+                "ListServices",
+                json!({"cluster": self.cluster}),
+                "serviceArns",
+            )
+            .await?;
+        let names = arns
+            .iter()
+            .map(|arn| short(&text(arn, "")).to_owned())
+            .filter(|name| name.starts_with(&prefix));
+        let extra = Vec::from_iter(names.filter(|name| {
+            services
+                .iter()
+                .all(|one| one.family != *name || one.is_job())
+        }));
+        let own = self
+            .describe(&extra)
+            .await?
+            .into_iter()
+            .filter(|one| self.is_own(&one["tags"]));
+        self.remove(&Vec::from_iter(own.map(|one| text(&one, "/serviceName"))))
+            .await?;
+        let families = self
+            .client
+            .paginate(
+                "ListTaskDefinitionFamilies",
+                json!({"familyPrefix": prefix, "status": "ACTIVE"}),
+                "families",
+            )
+            .await?;
+        for family in families
+            .iter()
+            .map(|one| text(one, ""))
+            .filter(|family| services.iter().all(|one| one.family != *family))
+        {
+            let mut is_listed = false;
+            for arn in self
+                .client
+                .paginate(
+                    "ListTaskDefinitions",
+                    json!({"familyPrefix": family}),
+                    "taskDefinitionArns",
+                )
+                .await?
+            {
+                let (found, body) = (
+                    self.newest(&text(&arn, "")).await?,
+                    json!({"taskDefinition": arn}),
+                );
+                if !self.is_own(&found["tags"]) || found["taskDefinition"]["family"] != family {
+                    continue;
+                }
+                match std::mem::replace(&mut is_listed, true) {
+                    true => self.write("ecs:DeregisterTaskDefinition", body).await?,
+                    false => {
+                        self.change(
+                            ("remove", "task definition", &family),
+                            "ecs:DeregisterTaskDefinition",
+                            body,
+                        )
+                        .await?
+                    }
+                };
+            }
+        }
+        Ok(())
+    }
+}

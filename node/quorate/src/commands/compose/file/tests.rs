@@ -1,0 +1,181 @@
+//! Whole Compose files, as people write them.
+#![allow(clippy::unwrap_used)]
+
+use serde_json::json;
+
+use super::*;
+
+fn project(text: &str, files: &[(&str, &str)]) -> Result<Project> {
+    let directory = tempfile::tempdir().unwrap();
+    for (name, content) in files.iter().chain(&[("compose.yaml", text)]) {
+        std::fs::write(directory.path().join(name), content).unwrap();
+    }
+    Sources::read(
+        &directory.path().join("compose.yaml"),
+        None,
+        [("TAG".to_owned(), "2".to_owned())].into(),
+    )?
+    .project(Some("My_Shop"), &[])
+}
+
+#[test]
+fn short_and_long_syntax_give_the_same_project() {
+    let short = r#"
+x-base: &base
+  image: web:${TAG:-1}
+  restart: unless-stopped
+services:
+  web:
+    <<: *base
+    command: serve --title "two words"
+    environment: [MODE=$MODE, TAG, UNSET, "EMPTY="]
+    env_file: web.env
+    ports: [8080:80, "53:53/udp"]
+    volumes: ["data:/data:ro"]
+    secrets: [key]
+    depends_on: [db]
+    mem_limit: 0.5g
+  db: {image: db}
+  debug: {image: tools, profiles: [debug]}
+volumes:
+  data:
+secrets:
+  key: {environment: MODE}
+"#;
+    let long = r#"
+version: "3.9"
+services:
+  db: {image: db}
+  web:
+    image: web:2
+    command: [serve, --title, two words]
+    environment: {MODE: live, TAG: 2, EMPTY: "", DEBUG: false}
+    env_file: [{path: missing.env, required: false}]
+    ports: [{target: 80, published: "8080"}, {target: 53, published: 53, protocol: udp}]
+    volumes: [{type: volume, source: data, target: /data, read_only: true}]
+    secrets: [{source: key, target: key}]
+    depends_on: {db: {condition: service_started}}
+    deploy: {replicas: 1, resources: {limits: {memory: 512M}}}
+volumes: {data: {}}
+secrets: {key: {file: key.txt}}
+"#;
+    let short = project(
+        short,
+        &[
+            (".env", "TAG=0\nMODE=live\n"),
+            ("web.env", "DEBUG=false\nMODE=overridden\n"),
+        ],
+    )
+    .unwrap();
+    let long = project(long, &[("key.txt", "live")]).unwrap();
+    for project in [&short, &long] {
+        assert_eq!(
+            (project.name.as_str(), &project.notes[..]),
+            ("my-shop", &[][..])
+        );
+        assert_eq!(
+            Vec::from_iter(
+                project
+                    .services
+                    .iter()
+                    .map(|one| (one.family.as_str(), one.awaited))
+            ),
+            [
+                ("my-shop-db", Some(Condition::Started)),
+                ("my-shop-web", None)
+            ]
+        );
+        assert_eq!(
+            project.secrets,
+            [("compose/my-shop/secrets/key".to_owned(), "live".to_owned())].into()
+        );
+    }
+    assert_eq!(
+        (&short.services[1].definition, &short.services[1].ports),
+        (&long.services[1].definition, &long.services[1].ports)
+    );
+    let container = &short.services[1].definition["containerDefinitions"][0];
+    assert_eq!(
+        (&container["memory"], &container["secrets"][0]["name"]),
+        (&json!(512), &json!("/run/secrets/key"))
+    );
+    assert_eq!(
+        container["mountPoints"],
+        json!([{"sourceVolume": "my-shop_data", "containerPath": "/data", "readOnly": true}])
+    );
+}
+
+#[test]
+fn every_key_that_is_not_applied_is_named() {
+    let text = r#"
+services:
+  web:
+    image: web$SUFFIX
+    build: .
+    restart: "no"
+    ports: ["127.0.0.1:5432:5432", 3000]
+    volumes: [./src:/app, ./web.conf:/etc/web.conf:ro]
+    healthcheck: {test: "true", interval: 1s, start_interval: 1s}
+    deploy: {placement: {constraints: [a]}}
+    networks: {back: {aliases: [w]}}
+networks: {front: , back: {internal: true}}
+include: [other.yaml]
+"#;
+    let project = project(text, &[("web.conf", "listen 80")]).unwrap();
+    let keys = project.notes.iter().map(|note| {
+        note.split(':')
+            .next()
+            .unwrap()
+            .trim_start_matches("services.web.")
+    });
+    assert_eq!(
+        Vec::from_iter(keys).join(" "),
+        "include networks.back.internal networks build deploy.placement healthcheck.interval healthcheck.start_interval networks.back.aliases ports[0] \
+         ports[1] restart volumes[0] the variable SUFFIX is not set, and counts as empty"
+    );
+    assert_eq!(Vec::from_iter(project.secrets.values()), ["listen 80"]);
+}
+
+#[test]
+fn a_file_that_cannot_work_is_refused_with_the_key() {
+    for (services, expected) in [
+        ("{a: {build: .}}", "services.a: an image is required"),
+        ("{a: 5}", "services.a: an image is required"),
+        (
+            "{a: {image: i, ports: ['80:http']}}",
+            "services.a.ports[0]: expected ports",
+        ),
+        ("{a: {image: i, ports: ['1-9:1-9']}}", "at most 5 ports"),
+        (
+            "{a: {image: i, ports: ['80:80']}, b: {image: i, ports: ['80:81']}}",
+            "port 80 is used twice",
+        ),
+        (
+            "{a: {image: i, depends_on: [b]}, b: {image: i, depends_on: [a]}}",
+            "cycle",
+        ),
+        ("{a: {image: i, depends_on: [c]}}", "no enabled service c"),
+        (
+            "{a: {image: i, volumes: ['other:/x']}}",
+            "other is not in the top-level `volumes`",
+        ),
+        (
+            "{a: {image: i, volumes: ['data:/x'], scale: 2}}",
+            "only one replica",
+        ),
+        (
+            "{a: {image: i, mem_limit: much}}",
+            "services.a.mem_limit: expected a size",
+        ),
+        (
+            "{a: {image: '${IMAGE:?name it}'}}",
+            "services.a.image: the variable IMAGE is required: name it",
+        ),
+        ("{}", "1 to 100 services"),
+    ] {
+        let error = project(&format!("services: {services}\nvolumes: {{data: }}"), &[])
+            .err()
+            .unwrap();
+        assert!(error.contains(expected), "{services}: {error}");
+    }
+}

@@ -1,0 +1,230 @@
+//! `.env` files, and the substitution of variables in a Compose file.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Of one value after substitution, and so of all that a chain of variables can grow to.
+const VALUE_MAX_BYTES: usize = 65_536;
+const NESTING_MAX: usize = 16;
+
+#[derive(Clone, Default)]
+pub(super) struct Variables {
+    pub(super) values: BTreeMap<String, String>,
+    /// Those that were used without a value or a default.
+    pub(super) unset: BTreeSet<String>,
+}
+
+fn name_length(text: &str) -> usize {
+    match text.starts_with(|first: char| first.is_ascii_digit()) {
+        true => 0,
+        false => text
+            .find(|one: char| !one.is_ascii_alphanumeric() && one != '_')
+            .unwrap_or(text.len()),
+    }
+}
+
+impl Variables {
+    /// Replaces `$NAME`, `${NAME}` and `${NAME:-default}` with its relatives. `$$` is a dollar sign.
+    pub(super) fn substitute(&mut self, text: &str) -> Result<String, String> {
+        let (mut result, mut rest) = (String::new(), text);
+        while let Some((before, after)) = rest.split_once('$') {
+            result += before;
+            let (value, length) = match (after.chars().next(), name_length(after)) {
+                (Some('$'), _) => ("$".to_owned(), 1),
+                (Some('{'), _) => {
+                    let end = closing_brace(after)?;
+                    (self.evaluate(&after[1..end])?, end + 1)
+                }
+                (_, 0) => ("$".to_owned(), 0),
+                (_, length) => (self.evaluate(&after[..length])?, length),
+            };
+            (result, rest) = (result + &value, &after[length..]);
+            if result.len() > VALUE_MAX_BYTES {
+                return Err(format!("the value has more than {VALUE_MAX_BYTES} bytes"));
+            }
+        }
+        Ok(result + rest)
+    }
+
+    fn evaluate(&mut self, expression: &str) -> Result<String, String> {
+        let (name, modifier) = expression.split_at(name_length(expression));
+        let value = self
+            .values
+            .get(name)
+            .filter(|value| !modifier.starts_with(':') || !value.is_empty())
+            .cloned();
+        match (
+            modifier
+                .strip_prefix(':')
+                .unwrap_or(modifier)
+                .split_at_checked(1),
+            value,
+        ) {
+            (None, value) if !name.is_empty() && modifier.is_empty() => {
+                Ok(value.unwrap_or_else(|| {
+                    self.unset.insert(name.to_owned());
+                    String::new()
+                }))
+            }
+            (Some(("-" | "?", _)), Some(value)) => Ok(value),
+            (Some(("-", other)), None) | (Some(("+", other)), Some(_)) if !name.is_empty() => {
+                self.substitute(other)
+            }
+            (Some(("+", _)), None) => Ok(String::new()),
+            (Some(("?", message)), None) => {
+                Err(format!("the variable {name} is required: {message}"))
+            }
+            _ => Err(format!(
+                "${{{expression}}} is not a variable; write $$ for a dollar sign"
+            )),
+        }
+    }
+
+    /// The assignments of a `.env` file. They can use these variables and each other. A bare name takes its value from these.
+    pub(super) fn parse_file(&mut self, text: &str) -> Result<BTreeMap<String, String>, String> {
+        let (mut assigned, mut scope, mut lines) =
+            (BTreeMap::new(), self.clone(), (1..).zip(text.lines()));
+        while let Some((number, line)) = lines.next() {
+            let line = line.trim_start();
+            let line = line.strip_prefix("export ").unwrap_or(line);
+            if line.is_empty() || line.starts_with('#') {
+                continue;
+            }
+            let (name, value) = line
+                .split_once(['=', ':'])
+                .map_or((line.trim(), None), |(name, value)| {
+                    (name.trim(), Some(value))
+                });
+            let value = match value {
+                _ if name.is_empty() || name.contains(char::is_whitespace) => {
+                    Err("expected NAME=VALUE".to_owned())
+                }
+                Some(value) => scope
+                    .value(value, &mut lines.by_ref().map(|(_, line)| line))
+                    .map(Some),
+                None => Ok(self.values.get(name).cloned()),
+            };
+            if let Some(value) = value.map_err(|error| format!("line {number}: {error}"))? {
+                if !self.values.contains_key(name) {
+                    scope.values.insert(name.to_owned(), value.clone());
+                }
+                assigned.insert(name.to_owned(), value);
+            }
+        }
+        self.unset = scope.unset;
+        Ok(assigned)
+    }
+
+    /// A quoted value may go on in `more` lines.
+    fn value<'a>(
+        &mut self,
+        text: &'a str,
+        more: &mut impl Iterator<Item = &'a str>,
+    ) -> Result<String, String> {
+        let Some(quote) = text
+            .trim_start()
+            .chars()
+            .next()
+            .filter(|first| matches!(first, '"' | '\''))
+        else {
+            return self.substitute(text.split(" #").next().unwrap_or_default().trim());
+        };
+        let mut characters = text
+            .trim_start()
+            .chars()
+            .skip(1)
+            .chain(more.flat_map(|line| std::iter::once('\n').chain(line.chars())));
+        let mut value = String::new();
+        loop {
+            match characters.next().ok_or("a quote is not closed")? {
+                one if one == quote => {
+                    return if quote == '"' {
+                        self.substitute(&value)
+                    } else {
+                        Ok(value)
+                    };
+                }
+                '\\' => match (characters.next().unwrap_or_default(), quote) {
+                    (next, _) if next == quote => value.push(next),
+                    ('n', '"') => value.push('\n'),
+                    ('r', '"') => value.push('\r'),
+                    ('t', '"') => value.push('\t'),
+                    ('\\', '"') => value.push('\\'),
+                    ('$', '"') => value.push_str("$$"),
+                    (next, _) => value.extend(['\\', next]),
+                },
+                one => value.push(one),
+            }
+        }
+    }
+}
+
+/// `text` begins with the opening brace.
+fn closing_brace(text: &str) -> Result<usize, String> {
+    let mut depth = 0;
+    for (place, brace) in text.match_indices(['{', '}']) {
+        depth = if brace == "{" { depth + 1 } else { depth - 1 };
+        match depth {
+            0 => return Ok(place),
+            NESTING_MAX.. => {
+                return Err(format!("variables are nested more than {NESTING_MAX} deep"));
+            }
+            _ => {}
+        }
+    }
+    Err("a ${ is not closed; write $$ for a dollar sign".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    fn variables() -> Variables {
+        Variables {
+            values: [("A", "1"), ("EMPTY", "")]
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .into(),
+            ..Variables::default()
+        }
+    }
+
+    #[test]
+    fn every_form_of_substitution_works() {
+        let mut variables = variables();
+        let text = "$A-${A} $$A ${EMPTY:-x}${EMPTY-y} ${B:-${C:-$A}} ${A:+z}${B+z} 5$ $1 é$B";
+        assert_eq!(variables.substitute(text).unwrap(), "1-1 $A x 1 z 5$ $1 é");
+        assert_eq!(Vec::from_iter(&variables.unset), ["B"]);
+        for wrong in [
+            "${B:?set it}",
+            "${EMPTY:?}",
+            "${A",
+            "${}",
+            "${A/x/y}",
+            "${Aé}",
+            &"${B:-".repeat(99),
+        ] {
+            assert!(variables.substitute(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn an_env_file_has_quotes_comments_and_references() {
+        let text = "# c\r\nexport B = two words # c\r\nC='$A # \\n'\nD=\"$B\\t\\$\nnext\" # c\nA\nMISSING\nE=\nF=a#b=c\n";
+        let parsed = variables().parse_file(text).unwrap();
+        assert_eq!(
+            Vec::from_iter(parsed.values()),
+            [
+                "1",
+                "two words",
+                "$A # \\n",
+                "two words\t$\nnext",
+                "",
+                "a#b=c"
+            ]
+        );
+        assert_eq!(
+            variables().parse_file("A=1\nB=\"x\n").unwrap_err(),
+            "line 2: a quote is not closed"
+        );
+    }
+}

@@ -1,0 +1,234 @@
+//! `quorate debug bundle`: an archive of this machine's and the cluster's state, for a bug report.
+
+mod redact;
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Subcommand;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use quorate_client::{Client, ClientError};
+use serde_json::{Value, json};
+
+use super::Asking;
+use super::doctor::{self, AGENT_SETTINGS, DoctorArgs, NODE_SETTINGS};
+use crate::failure::{Exit, Failure};
+use crate::render::{list, show, text};
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Of clusters, and in each cluster of instances, services, running and stopped tasks, and definitions.
+const LISTED_MAX: usize = 100;
+/// Files, and the commands that print them.
+const COMMANDS: [(&str, &str); 9] = [
+    ("kernel.txt", "uname -srvm"),
+    (
+        "node.log",
+        "journalctl --no-pager --output=short-iso-precise --lines=5000 --unit=quorate-server",
+    ),
+    (
+        "agent.log",
+        "journalctl --no-pager --output=short-iso-precise --lines=5000 --unit=quorate-agent",
+    ),
+    ("docker.txt", "docker version"),
+    ("addresses.txt", "ip address"),
+    ("routes.txt", "ip route"),
+    ("firewall.txt", "nft list ruleset"),
+    ("disks.txt", "df -h --local"),
+    ("memory.txt", "free -m"),
+];
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum DebugCommand {
+    /// Write an archive with checks, settings, logs and the cluster's state. Keys, tokens, secrets, environments and commands are left out
+    Bundle {
+        /// Must not exist yet [default: quorate-debug-TIME.tar.gz]
+        file: Option<PathBuf>,
+    },
+}
+
+#[derive(Default)]
+struct Bundle {
+    files: Vec<(String, String)>,
+    /// What could not be collected.
+    missing: Vec<String>,
+}
+
+pub(crate) async fn run(
+    DebugCommand::Bundle { file }: DebugCommand,
+    asking: &Asking,
+) -> Result<(), Failure> {
+    let now = jiff::Timestamp::now();
+    let path = file.unwrap_or_else(|| {
+        now.strftime("quorate-debug-%Y%m%dT%H%M%SZ.tar.gz")
+            .to_string()
+            .into()
+    });
+    let mut bundle = Bundle::default();
+    bundle.add_machine().await;
+    let added = async {
+        Ok::<_, Failure>(
+            bundle
+                .add_control_plane(&asking.access.client_within(CALL_TIMEOUT)?)
+                .await?,
+        )
+    };
+    if let Err(error) = added.await {
+        bundle.missing.push(format!("the cluster's state: {error}"));
+    }
+    bundle
+        .files
+        .push(("missing.txt".to_owned(), bundle.missing.join("\n")));
+    let created = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&path);
+    let created = created.map_err(|error| {
+        Failure::new(Exit::Failed, format!("create {}", path.display())).because(error)
+    })?;
+    let mut archive = tar::Builder::new(GzEncoder::new(created, Compression::default()));
+    for (name, content) in &bundle.files {
+        let (mut header, content) = (tar::Header::new_gnu(), redact::text(content));
+        header.set_size(content.len() as u64);
+        header.set_mode(0o600);
+        header.set_mtime(now.as_second().unsigned_abs());
+        archive.append_data(
+            &mut header,
+            format!("quorate-debug/{name}"),
+            content.as_bytes(),
+        )?;
+    }
+    archive.into_inner()?.finish()?;
+    show(
+        asking.output,
+        &json!({"file": path.to_string_lossy(), "missing": bundle.missing}),
+        |_| {
+            let missing: String = bundle
+                .missing
+                .iter()
+                .map(|what| format!("Not collected: {what}\n"))
+                .collect();
+            format!(
+                "{}\n{missing}It holds names, addresses and error messages. Read it before you share it.\n",
+                path.display()
+            )
+        },
+    )
+}
+
+impl Bundle {
+    fn add_json(&mut self, name: &str, mut value: Value) {
+        redact::json(&mut value);
+        self.files
+            .push((format!("{name}.json"), format!("{value:#}\n")));
+    }
+
+    async fn add_machine(&mut self) {
+        self.files.push((
+            "version.txt".to_owned(),
+            format!("quorate {}\n", env!("CARGO_PKG_VERSION")),
+        ));
+        self.add_json("doctor", doctor::report(&DoctorArgs::default()).await);
+        for (name, path) in [
+            ("agent-settings", AGENT_SETTINGS),
+            ("node-settings", NODE_SETTINGS),
+        ] {
+            match std::fs::read_to_string(path)
+                .ok()
+                .and_then(|text| toml::from_str(&text).ok())
+            {
+                Some(settings) => self.add_json(name, settings),
+                None => self.missing.push(path.to_owned()),
+            }
+        }
+        for (name, line) in COMMANDS {
+            let words: Vec<&str> = line.split(' ').collect();
+            match doctor::output(words[0], &words[1..]).await {
+                Some(printed) => self.files.push((name.to_owned(), printed)),
+                None => self.missing.push(format!("the output of {line}")),
+            }
+        }
+    }
+
+    /// The first two need no leader.
+    async fn add_control_plane(&mut self, client: &Client) -> Result<(), ClientError> {
+        for operation in [
+            "ListNodes",
+            "DescribeUpgrade",
+            "DescribeSettings",
+            "DescribeNetwork",
+            "DescribeManagedScaling",
+        ] {
+            match client.call_quorate(operation, json!({})).await {
+                Ok(answer) => self.add_json(operation, answer),
+                Err(error) if error.is_passing() => return Err(error),
+                Err(error) => self.missing.push(format!("{operation}: {error}")),
+            }
+        }
+        for cluster in list(
+            &client
+                .call("ListClusters", json!({"maxResults": LISTED_MAX}))
+                .await?,
+            "/clusterArns",
+        ) {
+            self.add_cluster(client, crate::render::short(&text(cluster, "")))
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn add_cluster(&mut self, client: &Client, cluster: &str) -> Result<(), ClientError> {
+        let mut definitions = BTreeSet::new();
+        for (name, noun, member, status) in [
+            ("instances", "ContainerInstances", "containerInstance", None),
+            ("services", "Services", "service", None),
+            ("tasks", "Tasks", "task", None),
+            ("stopped-tasks", "Tasks", "task", Some("STOPPED")),
+        ] {
+            let listed = client
+                .call(
+                    &format!("List{noun}"),
+                    json!({"cluster": cluster, "maxResults": LISTED_MAX, "desiredStatus": status}),
+                )
+                .await?;
+            if !listed["nextToken"].is_null() {
+                self.missing
+                    .push(format!("{name} of {cluster} after the first {LISTED_MAX}"));
+            }
+            let arns = Vec::from_iter(
+                list(&listed, &format!("/{member}Arns"))
+                    .iter()
+                    .map(|arn| text(arn, "")),
+            );
+            let described = client
+                .describe(
+                    &format!("Describe{noun}"),
+                    json!({"cluster": cluster}),
+                    &format!("{member}s"),
+                    &arns,
+                )
+                .await?;
+            definitions.extend(
+                list(&described, "/tasks")
+                    .iter()
+                    .map(|task| text(task, "/taskDefinitionArn")),
+            );
+            self.add_json(&format!("clusters/{cluster}/{name}"), described);
+        }
+        let mut described = Vec::new();
+        for arn in definitions {
+            described.extend(
+                client
+                    .call("DescribeTaskDefinition", json!({"taskDefinition": arn}))
+                    .await
+                    .ok(),
+            );
+        }
+        self.add_json(&format!("clusters/{cluster}/definitions"), described.into());
+        Ok(())
+    }
+}

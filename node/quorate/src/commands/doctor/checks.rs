@@ -1,0 +1,352 @@
+//! Turns the facts of a machine into findings. Pure.
+
+use serde::Serialize;
+
+use super::facts::Facts;
+
+const GIB: u64 = 1 << 30;
+const VXLAN_OVERHEAD: u64 = 50;
+
+#[derive(Debug, Serialize)]
+pub(super) struct Finding {
+    check: &'static str,
+    /// `OK`, `WARN` or `FAIL`.
+    level: &'static str,
+    detail: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fix: Option<String>,
+}
+
+/// The level, what is wrong, and the fix.
+type Problem = (&'static str, String, String);
+
+fn fail(detail: impl Into<String>, fix: impl Into<String>) -> Problem {
+    ("FAIL", detail.into(), fix.into())
+}
+
+fn warn(detail: impl Into<String>, fix: impl Into<String>) -> Problem {
+    ("WARN", detail.into(), fix.into())
+}
+
+pub(super) fn all(facts: &Facts) -> Vec<Finding> {
+    let checks = [
+        ("settings", settings(facts), "valid".to_owned()),
+        (
+            "engine",
+            engine(facts),
+            facts
+                .engine
+                .clone()
+                .and_then(Result::ok)
+                .unwrap_or_else(|| "tasks run as processes".to_owned()),
+        ),
+        (
+            "cgroups",
+            cgroups(facts),
+            "the cpu and memory controllers are enabled".to_owned(),
+        ),
+        ("clock", clock(facts), "synchronized".to_owned()),
+        (
+            "ports",
+            ports(facts),
+            format!(
+                "no other program has Quorate's ports; nodes reached: {}",
+                facts.nodes.len()
+            ),
+        ),
+        (
+            "firewall",
+            firewall(facts),
+            if facts.wants_task_network {
+                "no default policy drops Quorate's ports"
+            } else {
+                "the task network is off"
+            }
+            .to_owned(),
+        ),
+        (
+            "mtu",
+            mtu(facts),
+            facts.uplink.as_ref().map_or(
+                "there is no default route to compare with".to_owned(),
+                |(name, mtu)| format!("{mtu} on {name}"),
+            ),
+        ),
+        (
+            "disk",
+            disks(facts),
+            format!(
+                "{} GiB free",
+                facts
+                    .disks
+                    .iter()
+                    .map(|disk| disk.1 / GIB)
+                    .min()
+                    .unwrap_or(0)
+            ),
+        ),
+    ];
+    let mut findings = Vec::new();
+    for (check, problems, detail) in checks {
+        if problems.is_empty() {
+            findings.push(Finding {
+                check,
+                level: "OK",
+                detail,
+                fix: None,
+            });
+        }
+        findings.extend(problems.into_iter().map(|(level, detail, fix)| Finding {
+            check,
+            level,
+            detail,
+            fix: Some(fix),
+        }));
+    }
+    findings
+}
+
+fn settings(facts: &Facts) -> Vec<Problem> {
+    let mut problems = Vec::from_iter(
+        facts
+            .settings_errors
+            .iter()
+            .map(|error| fail(error, "correct it; the other checks assume the defaults")),
+    );
+    if !facts.is_root {
+        problems.push(warn(
+            "without root, the engine, the ports and the firewall cannot be fully checked",
+            "sudo quorate doctor",
+        ));
+    }
+    if !facts.ignored_ecs_settings.is_empty() {
+        problems.push(warn(
+            format!("ignored: {}", facts.ignored_ecs_settings.join(", ")),
+            "remove them from ecs.config or the environment",
+        ));
+    }
+    problems
+}
+
+fn engine(facts: &Facts) -> Vec<Problem> {
+    let error = facts
+        .engine
+        .as_ref()
+        .and_then(|engine| engine.as_ref().err());
+    Vec::from_iter(error.map(|error| fail(error, "apt install docker.io && systemctl enable --now docker; a machine that is only a node needs none")))
+}
+
+fn cgroups(facts: &Facts) -> Vec<Problem> {
+    let missing = ["cpu", "memory"]
+        .into_iter()
+        .filter(|name| !facts.controllers.contains(*name));
+    missing
+        .map(|name| {
+            fail(
+                format!("the {name} controller is off, so tasks cannot be limited"),
+                format!("add cgroup_enable={name} to the kernel's command line and reboot"),
+            )
+        })
+        .collect()
+}
+
+fn clock(facts: &Facts) -> Vec<Problem> {
+    let detail = match facts.is_clock_synchronized {
+        Some(true) => return Vec::new(),
+        Some(false) => {
+            "the clock is not synchronized; signatures and certificates fail when it drifts"
+        }
+        None => "timedatectl does not say whether the clock is synchronized",
+    };
+    vec![warn(
+        detail,
+        "apt install systemd-timesyncd && timedatectl set-ntp true",
+    )]
+}
+
+fn ports(facts: &Facts) -> Vec<Problem> {
+    let taken = facts.ports.iter().filter_map(|port| {
+        let detail = format!(
+            "port {}/{}, for {}, is held by {}",
+            port.number,
+            port.protocol,
+            port.purpose,
+            port.holder.as_ref()?
+        );
+        Some(if facts.is_root { fail } else { warn }(
+            detail,
+            "stop that program, or choose another port in the settings",
+        ))
+    });
+    let level = if facts.nodes.iter().all(|(_, error)| error.is_some()) {
+        fail
+    } else {
+        warn
+    };
+    let unreachable = facts.nodes.iter().filter_map(|(node, error)| {
+        Some(level(
+            format!("the node {node} cannot be reached: {}", error.as_ref()?),
+            "start the node, and allow that port in its firewall",
+        ))
+    });
+    taken.chain(unreachable).collect()
+}
+
+/// Looks only at default policies and at whether a rule names a port. `quorate network check` sends real packets.
+fn firewall(facts: &Facts) -> Vec<Problem> {
+    let Some(ruleset) = &facts.ruleset else {
+        let problem = fail(
+            "nft does not work, so tasks get no addresses, names or security groups",
+            "apt install nftables",
+        );
+        return Vec::from_iter((facts.wants_task_network && facts.is_root).then_some(problem));
+    };
+    let tables = || {
+        ruleset
+            .split("\ntable ")
+            .filter(|table| !table.contains("quorate_"))
+    };
+    let drops = |table: &str, hook: &str| {
+        table
+            .lines()
+            .any(|line| line.contains(hook) && line.contains("policy drop"))
+    };
+    let names = |table: &str, port: u16| {
+        let words = table
+            .lines()
+            .filter(|line| line.contains("dport") && line.contains("accept"))
+            .flat_map(|line| line.split([' ', ',']));
+        words
+            .map(|word| word.split_once('-').unwrap_or((word, word)))
+            .any(|(first, last)| {
+                first.parse().is_ok_and(|first: u16| first <= port)
+                    && last.parse().is_ok_and(|last: u16| port <= last)
+            })
+    };
+    let blocked = facts.ports.iter().filter(|port| {
+        port.is_public
+            && tables().any(|table| drops(table, "hook input") && !names(table, port.number))
+    });
+    let mut problems = Vec::from_iter(blocked.map(|port| {
+        let (number, protocol) = (port.number, port.protocol);
+        warn(
+            format!(
+                "input is dropped by default, and no rule accepts {number}/{protocol}, for {}",
+                port.purpose
+            ),
+            format!(
+                "ufw allow {number}/{protocol}, or in nftables: {protocol} dport {number} accept"
+            ),
+        )
+    }));
+    if facts.wants_task_network
+        && tables().any(|table| {
+            drops(table, "hook forward")
+                && !table.contains("DOCKER-USER")
+                && !table.contains("qtask")
+        })
+    {
+        problems.push(warn("a table other than Docker's drops forwarded packets by default", r#"in its forward chain: iifname { "qtask*", "quorate0" } accept; ct state established accept"#));
+    }
+    problems
+}
+
+fn mtu(facts: &Facts) -> Vec<Problem> {
+    let Some((name, mtu)) = &facts.uplink else {
+        return Vec::new();
+    };
+    let (mut problems, room) = (Vec::new(), mtu.saturating_sub(VXLAN_OVERHEAD));
+    if let Some(docker) = facts.docker_mtu.filter(|docker| docker > mtu) {
+        problems.push(warn(format!("docker0 has MTU {docker} and {name} only {mtu}, so large packets of bridged tasks are lost"), format!(r#"set "mtu": {mtu} in /etc/docker/daemon.json and restart Docker"#)));
+    }
+    if let Some(task) = facts.task_mtu.filter(|task| *task > room) {
+        problems.push(warn(
+            format!("task-mtu is {task}, and {name} leaves room for {room}"),
+            format!("remove task-mtu, or set it to {room}"),
+        ));
+    }
+    problems
+}
+
+fn disks(facts: &Facts) -> Vec<Problem> {
+    let low = facts
+        .disks
+        .iter()
+        .filter(|(_, free, total)| *free < 5 * GIB || *free < total / 10);
+    low.map(|(directory, free, total)| {
+        let detail = format!(
+            "{} has {} of {} MiB free",
+            directory.display(),
+            free >> 20,
+            total >> 20
+        );
+        (if *free < GIB { fail } else { warn })(
+            detail,
+            "grow the disk or free space; `docker system df` shows what Docker uses",
+        )
+    })
+    .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::facts::Port;
+    use super::*;
+
+    fn healthy() -> Facts {
+        Facts {
+            is_root: true,
+            engine: Some(Ok("Docker answers".to_owned())),
+            controllers: ["cpu", "memory"].map(str::to_owned).into(),
+            is_clock_synchronized: Some(true),
+            ports: vec![Port { number: 6573, protocol: "udp", purpose: "the task network", is_public: true, holder: None }],
+            wants_task_network: true,
+            ruleset: Some("table inet filter {\n type filter hook input priority filter; policy drop;\n udp dport { 53, 6570-6579 } accept\n}".to_owned()),
+            uplink: Some(("eth0".to_owned(), 1500)),
+            docker_mtu: Some(1500),
+            disks: vec![("/".into(), 50 * GIB, 100 * GIB)],
+            ..Facts::default()
+        }
+    }
+
+    #[test]
+    fn each_fault_is_one_finding_with_a_fix() {
+        assert!(all(&healthy()).iter().all(|finding| finding.level == "OK"));
+        type Fault = fn(&mut Facts);
+        let faults: [(&str, &str, Fault); 10] = [
+            ("engine", "FAIL", |facts| {
+                facts.engine = Some(Err("refused".to_owned()));
+            }),
+            ("cgroups", "FAIL", |facts| {
+                facts.controllers.retain(|name| name == "cpu");
+            }),
+            ("clock", "WARN", |facts| {
+                facts.is_clock_synchronized = Some(false);
+            }),
+            ("ports", "FAIL", |facts| {
+                facts.ports[0].holder = Some("nginx".to_owned());
+            }),
+            ("ports", "FAIL", |facts| {
+                facts.nodes = vec![("a:1".to_owned(), Some("no answer".to_owned()))];
+            }),
+            ("firewall", "FAIL", |facts| facts.ruleset = None),
+            ("firewall", "WARN", |facts| facts.ports[0].number = 4789),
+            ("mtu", "WARN", |facts| {
+                facts.uplink = Some(("eth0".to_owned(), 1450));
+            }),
+            ("mtu", "WARN", |facts| facts.task_mtu = Some(1451)),
+            ("disk", "FAIL", |facts| facts.disks[0].1 = GIB / 2),
+        ];
+        for (check, level, fault) in faults {
+            let mut facts = healthy();
+            fault(&mut facts);
+            let found = all(&facts)
+                .into_iter()
+                .filter(|finding| finding.fix.is_some());
+            assert_eq!(
+                Vec::from_iter(found.map(|finding| (finding.check, finding.level))),
+                [(check, level)]
+            );
+        }
+    }
+}

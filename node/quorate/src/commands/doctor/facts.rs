@@ -1,0 +1,216 @@
+//! Reads what the checks need. It changes nothing, and connects only to the engine and the nodes of the agent's settings.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use quorate_agent::{RuntimeChoice, TaskNetworkChoice};
+use serde_json::Value;
+use tokio::net::TcpStream;
+use tokio::process::Command;
+use tokio::time::timeout;
+
+use crate::commands::{agent, server};
+use crate::failure::{Exit, Failure};
+use crate::render::{list, text};
+use crate::settings::{Given, load};
+
+const WAIT: Duration = Duration::from_secs(10);
+const DNS_PORT: u16 = 6574;
+
+#[derive(Default)]
+pub(super) struct Facts {
+    pub(super) is_root: bool,
+    pub(super) settings_errors: Vec<String>,
+    pub(super) ignored_ecs_settings: Vec<String>,
+    /// `None` if the agent runs processes.
+    pub(super) engine: Option<Result<String, String>>,
+    pub(super) controllers: BTreeSet<String>,
+    /// `None` if systemd cannot say.
+    pub(super) is_clock_synchronized: Option<bool>,
+    pub(super) ports: Vec<Port>,
+    /// Each node with the error of connecting to it.
+    pub(super) nodes: Vec<(String, Option<String>)>,
+    pub(super) wants_task_network: bool,
+    /// What `nft list ruleset` prints.
+    pub(super) ruleset: Option<String>,
+    /// The interface of the default route.
+    pub(super) uplink: Option<(String, u64)>,
+    pub(super) docker_mtu: Option<u64>,
+    pub(super) task_mtu: Option<u64>,
+    /// Directories with their free and total bytes.
+    pub(super) disks: Vec<(PathBuf, u64, u64)>,
+}
+
+pub(super) struct Port {
+    pub(super) number: u16,
+    pub(super) protocol: &'static str,
+    pub(super) purpose: &'static str,
+    /// Whether other machines or containers connect to it.
+    pub(super) is_public: bool,
+    /// The program that has it, if that is not Quorate.
+    pub(super) holder: Option<String>,
+}
+
+/// What a program prints, if it succeeds in time.
+pub(crate) async fn output(program: &str, arguments: &[&str]) -> Option<String> {
+    let path = format!(
+        "{}:/usr/sbin:/sbin",
+        std::env::var("PATH").unwrap_or_default()
+    );
+    let output = timeout(
+        WAIT,
+        Command::new(program)
+            .args(arguments)
+            .env("PATH", path)
+            .kill_on_drop(true)
+            .output(),
+    )
+    .await
+    .ok()?
+    .ok()?;
+    output
+        .status
+        .success()
+        .then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+pub(super) async fn read(agent_file: Option<PathBuf>, node_file: Option<PathBuf>) -> Facts {
+    let mut facts = Facts {
+        is_root: rustix::process::geteuid().is_root(),
+        controllers: controllers(),
+        ..Facts::default()
+    };
+    let given = |file| Given::here(&serde_json::Map::new(), file);
+    let (agent, _, ignored) = agent::settings(given(agent_file))
+        .map_err(|error| facts.settings_errors.push(error.to_string()))
+        .unwrap_or_default();
+    let node = load(
+        &server::ROLE,
+        given(node_file),
+        |_: &quorate_server::Config| Ok(()),
+    );
+    let (node, _) = node
+        .map_err(|error| facts.settings_errors.push(Failure::from(error).to_string()))
+        .unwrap_or_default();
+    (facts.ignored_ecs_settings, facts.task_mtu) = (ignored, agent.task_mtu.map(u64::from));
+    if agent.runtime != RuntimeChoice::Process {
+        let docker = quorate_agent::Config {
+            runtime: RuntimeChoice::Docker,
+            ..agent.clone()
+        };
+        let detected = quorate_agent::detect(&docker).await;
+        facts.engine = Some(detected.map(|found| found.why).map_err(|error| {
+            Failure::new(Exit::Failed, "Docker does not answer")
+                .because(error)
+                .to_string()
+        }));
+        facts.wants_task_network = agent.task_network != TaskNetworkChoice::Off;
+    }
+    facts.is_clock_synchronized = output(
+        "timedatectl",
+        &["show", "--property=NTPSynchronized", "--value"],
+    )
+    .await
+    .map(|text| text.trim() == "yes");
+    facts.ruleset = output("nft", &["list", "ruleset"]).await;
+    for address in quorate_agent::first_nodes(&agent) {
+        let error = timeout(WAIT, TcpStream::connect(&address))
+            .await
+            .map_or(Some("no answer".to_owned()), |result| {
+                result.err().map(|error| error.to_string())
+            });
+        facts.nodes.push((address, error));
+    }
+    let (links, routes) = (ip(&["link"]).await, ip(&["route", "show", "default"]).await);
+    let mtu = |name: &str| {
+        list(&links, "")
+            .iter()
+            .find(|link| link["ifname"] == name)?["mtu"]
+            .as_u64()
+    };
+    let uplink = text(&routes, "/0/dev");
+    (facts.docker_mtu, facts.uplink) = (mtu("docker0"), mtu(&uplink).map(|mtu| (uplink, mtu)));
+    let mut ports = vec![
+        (node.api.port(), "tcp", "a node's API", true),
+        (node.peer.port(), "tcp", "a node's peers", true),
+        (node.health.port(), "tcp", "a node's metrics", false),
+    ];
+    if facts.wants_task_network {
+        ports.extend([
+            (node.vxlan_port, "udp", "the task network", true),
+            (DNS_PORT, "udp", "the tasks' DNS", true),
+        ]);
+    }
+    for (number, protocol, purpose, is_public) in ports {
+        let holder = holder(number, protocol, mtu("quorate0").is_some()).await;
+        facts.ports.push(Port {
+            number,
+            protocol,
+            purpose,
+            is_public,
+            holder,
+        });
+    }
+    facts.disks = [node.data_dir, agent.data_dir, "/var/lib/docker".into()]
+        .into_iter()
+        .filter_map(disk)
+        .collect();
+    facts
+}
+
+async fn ip(arguments: &[&str]) -> Value {
+    serde_json::from_str(
+        &output("ip", &[&["-json"], arguments].concat())
+            .await
+            .unwrap_or_default(),
+    )
+    .unwrap_or_default()
+}
+
+/// A socket without a process is the kernel's, as that of Quorate's own vxlan link is.
+async fn holder(port: u16, protocol: &str, has_vxlan_link: bool) -> Option<String> {
+    let sockets = output(
+        "ss",
+        &[
+            "-Hlnp",
+            &format!("--{protocol}"),
+            &format!("sport = :{port}"),
+        ],
+    )
+    .await?;
+    let name = sockets.lines().next()?.split('"').nth(1);
+    (name.map_or(!(has_vxlan_link && protocol == "udp"), |name| {
+        name != "quorate"
+    }))
+    .then(|| {
+        name.unwrap_or("the kernel or another user's process")
+            .to_owned()
+    })
+}
+
+fn controllers() -> BTreeSet<String> {
+    if let Ok(unified) = fs::read_to_string("/sys/fs/cgroup/cgroup.controllers") {
+        return unified.split_whitespace().map(str::to_owned).collect();
+    }
+    let table = fs::read_to_string("/proc/cgroups").unwrap_or_default();
+    table
+        .lines()
+        .filter(|line| line.ends_with("\t1"))
+        .filter_map(|line| line.split('\t').next())
+        .map(str::to_owned)
+        .collect()
+}
+
+/// A directory that does not exist yet is on the disk of its nearest ancestor.
+fn disk(directory: PathBuf) -> Option<(PathBuf, u64, u64)> {
+    let disk = directory
+        .ancestors()
+        .find_map(|path: &Path| rustix::fs::statvfs(path).ok())?;
+    Some((
+        directory,
+        disk.f_bavail * disk.f_frsize,
+        disk.f_blocks * disk.f_frsize,
+    ))
+}

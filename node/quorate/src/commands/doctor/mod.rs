@@ -1,0 +1,68 @@
+//! `quorate doctor`: checks this machine. `facts` reads it, and `checks` judges without I/O.
+
+mod checks;
+mod facts;
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use serde_json::{Value, json};
+
+pub(crate) use self::facts::output;
+use crate::escape;
+use crate::failure::{Exit, Failure};
+use crate::render::{Format, list, show, text};
+
+pub(crate) const AGENT_SETTINGS: &str = "/etc/quorate/agent.toml";
+pub(crate) const NODE_SETTINGS: &str = "/etc/quorate/node.toml";
+
+#[derive(Args, Debug, Default)]
+pub(crate) struct DoctorArgs {
+    /// The agent's settings [default: /etc/quorate/agent.toml, if it exists]
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Form of the output
+    #[arg(long, short, value_enum, default_value_t)]
+    output: Format,
+}
+
+pub(crate) async fn run(args: &DoctorArgs) -> Result<(), Failure> {
+    let report = report(args).await;
+    show(args.output, &report, |report| {
+        list(report, "/findings").iter().map(lines).collect()
+    })?;
+    match list(&report, "/findings")
+        .iter()
+        .filter(|one| one["level"] == "FAIL")
+        .count()
+    {
+        0 => Ok(()),
+        count => Err(Failure::new(
+            Exit::Failed,
+            format!("{count} of the checks failed"),
+        )),
+    }
+}
+
+pub(crate) async fn report(args: &DoctorArgs) -> Value {
+    let existing = |path: &str| Some(Path::new(path).to_owned()).filter(|path| path.exists());
+    let facts = facts::read(
+        args.config.clone().or_else(|| existing(AGENT_SETTINGS)),
+        existing(NODE_SETTINGS),
+    )
+    .await;
+    json!({"findings": checks::all(&facts)})
+}
+
+fn lines(finding: &Value) -> String {
+    let fix = finding["fix"]
+        .as_str()
+        .map(|fix| format!("{:16}fix: {fix}\n", ""))
+        .unwrap_or_default();
+    format!(
+        "{:6}{:10}{}\n{fix}",
+        text(finding, "/level"),
+        text(finding, "/check"),
+        escape::value(&text(finding, "/detail"))
+    )
+}

@@ -1,0 +1,132 @@
+//! `quorate instance roll`: starts a roll and watches it. The leader carries it out, so it goes on without this command.
+
+use std::time::Duration;
+
+use clap::{ArgGroup, Args};
+use quorate_agent::Span;
+use quorate_client::Client;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use crate::escape;
+use crate::failure::{Exit, Failure};
+use crate::id_prefix::Kind;
+use crate::render::{Format, list, print, short, show, text};
+
+const POLL: Duration = Duration::from_millis(500);
+
+#[derive(Args, Debug)]
+#[command(group = ArgGroup::new("action").required(true))]
+pub(crate) struct RollArgs {
+    /// Start a roll with this hook, which each machine's agent settings must define
+    #[arg(long, value_name = "NAME", group = "action")]
+    hook: Option<String>,
+    /// Watch the current roll, or show the last one
+    #[arg(long, group = "action")]
+    status: bool,
+    /// Go on after a failure or --stop. Failed instances are tried again, unless you have activated them
+    #[arg(long, group = "action")]
+    resume: bool,
+    /// Begin no further instance. A hook that runs is not interrupted
+    #[arg(long, group = "action")]
+    stop: bool,
+    /// Ids, unique id prefixes or ARNs [default: all instances of the cluster]
+    #[arg(value_name = "INSTANCE", conflicts_with_all = ["status", "resume", "stop"])]
+    instances: Vec<String>,
+    /// Instances at a time, all of one zone [default: 1]
+    #[arg(long, value_name = "N", conflicts_with_all = ["status", "resume", "stop"])]
+    at_once: Option<u64>,
+    /// Limit for each instance's drain, for its hook, and for its return [default: 30m]
+    #[arg(long, value_name = "SPAN", conflicts_with_all = ["status", "resume", "stop"])]
+    timeout: Option<Span>,
+    /// Show the state once, and do not wait
+    #[arg(long)]
+    detach: bool,
+    /// Name or ARN of the cluster
+    #[arg(long, default_value = "default")]
+    cluster: String,
+}
+
+pub(crate) async fn run(client: &Client, args: &RollArgs, output: Format) -> Result<(), Failure> {
+    let cluster = json!({"cluster": args.cluster});
+    let (operation, body) = match &args.hook {
+        Some(hook) => {
+            let instances = Kind::Instance
+                .complete(client, &args.cluster, &args.instances)
+                .await?;
+            let timeout_s = args.timeout.map(|span| span.duration().as_secs());
+            (
+                "StartInstanceRoll",
+                json!({"cluster": args.cluster, "hook": hook, "atOnce": args.at_once, "timeoutSeconds": timeout_s, "containerInstances": instances}),
+            )
+        }
+        None if args.resume => ("ResumeInstanceRoll", cluster.clone()),
+        None if args.stop => ("StopInstanceRoll", cluster.clone()),
+        None => ("DescribeInstanceRoll", cluster.clone()),
+    };
+    let (mut answer, mut last) = (client.call_quorate(operation, body).await?, String::new());
+    loop {
+        let line = progress(&answer["roll"]);
+        if output == Format::Table && line != last {
+            print(&format!("{}\n", escape::value(&line)))?;
+            last = line;
+        }
+        if args.detach || has_ended(&answer["roll"]) {
+            break;
+        }
+        sleep(POLL).await;
+        match client
+            .call_quorate("DescribeInstanceRoll", cluster.clone())
+            .await
+        {
+            Err(error) if error.is_passing() => {}
+            other => answer = other?,
+        }
+    }
+    let roll = &answer["roll"];
+    show(output, &answer, |_| {
+        text(roll, "/output")
+            .lines()
+            .map(|line| format!("  | {line}\n"))
+            .collect()
+    })?;
+    match text(roll, "/status").as_str() {
+        "FAILED" if !args.stop => Err(Failure::new(Exit::Failed, text(roll, "/reason"))
+            .next("repair it, then run `quorate instance roll --resume`")),
+        "STOPPED" if !args.stop => Err(Failure::new(Exit::Failed, "the roll was stopped")
+            .next("`quorate instance roll --resume` goes on")),
+        _ => Ok(()),
+    }
+}
+
+fn has_ended(roll: &Value) -> bool {
+    roll["status"] != "IN_PROGRESS"
+        && list(roll, "/instances")
+            .iter()
+            .all(|one| one["phase"] == "FAILED")
+}
+
+fn progress(roll: &Value) -> String {
+    let instance = |one: &Value| {
+        let doing = match text(one, "/phase").as_str() {
+            "DRAINING" => format!("drains, {} tasks left", one["taskCount"]),
+            "RUNNING_HOOK" => format!("runs {}", text(roll, "/hook")),
+            "RETURNING" => "is not back yet".to_owned(),
+            "RESTORING" => "is active again".to_owned(),
+            _ => "is not finished".to_owned(),
+        };
+        let place = [text(one, "/hostname"), text(one, "/zone")].join(" ");
+        format!(
+            "; {} ({}) {doing}",
+            short(&text(one, "/containerInstanceArn")),
+            place.trim()
+        )
+    };
+    let instances: String = list(roll, "/instances").iter().map(instance).collect();
+    format!(
+        "{}: {} of {} done{instances}",
+        text(roll, "/status"),
+        roll["doneCount"],
+        roll["totalCount"]
+    )
+}
