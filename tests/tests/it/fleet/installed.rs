@@ -1,0 +1,85 @@
+//! The package on three fresh machines, as the getting-started page has it; then a roll under load, an upgrade and a removal.
+
+use std::fs;
+use std::path::Path;
+
+use crate::machines::{Machines, steps};
+
+const ADDRESSES: [&str; 3] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"];
+/// Builds two versions of the package. There is no registry, so the example's images are made of Debian's programs.
+const PREPARE: &str = r#"
+mkdir -p busybox/bin redis/data
+cp /bin/busybox busybox/bin && for name in $(busybox --list | grep -vx busybox); do ln -s busybox busybox/bin/$name; done
+for file in /usr/bin/redis-{server,cli} $(ldd /usr/bin/redis-{server,cli} | grep -o '/[^ ]*\.so[^ ]*'); do install -D $file redis$file; done
+for image in busybox redis; do for machine in 1 2 3; do tar -C $image -c . | ssh root@10.0.0.$machine docker import - $image; done; done
+$REPOSITORY/deploy/package --binary quorate --out dist --version 1
+$REPOSITORY/deploy/package --binary quorate --out newer --version 2
+(cd dist && sha256sum --check SHA256SUMS)
+mkdir unpacked && tar -C unpacked -xf dist/*.tar.gz && unpacked/*/quorate --version
+rm quorate
+"#;
+/// Every machine's balancer is asked in turn until `done` exists.
+const LOAD: &str = "
+(while [ ! -e done ]; do for machine in $machines; do curl -s -m 10 -o /dev/null -w '%{http_code}\\n' http://$machine/ || true; done; done >answers) &";
+
+#[test]
+fn the_package_runs_the_example_and_survives_a_roll_an_upgrade_and_a_removal() {
+    let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let page =
+        fs::read_to_string(repository.join("docs/getting-started.md")).expect("the page is there");
+    let machines = Machines::start(&["--docker"], &ADDRESSES);
+    let mut shell = machines.shell(&repository.join("deploy"));
+    shell.run(&format!("REPOSITORY='{}'{PREPARE}", repository.display()));
+    let steps = Vec::from_iter(steps(&page).into_iter().filter(|step| {
+        step.section == "Three machines" && !step.commands.starts_with("deploy/package")
+    }));
+    assert!(steps.len() >= 4, "the page has the section");
+    steps.iter().for_each(|step| shell.follow(step));
+    assert!(
+        shell
+            .run("quorate up /usr/share/quorate/compose.yaml")
+            .starts_with("Nothing to change.")
+    );
+
+    let containers = "ssh root@10.0.0.1 docker ps -q; ssh root@10.0.0.2 docker ps -q; ssh root@10.0.0.3 docker ps -q";
+    let before = shell.run(containers);
+    shell.run(
+        r#"for machine in $machines; do
+            ssh root@$machine 'cat >/tmp/newer.deb' <newer/*.deb
+            ssh root@$machine 'echo "hooks = { patch = \"dpkg -i /tmp/newer.deb && systemctl restart docker\" }" >>/etc/quorate/agent.toml; dpkg -i /tmp/quorate.deb'
+        done
+        until [ "$(quorate instance ls -o json | grep -c quorate.hook.patch)" = 3 ]; do sleep 1; done"#,
+    );
+    assert_eq!(
+        shell.run(containers),
+        before,
+        "installing the package again touched a task"
+    );
+
+    shell.run(LOAD);
+    let rolled = shell.run("quorate instance roll --hook patch --timeout 4m; touch done; wait");
+    assert!(rolled.ends_with("COMPLETED: 3 of 3 done\n"), "{rolled}");
+    let answers = shell.run("sort answers | uniq -c");
+    println!("{rolled}{answers}");
+    assert!(
+        answers.lines().count() == 1 && answers.ends_with(" 200\n"),
+        "{answers}"
+    );
+    assert_eq!(
+        shell.run("for machine in $machines; do ssh root@$machine dpkg-query -W quorate; done"),
+        "quorate\t2\n".repeat(3)
+    );
+
+    shell.run("quorate down -p visits; quorate up /usr/share/quorate/compose.yaml");
+    assert_eq!(
+        shell.run("curl -s http://10.0.0.3/cgi-bin/visit"),
+        "visit 2\n",
+        "the volume was not kept"
+    );
+
+    let last = "ssh root@10.0.0.3";
+    shell.run(&format!("{last} 'docker load | grep quorate:1 && docker run --rm quorate:1 --version' <dist/*.oci.tar"));
+    shell.run(&format!("{last} 'dpkg -L quorate | grep -e man1/quorate-up.1.gz && bash -n /usr/share/bash-completion/completions/quorate'"));
+    shell.run(&format!("{last} 'dpkg --remove quorate && test -s /var/lib/quorate/server/secret.key && dpkg -i /tmp/newer.deb'"));
+    shell.run(&format!("{last} 'systemctl is-active quorate-server && systemctl is-active quorate-agent && dpkg --purge quorate && test -s /var/lib/quorate/agent/machine.json'"));
+}

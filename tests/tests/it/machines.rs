@@ -1,0 +1,199 @@
+//! Runs the commands of a page of the docs, in a shell beside the machines of `tests/machines`.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+
+use quorate_tests::harness::quorate_binary;
+use tempfile::TempDir;
+
+/// Ends what a step prints.
+const END: &str = "--- end of step";
+
+/// Commands, and what they are said to print.
+#[derive(Default)]
+pub(crate) struct Step {
+    pub(crate) section: String,
+    pub(crate) commands: String,
+    shows: Vec<String>,
+}
+
+/// The fenced blocks of a text: `sh` is run, `text` stands below what prints it.
+pub(crate) fn steps(text: &str) -> Vec<Step> {
+    let mut steps: Vec<Step> = Vec::new();
+    let (mut section, mut block) = ("", "");
+    for line in text.lines() {
+        if block.is_empty() {
+            section = line.strip_prefix("## ").unwrap_or(section);
+        }
+        match (line.strip_prefix("```"), steps.last_mut()) {
+            (Some(language), _) => {
+                block = language;
+                if language == "sh" {
+                    steps.push(Step {
+                        section: section.to_owned(),
+                        ..Step::default()
+                    });
+                }
+            }
+            (None, Some(step)) if block == "sh" => step.commands += &format!("{line}\n"),
+            (None, Some(step)) if block == "text" => step.shows.push(line.to_owned()),
+            (None, _) => {}
+        }
+    }
+    steps
+}
+
+/// Whether a line was printed, but for what `...` stands for and for the width of columns.
+fn shows(printed: &str, wanted: &str) -> bool {
+    let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
+    printed.lines().map(words).any(|line| {
+        let mut rest = line.as_str();
+        wanted.split("...").all(|part| {
+            let part = words(part);
+            match rest.split_once(&part) {
+                Some((_, behind)) => rest = behind,
+                None => return false,
+            }
+            true
+        })
+    })
+}
+
+/// Machines that end with this value, or with this process.
+pub(crate) struct Machines {
+    process: Child,
+    folder: TempDir,
+}
+
+impl Machines {
+    pub(crate) fn start(flags: &[&str], addresses: &[&str]) -> Self {
+        let folder = tempfile::tempdir().expect("there is a place for temporary files");
+        let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("machines");
+        let mut command = Command::new("setpriv");
+        command.args(["--pdeathsig", "KILL", "--"]).arg(program);
+        command.args(flags).arg(folder.path()).args(addresses);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut process = command.spawn().expect("setpriv is there");
+        let mut said = String::new();
+        let printed = process.stdout.take().expect("it is piped");
+        BufReader::new(printed)
+            .read_line(&mut said)
+            .expect("the script prints text");
+        assert_eq!(said, "ready\n", "the machines do not start");
+        Self { process, folder }
+    }
+
+    /// A shell in the network of the machines, in the folder of a release, with the AWS CLI and a way to be root on each of them.
+    pub(crate) fn shell(&self, deploy: &Path) -> Shell {
+        let folder = self.folder.path();
+        let (release, programs) = (folder.join("release"), folder.join("bin"));
+        fs::create_dir(&release).expect("the folder is ours");
+        fs::create_dir(&programs).expect("the folder is ours");
+        copy(deploy, &release.join("deploy"));
+        // A build for tests carries its symbols, which would be copied to every machine.
+        let mut strip = Command::new("strip");
+        strip
+            .arg("--strip-debug")
+            .arg(quorate_binary())
+            .arg("-o")
+            .arg(release.join("quorate"));
+        assert!(strip.status().expect("strip comes with cc").success());
+        if let Some(aws) = std::env::var_os("QUORATE_AWS") {
+            symlink(aws, programs.join("aws")).expect("the folder is ours");
+        }
+        write_ssh(&programs.join("ssh"), folder);
+
+        let first = fs::read_to_string(folder.join("network")).expect("the machine runs");
+        let path = std::env::var("PATH").unwrap_or_default();
+        let mut command = Command::new("nsenter");
+        command.args(["--net", "--target", first.trim(), "bash"]);
+        command.current_dir(&release).env_clear();
+        command
+            .env("PATH", format!("{}:{path}", programs.display()))
+            .env("HOME", folder);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut process = command.spawn().expect("nsenter is there");
+        let mut typed = process.stdin.take().expect("it is piped");
+        writeln!(typed, "set -euo pipefail; exec 2>&1").expect("the shell runs");
+        Shell {
+            step: folder.join("step"),
+            typed,
+            printed: BufReader::new(process.stdout.take().expect("it is piped")),
+            process,
+        }
+    }
+}
+
+impl Drop for Machines {
+    fn drop(&mut self) {
+        // They end with the standard input of their script.
+        drop(self.process.stdin.take());
+        let _ = self.process.wait();
+    }
+}
+
+/// `ssh root@MACHINE COMMAND`, as far as the runbook needs it.
+fn write_ssh(path: &Path, folder: &Path) {
+    use std::os::unix::fs::PermissionsExt as _;
+    let text = format!(
+        "#!/bin/sh\nmachine=$(cat {}/\"${{1#root@}}\")\nshift\n\
+         exec nsenter --all --root --wdns=/root --target \"$machine\" env -i HOME=/root PATH=/usr/sbin:/usr/bin:/sbin:/bin sh -c \"$*\"\n",
+        folder.display()
+    );
+    fs::write(path, text).expect("the folder is ours");
+    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("the file is ours");
+}
+
+fn copy(from: &Path, to: &Path) {
+    let mut copy = Command::new("cp");
+    copy.arg("-r").arg(from).arg(to);
+    assert!(copy.status().expect("cp is there").success());
+}
+
+/// A shell at which one types.
+pub(crate) struct Shell {
+    process: Child,
+    /// What is typed lies here, so that no command takes the next one for its input.
+    step: PathBuf,
+    typed: ChildStdin,
+    printed: BufReader<ChildStdout>,
+}
+
+impl Shell {
+    /// Runs a step, and checks that it prints what its page shows.
+    pub(crate) fn follow(&mut self, step: &Step) {
+        let printed = self.run(&step.commands);
+        let missing = step.shows.iter().find(|line| !shows(&printed, line));
+        assert_eq!(missing, None, "after {}\n{printed}", step.commands);
+    }
+
+    /// What the commands print. They have to succeed, each of them.
+    pub(crate) fn run(&mut self, commands: &str) -> String {
+        fs::write(&self.step, commands).expect("the folder is ours");
+        let step = self.step.display();
+        writeln!(self.typed, ". {step} </dev/null; echo '{END}'").expect("the shell runs");
+        let mut all = String::new();
+        loop {
+            let mut line = String::new();
+            let length = self
+                .printed
+                .read_line(&mut line)
+                .expect("the shell prints text");
+            assert!(length > 0, "the shell ended at\n{commands}{all}");
+            if line.starts_with(END) {
+                return all;
+            }
+            all += &line;
+        }
+    }
+}
+
+impl Drop for Shell {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
