@@ -19,6 +19,7 @@ use quorate_agent::{
 };
 use quorate_chaos::cluster::Cluster;
 use quorate_client::Client;
+use quorate_pki::JoinToken;
 use quorate_proto::agent::{NetworkOffer, TableUpdate};
 use serde_json::json;
 use tokio::sync::Notify;
@@ -34,7 +35,7 @@ const MEMORY_MIB: i64 = 1 << 24;
 
 pub(crate) const ATTRIBUTE: &str = "bench.fleet";
 
-const JOIN_LIMIT: Duration = Duration::from_secs(60);
+const JOIN_LIMIT: Duration = Duration::from_secs(600);
 
 /// The agents. They end when this is dropped.
 pub(crate) struct Fleet {
@@ -44,15 +45,38 @@ pub(crate) struct Fleet {
 impl Fleet {
     /// Lets so many join, spread over the nodes.
     pub(crate) fn join(cluster: &Cluster, instances: usize) -> Result<Self> {
-        Self::start(cluster, instances, false)
+        Self::start(cluster, instances, false, |_, _| Ok(Connect::tcp()))
     }
 
     /// The same for at most 250 instances that get subnets. Each has the attribute [`ATTRIBUTE`].
     pub(crate) fn join_task_network(cluster: &Cluster, instances: usize) -> Result<Self> {
-        Self::start(cluster, instances, true)
+        Self::start(cluster, instances, true, |_, _| Ok(Connect::tcp()))
     }
 
-    fn start(cluster: &Cluster, instances: usize, has_network: bool) -> Result<Self> {
+    /// The same over mutual TLS. The agents keep their keys below `directory`.
+    pub(crate) fn join_with_token(
+        cluster: &Cluster,
+        instances: usize,
+        token: &JoinToken,
+        directory: &Path,
+    ) -> Result<Self> {
+        Self::start(cluster, instances, false, |number, identity| {
+            let own = directory.join(number.to_string());
+            std::fs::create_dir_all(&own)?;
+            Ok(Connect::enrolled(&own, token.clone(), identity)?)
+        })
+    }
+
+    pub(crate) fn absorb(&mut self, mut other: Self) {
+        self.agents.append(&mut other.agents);
+    }
+
+    fn start(
+        cluster: &Cluster,
+        instances: usize,
+        has_network: bool,
+        connect: impl Fn(usize, &Identity) -> Result<Connect>,
+    ) -> Result<Self> {
         let peers: Vec<String> = cluster
             .members()
             .iter()
@@ -75,12 +99,13 @@ impl Fleet {
                     number as u8 + 1,
                 ))));
             }
+            let identity = Identity::load(Memory::default())?;
             let environment = Environment {
+                connect: connect(number, &identity)?,
                 nodes: Addresses::new(nodes)?,
-                identity: Identity::load(Memory::default())?,
+                identity,
                 host,
                 runtime,
-                connect: Connect::tcp(),
                 clock: Clock::system(),
                 cleanup_wait: Duration::ZERO,
             };
@@ -91,9 +116,7 @@ impl Fleet {
             )))
         });
         Ok(Self {
-            agents: agents
-                .collect::<Result<_, AgentError>>()
-                .context("start an agent")?,
+            agents: agents.collect::<Result<_>>().context("start an agent")?,
         })
     }
 

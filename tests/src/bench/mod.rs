@@ -1,6 +1,7 @@
 //! Benchmarks beside a peer: the same load on both in one run, in turns, and the median of the pairs' ratios. Absolute
 //! figures are of the machine and the minute; only the ratios mean something.
 
+pub mod agents;
 pub mod api;
 mod ceiling;
 pub mod console;

@@ -56,6 +56,8 @@ enum Benchmark {
     Schedules(How),
     /// Time and size of the console's pages with 100,000 tasks, and writes beside 50 open pages
     Console(How),
+    /// Task starts, the idle leader and the loss of a node, with 1,000 and 10,000 agents
+    Agents(How),
     /// The time of one decision over 20 policies
     Policy,
 }
@@ -111,6 +113,7 @@ async fn main() -> ExitCode {
             ))
         }
         Benchmark::Console(how) => quorate_tests::bench::console::console(&how.options()).await,
+        Benchmark::Agents(how) => quorate_tests::bench::agents::agents(&how.options()).await,
         Benchmark::Writes(how) => steady::writes(&how.options()).await,
         Benchmark::Reads(how) => steady::reads(&how.options()).await,
         Benchmark::Failover(how) => failover::failover(&how.options()).await,
