@@ -107,7 +107,9 @@ pub(super) fn tasks(cx: &Context<'_>, request: Request) -> Result<Value, Excepti
         .as_deref()
         .map(|text| services::named(cx, cluster, text))
         .transpose()?;
-    let is_ours = |task: &&Task| task.cluster == cluster.name;
+    // Comparing names costs a cache miss for each task.
+    let is_only_cluster = state.clusters().nth(1).is_none();
+    let is_ours = |task: &&Task| is_only_cluster || task.cluster == cluster.name;
     let all: Box<dyn Iterator<Item = Row<'_>>> = match (service, instance) {
         (Some(service), _) => Box::new(Row::of_service(state, &service.key)),
         (None, Some(instance)) => Box::new(state.tasks_on(instance).filter(is_ours).map(Row::of)),
@@ -138,18 +140,36 @@ pub(super) fn tasks(cx: &Context<'_>, request: Request) -> Result<Value, Excepti
                 .is_none_or(|by| by == row.started_by)
             && row.matches(&request.filter)
     });
-    let mut rows: Vec<Row<'_>> = matching.collect();
-    let total = rows.len();
-    let page = select(&mut rows, request.offset, limit, |a, b| {
+    let compare = |a: &Row<'_>, b: &Row<'_>| {
         if request.descending {
             b.compare(a, request.sort)
         } else {
             a.compare(b, request.sort)
         }
-    });
+    };
+    let (mut rows, total) = least(matching, request.offset.saturating_add(limit), compare);
+    let page = select(&mut rows, request.offset, limit, compare);
     Ok(
         json!({"taskArns": page.iter().map(|row| cx.arn_scope.task(&cluster.name, row.id)).collect::<Value>(), "total": total}),
     )
+}
+
+/// Some items that include the `count` least, and the number of all. Memory does not grow with that number.
+fn least<T>(
+    items: impl Iterator<Item = T>,
+    count: usize,
+    compare: impl Fn(&T, &T) -> Ordering,
+) -> (Vec<T>, usize) {
+    let (mut kept, mut total) = (Vec::new(), 0);
+    for item in items {
+        total += 1;
+        kept.push(item);
+        if kept.len() / 8 > count {
+            kept.select_nth_unstable_by(count, &compare);
+            kept.truncate(count);
+        }
+    }
+    (kept, total)
 }
 
 /// The items that a sort would put from `offset` on, in linear time.
@@ -177,7 +197,12 @@ mod tests {
     fn a_page_is_that_of_the_sorted_list() {
         let page = |offset| {
             select(
-                &mut Vec::from_iter((0..100).map(|n| n * 37 % 100)),
+                &mut least(
+                    (0..100).map(|n| n * 37 % 100),
+                    usize::saturating_add(offset, 3),
+                    i32::cmp,
+                )
+                .0,
                 offset,
                 3,
                 i32::cmp,

@@ -9,7 +9,6 @@ use serde_json::{Value, json};
 use crate::access;
 use crate::context::Context;
 use crate::ecs::clusters;
-use crate::ecs::render::deployment::Counts;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -28,7 +27,7 @@ pub(super) fn services(cx: &Context<'_>, request: Request) -> Result<Value, Exce
 }
 
 fn service(cx: &Context<'_>, service: &Service) -> Value {
-    let (counts, primary) = (Counts::of(cx.state, service, None), service.primary());
+    let ((running, pending), primary) = (cx.state.task_counts_of(&service.key), service.primary());
     let newest = cx.state.deployments_of(&service.key).next();
     let obstacles = service.said.iter().filter(|one| {
         matches!(
@@ -38,7 +37,7 @@ fn service(cx: &Context<'_>, service: &Service) -> Value {
     });
     json!({
         "serviceName": service.key.name.as_str(), "status": service.status.as_str(),
-        "desiredCount": service.spec.desired_count, "runningCount": counts.running, "pendingCount": counts.pending,
+        "desiredCount": service.spec.desired_count, "runningCount": running, "pendingCount": pending,
         "taskDefinition": primary.map(|one| one.definition.to_string()),
         "rolloutState": primary.map(|one| one.rollout.as_str()), "rolloutStateReason": primary.map(|one| &one.rollout_reason),
         "failedTasks": primary.map(|one| one.failed_in_row), "deployedAt": primary.map(|one| one.created_at.as_epoch_seconds()),

@@ -8,6 +8,7 @@ mod capacity;
 mod capacity_check;
 mod check;
 mod cluster;
+mod counts;
 mod dated;
 mod definition;
 pub mod health;
@@ -39,6 +40,7 @@ pub use access_key::{AccessKey, KeyStatus, Sealed};
 pub use balance::{Balance, Crowd, MOVES_WINDOW_MS, Moving};
 pub use check::{Invariant, Violation};
 pub use cluster::{Cluster, ClusterStatus};
+use counts::Counts;
 use dated::Dated;
 pub use definition::{DefinitionStatus, FamilyRecord, TaskDefinition};
 pub use health_status::Health;
@@ -127,6 +129,9 @@ pub(crate) struct Indexes {
     /// STOPPED tasks, also those that never were placed, by the time they became so.
     pub(crate) stopped: Set<(Millis, TaskId)>,
     pub(crate) tasks_by_service: TasksOf<ServiceKey>,
+    pub(crate) live_task_counts: Counts<InstanceId>,
+    /// The placed tasks of each service that are RUNNING (true) or not yet (false).
+    pub(crate) service_task_counts: Counts<(ServiceKey, bool)>,
     /// Services by the time at which they are to be looked at.
     pub(crate) looks: Set<(Millis, ServiceKey)>,
     /// Services that follow the instances of their cluster.
@@ -344,7 +349,7 @@ impl State {
     /// The number of [`Self::live_tasks_on`], without reading them.
     #[must_use]
     pub fn live_task_count(&self, instance: &InstanceId) -> usize {
-        self.index.tasks_by_instance.live(instance).count()
+        self.index.live_task_counts.get(instance)
     }
 
     /// Whether no resource was written between two states of one node. It compares only pointers, so `false` does not prove a difference.

@@ -16,6 +16,17 @@ pub(super) fn least_service(cluster: &ClusterName) -> ServiceKey {
 }
 
 impl State {
+    /// The numbers of a service's running and pending tasks, without reading them. Those that wait for room are pending.
+    #[must_use]
+    pub fn task_counts_of(&self, key: &ServiceKey) -> (usize, usize) {
+        let count = |is_running| {
+            self.index
+                .service_task_counts
+                .get(&(key.clone(), is_running))
+        };
+        (count(true), count(false) + self.waiting_of(key).count())
+    }
+
     /// A service.
     #[must_use]
     pub fn service(&self, key: &ServiceKey) -> Option<&Service> {

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::hosting::group_in;
-use super::{Cluster, Instance, NodeRecord, PlacementIndex, Set, State, Task, TaskDefinition};
+use super::{
+    Cluster, Instance, NodeRecord, PlacementIndex, Set, State, Task, TaskDefinition, TaskStatus,
+};
 use crate::ids::{DefinitionId, Family, TaskId};
 use crate::state::FamilyRecord;
 use crate::time::Millis;
@@ -158,6 +160,7 @@ impl State {
         if was_live != Some(is_live) {
             self.put_life(&task, was_live, is_live);
         }
+        self.count_task(before, Some(&task));
         let stopping = before.and_then(stopping_key);
         shift(&mut self.index.stopping, stopping, stopping_key(&task));
         shift(
@@ -168,6 +171,23 @@ impl State {
         let stopped = before.and_then(stopped_key);
         shift(&mut self.index.stopped, stopped, stopped_key(&task));
         self.tasks.insert(task.id, Arc::new(task));
+    }
+
+    fn count_task(&mut self, was: Option<&Task>, is: Option<&Task>) {
+        let on = |task: &Task| task.holds_resources().then_some(task.instance);
+        self.index
+            .live_task_counts
+            .shift(was.and_then(on), is.and_then(on));
+        let of = |task: &Task| {
+            Some((
+                task.service_key()
+                    .filter(|_| task.last <= TaskStatus::Running)?,
+                task.last == TaskStatus::Running,
+            ))
+        };
+        self.index
+            .service_task_counts
+            .shift(was.and_then(of), is.and_then(of));
     }
 
     /// A task begins, or has ended.
@@ -189,6 +209,7 @@ impl State {
         let Some(task) = self.tasks.get(&id).map(Arc::clone) else {
             return;
         };
+        self.count_task(Some(&task), None);
         let was_live = task.holds_resources();
         if was_live {
             self.count_in_group(&task, false);
