@@ -59,7 +59,12 @@ pub(crate) fn check_members(
 
 /// A text file of up to 1 MiB, in any encoding that editors write.
 pub(crate) fn text(path: &Path) -> io::Result<String> {
-    decode(&read(path)?)
+    let text = decode(&read(path)?)?;
+    Ok(if text.contains('\n') {
+        text
+    } else {
+        text.replace('\r', "\n")
+    })
 }
 
 fn read(path: &Path) -> io::Result<Vec<u8>> {

@@ -211,6 +211,7 @@ mod tests {
     fn a_wrong_line_or_value_is_refused_with_its_place() {
         for (text, expected) in [
             ("\nECS_CLUSTER", "line 2"),
+            ("A=1\rECS_CLUSTER", "line 2"),
             ("ECS_RESERVED_PORTS=22", "ECS_RESERVED_PORTS in line 1"),
             ("ECS_RESERVED_MEMORY=x", "reserved-memory in ecs.config"),
         ] {

@@ -112,6 +112,12 @@ impl Reader {
             }
         }
         for (name, value) in item.take("environment").entries()? {
+            if value.value.is_f64() {
+                self.project.notes.push(value.error(format!(
+                    "it is read as the number {}; quote it",
+                    value.value
+                )));
+            }
             all.extend(
                 value
                     .text()?
