@@ -49,6 +49,15 @@ pub(crate) fn unique() -> String {
     uuid::Uuid::new_v4().simple().to_string()
 }
 
+/// A random span below `limit`. Zero draws no entropy.
+pub(crate) fn up_to(limit: Duration) -> Duration {
+    if limit.is_zero() {
+        limit
+    } else {
+        limit * index_below(1000) as u32 / 1000
+    }
+}
+
 /// Somewhere between half of `span` and all of it, so that many agents that lost one node do not return as one.
 pub(crate) fn jittered(span: Duration) -> Duration {
     span.mul_f64(dice().random_range(0.5..1.0))

@@ -30,6 +30,8 @@ const WINDOW_BYTES: u32 = 32 << 10;
 pub(crate) enum Purpose {
     /// Heartbeats and assignments: a dead node must be noticed at once.
     Control,
+    /// The same in a large fleet, whose frequent pings would overload the nodes.
+    ControlInLargeFleet,
     /// Logs or an exec session: a ping may wait after much data.
     Bulk,
 }
@@ -127,6 +129,7 @@ fn endpoint(address: &str, purpose: Purpose) -> Result<Endpoint, Status> {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(status)?;
     let (window_bytes, ping_every, ping_wait) = match purpose {
         Purpose::Control => (Some(WINDOW_BYTES), PING_EVERY, PING_WAIT),
+        Purpose::ControlInLargeFleet => (Some(WINDOW_BYTES), BULK_PING, BULK_PING),
         Purpose::Bulk => (None, BULK_PING, BULK_PING),
     };
     Ok(endpoint

@@ -224,6 +224,10 @@ impl Enrollment {
 
     async fn open_wire(&self, address: &str, purpose: Purpose) -> Result<Wire, Status> {
         let reply = self.certify(address).await?;
+        let purpose = match purpose {
+            Purpose::Control if reply.is_large_fleet => Purpose::ControlInLargeFleet,
+            other => other,
+        };
         let credential =
             Credential::new(reply.chain.into_iter().map(Into::into).collect(), &self.key);
         connect::tls(

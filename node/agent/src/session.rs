@@ -88,6 +88,8 @@ pub(crate) struct Session {
     /// Tells logs and metrics which node has accepted the agent.
     pub(crate) contact: Option<watch::Sender<Option<Contact>>>,
     pub(crate) hooks: Option<Hooks>,
+    /// The longest random delay before reconnecting, doubled for each of two failures. In a large fleet, a dead node's agents would otherwise all arrive at once and time out.
+    pub(crate) reconnect_spread: Duration,
 }
 
 /// What one stream has carried that is not complete yet.
@@ -189,7 +191,7 @@ impl Session {
             self.addresses.advance();
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
-                () = sleep(back_off(failures, self.addresses.len())) => {}
+                () = sleep(back_off(failures, self.addresses.len()) + clock::up_to(self.reconnect_spread * (1 << failures.min(2)))) => {}
             }
         }
     }
@@ -226,6 +228,8 @@ impl Session {
             Err(error) => return End::Fatal(error),
         };
         info!(node = %address, instance = %welcome.instance_id, incarnation = welcome.incarnation, "registered");
+        self.reconnect_spread =
+            4 * millis_or(welcome.heartbeat_ms, HEARTBEAT).saturating_sub(HEARTBEAT);
         self.learn(welcome.nodes.as_ref());
         if let Some(contact) = &self.contact {
             contact.send_replace(Some(Contact {

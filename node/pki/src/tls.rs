@@ -5,6 +5,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::ring::kx_group;
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::server::NoServerSessionStorage;
@@ -38,6 +39,14 @@ pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> =
         LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
     Arc::clone(&PROVIDER)
+}
+
+/// Offers only X25519. A rustls server chooses P-384 whenever it is offered, and that was most of the cost of reconnecting a fleet.
+fn peer_provider() -> Arc<CryptoProvider> {
+    Arc::new(CryptoProvider {
+        kx_groups: vec![kx_group::X25519],
+        ..CryptoProvider::clone(&provider())
+    })
 }
 
 /// A chain with its private key.
@@ -79,7 +88,7 @@ pub async fn connect(
     credential: Option<&Credential>,
 ) -> io::Result<TlsStream<TcpStream>> {
     let builder =
-        ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+        ClientConfig::builder_with_provider(peer_provider()).with_safe_default_protocol_versions();
     let builder = builder
         .expect("the provider has the default versions")
         .dangerous()

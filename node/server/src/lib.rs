@@ -21,6 +21,7 @@ mod clock_trust;
 mod first_key;
 mod fleet;
 mod founding;
+mod heartbeats;
 mod joining;
 mod listeners;
 mod monitoring;

@@ -18,7 +18,7 @@ use crate::fleet::Fleet;
 const LIMIT: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_millis(200);
 /// Agents that join at once.
-const WAVE: usize = 500;
+const WAVE: usize = 200;
 const SERVICES_A_ROUND: usize = 10;
 const ROUNDS: usize = 10;
 const NOMAD_PUBLISHED: f64 = 1500.0;

@@ -165,6 +165,7 @@ pub(crate) async fn run_with<R: Runtime>(
         network,
         contact: monitor.as_ref().map(|monitor| monitor.contact.clone()),
         hooks: services.hooks,
+        reconnect_spread: Duration::ZERO,
     };
     let agent = Agent {
         launcher: Arc::new(Launcher {

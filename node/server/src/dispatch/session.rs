@@ -26,9 +26,9 @@ use super::enrol::Enrolled;
 use super::network::{DelayedStops, full_set_delay};
 use super::roster::{Entered, News};
 use super::submit::{item, submit};
-use super::words::{SILENCE, Word, as_ms, nodes, pace};
+use super::words::{SILENCE, Word, as_ms, nodes};
 use super::{Dispatcher, assignment, report, requests};
-use crate::entropy;
+use crate::{entropy, heartbeats};
 
 /// Words to one agent, in order.
 pub(super) type Say = tokio::sync::mpsc::Sender<Result<quorate_proto::agent::ToAgent, Status>>;
@@ -164,8 +164,8 @@ impl Session {
         let state = self.dispatcher.consensus.state();
         self.subscribe(&state);
         self.nodes = nodes(&state);
-        let (heartbeat, silence) = pace(&state);
-        self.silence = silence;
+        let heartbeat = heartbeats::interval(&state);
+        self.silence = SILENCE.max(3 * heartbeat);
         let instance = state.instance(&self.me.instance);
         let network = instance.and_then(|one| one.network.as_ref());
         let (arn_scope, me) = (&self.dispatcher.arn_scope, &self.me);

@@ -9,25 +9,8 @@ use quorate_proto::agent::{
     Ack, Delta, FullSet, Heartbeat, Nodes, Refused, Response, TableUpdate, ToAgent, Welcome,
 };
 
-/// How often an agent has to speak in a small fleet.
-const HEARTBEAT: Duration = Duration::from_secs(1);
-/// Each such number of connected agents adds a [`HEARTBEAT`] to the interval of the next one.
-const AGENTS_PER_STEP: usize = 1000;
-/// Three intervals stay below the ten seconds after which the leader marks an agent as disconnected.
-const STEPS_MAX: usize = 2;
 /// How long either side waits for the other: five words in a row do not get lost on a connection that stands.
 pub(super) const SILENCE: Duration = Duration::from_secs(5);
-
-/// The heartbeat interval and the silence limit of a new session. Heartbeats are most of an idle node's work.
-pub(super) fn pace(state: &State) -> (Duration, Duration) {
-    let connected = state
-        .instances()
-        .filter(|one| one.connected)
-        .take(STEPS_MAX * AGENTS_PER_STEP + 1)
-        .count();
-    let interval = HEARTBEAT * (1 + connected.saturating_sub(1) / AGENTS_PER_STEP) as u32;
-    (interval, SILENCE.max(3 * interval))
-}
 
 impl From<Body> for Word {
     fn from(body: Body) -> Self {

@@ -16,7 +16,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::{Call, Gateway, Principal, Service};
 use crate::security::{AuditRecord, Connection, Security, since_epoch};
-use crate::{clock, entropy};
+use crate::{clock, entropy, heartbeats};
 
 /// An election fits in, and agents wait a little longer.
 const PATIENCE: Duration = Duration::from_secs(4);
@@ -165,6 +165,7 @@ impl MachineService {
             chain: chain.iter().map(|one| one.to_vec()).collect(),
             authorities: authorities.trusted_fingerprints(),
             cluster: machine.cluster.to_string(),
+            is_large_fleet: heartbeats::interval(&self.0.consensus.state()) > heartbeats::SHORTEST,
         })
     }
 
