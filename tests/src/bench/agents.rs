@@ -14,6 +14,7 @@ use super::report::median;
 use super::schedules::idle_cpu_percent;
 use crate::ecs::{CLUSTER, Ecs, IMAGE};
 use crate::fleet::Fleet;
+use crate::harness::eventually;
 
 const LIMIT: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_millis(200);
@@ -130,7 +131,7 @@ async fn idle(cluster: &Cluster, options: &Options) -> Result<[Figure; 2]> {
         Duration::from_secs(if options.quick { 10 } else { 30 }),
     )
     .await?;
-    let leader = cluster.leader().await.context("no leader")?;
+    let leader = eventually("a leader", LIMIT, || cluster.leader()).await;
     let memory =
         metrics(cluster, &leader).await?["process_resident_memory_bytes"] / f64::from(1 << 20);
     Ok([
@@ -166,7 +167,7 @@ async fn lose_node(
     count: usize,
     options: &Options,
 ) -> Result<[Figure; 4]> {
-    let leader = cluster.leader().await.context("no leader")?;
+    let leader = eventually("a leader", LIMIT, || cluster.leader()).await;
     let victim = if leader == "n1" { "n2" } else { "n1" };
     let (moved, term) = (
         metrics(cluster, victim).await?["quorate_agents_connected"],

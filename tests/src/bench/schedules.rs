@@ -91,7 +91,7 @@ async fn scale_out_s(cluster: &Cluster, ecs: &Ecs, trigger: &Path) -> Result<f64
 }
 
 pub(super) async fn idle_cpu_percent(cluster: &Cluster, span: Duration) -> Result<f64> {
-    let leader = cluster.leader().await.context("no leader")?;
+    let leader = eventually("a leader", LIMIT, || cluster.leader()).await;
     let pids = [cluster
         .member(&leader)?
         .process
