@@ -96,7 +96,10 @@ impl Cluster {
         let own = answer["nodes"].as_array()?.iter().find(is_it)?;
         Some(Standing {
             applied: own["appliedIndex"].as_u64()?,
-            digest: own["digest"].as_str()?.to_owned(),
+            digest: own["digest"]
+                .as_str()
+                .filter(|text| !text.is_empty())?
+                .to_owned(),
         })
     }
 

@@ -60,7 +60,10 @@ fn said(node: &Value, asked_us: u64) -> Option<NodeSaid> {
         is_leader: node["role"] == "LEADER",
         last_index: number("lastIndex")?,
         applied_index: number("appliedIndex")?,
-        digest: node["digest"].as_str().map(str::to_owned),
+        digest: node["digest"]
+            .as_str()
+            .filter(|text| !text.is_empty())
+            .map(str::to_owned),
     })
 }
 

@@ -114,6 +114,8 @@ pub struct Executor {
     monitor: Arc<OnceLock<Arc<Monitor>>>,
     /// Held by a write that could remove the last administrator. True if the outcome of the previous one is unknown.
     exclusive_write: Arc<Mutex<bool>>,
+    /// Held while a digest for `ListNodes` is computed.
+    digest_turn: Arc<Mutex<()>>,
     /// For `ListNodes`. The task that makes backups writes it.
     pub(crate) backup_status: watch::Sender<Option<BackupStatus>>,
 }
@@ -140,6 +142,7 @@ impl Executor {
             security: Arc::default(),
             monitor: Arc::default(),
             exclusive_write: Arc::default(),
+            digest_turn: Arc::default(),
             backup_status: watch::Sender::default(),
         }
     }

@@ -1,6 +1,8 @@
 //! The nodes of the control plane: Quorate's own ListNodes. Each node speaks for itself; one that cannot be reached is listed as
 //! such. No leader is needed: this is what people look at when there is none.
 
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,12 +15,15 @@ use quorate_proto::peer::{StatusReply, StatusRequest};
 use quorate_raft::{Consensus, Member};
 use serde::Serialize;
 use serde_json::{Value, json};
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Executor;
 
 /// A node that takes longer to say how it is counts as unreachable: people are waiting.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// A digest that takes longer is left out, so that a node with a large state still answers in time.
+const DIGEST_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Serialize)]
 struct Answer {
@@ -119,14 +124,22 @@ pub(crate) async fn here(executor: &Executor, request: StatusRequest) -> StatusR
     let (consensus, security) = (&executor.consensus, executor.security());
     let (status, state) = (consensus.status(), consensus.state());
     let applied_index = state.applied_index();
+    let digest = if request.without_digest {
+        None
+    } else {
+        let compute = |turn| {
+            consensus.spawn_blocking(move || {
+                let _turn = turn;
+                state.digest().to_string()
+            })
+        };
+        digest_in_time(&executor.digest_turn, compute).await
+    };
     let disk = consensus.clone();
-    let weighed = consensus.spawn_blocking(move || {
-        let digest = (!request.without_digest).then(|| state.digest().to_string());
-        (digest.unwrap_or_default(), disk.disk_bytes())
-    });
-    let (digest, disk_bytes) = weighed
+    let disk_bytes = consensus
+        .spawn_blocking(move || disk.disk_bytes())
         .await
-        .expect("a digest is taken without failing, and never aborted");
+        .expect("it does not panic, and is never aborted");
     // Who led, and hears from no majority any more, goes on calling itself leader.
     let is_led = consensus.leaderless().borrow().is_none();
     let role = match status.role {
@@ -150,13 +163,22 @@ pub(crate) async fn here(executor: &Executor, request: StatusRequest) -> StatusR
         role: role.to_uppercase(),
         term: status.leadership.term,
         applied_index,
-        digest,
+        digest: digest.unwrap_or_default(),
         version: version.to_owned(),
         state_version: knows.0,
         last_index: status.last_index,
         disk_bytes,
         started_at_ms: consensus.started_at().0,
     }
+}
+
+/// `compute` keeps the turn until its thread ends, so callers that give up do not start one computation each.
+async fn digest_in_time<F: Future<Output = io::Result<String>>>(
+    turn: &Arc<Mutex<()>>,
+    compute: impl FnOnce(OwnedMutexGuard<()>) -> F,
+) -> Option<String> {
+    let computed = async { compute(Arc::clone(turn).lock_owned().await).await };
+    timeout(DIGEST_WAIT, computed).await.ok()?.ok()
 }
 
 async fn ask(
@@ -207,5 +229,30 @@ fn node(member: Member, votes: bool, said: Option<StatusReply>, ailments: Vec<St
             backup: reply.backup.map(|one| json!({"directory": one.directory, "checkedAt": (one.checked_at_ms > 0).then_some(one.checked_at_ms as f64 / 1000.0), "error": one.error})),
             plain_http_callers: reply.plain_callers.iter().map(|one| json!({"principal": one.principal, "source": one.source, "lastCallAt": one.at_ms as f64 / 1000.0})).collect(),
         }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_digest_is_left_out_and_no_second_one_starts_beside_it() {
+        let (turn, began) = (Arc::default(), Instant::now());
+        let taking = |seconds| {
+            move |turn| async move {
+                let thread = tokio::spawn(async move {
+                    tokio::time::sleep(Duration::from_secs(seconds)).await;
+                    drop(turn);
+                    "ab".to_owned()
+                });
+                Ok(thread.await?)
+            }
+        };
+        assert_eq!(digest_in_time(&turn, taking(10)).await, None);
+        assert!(began.elapsed() < PATIENCE);
+        assert_eq!(digest_in_time(&turn, taking(0)).await, None);
+        drop(turn.lock().await);
+        assert_eq!(digest_in_time(&turn, taking(0)).await.unwrap(), "ab");
     }
 }
