@@ -32,7 +32,7 @@ pub(crate) enum Purpose {
     Control,
     /// The same in a large fleet, whose frequent pings would overload the nodes.
     ControlInLargeFleet,
-    /// Logs or an exec session: a ping may wait after much data.
+    /// Logs, an exec session or a certificate request: a ping may wait after much data or work.
     Bulk,
 }
 

@@ -245,7 +245,8 @@ impl Enrollment {
             address,
             Trust::Authorities(known.authorities.clone()),
             Credential::new(self.key.self_signed(), &self.key),
-            Purpose::Control,
+            // The caller's timeout applies. Frequent pings would give up on a node that is only busy.
+            Purpose::Bulk,
         )
         .await?;
         let reply = MachinesClient::new(wire)

@@ -88,7 +88,7 @@ pub(crate) struct Session {
     /// Tells logs and metrics which node has accepted the agent.
     pub(crate) contact: Option<watch::Sender<Option<Contact>>>,
     pub(crate) hooks: Option<Hooks>,
-    /// The longest random delay before reconnecting, doubled for each of two failures. In a large fleet, a dead node's agents would otherwise all arrive at once and time out.
+    /// The longest random delay before reconnecting; see [`reconnect_spread`].
     pub(crate) reconnect_spread: Duration,
 }
 
@@ -149,6 +149,7 @@ impl Session {
         let mut failures = 0;
         let mut number = 0;
         let mut abandoned_at: Option<Instant> = None;
+        let mut has_waited = false;
         loop {
             let address = self.addresses.current().to_owned();
             number += 1;
@@ -189,9 +190,12 @@ impl Session {
             // A dropped receiver means that the agent is ending; the token says so in the next turn.
             let _ = self.heard.send(Heard::Parted).await;
             self.addresses.advance();
+            // An attempt that a dead node refused at once was no load, and two delays in a row could cost this instance its tasks.
+            has_waited = !has_waited || began.elapsed() >= BRIEF;
+            let spread = clock::up_to(self.reconnect_spread * u32::from(has_waited));
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
-                () = sleep(back_off(failures, self.addresses.len()) + clock::up_to(self.reconnect_spread * (1 << failures.min(2)))) => {}
+                () = sleep(back_off(failures, self.addresses.len()) + spread) => {}
             }
         }
     }
@@ -228,8 +232,7 @@ impl Session {
             Err(error) => return End::Fatal(error),
         };
         info!(node = %address, instance = %welcome.instance_id, incarnation = welcome.incarnation, "registered");
-        self.reconnect_spread =
-            4 * millis_or(welcome.heartbeat_ms, HEARTBEAT).saturating_sub(HEARTBEAT);
+        self.reconnect_spread = reconnect_spread(millis_or(welcome.heartbeat_ms, HEARTBEAT));
         self.learn(welcome.nodes.as_ref());
         if let Some(contact) = &self.contact {
             contact.send_replace(Some(Contact {
@@ -494,6 +497,15 @@ fn millis_or(millis: u64, default: Duration) -> Duration {
     } else {
         Duration::from_millis(millis)
     }
+}
+
+/// Nodes ask for slower heartbeats in a larger fleet. There, a dead node's agents would otherwise all arrive at once and time out.
+fn reconnect_spread(heartbeat: Duration) -> Duration {
+    Duration::from_secs(match heartbeat.as_secs() {
+        0 | 1 => 0,
+        2 => 4,
+        _ => 20,
+    })
 }
 
 /// No wait while there is a node untried (but never in step with other agents), then longer from round to round.
