@@ -208,7 +208,7 @@ mod tests {
         let agent = layout.agents[1].arguments.join(" ");
         assert_eq!(
             agent,
-            "agent --nodes 127.0.0.1:6571,127.0.0.1:6581,127.0.0.1:6591 --data-dir d/agent-2 --runtime process --dynamic-ports 63268-65535 --ingress-address 127.0.0.1 --proxy-metrics 127.0.0.2:6576"
+            "agent --nodes 127.0.0.1:6571,127.0.0.1:6581,127.0.0.1:6591 --data-dir d/agent-2 --runtime process --ecs-config  --dynamic-ports 63268-65535 --ingress-address 127.0.0.1 --proxy-metrics 127.0.0.2:6576"
         );
     }
 
