@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use quorate_chaos::cluster::REGION;
 use quorate_client::Client;
+use quorate_core::StateVersion;
 use quorate_tests::harness::{CALL_LIMIT, TestCluster, eventually, next_binary, quorate_binary};
 use serde_json::{Value, json};
 use tokio::process::Command;
@@ -193,7 +194,7 @@ async fn every_node_is_replaced_by_a_newer_one_and_a_disk_is_lost_while_calls_ar
     eventually("the state has the new version", CHANGE_LIMIT, || async {
         let ecs = client(&cluster);
         let plan = ecs.call_quorate("DescribeUpgrade", json!({})).await.ok()?;
-        (plan["stateVersion"] == 7).then_some(())
+        (plan["stateVersion"] == StateVersion::NEWEST.0 + 1).then_some(())
     })
     .await;
     lose_the_leader(&mut cluster, &load).await;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_chaos::cluster::ask;
 use quorate_client::ClientError;
+use quorate_core::StateVersion;
 use quorate_tests::ecs::Ecs;
 use quorate_tests::harness::{TestCluster, built, eventually, next_binary, quorate_binary};
 use quorate_tests::tools::Operator;
@@ -42,7 +43,10 @@ async fn a_cluster_is_upgraded_under_load_and_can_go_back_until_its_state_has_th
     let plan = upgrade_plan(&cluster).await;
     assert_eq!(
         (&plan["stateVersion"], &plan["possibleStateVersion"]),
-        (&json!(6), &json!(7)),
+        (
+            &json!(StateVersion::NEWEST.0),
+            &json!(StateVersion::NEWEST.0 + 1)
+        ),
         "{plan}"
     );
     let mut behind = vec![order[1].clone(), order[2].clone()];
@@ -67,7 +71,7 @@ async fn a_cluster_is_upgraded_under_load_and_can_go_back_until_its_state_has_th
     cluster.serve().await;
 
     eventually("the state has the new version", RISE_LIMIT, || async {
-        (upgrade_plan(&cluster).await["stateVersion"] == 7).then_some(())
+        (upgrade_plan(&cluster).await["stateVersion"] == StateVersion::NEWEST.0 + 1).then_some(())
     })
     .await;
     rehearse(&cluster, last)
@@ -116,7 +120,7 @@ async fn the_first_release_is_upgraded_and_secured_under_load_and_no_task_restar
     ecs.stop(&ecs.run(&plain, 2).await).await;
     run(&mut cluster, "n3", &new).await;
     eventually("the state has the new version", RISE_LIMIT, || async {
-        (upgrade_plan(&cluster).await["stateVersion"] == 6).then_some(())
+        (upgrade_plan(&cluster).await["stateVersion"] == StateVersion::NEWEST.0).then_some(())
     })
     .await;
     load.end().await;
@@ -290,7 +294,10 @@ async fn an_old_program_is_refused(cluster: &mut TestCluster, node: &str, old: &
     let log = cluster.log_tail(node);
     assert_eq!(code, Some(DISK), "{log}");
     assert!(
-        log.contains("the cluster's state has version 8") && log.contains("start this node with"),
+        log.contains(&format!(
+            "the cluster's state has version {}",
+            StateVersion::NEWEST.0 + 1
+        )) && log.contains("start this node with"),
         "{log}"
     );
 }
