@@ -55,6 +55,7 @@ fn nodes_table(plan: &Value) -> String {
     table(&heads, list(plan, "/nodes").iter().map(row))
 }
 
+/// The version comes last: scripts take every line that ends in a number for a node.
 fn agents(plan: &Value) -> String {
     let versions = list(plan, "/agents");
     if versions.is_empty() {
@@ -73,18 +74,18 @@ fn agents(plan: &Value) -> String {
         "\n{}\n{next} install the package, or run their update hook with `aws ecs update-container-agent` or `quorate instance roll --hook update`.\n",
         table(
             &[
-                "AGENT VERSION",
                 "INSTANCES",
                 "CONNECTED",
-                "WITH UPDATE HOOK"
+                "WITH UPDATE HOOK",
+                "AGENT VERSION"
             ],
             rows(
                 versions,
                 &[
-                    "/version",
                     "/count",
                     "/connectedCount",
-                    "/withUpdateHookCount"
+                    "/withUpdateHookCount",
+                    "/version"
                 ]
             )
         )
