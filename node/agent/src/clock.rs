@@ -54,7 +54,7 @@ pub(crate) fn up_to(limit: Duration) -> Duration {
     if limit.is_zero() {
         limit
     } else {
-        limit * index_below(1000) as u32 / 1000
+        limit.mul_f64(dice().random_range(0.0..1.0))
     }
 }
 

@@ -60,6 +60,8 @@ pub struct Operation {
     pub handler: Handler,
     /// For a write, the state version that the leader must know to execute it.
     pub since: StateVersion,
+    /// Whether the leader executes its calls one at a time, because concurrent ones would conflict on one row.
+    pub is_serialized: bool,
 }
 
 /// Renders a response from the state.
@@ -114,11 +116,19 @@ impl Operation {
             resource,
             handler,
             since: StateVersion::FIRST,
+            is_serialized: false,
         }
     }
 
     pub(crate) const fn since(self, since: StateVersion) -> Self {
         Self { since, ..self }
+    }
+
+    pub(crate) const fn serialized(self) -> Self {
+        Self {
+            is_serialized: true,
+            ..self
+        }
     }
 
     /// Its action in IAM policies.

@@ -73,7 +73,9 @@ const OPERATIONS: &[Operation] = &[
     row("CreateJoinToken", "*", Write(|cx, input| typed::write(cx, input, tokens::create), tokens::created)).since(StateVersion::SECURITY),
     row("ListJoinTokens", "*", handler!(read, tokens::list)),
     row("RevokeJoinToken", "*", handler!(write, tokens::revoke)).since(StateVersion::SECURITY),
-    row("UseJoinToken", "*", handler!(write, machines::use_token)).since(StateVersion::SECURITY),
+    row("UseJoinToken", "*", handler!(write, machines::use_token))
+        .since(StateVersion::SECURITY)
+        .serialized(),
     row("DescribeSecurity", "*", handler!(read, operations::describe)),
     row("SecureCluster", "*", handler!(write, operations::secure)).since(StateVersion::SECURITY),
     row("RotateCertificateAuthority", "*", Membership(operations::rotate, typed::respond)).since(StateVersion::SECURITY),

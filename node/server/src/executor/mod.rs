@@ -338,14 +338,14 @@ impl Executor {
         }
     }
 
-    /// Two writes that each leave an administrator could together leave none, so they are decided one after the other. So are joins, of which
-    /// all but one would conflict on their token's row.
+    /// Two writes that each leave an administrator could together leave none, so they are decided one after the other. So are the calls of
+    /// an operation that [`Operation::is_serialized`].
     async fn exclude_conflicting_writes(
         &self,
         operation: &Operation,
         request: &Request,
     ) -> Result<Option<MutexGuard<'_, bool>>, Unsettled> {
-        if operation.name != "UseJoinToken"
+        if !operation.is_serialized
             && !access::may_remove_administrator(
                 &self.context(&self.consensus.state(), operation, request),
                 operation,
