@@ -48,10 +48,17 @@ pub(super) fn short(state: &State, cluster: &ClusterName) -> Vec<Short> {
             said: said(state, key),
         })
     };
-    state
-        .services_in(cluster)
+    services_on(state, cluster)
         .filter_map(|one| of(&one.key))
         .collect()
+}
+
+/// The services whose tasks may be on the cluster's instances.
+fn services_on<'a>(state: &'a State, cluster: &ClusterName) -> impl Iterator<Item = &'a Service> {
+    let clusters = state.hosted_by(cluster);
+    state
+        .services()
+        .filter(move |one| clusters.contains(&one.key.cluster))
 }
 
 fn said(state: &State, key: &ServiceKey) -> Vec<String> {
@@ -66,7 +73,7 @@ pub(super) fn counts(state: &State, cluster: &ClusterName, moves: &[Move]) -> Ve
         .iter()
         .filter_map(|one| one.service.as_ref())
         .collect();
-    let concerned = state.services_in(cluster).filter(|one| {
+    let concerned = services_on(state, cluster).filter(|one| {
         let is_live = one.status != ServiceStatus::Inactive;
         is_live && (moved.contains(&one.key) || missing(state, &one.key) > 0)
     });
