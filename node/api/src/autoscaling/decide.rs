@@ -202,14 +202,14 @@ impl Tracking {
         })
     }
 
-    /// Needs a value for every period, all of them at the current count.
+    /// Needs a value for every period, all of them at the current count. If fewer tasks run, as in a full cluster, the load is overestimated.
     fn scale_in(&self, now: &Situation, memory: &Memory) -> Option<Wish<'_>> {
         let wait_ms = self
             .in_cooldown_ms?
             .max(self.values.len() as u64 * self.period_ms);
-        memory.desired.filter(|(_, since)| {
-            now.now.since_ms(*since) >= wait_ms && now.running == now.desired
-        })?;
+        memory
+            .desired
+            .filter(|(_, since)| now.now.since_ms(*since) >= wait_ms && now.running > 0)?;
         let peak = self
             .values
             .iter()
@@ -363,6 +363,13 @@ mod tests {
         gap[3] = None;
         assert_eq!(count(situation(600, 8), &[cpu(&idle, 8)]), Some(2));
         assert_eq!(count(situation(59, 8), &[cpu(&idle, 8)]), None);
+        for (running, expected) in [(4, Some(2)), (0, None)] {
+            let short_of_room = Situation {
+                running,
+                ..situation(600, 8)
+            };
+            assert_eq!(count(short_of_room, &[cpu(&idle, running)]), expected);
+        }
         assert_eq!(count(situation(600, 8), &[cpu(&gap, 8)]), None);
         assert_eq!(
             count(

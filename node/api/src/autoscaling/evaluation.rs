@@ -47,6 +47,10 @@ impl Evaluation {
             });
         }
         let with_signals = targets.into_iter().map(|target| {
+            let revision = service_of(state, target.id())
+                .and_then(Service::primary)
+                .and_then(|one| state.revision(one.id));
+            let balanced = revision.map_or(&[][..], |one| &one.spec.balancing.targets);
             let signals = target.data.policies.values().flat_map(|policy| {
                 let alarms = invoking
                     .get(text(&policy["PolicyARN"]))
@@ -54,7 +58,7 @@ impl Evaluation {
                     .flatten();
                 alarms
                     .filter_map(|alarm| Signal::step(policy, alarm, now))
-                    .chain(Signal::tracking(policy, now))
+                    .chain(Signal::tracking(policy, balanced, now))
             });
             let signals = signals.collect();
             (target, signals)

@@ -2,6 +2,8 @@
 
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::{Order, Paging};
+use quorate_core::balancing::rows::{BALANCER, GROUP};
+use quorate_core::table::RowKey;
 use serde_json::{Value, json};
 
 use super::{signals, targets};
@@ -58,6 +60,7 @@ pub(super) fn put(cx: &Context<'_>, request: &Request, changes: &mut Changes) ->
         ));
     } else {
         signals::tracked_metric(configuration, target.id())?;
+        check_label(cx, configuration)?;
     }
     let arn = target
         .data
@@ -87,6 +90,20 @@ pub(super) fn interval(step: &Value) -> (f64, f64) {
             .as_f64()
             .unwrap_or(f64::INFINITY),
     )
+}
+
+fn check_label(cx: &Context<'_>, configuration: &Value) -> Result<(), Exception> {
+    let Some((balancer, group)) = signals::resource_label(configuration) else {
+        return Ok(());
+    };
+    let missing = [(BALANCER, balancer), (GROUP, group)]
+        .into_iter()
+        .find(|(kind, id)| cx.state.table().get(&RowKey::new(kind, id)).is_none());
+    missing.map_or(Ok(()), |(_, id)| {
+        Err(validation(format!(
+            "Invalid ResourceLabel: there is no load balancer or target group {id}"
+        )))
+    })
 }
 
 fn check_steps(configuration: &Value) -> Result<(), Exception> {

@@ -2,6 +2,7 @@
 
 use quorate_aws::exception::Exception;
 use quorate_core::Millis;
+use quorate_core::balancing::TargetSpec;
 use quorate_proto::monitoring::SeriesRange;
 use serde_json::{Value, json};
 
@@ -76,6 +77,19 @@ impl Query {
         )
     }
 
+    fn of_requests(balancer: &str, group: &str) -> Self {
+        let dimensions = [
+            ("LoadBalancer", balancer),
+            ("TargetGroup", &format!("targetgroup/{group}")),
+        ];
+        Self::builtin(
+            "AWS/ApplicationELB",
+            "RequestCountPerTarget",
+            &dimensions,
+            Statistic::Sum,
+        )
+    }
+
     fn range(&self, periods: i64, now: Millis) -> SeriesRange {
         let (span_s, settled_s) = (periods * self.period_s, (now.0 / 1000) as i64 - SETTLE_S);
         let resolution_s = metric::tier(self.period_s, span_s + self.step_s)
@@ -105,6 +119,24 @@ impl Query {
     }
 }
 
+/// The ids of the balancer and the target group whose requests a configuration tracks.
+pub(super) fn resource_label(configuration: &Value) -> Option<(&str, &str)> {
+    let predefined = &configuration["PredefinedMetricSpecification"];
+    text(&predefined["ResourceLabel"])
+        .split_once("/targetgroup/")
+        .filter(|_| predefined["PredefinedMetricType"] == "ALBRequestCountPerTarget")
+}
+
+/// The id of the target group that takes turns with `group` in blue/green deployments.
+fn alternate_group(targets: &[TargetSpec], group: &str) -> Option<String> {
+    targets.iter().find_map(|target| {
+        let ids = [&target.group, &target.route.as_ref()?.other_group]
+            .map(|arn| arn.split_once(":targetgroup/").unwrap_or_default().1);
+        let place = ids.iter().position(|id| *id == group)?;
+        Some(ids[1 - place].to_owned())
+    })
+}
+
 /// The metric of a target tracking configuration.
 pub(super) fn tracked_metric(configuration: &Value, resource_id: &str) -> Result<Query, Exception> {
     let (predefined, custom) = (
@@ -122,19 +154,9 @@ pub(super) fn tracked_metric(configuration: &Value, resource_id: &str) -> Result
             Ok(Query::of_service("MemoryUtilization", resource_id))
         }
         ("ALBRequestCountPerTarget", true) => {
-            let (balancer, group) = text(&predefined["ResourceLabel"])
-                .split_once("/targetgroup/")
+            let (balancer, group) = resource_label(configuration)
                 .ok_or_else(|| validation("ALBRequestCountPerTarget needs a ResourceLabel of the form app/NAME/ID/targetgroup/NAME/ID"))?;
-            let dimensions = [
-                ("LoadBalancer", balancer),
-                ("TargetGroup", &format!("targetgroup/{group}")),
-            ];
-            Ok(Query::builtin(
-                "AWS/ApplicationELB",
-                "RequestCountPerTarget",
-                &dimensions,
-                Statistic::Sum,
-            ))
+            Ok(Query::of_requests(balancer, group))
         }
         ("", false) => {
             refuse_others(
@@ -156,6 +178,12 @@ pub(super) fn tracked_metric(configuration: &Value, resource_id: &str) -> Result
     }
 }
 
+/// The sum over the target groups. Nodes record a zero for every group of a balancer, which counts only while the service's agents report.
+fn requests_per_minute(counts: [Option<f64>; 2], is_reported: bool, period_s: i64) -> Option<f64> {
+    let count = counts.into_iter().flatten().reduce(|a, b| a + b)?;
+    (count > 0.0 || is_reported).then(|| count * 60.0 / period_s as f64)
+}
+
 fn cooldown_s(configuration: &Value, member: &str) -> u64 {
     configuration[member].as_u64().unwrap_or(COOLDOWN_DEFAULT_S)
 }
@@ -165,22 +193,25 @@ pub(super) struct Signal {
     policy: Value,
     alarm: Option<Value>,
     query: Query,
-    /// The query's range. For requests also that of the service's CPU, which shows that its agents report.
+    /// The query's range. For requests also that of the service's CPU, which shows that its agents report, and that of an alternate target group.
     pub(super) ranges: Vec<SeriesRange>,
 }
 
 impl Signal {
-    pub(super) fn tracking(policy: &Value, now: Millis) -> Option<Self> {
+    /// `targets` are those of the service's newest revision.
+    pub(super) fn tracking(policy: &Value, targets: &[TargetSpec], now: Millis) -> Option<Self> {
         let (configuration, resource_id) = (policy.get(TRACKING)?, text(&policy["ResourceId"]));
         let query = tracked_metric(configuration, resource_id).ok()?;
         let periods = cooldown_s(configuration, "ScaleInCooldown")
             .clamp(LOOK_BACK_S.0, LOOK_BACK_S.1) as i64
             / query.period_s;
         let mut ranges = vec![query.range(periods, now)];
-        if configuration["PredefinedMetricSpecification"]["PredefinedMetricType"]
-            == "ALBRequestCountPerTarget"
-        {
+        if let Some((balancer, group)) = resource_label(configuration) {
             ranges.push(Query::of_service("CPUUtilization", resource_id).range(periods, now));
+            ranges.extend(
+                alternate_group(targets, group)
+                    .map(|other| Query::of_requests(balancer, &other).range(periods, now)),
+            );
         }
         Some(Self {
             policy: policy.clone(),
@@ -224,15 +255,12 @@ impl Signal {
             self.query.period_s,
         );
         let mut values = self.query.values(range, &samples[0]);
-        // Requests are counted by the minute, and a balancer without requests reports nothing.
-        if let Some(reports) = samples.get(1) {
-            for (value, report) in values
-                .iter_mut()
-                .zip(Query::of_service("", "").values(range, reports))
-            {
-                *value = value
-                    .map(|count| count * 60.0 / period_s as f64)
-                    .or(report.map(|_| 0.0));
+        if let Some(cpu) = samples.get(1) {
+            let reports = Query::of_service("", "").values(range, cpu);
+            let alternate = samples.get(2).map(|other| self.query.values(range, other));
+            for (age, value) in values.iter_mut().enumerate() {
+                let other = alternate.as_ref().and_then(|values| values[age]);
+                *value = requests_per_minute([*value, other], reports[age].is_some(), period_s);
             }
         }
         let recent = if period_s < 60 { 2 } else { 1 };
@@ -306,5 +334,23 @@ impl Signal {
             has_data: value.is_some(),
             cooldown_ms: cooldown_s(configuration, "Cooldown") * 1000,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_are_summed_over_both_groups_and_are_missing_without_a_series_or_a_report() {
+        for (counts, is_reported, expected) in [
+            ([Some(0.0), Some(5.0)], true, Some(30.0)),
+            ([Some(5.0), None], false, Some(30.0)),
+            ([Some(0.0), None], true, Some(0.0)),
+            ([Some(0.0), Some(0.0)], false, None),
+            ([None, None], true, None),
+        ] {
+            assert_eq!(requests_per_minute(counts, is_reported, 10), expected);
+        }
     }
 }

@@ -305,3 +305,40 @@ fn a_rolling_update_cannot_move_to_the_group_without_traffic() {
     assert!(message.contains("has had no traffic"), "{message}");
     shop.api.ok("UpdateService", update(&shop.groups[1]));
 }
+
+#[test]
+fn request_tracking_reads_both_target_groups_and_needs_groups_that_exist() {
+    let Shop {
+        mut api, groups, ..
+    } = Shop::open(&json!({"strategy": "BLUE_GREEN"}));
+    let balancer = api.elb("DescribeLoadBalancers", json!({}))["LoadBalancers"][0].take();
+    let after = |arn: &Value, kind| {
+        let (_, id) = arn.as_str().unwrap().split_once(kind).unwrap();
+        id.to_owned()
+    };
+    let balancer = after(&balancer["LoadBalancerArn"], ":loadbalancer/");
+    let target = json!({"ServiceNamespace": "ecs", "ResourceId": "service/default/web", "ScalableDimension": "ecs:service:DesiredCount"});
+    let mut call = |operation, mut input: Value| {
+        let members = target.as_object().unwrap().clone();
+        input.as_object_mut().unwrap().extend(members);
+        api.call_service("application-autoscaling", operation, input)
+    };
+    let policy = |group: &str| {
+        let metric = json!({"PredefinedMetricType": "ALBRequestCountPerTarget", "ResourceLabel": format!("{balancer}/targetgroup/{group}")});
+        json!({"PolicyName": "p", "PolicyType": "TargetTrackingScaling",
+            "TargetTrackingScalingPolicyConfiguration": {"TargetValue": 1, "PredefinedMetricSpecification": metric}})
+    };
+    let bounds = json!({"MinCapacity": 1, "MaxCapacity": 2});
+    call("RegisterScalableTarget", bounds).unwrap();
+    let refused = call("PutScalingPolicy", policy("gone/1")).unwrap_err();
+    assert!(refused.message().ends_with("target group gone/1"));
+    let groups = groups.map(|arn| after(&arn, ":targetgroup/"));
+    call("PutScalingPolicy", policy(&groups[0])).unwrap();
+    let now = Millis(1_790_000_000_000);
+    let ranges = crate::autoscaling::Evaluation::of(&api.state, now, now)
+        .unwrap()
+        .ranges();
+    for group in &groups {
+        assert!(ranges.iter().any(|range| range.key.contains(group)));
+    }
+}
