@@ -102,7 +102,7 @@ const GAUGES: [(&str, &str); 20] = [
         "When a backup by the clock was last good, in Unix time.",
     ),
 ];
-const COUNTERS: [(&str, &str); 17] = [
+const COUNTERS: [(&str, &str); 18] = [
     (
         "quorate_logs_evicted_events_total",
         "Log events that this node deleted to stay within its disk limit.",
@@ -114,6 +114,10 @@ const COUNTERS: [(&str, &str); 17] = [
     (
         "quorate_logs_refused_total",
         "Batches of log events that could not be stored on two nodes.",
+    ),
+    (
+        "quorate_rule_event_gaps_total",
+        "Times that event rules missed events.",
     ),
     (
         "quorate_metric_points_dropped_total",

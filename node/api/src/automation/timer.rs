@@ -83,7 +83,15 @@ impl Timer {
                 "The end of the schedule must not be before its start.",
             ));
         }
-        let same_series = old.filter(|old| old.timing.expression == timing.expression);
+        // Resuming forgets a position that came from a clock far ahead.
+        let old = old.filter(|old| {
+            old.next.is_some() || old.last.is_none_or(|last| last.since_ms(now) <= LATE_MS)
+        });
+        // A start date that is removed before it has come does not delay the series.
+        let same_series = old.filter(|old| {
+            old.timing.expression == timing.expression
+                && old.timing.start.is_none_or(|start| start <= now)
+        });
         let mut timer = Self {
             anchor: timing
                 .start
@@ -219,6 +227,27 @@ mod tests {
             (paused.next, resumed.next),
             (None, Some(Millis(100 * MINUTE + 7)))
         );
+    }
+
+    #[test]
+    fn resuming_repairs_a_timer_after_a_clock_was_far_ahead() {
+        let mut timer = Timer::new(every_minute(), true, None, Millis(0)).unwrap();
+        assert_eq!(take_all(&mut timer, 50_000).len(), 1);
+        let now = Millis(3 * MINUTE);
+        let paused = Timer::new(every_minute(), false, Some(&timer), now).unwrap();
+        let resumed = Timer::new(every_minute(), true, Some(&paused), now).unwrap();
+        assert_eq!(resumed.next, Some(now));
+    }
+
+    #[test]
+    fn a_rate_begins_at_once_if_its_start_date_is_removed() {
+        let later = Timing {
+            start: Some(Millis(500 * MINUTE)),
+            ..every_minute()
+        };
+        let timer = Timer::new(later, true, None, Millis(0)).unwrap();
+        let updated = Timer::new(every_minute(), true, Some(&timer), Millis(7)).unwrap();
+        assert_eq!(updated.next, Some(Millis(7)));
     }
 
     #[test]
