@@ -17,6 +17,15 @@ const DESCRIBED_ONLY: [&str; 9] = [
     "deleteRequestedAt",
 ];
 
+/// Whether a launch of a described definition in a described cluster must name the launch type `FARGATE`. The default, `EC2`, would not do.
+#[must_use]
+pub fn needs_fargate(definition: &Value, cluster: &Value) -> bool {
+    let required = crate::list(definition, "/requiresCompatibilities");
+    let has_no_capacity = cluster["registeredContainerInstancesCount"] == 0
+        && crate::list(cluster, "/defaultCapacityProviderStrategy").is_empty();
+    required.iter().any(|one| one == "FARGATE") && (required.len() == 1 || has_no_capacity)
+}
+
 /// What RegisterTaskDefinition takes of a definition, or of an answer of DescribeTaskDefinition, where tags stand beside it.
 pub fn registrable(mut given: Map<String, Value>) -> Map<String, Value> {
     if let Some(Value::Object(mut inside)) = given.remove("taskDefinition") {
@@ -42,5 +51,25 @@ pub fn member_hint(path: &str, known: &[&str]) -> String {
     match closest {
         Some((_, closest)) => format!("did you mean {closest}?"),
         None => format!("the members there are {}", known.join(", ")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fargate_is_named_where_the_default_would_place_nothing() {
+        for (required, instances, strategy, expected) in [
+            (json!(["FARGATE"]), 3, json!([]), true),
+            (json!(["EC2", "FARGATE"]), 0, json!([]), true),
+            (json!(["EC2", "FARGATE"]), 3, json!([]), false),
+            (json!(["EC2", "FARGATE"]), 0, json!([{}]), false),
+            (json!(null), 0, json!([]), false),
+        ] {
+            let definition = json!({"requiresCompatibilities": required});
+            let cluster = json!({"registeredContainerInstancesCount": instances, "defaultCapacityProviderStrategy": strategy});
+            assert_eq!(needs_fargate(&definition, &cluster), expected);
+        }
     }
 }

@@ -177,7 +177,8 @@ async function otherPages(page) {
 
 async function remainingActions(page) {
   const hooks = [{ targetType: "PAUSE", lifecycleStages: ["PRE_SCALE_UP"] }];
-  quorate(["service", "create", "api", "--task-definition=web:1", "--desired-count=0", "--wait"]);
+  quorate(["service", "create", "api", "--task-definition=web:2", "--desired-count=0", "--wait"]);
+  quorate(["service", "update", "api", "--task-definition=web:1", "--wait"]);
   await visit(page, "services/api/scale");
   await page.getByLabel("Desired tasks").fill("1");
   await press(page, "Scale");
@@ -188,7 +189,7 @@ async function remainingActions(page) {
   await press(page, "Continue");
   await see(page, "Successful");
   await follow(page, "Roll back");
-  await see(page, "quorate service update api --task-definition web:1");
+  await see(page, "quorate service update api --task-definition web:2");
   await follow(page, "Cancel");
   await follow(page, "Delete");
   await press(page, "Delete");

@@ -1,6 +1,7 @@
 //! Runs tasks or creates a service from a task definition.
 
 use maud::{Markup, html};
+use quorate_presentation::definition::needs_fargate;
 use quorate_presentation::{list, text};
 use serde_json::{Value, json};
 
@@ -40,6 +41,7 @@ struct Launch {
     fields: Markup,
     /// Null unless subnets or security groups were entered.
     network: Value,
+    launch_type: Option<&'static str>,
     /// Makes a second submission of the same form idempotent.
     token: String,
 }
@@ -66,8 +68,13 @@ impl Launch {
                 .collect::<Value>()
         };
         let has_network = !subnets.is_empty() || !groups.is_empty();
-        let needs_network = definitions::describe(cx, definition).await?["taskDefinition"]["networkMode"]
-            == "awsvpc";
+        let described = &definitions::describe(cx, definition).await?["taskDefinition"];
+        let needs_network = described["networkMode"] == "awsvpc";
+        // A user who may not read the cluster gets its default.
+        let clusters = cx
+            .read(ecs("DescribeClusters", json!({"clusters": [cx.cluster]})))
+            .await
+            .unwrap_or_default();
         let fields = html! {
             (select_field("Task definition", "definition", definition, &names))
             details open[has_network || needs_network] { summary { "Network, for a definition in awsvpc mode" } div.fields {
@@ -81,12 +88,14 @@ impl Launch {
             definition: definition.to_owned(),
             fields,
             network: network.into(),
+            launch_type: needs_fargate(described, &clusters["clusters"][0]).then_some("FARGATE"),
             token: value(cx, "token", &nonce).to_owned(),
         }))
     }
 
     fn complete(&self, mut call: ApiCall) -> ApiCall {
         call.input["networkConfiguration"] = self.network.clone();
+        call.input["launchType"] = self.launch_type.into();
         call.input["clientToken"] = Some(self.token.as_str())
             .filter(|token| !token.is_empty())
             .into();
@@ -97,14 +106,15 @@ impl Launch {
     fn command(&self, cx: &Context, own: &[&str], aws: &[&str]) -> String {
         match &self.network {
             Value::Null => shell(&cx.cluster, own, &[]),
-            network => shell(
-                &cx.cluster,
-                aws,
-                &[
-                    ("--task-definition", &self.definition),
-                    ("--network-configuration", &network.to_string()),
-                ],
-            ),
+            network => {
+                let network = network.to_string();
+                let mut flags = vec![
+                    ("--task-definition", self.definition.as_str()),
+                    ("--network-configuration", &network),
+                ];
+                flags.extend(self.launch_type.map(|name| ("--launch-type", name)));
+                shell(&cx.cluster, aws, &flags)
+            }
         }
     }
 }

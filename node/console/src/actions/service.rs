@@ -13,6 +13,9 @@ use crate::pages::service::deployments::{self, Deployment};
 use crate::pages::service::describe;
 use crate::ui::widgets::{button, primary_button, shell};
 
+/// As many revisions as one call describes.
+const ROLLBACK_CANDIDATES_MAX: usize = 20;
+
 fn update(cx: &Context, name: &str, member: &str, value: impl Into<Value>) -> ApiCall {
     ecs(
         "UpdateService",
@@ -50,12 +53,21 @@ fn form(cx: &Context, name: &str, verb: &'static str) -> Form {
     )
 }
 
-/// The newest successful deployment before the newest one.
-fn previous(history: &[Value]) -> Option<&Value> {
-    history
+/// The definition that a rollback returns to: that of the last successful deployment before the newest one. Once the newest has ended, those
+/// with the service's `current` definition are skipped, because deploying it again would change nothing.
+async fn previous(cx: &Context, history: &[Value], current: &str) -> Result<Option<String>> {
+    let successful = history
         .iter()
         .skip(1)
-        .find(|one| one["status"] == "SUCCESSFUL")
+        .filter(|one| one["status"] == "SUCCESSFUL")
+        .map(|one| one["targetServiceRevisionArn"].clone());
+    let arns = Vec::from_iter(successful.take(ROLLBACK_CANDIDATES_MAX));
+    let revisions = deployments::revisions(cx, &arns).await?;
+    Ok(arns
+        .iter()
+        .map(|arn| deployments::definition_of(&revisions, arn))
+        .filter(|definition| !definition.is_empty())
+        .find(|definition| definition != current || history[0]["status"] == "IN_PROGRESS"))
 }
 
 /// The buttons of the actions that apply now and that the user may take.
@@ -89,7 +101,7 @@ pub(crate) async fn offered(
         && cx.may(&update(cx, &name, "desiredCount", 1)).await;
     let may_continue =
         newest.is_some_and(|one| one.pause().is_some()) && cx.may(&continue_call(&arn, "")).await;
-    let may_roll_back = previous(history).is_some()
+    let may_roll_back = matches!(previous(cx, history, &definition).await, Ok(Some(_)))
         && match newest {
             Some(one) if one.is_in_progress() => cx.may(&stop_call(&arn)).await,
             Some(one) => may_update && !text(&one.0, "/status").starts_with("ROLLBACK"),
@@ -189,17 +201,13 @@ pub(super) async fn deploy(cx: &Context, name: &str) -> Result<Outcome> {
     form.run(cx, &needs, submit).await
 }
 
-/// Stops a deployment in progress. After one has ended, it deploys the definition of the last successful one.
+/// Stops a deployment in progress. After one has ended, it deploys the [`previous`] definition.
 pub(super) async fn roll_back(cx: &Context, name: &str) -> Result<Outcome> {
     let history = deployments::history(cx, name).await?;
-    let earlier = previous(&history)
-        .ok_or_else(|| ApiError::invalid("The service has no earlier successful deployment."))?;
-    let revisions =
-        deployments::revisions(cx, &[earlier["targetServiceRevisionArn"].clone()]).await?;
-    let earlier = revisions
-        .first()
-        .map(|one| text(one, "/taskDefinition"))
-        .unwrap_or_default();
+    let current = text(&describe(cx, name).await?, "/taskDefinition");
+    let earlier = previous(cx, &history, &current).await?.ok_or_else(|| {
+        ApiError::invalid("The service has no earlier successful deployment to return to.")
+    })?;
     let running = Some(&history[0])
         .filter(|one| one["status"] == "IN_PROGRESS")
         .map(|one| text(one, "/serviceDeploymentArn"))

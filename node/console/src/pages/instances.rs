@@ -185,6 +185,7 @@ pub(crate) async fn detail(cx: &Context, id: &str) -> Result<Page> {
         @if health.needs_attention() { (notice(Tone::Bad, &health.detail)) }
         (capacity(&one))
         (tasks)
+        @if cx.cluster == "default" && cx.clusters.len() > 1 { p.hint { "Fargate tasks of other clusters may run here too. They are listed in their own cluster." } }
         (card("Details", "", details))
         (List::new(cx, "Attributes", ATTRIBUTES).prefix("attributes.").sorted("-value").show(take_list(&mut one, "/attributes"), "None."))
     };

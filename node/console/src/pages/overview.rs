@@ -24,7 +24,7 @@ const ATTENTION: &[Column] = &[
 const CLUSTERS: &[Column] = &[
     ("Cluster", "/name", Kind::Text),
     ("Services", "/services", Kind::Number),
-    ("Tasks", "/taskCount", Kind::Number),
+    ("Tasks on instances", "/taskCount", Kind::Number),
     ("Instances", "/instances", Kind::Number),
     ("CPU reserved", "/cpuPercent", Kind::Percent),
     ("Memory reserved", "/memoryPercent", Kind::Percent),

@@ -42,7 +42,7 @@ pub(crate) async fn revisions(cx: &Context, arns: &[Value]) -> Result<Vec<Value>
     .await
 }
 
-fn definition_of(revisions: &[Value], arn: &Value) -> String {
+pub(crate) fn definition_of(revisions: &[Value], arn: &Value) -> String {
     revisions
         .iter()
         .find(|one| one["serviceRevisionArn"] == *arn)

@@ -3,6 +3,7 @@
 use clap::{ArgGroup, Args};
 use jiff::SignedDuration;
 use quorate_client::{Client, client_token};
+use quorate_presentation::definition::needs_fargate;
 use serde_json::{Value, json};
 
 use super::Source;
@@ -73,7 +74,7 @@ impl CreateArgs {
         })
     }
 
-    fn ecs_parameters(&self, definition: &Value) -> Result<Value, Failure> {
+    fn ecs_parameters(&self, definition: &Value, cluster: &Value) -> Result<Value, Failure> {
         let arn = text(definition, "/taskDefinition/taskDefinitionArn");
         let is_family = !self
             .definition
@@ -95,7 +96,7 @@ impl CreateArgs {
                 "a definition with the network mode awsvpc needs --subnet, and no other can have it",
             ));
         }
-        if definition["taskDefinition"]["requiresCompatibilities"] == json!(["FARGATE"]) {
+        if needs_fargate(&definition["taskDefinition"], cluster) {
             parameters["LaunchType"] = "FARGATE".into();
         }
         if !self.subnet.is_empty() {
@@ -132,7 +133,10 @@ pub(super) async fn run(args: &CreateArgs, client: &Client) -> Result<Source, Fa
             format!("there is no cluster {}", args.cluster),
         ));
     }
-    let (expression, parameters) = (args.expression()?, args.ecs_parameters(&definition)?);
+    let (expression, parameters) = (
+        args.expression()?,
+        args.ecs_parameters(&definition, &clusters["clusters"][0])?,
+    );
     let mut target = json!({"Arn": clusters["clusters"][0]["clusterArn"], "EcsParameters": parameters, "RetryPolicy": {"MaximumEventAgeInSeconds": args.deadline.as_secs()}});
     if let Some(overrides) = args
         .overrides
