@@ -7,8 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_api::fleet::{self, ProviderCall};
 use quorate_raft::Consensus;
-use tokio::io::AsyncWriteExt as _;
-use tokio::process::Command;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::process::{ChildStderr, Command};
+use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -23,6 +24,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Further calls wait for their turn.
 const CALLS_MAX: usize = 16;
 const ERROR_MAX_BYTES: usize = 1024;
+/// Far more than is shown, so that a token is replaced whole.
+const TAIL_BYTES: usize = 256 * 1024;
+const LAST_OUTPUT_WAIT: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(
     consensus: Consensus,
@@ -100,41 +104,77 @@ async fn execute(program: &str, call: &ProviderCall) -> Result<(), String> {
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::piped());
+    let mut child = command
+        .spawn()
+        .map_err(|error| format!("{program} cannot be run with `timeout`: {error}"))?;
+    let (tail, mut printed) = watch::channel(Vec::new());
+    // A process that the program leaves in the background may hold the pipe open for long.
+    if let Some(stderr) = child.stderr.take() {
+        tokio::spawn(keep_tail(stderr, tail));
+    }
     let ran = async {
-        let mut child = command.spawn()?;
         if let Some(mut input) = child.stdin.take() {
             // A program need not read it.
             let _ = input
                 .write_all(format!("{}\n", call.request).as_bytes())
                 .await;
         }
-        child.wait_with_output().await
+        child.wait().await
     };
-    let output = timeout(CALL_TIMEOUT, ran)
+    let status = timeout(CALL_TIMEOUT, ran)
         .await
-        .map_err(|_| format!("{program} did not end within {} s", CALL_TIMEOUT.as_secs()))?;
-    let output =
-        output.map_err(|error| format!("{program} cannot be run with `timeout`: {error}"))?;
-    let printed = String::from_utf8_lossy(&output.stderr);
-    let printed = call.request["token"].as_str().map_or_else(
-        || printed.to_string(),
-        |token| printed.replace(token, "TOKEN"),
-    );
+        .map_err(|_| format!("{program} did not end within {} s", CALL_TIMEOUT.as_secs()))?
+        .map_err(|error| format!("wait for {program}: {error}"))?;
+    if status.success() {
+        return Ok(());
+    }
+    let _ = timeout(LAST_OUTPUT_WAIT, printed.wait_for(|_| false)).await;
+    let mut printed = String::from_utf8_lossy(&printed.borrow()).into_owned();
+    if let Some(token) = call.request["token"].as_str() {
+        printed = printed.replace(token, "TOKEN");
+    }
     let end = &printed[printed.ceil_char_boundary(printed.len().saturating_sub(ERROR_MAX_BYTES))..];
-    output
-        .status
-        .success()
-        .then_some(())
-        .ok_or_else(|| format!("{program} ended with {}: {}", output.status, end.trim()))
+    Err(format!("{program} ended with {status}: {}", end.trim()))
+}
+
+/// Reads `stderr` to its end, and keeps the last [`TAIL_BYTES`].
+async fn keep_tail(mut stderr: ChildStderr, tail: watch::Sender<Vec<u8>>) {
+    let mut chunk = vec![0; TAIL_BYTES];
+    while let Ok(length @ 1..) = stderr.read(&mut chunk).await {
+        tail.send_modify(|tail| {
+            tail.extend_from_slice(&chunk[..length]);
+            tail.drain(..tail.len().saturating_sub(TAIL_BYTES));
+        });
+    }
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
     use serde_json::json;
-    use tokio::io::AsyncReadExt as _;
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_program_is_done_when_it_exits_and_only_the_end_of_its_errors_is_kept() {
+        let run = async |script: &str| {
+            let call = ProviderCall {
+                key: String::new(),
+                group: String::new(),
+                request: json!({"action": "-c", "machine": script, "token": "hunter2"}),
+            };
+            execute("/bin/sh", &call).await
+        };
+        // The background process ends when this test closes its standard error.
+        assert_eq!(run("while echo . >&2; do sleep 1; done &").await, Ok(()));
+        let error = run("seq 300000 >&2; echo hunter2 >&2; exit 3")
+            .await
+            .unwrap_err();
+        assert!(
+            error.ends_with("300000\nTOKEN") && error.len() < 2 * ERROR_MAX_BYTES,
+            "{error}"
+        );
+    }
 
     #[tokio::test]
     async fn a_url_gets_the_request_and_only_2xx_is_success() {

@@ -184,7 +184,7 @@ pub(super) fn advance(
             step.emit(
                 "MACHINE_FAILED",
                 format!(
-                    "machine {name} has been disconnected for {} s and is given up",
+                    "machine {name} has been disconnected or without its container runtime for {} s and is given up",
                     limit_ms / 1000
                 ),
             );
@@ -213,8 +213,12 @@ pub(super) fn advance(
 
 /// A machine with a sticky volume is never given up, nor is one that a roll restarts.
 fn is_lost(cx: &Context<'_>, instance: &Instance, limit_ms: u64) -> bool {
-    !instance.connected
-        && cx.now.since_ms(instance.connection_changed_at) > limit_ms
+    let failed_at = if instance.connected {
+        instance.runtime_outage.as_ref().map(|outage| outage.since)
+    } else {
+        Some(instance.connection_changed_at)
+    };
+    failed_at.is_some_and(|at| cx.now.since_ms(at) > limit_ms)
         && cx.state.live_task_count(&instance.id) == 0
         && instance.sticky_volumes.is_empty()
         && !Roll::holds(cx.state, instance)

@@ -359,3 +359,25 @@ fn a_failed_call_is_repeated_with_backoff_and_a_machine_that_never_joins_is_give
         "it counts until it is destroyed"
     );
 }
+
+#[test]
+fn a_machine_whose_runtime_stays_down_is_replaced() {
+    let mut api = TestApi::with_scaling(json!({"status": "ENABLED"}), "DISABLED");
+    let one = GroupLimits {
+        min: 1,
+        max: 1,
+        ..LIMITS
+    };
+    assert_eq!(api.provide(0, one), "create");
+    let instance = api.state.instances().next().unwrap().id;
+    api.apply(Command::SetRuntimeHealth {
+        instance,
+        session: quorate_core::samples::instance(instance.as_u128()).session,
+        error: Some("no engine".into()),
+    })
+    .unwrap();
+    assert_eq!(
+        [500, 200, 0].map(|after_s| api.provide(after_s, one)),
+        ["", "destroy", "create"]
+    );
+}
