@@ -57,6 +57,15 @@ pub(crate) struct Enrollment {
 
 /// Has a node certify this machine's key, so that an agent with these settings starts without a token.
 pub async fn join(config: &Config, token: &JoinToken) -> Result<(), AgentError> {
+    let named = config.cluster.rsplit('/').next().unwrap_or_default();
+    if let MachineRole::Agent(cluster) = &token.role
+        && config.cluster != Config::default().cluster
+        && named != cluster
+    {
+        return Err(AgentError::Config(format!(
+            "the token is for the cluster {cluster}, but the setting `cluster` or ECS_CLUSTER names {named}"
+        )));
+    }
     let directory = identity::DataDir::open(&config.data_dir)?;
     let enrollment = Enrollment::open(
         directory.path(),

@@ -290,11 +290,12 @@ pub(crate) async fn join_as_agent(token: JoinToken, args: AgentArgs) -> Result<(
         &args,
         args.config.clone(),
     )?;
+    let (config, ..) = agent::settings(Given::here(&args, setup.file.clone()))?;
     let was_running = setup.is_packaged && Unit::AGENT.is_active();
     if was_running {
         Unit::AGENT.systemctl("stop")?;
     }
-    if let Err(error) = quorate_agent::join(&setup.config, &token).await {
+    if let Err(error) = quorate_agent::join(&config, &token).await {
         if was_running {
             Unit::AGENT.systemctl("start")?;
         }
@@ -302,7 +303,7 @@ pub(crate) async fn join_as_agent(token: JoinToken, args: AgentArgs) -> Result<(
             Failure::with_code(error.exit_code(), "this machine has not joined").because(error),
         );
     }
-    let file = setup.save(&Unit::AGENT, &setup.config.data_dir.clone())?;
+    let file = setup.save(&Unit::AGENT, &config.data_dir)?;
     if setup.is_packaged {
         Unit::AGENT.systemctl("enable")?;
         Unit::AGENT.systemctl("restart")?;

@@ -186,6 +186,8 @@ async fn a_token_that_is_refused_names_the_cause() {
         let said = attempt(&[], &["join", &token]);
         assert!(said.contains(cause), "{cause:?} is not in: {said}");
     }
+    let said = attempt(&["env", "ECS_CLUSTER=prod"], &["join", &good]);
+    assert!(said.contains("ECS_CLUSTER names prod"), "{said}");
     eventually("the audit log has the refusal", TASK_LIMIT, || async {
         let audit = fs::read_to_string(site.file("n1", "audit.log")).ok()?;
         audit
