@@ -217,16 +217,23 @@ impl Bundle {
                     .iter()
                     .map(|task| text(task, "/taskDefinitionArn")),
             );
+            definitions.extend(
+                list(&described, "/services")
+                    .iter()
+                    .flat_map(|service| list(service, "/deployments"))
+                    .map(|deployment| text(deployment, "/taskDefinition")),
+            );
             self.add_json(&format!("clusters/{cluster}/{name}"), described);
         }
         let mut described = Vec::new();
         for arn in definitions {
-            described.extend(
-                client
-                    .call("DescribeTaskDefinition", json!({"taskDefinition": arn}))
-                    .await
-                    .ok(),
-            );
+            match client
+                .call("DescribeTaskDefinition", json!({"taskDefinition": arn}))
+                .await
+            {
+                Ok(definition) => described.push(definition),
+                Err(error) => self.missing.push(format!("{arn}: {error}")),
+            }
         }
         self.add_json(&format!("clusters/{cluster}/definitions"), described.into());
         Ok(())
