@@ -94,7 +94,7 @@ async fn up_changes_only_what_differs_and_down_removes_it_all() {
         .replace("  db:\n    image: db\n    volumes: [\"data:/data\"]\n", "");
     assert_eq!(
         up(&smaller, "TAG=2\nKEY=b").join(", "),
-        "update port 8080/tcp to web:81, update task definition shop-web, update service shop-web, remove service shop-db, \
+        "update task definition shop-web, update service shop-web, remove service shop-db, \
          remove task definition shop-db, remove port 5353, remove name db.shop.local"
     );
     let (code, _, error) = operator.run(&["up", file.to_str().unwrap(), "-p", "other"]);

@@ -14,12 +14,25 @@ use crate::render::text;
 /// The ARNs of target groups, by published port.
 pub(super) type Groups = BTreeMap<u16, Value>;
 
+/// A UDP port is checked at a TCP port of its service.
+fn checked_port(service: &Service, port: &Port) -> String {
+    let other = service.ports.iter().find(|one| one.protocol != "udp");
+    match other.filter(|_| port.protocol == "udp") {
+        Some(other) => other.target.to_string(),
+        None => "traffic-port".to_owned(),
+    }
+}
+
+/// It does not depend on the container's port, so old and new tasks share the group while a change of that port is deployed.
 fn group_name(service: &Service, port: &Port) -> String {
     provision::unique_name(
         &service.family,
         &format!(
             "{} {} {} {}",
-            service.family, port.published, port.target, port.protocol
+            service.family,
+            port.published,
+            checked_port(service, port),
+            port.protocol
         ),
     )
 }
@@ -100,13 +113,8 @@ impl<'a> Applier<'a> {
             let group = match existing.iter().find(|one| one["TargetGroupName"] == name) {
                 Some(found) => found["TargetGroupArn"].clone(),
                 None => {
-                    let checked = [port]
-                        .into_iter()
-                        .chain(&service.ports)
-                        .find(|one| one.protocol != "udp")
-                        .unwrap_or(port);
                     let body = json!({
-                        "HealthCheckPort": checked.target.to_string(), "Name": name, "Protocol": protocol, "Port": port.target, "TargetType": "ip", "VpcId": network.vpc,
+                        "HealthCheckPort": checked_port(service, port), "Name": name, "Protocol": protocol, "Port": port.published, "TargetType": "ip", "VpcId": network.vpc,
                         "HealthCheckIntervalSeconds": 10, "HealthyThresholdCount": 2, "UnhealthyThresholdCount": 3,
                     });
                     self.write("elasticloadbalancing:CreateTargetGroup", body)

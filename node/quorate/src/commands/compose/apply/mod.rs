@@ -3,6 +3,7 @@
 //! The project's VPC is its record: it is created first and deleted last, and its tags name the project and the cluster.
 
 mod balancer;
+mod jobs;
 mod network;
 mod secrets;
 mod services;
@@ -99,7 +100,7 @@ impl<'a> Applier<'a> {
                 self.wait_until_stable(service).await?;
             }
         }
-        // A rollback needs the old secrets and target groups, so the next run removes them.
+        // A rollback needs the old secrets, ports and target groups, so the next run removes them.
         let may_roll_back = !self.is_plan
             && !waits
             && deployed
@@ -107,6 +108,7 @@ impl<'a> Applier<'a> {
                 .any(|answer| list(answer, "/service/deployments").len() > 1);
         self.prune_balancer(&network, may_roll_back).await?;
         if !may_roll_back {
+            self.close_ports(&network).await?;
             self.prune_secrets().await?;
         }
         self.prune_network(&network).await

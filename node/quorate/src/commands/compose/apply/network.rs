@@ -18,6 +18,8 @@ pub(super) struct Network {
     pub(super) vpc: Value,
     pub(super) subnet: Value,
     pub(super) group: Value,
+    /// The group's rules for ports that are no longer published.
+    unused_rules: Vec<Value>,
     namespace: Value,
     /// Cloud Map's services, by name.
     pub(super) names: BTreeMap<String, Value>,
@@ -84,13 +86,13 @@ impl Applier<'_> {
                     .clone();
             }
         }
-        self.open_ports(&group).await?;
+        network.unused_rules = self.open_ports(&group).await?;
         self.ensure_names(&mut network).await?;
         Ok(network)
     }
 
-    /// The default group admits the project's own tasks. The balancer needs the published ports too.
-    async fn open_ports(&self, group: &Value) -> Result<()> {
+    /// The default group admits the project's own tasks. The balancer needs the published ports too. Returns the rules for other ports.
+    async fn open_ports(&self, group: &Value) -> Result<Vec<Value>> {
         let wanted = BTreeSet::from_iter(
             self.project
                 .services
@@ -112,19 +114,22 @@ impl Applier<'_> {
                 rule["FromPort"].as_u64().unwrap_or(0),
             )
         }));
-        for rule @ (protocol, port) in wanted
-            .symmetric_difference(&open)
-            .filter(|_| !self.project.services.is_empty())
-        {
-            let target = if wanted.contains(rule) {
-                "ec2:AuthorizeSecurityGroupIngress"
-            } else {
-                "ec2:RevokeSecurityGroupIngress"
-            };
-            let permission = json!({"IpProtocol": protocol, "FromPort": port, "ToPort": port, "IpRanges": [{"CidrIp": ANYWHERE, "Description": PROJECT_TAG}]});
+        let rule = |(protocol, port): &(String, u64)| json!({"IpProtocol": protocol, "FromPort": port, "ToPort": port, "IpRanges": [{"CidrIp": ANYWHERE, "Description": PROJECT_TAG}]});
+        for missing in wanted.difference(&open) {
             self.write(
-                target,
-                json!({"GroupId": group["GroupId"], "IpPermissions": [permission]}),
+                "ec2:AuthorizeSecurityGroupIngress",
+                json!({"GroupId": group["GroupId"], "IpPermissions": [rule(missing)]}),
+            )
+            .await?;
+        }
+        Ok(open.difference(&wanted).map(rule).collect())
+    }
+
+    pub(super) async fn close_ports(&self, network: &Network) -> Result<()> {
+        for rule in &network.unused_rules {
+            self.write(
+                "ec2:RevokeSecurityGroupIngress",
+                json!({"GroupId": network.group, "IpPermissions": [rule]}),
             )
             .await?;
         }

@@ -1,12 +1,13 @@
-//! A project's task definitions, services and one-off tasks.
+//! A project's task definitions and services.
 
-use quorate_client::{TaskStatus, client_token};
+use quorate_client::client_token;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio::time::{Duration, Instant, sleep};
 
 use super::super::file::{Condition, Service};
 use super::balancer::Groups;
+use super::jobs::DONE_TAG;
 use super::network::Network;
 use super::secrets::References;
 use super::{Applier, PROJECT_TAG, Result, tag};
@@ -16,8 +17,6 @@ use crate::render::{list, short, text};
 
 /// Of the definition as it was sent, which the API returns with defaults added.
 const HASH_TAG: &str = "quorate:compose-hash";
-/// On the revision of a one-off task that has succeeded.
-const DONE_TAG: &str = "quorate:compose-completed";
 const POLL: Duration = Duration::from_millis(500);
 /// Compose never stops a container for starting slowly.
 const GRACE_S: u64 = 300;
@@ -250,51 +249,6 @@ impl Applier<'_> {
             json!({"deploymentCircuitBreaker": {"enable": true, "rollback": true}});
         self.change(("create", "service", name), "ecs:CreateService", body)
             .await
-    }
-
-    async fn run_once(&mut self, service: &Service, mut body: Value) -> Result<()> {
-        let definition = body["taskDefinition"].clone();
-        (body["clientToken"], body["startedBy"]) = (client_token().into(), "quorate-up".into());
-        let started = self
-            .change(("run", "task", &service.family), "ecs:RunTask", body)
-            .await?;
-        if self.is_plan {
-            return Ok(());
-        }
-        let failed = |why: String| {
-            Failure::new(
-                Exit::Failed,
-                format!("{} has not completed: {why}", service.name),
-            )
-        };
-        let arn = started["tasks"][0]["taskArn"]
-            .as_str()
-            .ok_or_else(|| failed(text(&started, "/failures/0/reason")))?;
-        let task = self
-            .client
-            .wait_tasks(
-                &self.cluster,
-                &[arn.to_owned()],
-                TaskStatus::Stopped,
-                self.timeout,
-            )
-            .await?
-            .pop()
-            .unwrap_or_default();
-        match task["containers"][0]["exitCode"].as_i64() {
-            Some(0) => self.say(&format!("{} has completed", service.family))?,
-            Some(code) => {
-                return Err(failed(format!("it exited with {code}"))
-                    .next(format!("quorate logs {}", short(arn))));
-            }
-            None => return Err(failed(text(&task, "/stoppedReason"))),
-        }
-        self.call(
-            "ecs:TagResource",
-            json!({"resourceArn": definition, "tags": [{"key": DONE_TAG, "value": "true"}]}),
-        )
-        .await
-        .map(drop)
     }
 
     pub(super) async fn wait_until_stable(&self, answer: &Value) -> Result<()> {

@@ -208,6 +208,10 @@ impl Reader {
                     )));
                 }
             }
+            // Compose's default. ECS's is 5.
+            if check["timeout"].is_null() {
+                check["timeout"] = 30.into();
+            }
         }
         item.note_rest(&mut self.project.notes);
         Ok(check)

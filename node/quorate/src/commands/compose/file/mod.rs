@@ -1,5 +1,6 @@
 //! Reads a Compose file into a [`Project`].
 
+mod colocation;
 mod container;
 mod item;
 mod mounts;
@@ -65,6 +66,8 @@ struct Reader {
     variables: Variables,
     /// The top-level `volumes`, `secrets` and `configs`, by section and name.
     declared: BTreeMap<(&'static str, String), Item>,
+    /// The networks that services are attached to.
+    networks: BTreeSet<String>,
 }
 
 /// Lower case, with hyphens for everything that a DNS name cannot have.
@@ -178,6 +181,7 @@ impl Sources {
             directory,
             variables,
             declared: BTreeMap::new(),
+            networks: BTreeSet::new(),
         };
         for section in ["volumes", "secrets", "configs"] {
             reader.declared.extend(
@@ -205,6 +209,7 @@ impl Sources {
                 path.display()
             ));
         }
+        colocation::add_volume(&reader.project.name, &mut services);
         reader.project.services = service::in_order(services, &mut reader.project.notes)?;
         reader.note_rest(&path, root)
     }
@@ -215,13 +220,18 @@ impl Reader {
         let mut project = self.project;
         root.take("version");
         let networks = root.take("networks").entries()?;
-        if networks.len() > 1 {
+        if networks.len().max(self.networks.len()) > 1 {
             project.notes.push(
                 "networks: all services share one network, and can reach each other".to_owned(),
             );
         }
         for (_, mut network) in networks {
-            network.take("driver");
+            let driver = network.take("driver");
+            if !matches!(driver.value.as_str(), None | Some("bridge" | "overlay")) {
+                project
+                    .notes
+                    .push(driver.error("the task network is used instead"));
+            }
             network.note_rest(&mut project.notes);
         }
         root.note_rest(&mut project.notes);

@@ -8,6 +8,7 @@ use super::Reader;
 use super::container::texts_by_key;
 use super::item::{Item, Result};
 
+pub(super) const STICKY_LABEL: &str = "quorate.sticky";
 /// Secrets Manager's limit.
 const FILE_MAX_BYTES: u64 = 65_536;
 const TMPFS_DEFAULT_MIB: u64 = 1024;
@@ -187,7 +188,7 @@ impl Reader {
         if driver.as_deref().is_none_or(|driver| driver == "local")
             && options.get("type").is_none_or(|kind| kind == "none")
         {
-            labels.insert("quorate.sticky".to_owned(), "true".into());
+            labels.insert(STICKY_LABEL.to_owned(), "true".into());
         }
         item.note_rest(&mut self.project.notes);
         Ok(

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::item::{Item, Result};
+use super::mounts::STICKY_LABEL;
 use super::{NAME_MAX, Reader};
 
 /// ECS: target groups of one service.
@@ -83,7 +84,7 @@ impl Reader {
             Some(other) => return Err(deploy.error(format!("the mode {other} is not supported"))),
         };
         if replicas.is_none_or(|count| count > 1)
-            && definition["volumes"].to_string().contains("quorate.sticky")
+            && definition["volumes"].to_string().contains(STICKY_LABEL)
         {
             return Err(item.error("a service with a named volume can have only one replica, because the volume is on one machine"));
         }
@@ -135,7 +136,15 @@ impl Reader {
         self.dependencies(item.take("depends_on"), &mut service)?;
         // Every port is open to the project's other services.
         item.take("expose");
-        for (_, network) in item.take("networks").entries()? {
+        let networks = item.take("networks").entries()?;
+        if service.has_own_address() {
+            let mut names = BTreeSet::from_iter(networks.iter().map(|(name, _)| name.clone()));
+            if names.is_empty() {
+                names.insert("default".to_owned());
+            }
+            self.networks.append(&mut names);
+        }
+        for (_, network) in networks {
             network.note_rest(&mut self.project.notes);
         }
         deploy.note_rest(&mut self.project.notes);

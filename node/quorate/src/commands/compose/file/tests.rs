@@ -179,3 +179,45 @@ fn a_file_that_cannot_work_is_refused_with_the_key() {
         assert!(error.contains(expected), "{services}: {error}");
     }
 }
+
+#[test]
+fn isolation_from_the_default_network_and_other_drivers_are_named() {
+    let text = "services: {web: {image: i}, db: {image: i, networks: [back]}}\nnetworks: {back: {driver: macvlan}}";
+    assert_eq!(
+        project(text, &[]).unwrap().notes,
+        [
+            "networks.back.driver: the task network is used instead",
+            "networks: all services share one network, and can reach each other"
+        ]
+    );
+}
+
+#[test]
+fn a_health_check_has_the_default_timeout_of_compose() {
+    let project = project("services: {a: {image: i, healthcheck: {test: x}}}", &[]).unwrap();
+    let container = &project.services[0].definition["containerDefinitions"][0];
+    assert_eq!(container["healthCheck"]["timeout"], 30);
+}
+
+#[test]
+fn services_that_volumes_connect_get_a_common_one_if_they_lack_it() {
+    let text = r#"
+services:
+  app: {image: i, volumes: ["static:/a"]}
+  certbot: {image: i, volumes: ["certs:/a"]}
+  nginx: {image: i, volumes: ["static:/a", "certs:/b"]}
+  db: {image: i, volumes: ["data:/a"]}
+  backup: {image: i, volumes: ["data:/a", "dumps:/b"]}
+  cache: {image: i}
+volumes: {static: , certs: , data: , dumps: }
+"#;
+    let project = project(text, &[]).unwrap();
+    let colocated = project.services.iter().filter(|one| {
+        let points = &one.definition["containerDefinitions"][0]["mountPoints"];
+        points.to_string().contains("my-shop_quorate-colocation")
+    });
+    assert_eq!(
+        BTreeSet::from_iter(colocated.map(|one| one.name.as_str())),
+        ["app", "certbot", "nginx"].into()
+    );
+}
