@@ -54,6 +54,7 @@ async fn counts(policy: [&str; 2]) -> (Vec<u64>, String) {
         )
         .await;
     hosts.serve("web", json!({"taskDefinition": "web"})).await;
+    assert_eq!(operator.run(&["service", "expose", "missing"]).0, 3);
     let _ = operator.ok(&["service", "expose", "web", "--port", "80"]);
     let address = format!("{}:80", hosts.cluster.machine("a1").unwrap().address);
     eventually("web is served", TASK_LIMIT, || async {

@@ -40,7 +40,7 @@ pub(super) async fn run(args: &ExposeArgs, client: &Client) -> Result<Value, Fai
             json!({"cluster": args.cluster, "services": [args.service]}),
         )
         .await?["services"][0]
-        .take();
+        .clone();
     if service["status"] != "ACTIVE" {
         return Err(Failure::new(
             Exit::NotFound,

@@ -67,14 +67,14 @@ async fn follow(
         Instant::now(),
     );
     loop {
-        let mut now = client
+        let now = client
             .call_until(
                 "DescribeTasks",
                 json!({"cluster": task["clusterArn"], "tasks": [id]}),
                 Instant::now() + CALL_LIMIT,
             )
             .await?;
-        let (now, page) = (now["tasks"][0].take(), reader.next().await?);
+        let (now, page) = (now["tasks"][0].clone(), reader.next().await?);
         for event in list(&page, "/events") {
             let line = prefix.render_as(output, event);
             // The exit code matters even if nobody reads the output any more.
