@@ -2,7 +2,7 @@
 
 use quorate_aws::exception::Exception;
 use quorate_core::Millis;
-use quorate_core::balancing::TargetSpec;
+use quorate_core::balancing::{TargetSpec, rows};
 use quorate_proto::monitoring::SeriesRange;
 use serde_json::{Value, json};
 
@@ -130,10 +130,10 @@ pub(super) fn resource_label(configuration: &Value) -> Option<(&str, &str)> {
 /// The id of the target group that takes turns with `group` in blue/green deployments.
 fn alternate_group(targets: &[TargetSpec], group: &str) -> Option<String> {
     targets.iter().find_map(|target| {
-        let ids = [&target.group, &target.route.as_ref()?.other_group]
-            .map(|arn| arn.split_once(":targetgroup/").unwrap_or_default().1);
-        let place = ids.iter().position(|id| *id == group)?;
-        Some(ids[1 - place].to_owned())
+        let other_group = &target.route.as_ref()?.other_group;
+        let ids = [rows::key(&target.group)?.id, rows::key(other_group)?.id];
+        let place = ids.iter().position(|id| id == group)?;
+        Some(ids[1 - place].clone())
     })
 }
 

@@ -92,17 +92,22 @@ impl TestApi {
         text(&roll["status"]).to_owned() + &each.collect::<String>()
     }
 
-    fn with_scaling(scaling: Value, protection: &str) -> Self {
-        let mut api = Self::new();
-        api.apply(Command::RecordNode {
+    /// The only node, which knows `state_version`.
+    pub(super) fn record_node(&mut self, state_version: StateVersion) {
+        self.apply(Command::RecordNode {
             node: NodeId(1),
             store: StoreId::from_u128(1),
             peer_address: "a:1".into(),
             api_address: "a:2".into(),
             version: String::new(),
-            state_version: StateVersion::FLEET,
+            state_version,
         })
         .unwrap();
+    }
+
+    fn with_scaling(scaling: Value, protection: &str) -> Self {
+        let mut api = Self::new();
+        api.record_node(StateVersion::FLEET);
         let group = json!({"autoScalingGroupArn": "lab", "managedScaling": scaling, "managedTerminationProtection": protection});
         api.ok(
             "CreateCapacityProvider",

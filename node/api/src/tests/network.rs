@@ -135,15 +135,7 @@ fn a_task_set_has_a_network_configuration_of_its_own() {
 #[test]
 fn a_plan_counts_the_fargate_services_of_other_clusters() {
     let mut api = with_agent();
-    api.apply(Command::RecordNode {
-        node: NodeId(1),
-        store: quorate_core::ids::StoreId::from_u128(1),
-        peer_address: "a:1".into(),
-        api_address: "a:2".into(),
-        version: String::new(),
-        state_version: StateVersion::NEWEST,
-    })
-    .unwrap();
+    api.record_node(StateVersion::NEWEST);
     api.ok("CreateCluster", json!({"clusterName": "shop"}));
     let create = json!({"cluster": "shop", "serviceName": "api", "taskDefinition": "own", "desiredCount": 1, "launchType": "FARGATE",
         "networkConfiguration": within(&["subnet-1"])});

@@ -101,12 +101,11 @@ pub(crate) async fn offered(
         && cx.may(&update(cx, &name, "desiredCount", 1)).await;
     let may_continue =
         newest.is_some_and(|one| one.pause().is_some()) && cx.may(&continue_call(&arn, "")).await;
-    let may_roll_back = matches!(previous(cx, history, &definition).await, Ok(Some(_)))
-        && match newest {
-            Some(one) if one.is_in_progress() => cx.may(&stop_call(&arn)).await,
-            Some(one) => may_update && !text(&one.0, "/status").starts_with("ROLLBACK"),
-            None => false,
-        };
+    let may_roll_back = match newest {
+        Some(one) if one.is_in_progress() => cx.may(&stop_call(&arn)).await,
+        Some(one) => may_update && !text(&one.0, "/status").starts_with("ROLLBACK"),
+        None => false,
+    } && matches!(previous(cx, history, &definition).await, Ok(Some(_)));
     let (may_delete, url) = (cx.may(&delete_call(cx, &name)).await, |action| {
         cx.url(&["services", &name, action])
     });

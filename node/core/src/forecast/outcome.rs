@@ -57,8 +57,9 @@ pub(super) fn short(state: &State, cluster: &ClusterName) -> Vec<Short> {
 fn services_on<'a>(state: &'a State, cluster: &ClusterName) -> impl Iterator<Item = &'a Service> {
     let clusters = state.hosted_by(cluster);
     state
-        .services()
-        .filter(move |one| clusters.contains(&one.key.cluster))
+        .clusters()
+        .filter(move |one| clusters.contains(&one.name))
+        .flat_map(|one| state.services_in(&one.name))
 }
 
 fn said(state: &State, key: &ServiceKey) -> Vec<String> {
