@@ -187,7 +187,8 @@ impl Console {
         let (known, version) = (header(parts, "x-console-version"), || {
             self.updates.version(self.gateway.consensus())
         });
-        let is_refresh = !known.is_empty() && form.is_none();
+        let is_read = form.is_none();
+        let is_refresh = is_read && !known.is_empty();
         if is_refresh && known == version() {
             return response::empty(StatusCode::NO_CONTENT);
         }
@@ -214,6 +215,10 @@ impl Console {
         } else {
             render.boxed().await
         };
+        // The first check read this node's state, which may have lagged. The page's linearizable reads have brought it up to date.
+        if is_read && self.session(api, parts).is_none() {
+            return session::ask_to_sign_in(parts);
+        }
         match reply {
             Reply::Html(status, html) => response::html(
                 StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST),
