@@ -2,7 +2,8 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use quorate_tests::harness::{TestCluster, eventually, quorate_binary};
@@ -27,23 +28,43 @@ impl Provider {
 impl Drop for Provider {
     fn drop(&mut self) {
         for machine in self.machines() {
-            let _ = std::process::Command::new(self.0.path().join("provider"))
+            let _ = Command::new(self.0.path().join("provider"))
                 .args(["destroy", &machine])
+                .stdin(Stdio::null())
                 .status();
         }
     }
 }
 
+fn shipped_provider() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/scaling/namespaces")
+}
+
+#[test]
+fn the_provider_fails_with_the_output_of_an_agent_that_does_not_start() {
+    let machines = tempfile::tempdir().unwrap();
+    let request = machines.path().join("request");
+    fs::write(&request, r#"{"token": "qrt1.unused"}"#).unwrap();
+    let output = Command::new(shipped_provider())
+        .args(["create", "quorate-1"])
+        .env("QUORATE_MACHINES", machines.path())
+        .env("QUORATE_BIN", "no-such-program")
+        .stdin(fs::File::open(request).unwrap())
+        .output()
+        .unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{error}");
+    assert!(error.contains("no-such-program: not found"), "{error}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_tasks_create_a_machine_and_their_end_destroys_it_after_a_leader_kill() {
     let provider = Provider(tempfile::tempdir().unwrap());
-    let (directory, shipped) = (
-        provider.0.path(),
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/scaling/namespaces"),
-    );
-    // The first call creates the machine and then fails, so it is repeated.
+    let (directory, shipped) = (provider.0.path(), shipped_provider());
+    // The first call fails. Each later one is made twice, as by two leaders.
     let script = format!(
-        "#!/bin/sh\ncd {0}\nQUORATE_MACHINES={0} QUORATE_BIN={1} {2} \"$@\" || exit\n[ -e called ] || {{ touch called; echo out of luck >&2; exit 1; }}",
+        "#!/bin/sh -e\ncd {0}\n[ -e called ] || {{ touch called; echo out of luck >&2; exit 1; }}\nrequest=$(cat)\n\
+         for leader in old new; do echo \"$request\" | QUORATE_MACHINES={0} QUORATE_BIN={1} {2} \"$@\"; done",
         directory.display(),
         quorate_binary().display(),
         shipped.display()
