@@ -1,7 +1,7 @@
 //! Schedules through the CLI and the aws CLI, and a rule that reports a failed deployment.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, channel};
 
 use quorate_tests::ecs::{Ecs, TASK_LIMIT};
@@ -97,9 +97,18 @@ async fn a_schedule_runs_once_while_its_leader_dies_and_is_managed_from_the_cli(
         "1h",
         "--overlap",
         "skip",
-        "--time-limit",
-        "8s",
     ]);
+    let _ = operator.ok(&[
+        "schedule",
+        "create",
+        "limited",
+        "job",
+        "--every",
+        "1h",
+        "--time-limit",
+        "1s",
+    ]);
+    until_runs(&operator, "limited", &["TIMED_OUT"]).await;
     until_runs(&operator, "slow", &["RUNNING"]).await;
     assert!(
         operator
@@ -107,21 +116,32 @@ async fn a_schedule_runs_once_while_its_leader_dies_and_is_managed_from_the_cli(
             .contains("DISABLED")
     );
     let _ = operator.ok(&["schedule", "run", "slow"]);
-    let runs = until_runs(&operator, "slow", &["TIMED_OUT", "SKIPPED"]).await;
+    let runs = until_runs(&operator, "slow", &["RUNNING", "SKIPPED"]).await;
     assert_eq!(runs[1]["reason"], "run 1 had not ended");
     let aws = Aws::at(&cluster, &cluster.the_leader().await);
     assert_eq!(
         aws.run(&["scheduler", "get-schedule", "--name", "slow"])["ScheduleExpression"],
         "rate(60 minutes)"
     );
-    let _ = operator.ok(&["schedule", "rm", "slow"]);
+    let _ = operator.ok(&["schedule", "rm", "limited"]);
     assert_eq!(
         (
-            operator.run(&["schedule", "describe", "slow"]).0,
+            operator.run(&["schedule", "describe", "limited"]).0,
             operator.ok(&["schedule", "ls"]).lines().count()
         ),
-        (3, 3)
+        (3, 4)
     );
+}
+
+fn read_request(stream: &TcpStream) -> Option<(String, Value)> {
+    let (mut stream, mut head) = (BufReader::new(stream), String::new());
+    while stream.read_line(&mut head).ok()? > 2 {}
+    let length = head
+        .lines()
+        .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok())?;
+    let mut body = vec![0; length];
+    stream.read_exact(&mut body).ok()?;
+    Some((head, serde_json::from_slice(&body).unwrap()))
 }
 
 /// An HTTP server that answers its first request with 503. It passes on each request's head and body.
@@ -129,23 +149,15 @@ fn endpoint() -> (String, Receiver<(String, Value)>) {
     let (listener, (sender, requests)) = (TcpListener::bind("127.0.0.1:0").unwrap(), channel());
     let url = format!("http://{}/hook", listener.local_addr().unwrap());
     std::thread::spawn(move || {
-        for (number, stream) in listener.incoming().enumerate() {
-            let (mut stream, mut head) = (BufReader::new(stream.unwrap()), String::new());
-            while stream.read_line(&mut head).unwrap() > 2 {}
-            let mut body = vec![
-                0;
-                head.lines()
-                    .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok())
-                    .unwrap()
-            ];
-            stream.read_exact(&mut body).unwrap();
-            write!(
-                stream.get_mut(),
-                "HTTP/1.1 {} X\r\ncontent-length: 0\r\n\r\n",
-                if number == 0 { 503 } else { 200 }
-            )
-            .unwrap();
-            let _ = sender.send((head, serde_json::from_slice(&body).unwrap()));
+        let mut status = 503;
+        for mut stream in listener.incoming().flatten() {
+            // A leader may be killed in the middle of a request.
+            let Some(request) = read_request(&stream) else {
+                continue;
+            };
+            let _ = sender.send(request);
+            let _ = write!(stream, "HTTP/1.1 {status} X\r\ncontent-length: 0\r\n\r\n");
+            status = 200;
         }
     });
     (url, requests)
