@@ -21,6 +21,26 @@ rm quorate
 /// Every machine's balancer is asked in turn until `done` exists.
 const LOAD: &str = "
 (while [ ! -e done ]; do for machine in $machines; do curl -s -m 10 -o /dev/null -w '%{http_code}\\n' http://$machine/ || true; done; done >answers) &";
+/// Kills `up` while a one-off task runs.
+const INTERRUPT_UP: &str = r#"
+cat >migration.yaml <<'END'
+name: shop
+services:
+  migrate: {image: busybox, command: [sleep, "15"]}
+  web:
+    image: busybox
+    init: true
+    command: [sleep, "600"]
+    depends_on: {migrate: {condition: service_completed_successfully}}
+END
+quorate up migration.yaml &
+until quorate task ls | grep shop-migrate; do sleep 0.5; done
+kill $! && ! wait $!"#;
+/// Prints each relative link of the Markdown files in this directory and below whose target is missing.
+const BROKEN_LINKS: &str = r#"
+for page in $(find . -name '*.md'); do
+    for link in $(grep -oP '\]\(\K[^):#]+(?=[#)])' $page); do [ -e $(dirname $page)/$link ] || echo $page $link; done
+done"#;
 
 #[test]
 fn the_package_runs_the_example_and_survives_a_roll_an_upgrade_and_a_removal() {
@@ -30,6 +50,15 @@ fn the_package_runs_the_example_and_survives_a_roll_an_upgrade_and_a_removal() {
     let machines = Machines::start(&["--docker"], &ADDRESSES);
     let mut shell = machines.shell(&repository.join("deploy"));
     shell.run(&format!("REPOSITORY='{}'{PREPARE}", repository.display()));
+    shell.run("dpkg-deb --extract dist/*.deb extracted");
+    for docs in ["extracted/usr/share/doc/quorate", "unpacked/*"] {
+        assert_eq!(
+            shell.run(&format!(
+                "(cd {docs}; test -e deploy/runbook.md{BROKEN_LINKS})"
+            )),
+            ""
+        );
+    }
     let steps = Vec::from_iter(steps(&page).into_iter().filter(|step| {
         step.section == "Three machines" && !step.commands.starts_with("deploy/package")
     }));
@@ -75,6 +104,14 @@ fn the_package_runs_the_example_and_survives_a_roll_an_upgrade_and_a_removal() {
         shell.run("curl -s http://10.0.0.3/cgi-bin/visit"),
         "visit 2\n",
         "the volume was not kept"
+    );
+
+    shell.run(INTERRUPT_UP);
+    shell.run("quorate up migration.yaml");
+    assert_eq!(
+        shell.run("quorate task ls --status all | grep -c shop-migrate"),
+        "1\n",
+        "the one-off task ran again"
     );
 
     let last = "ssh root@10.0.0.3";
