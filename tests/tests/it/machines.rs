@@ -172,6 +172,8 @@ impl Shell {
 
     /// What the commands print. They have to succeed, each of them.
     pub(crate) fn run(&mut self, commands: &str) -> String {
+        // The output of a test that times out then ends with the step that hung.
+        println!("$ {commands}");
         fs::write(&self.step, commands).expect("the folder is ours");
         let step = self.step.display();
         writeln!(self.typed, ". {step} </dev/null; echo '{END}'").expect("the shell runs");

@@ -23,7 +23,7 @@ const LOAD: &str = "
 (while [ ! -e done ]; do for machine in $machines; do curl -s -m 10 -o /dev/null -w '%{http_code}\\n' http://$machine/ || true; done; done >answers) &";
 /// Kills `up` while a one-off task runs.
 const INTERRUPT_UP: &str = r#"
-cat >migration.yaml <<'END'
+ssh root@10.0.0.1 'cat >migration.yaml' <<'END'
 name: shop
 services:
   migrate: {image: busybox, command: [sleep, "15"]}
@@ -33,9 +33,13 @@ services:
     command: [sleep, "600"]
     depends_on: {migrate: {condition: service_completed_successfully}}
 END
+ssh root@10.0.0.1 bash -e <<'END'
+. /var/lib/quorate/server/first-access-key
 quorate up migration.yaml &
-until quorate task ls | grep shop-migrate; do sleep 0.5; done
-kill $! && ! wait $!"#;
+timeout 60 sh -c 'until quorate task ls | grep shop-migrate; do sleep 0.5; done'
+kill $! && ! wait $!
+END
+"#;
 /// Prints each relative link of the Markdown files in this directory and below whose target is missing.
 const BROKEN_LINKS: &str = r#"
 for page in $(find . -name '*.md'); do
