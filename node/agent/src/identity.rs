@@ -16,6 +16,7 @@ use crate::{clock, durable};
 /// Identities given up are remembered so that what they still run is stopped and, its cleanup wait over, removed; an instance that
 /// is deregistered more often than this within one cleanup wait is not a case.
 const FORMER_KEPT: usize = 16;
+const FILE: &str = "identity.json";
 
 /// The data directory of one agent, held alone while this lives.
 #[derive(Debug)]
@@ -58,7 +59,7 @@ impl DataDir {
 
     /// Where the identity is kept. Use it only while this lives.
     pub(crate) fn identity(&self) -> IdentityFile {
-        IdentityFile(self.path.join("identity.json"))
+        IdentityFile(self.path.join(FILE))
     }
 }
 
@@ -128,6 +129,17 @@ struct Nodes {
     configured: BTreeSet<String>,
     /// Which there were last.
     found: BTreeSet<String>,
+    /// The id of their Raft cluster.
+    #[serde(default)]
+    cluster: String,
+}
+
+/// The peer addresses that the agent of `data_dir` last heard from its cluster. Does not disturb a running agent.
+#[must_use]
+pub fn last_known_nodes(data_dir: &Path) -> BTreeSet<String> {
+    let bytes = fs::read(data_dir.join(FILE)).unwrap_or_default();
+    let record = serde_json::from_slice::<Record>(&bytes);
+    record.map(|record| record.nodes.found).unwrap_or_default()
 }
 
 /// The identity of an agent; every change is stored before it is used.
@@ -208,6 +220,7 @@ impl Identity {
         let Nodes {
             configured: then,
             found,
+            ..
         } = &self.record.nodes;
         if *then == configured.iter().cloned().collect() {
             found.iter().cloned().collect()
@@ -216,15 +229,22 @@ impl Identity {
         }
     }
 
+    /// The Raft cluster of [`Self::nodes`], if they are several. One of them may have lost its disk, and must not take this agent from the others.
+    pub(crate) fn cluster_of_several(&self, configured: &[String]) -> Option<&str> {
+        (self.nodes(configured).len() > 1).then_some(&self.record.nodes.cluster)
+    }
+
     /// Keeps which nodes there are for the next agent here.
     pub(crate) fn remember(
         &mut self,
         configured: &[String],
         found: &[String],
+        cluster: &str,
     ) -> Result<(), AgentError> {
         let nodes = Nodes {
             configured: configured.iter().cloned().collect(),
             found: found.iter().cloned().collect(),
+            cluster: cluster.to_owned(),
         };
         if self.record.nodes == nodes {
             return Ok(());

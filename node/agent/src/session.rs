@@ -95,6 +95,8 @@ pub(crate) struct Session {
 /// What one stream has carried that is not complete yet.
 #[derive(Default)]
 struct InFlight {
+    /// Of the node at the other end.
+    raft_cluster_id: String,
     owed: Owed,
     /// The pieces of a full set.
     assignments: Vec<wire::Assignment>,
@@ -201,13 +203,16 @@ impl Session {
     }
 
     /// Takes the members that a node named.
-    fn learn(&mut self, nodes: Option<&wire::Nodes>) {
+    fn learn(&mut self, nodes: Option<&wire::Nodes>, cluster: &str) {
         let Some(nodes) = nodes.filter(|nodes| !nodes.addresses.is_empty()) else {
             return;
         };
         self.addresses.learn(&nodes.addresses);
         let configured = &self.addresses.configured;
-        if let Err(error) = self.identity.remember(configured, &nodes.addresses) {
+        if let Err(error) = self
+            .identity
+            .remember(configured, &nodes.addresses, cluster)
+        {
             warn!(%error, "where the nodes are is not kept; after a restart this agent asks those in its settings");
         }
     }
@@ -233,7 +238,7 @@ impl Session {
         };
         info!(node = %address, instance = %welcome.instance_id, incarnation = welcome.incarnation, "registered");
         self.reconnect_spread = reconnect_spread(millis_or(welcome.heartbeat_ms, HEARTBEAT));
-        self.learn(welcome.nodes.as_ref());
+        self.learn(welcome.nodes.as_ref(), &welcome.raft_cluster_id);
         if let Some(contact) = &self.contact {
             contact.send_replace(Some(Contact {
                 address: address.to_owned(),
@@ -320,6 +325,7 @@ impl Session {
             .cloned()
             .collect();
         let ports = self.host.dynamic_ports;
+        let raft_cluster = self.identity.cluster_of_several(&self.addresses.configured);
         wire::Register {
             cluster: self.host.cluster.clone(),
             instance_id: self.identity.instance_id().to_owned(),
@@ -336,6 +342,7 @@ impl Session {
             accepts_pieces: true,
             superseded: self.identity.superseded(),
             network: self.network.as_ref().and_then(|network| network.offer()),
+            raft_cluster_id: raft_cluster.unwrap_or_default().to_owned(),
         }
     }
 
@@ -351,7 +358,10 @@ impl Session {
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let began = Instant::now();
         let mut heard_at = began;
-        let mut stream = InFlight::default();
+        let mut stream = InFlight {
+            raft_cluster_id: welcome.raft_cluster_id.clone(),
+            ..InFlight::default()
+        };
         loop {
             let word = tokio::select! {
                 message = inbound.message() => match message {
@@ -432,7 +442,7 @@ impl Session {
                 Heard::Ack(ack.seq)
             }
             Some(Hear::Nodes(nodes)) => {
-                self.learn(Some(&nodes));
+                self.learn(Some(&nodes), &stream.raft_cluster_id);
                 return None;
             }
             Some(Hear::Refused(refused)) => return Some(refusal(refused)),

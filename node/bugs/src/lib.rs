@@ -45,6 +45,8 @@ bugs! {
     BarrierReused = "barrier-reused",
     /// A leader and one follower pass for a majority, however many nodes vote.
     TwoAreEnough = "two-are-enough",
+    /// A leader that has lost its majority goes on sending heartbeats.
+    NeverStepsDown = "never-steps-down",
     /// A change that is tried again gets a new request id, and so may be made twice.
     FreshIdOnRetry = "fresh-id-on-retry",
     /// Requests that were carried out are not remembered.

@@ -20,8 +20,6 @@ use crate::transport::Calls;
 
 /// Reads that may wait here. More wait for a place, within their own deadlines.
 const WAITING: usize = 8192;
-/// A try without an answer is made again after this long, with a new id: the leader may be gone, or stopped for a moment.
-const TRY_PATIENCE: Duration = Duration::from_millis(500);
 /// Pause after a try that failed at once.
 const TRY_PAUSE: Duration = Duration::from_millis(20);
 
@@ -118,7 +116,7 @@ impl Rounds {
             let index = tokio::select! {
                 tried = self.confirm.index(&leadership, self.probe) => tried,
                 _ = changed => Err(Status::aborted("the leader changed")),
-                () = sleep(TRY_PATIENCE) => Err(Status::deadline_exceeded("the leader did not answer")),
+                () = sleep(self.confirm.timeout) => Err(Status::deadline_exceeded("the leader did not answer")),
             };
             while is_seeded(Bug::BarrierReused)
                 && let Ok(late) = self.waiting.try_recv()
@@ -167,6 +165,9 @@ pub(crate) struct Confirm {
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
     pub(crate) calls: Calls,
+    /// A try without an answer is made again after this long, with a new id. It takes up to three round trips: one to the leader, a heartbeat
+    /// that is in flight, and the next.
+    pub(crate) timeout: Duration,
 }
 
 impl Confirm {
@@ -179,7 +180,7 @@ impl Confirm {
             .as_ref()
             .ok_or_else(|| Status::unavailable("no leader"))?;
         let vote = self.log.promised().vote;
-        let asked = self.calls.read_barrier(leader, probe, vote, TRY_PATIENCE);
+        let asked = self.calls.read_barrier(leader, probe, vote, self.timeout);
         let reply = asked.await?;
         match reply {
             reply if reply.not_leader => {

@@ -11,6 +11,7 @@ use quorate_core::ids::NodeId;
 use quorate_core::{ArnScope, StateVersion};
 
 use crate::clock::Clock;
+use crate::election::Timing;
 use crate::files::{Files, Fs};
 use crate::membership::Member;
 use crate::storage::engine::EngineKind;
@@ -36,6 +37,8 @@ pub struct ConsensusConfig {
     pub node: NodeId,
     /// Part of the identity of a cluster that is founded; keeps clusters apart that use the same addresses one after the other.
     pub cluster_name: String,
+    /// Whether the operator has asked for a new cluster, as `--init` does. Otherwise an empty disk may be that of an earlier founder.
+    pub is_new_cluster: bool,
     /// What ARNs say here; nodes that found a cluster have to agree on it.
     pub realm: ArnScope,
     /// The nodes that found a cluster, the same on each of them. Of a node that has begun only its own addresses count.
@@ -81,6 +84,7 @@ impl ConsensusConfig {
         Self {
             node,
             cluster_name: "quorate".to_owned(),
+            is_new_cluster: false,
             realm: ArnScope {
                 region: "us-east-1".to_owned(),
                 account: "000000000000".to_owned(),
@@ -110,16 +114,26 @@ impl ConsensusConfig {
         self.members.iter().find(|member| member.node == self.node)
     }
 
+    /// The settings that time elections.
+    pub(crate) fn timing(&self) -> Timing {
+        Timing {
+            heartbeat: self.heartbeat,
+            election: self.election.clone(),
+        }
+    }
+
     /// The same for openraft, which checks that the times fit each other.
+    ///
+    /// openraft's timers are off: `election` sends heartbeats and starts elections. What remains of its three times are the lease and the
+    /// deadlines of heartbeats and votes. It wants them in this order, so each gets as much of the lease as it may.
     pub(crate) fn for_raft(&self, cluster: &str) -> Result<Arc<Config>, ConfigError> {
-        let timeouts = self.election_timeouts();
+        let lease_ms = as_ms(self.timing().lease()).max(3);
         let config = Config {
             cluster_name: cluster.to_owned(),
-            heartbeat_interval: as_ms(self.heartbeat),
-            election_timeout_min: as_ms(timeouts.start),
-            election_timeout_max: as_ms(timeouts.end),
-            enable_pre_vote: Some(true),
-            // Not before this node is admitted; then it is switched on.
+            heartbeat_interval: lease_ms - 2,
+            election_timeout_min: lease_ms - 1,
+            election_timeout_max: lease_ms,
+            enable_tick: false,
             enable_elect: false,
             // By default a restarted leader goes on leading in its old term. But its followers may have committed entries that its
             // own disk never got: it would write other entries under the same ids. It has to stand for election like anybody else.
@@ -132,18 +146,6 @@ impl ConsensusConfig {
             ..Config::default()
         };
         config.validate().map(Arc::new)
-    }
-
-    /// openraft's followers wait for the leader's lease, which is as long as the longest timeout, and then for a timeout besides: so the range
-    /// that is meant is shared out between the two.
-    fn election_timeouts(&self) -> Range<Duration> {
-        let lease = (self.election.end / 2).max(2 * self.heartbeat);
-        let shortest = self
-            .election
-            .start
-            .saturating_sub(lease)
-            .max(self.heartbeat * 3 / 2);
-        shortest..lease
     }
 }
 
@@ -162,21 +164,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn followers_wait_within_the_range_that_is_set() {
+    fn the_deadlines_of_votes_and_heartbeats_grow_with_the_election_setting() {
         let mut config = ConsensusConfig::new(NodeId(1), Vec::new(), PathBuf::new());
-        for (heartbeat, min, max) in [(100, 600, 1200), (100, 1000, 2000), (50, 200, 400)] {
+        for (heartbeat, min, max) in [(100, 600, 1200), (100, 3000, 6000), (1, 2, 3)] {
             config.heartbeat = Duration::from_millis(heartbeat);
             config.election = Duration::from_millis(min)..Duration::from_millis(max);
             let raft = config.for_raft("c").expect("times that fit");
-            let lease = raft.election_timeout_max;
-            assert!(
-                lease + raft.election_timeout_min >= min,
-                "{heartbeat} {min}..{max}"
-            );
-            assert!(
-                lease + raft.election_timeout_max <= max,
-                "{heartbeat} {min}..{max}"
-            );
+            assert!(raft.election_timeout_min + 1 >= min, "{min}..{max}");
+            assert!(raft.heartbeat_interval + 2 >= min, "{min}..{max}");
         }
     }
 }

@@ -6,6 +6,7 @@
 //! | --- | --- |
 //! | `storage` | The log, snapshots and the guard file |
 //! | `transport` | gRPC between nodes |
+//! | `election` | Heartbeats, election timeouts and step-down |
 //! | `membership` | Joining, leaving, and who may vote or lead |
 //! | `recovery` | Backups, and forcing a new cluster |
 
@@ -18,6 +19,7 @@ mod config;
 mod convert;
 mod digests;
 mod divergence;
+mod election;
 mod events;
 mod gauges;
 mod leadership;
@@ -44,11 +46,12 @@ mod types;
 
 pub use barrier::BarrierError;
 pub use config::ConsensusConfig;
+pub use election::Timing;
 pub use events::{EventBatch, Events, Gap, SequencedEvent};
 pub use leadership::{Leadership, StopReason};
-pub use membership::Member;
 pub use membership::arrival::Arrival;
 pub use membership::leaderless::Leaderless;
+pub use membership::{Member, have_same_founders};
 pub use node::Consensus;
 pub use proposals::{ProposeError, Proposed};
 pub use recovery::backup::{
@@ -66,6 +69,6 @@ pub use storage::log_store::{StoreError, StoreIdentity, identity};
 pub use storage::snapshot::LogLimits;
 pub use threads::Threads;
 pub use transport::{
-    Connect, Handshake, RaftService, Wire, WireVersions, arn_scope_mismatch, connect_tcp,
-    put_arn_scope,
+    CONNECTION_WINDOW, Connect, Handshake, RaftService, STREAM_WINDOW, Wire, WireVersions,
+    arn_scope_mismatch, connect_tcp, put_arn_scope,
 };

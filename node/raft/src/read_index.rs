@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use openraft::{RaftState, ReadPolicy};
+use openraft::{RaftState, ReadPolicy, ServerState};
 use quorate_bugs::{Bug, is_seeded};
 use quorate_proto::peer;
 use tonic::Status;
@@ -53,7 +53,9 @@ pub(crate) async fn read_index(raft: &Raft, asking: Option<Asking>) -> Result<u6
 fn shown_by(asking: Asking, state: &RaftState<Types>) -> Option<u64> {
     let vote = *state.vote_ref();
     let leader = vote.leader_id.voted_for;
-    let is_followed = vote.committed && vote == asking.vote && leader != asking.node;
+    // A deposed leader has the same vote as the other followers of the new one.
+    let leads = state.server_state == ServerState::Leader;
+    let is_followed = leads && vote.committed && vote == asking.vote && leader != asking.node;
     let voters = state.membership_state.effective().get_joint_config();
     let committed = from_log_id(*state.cluster_committed()?);
     // Before something of its own term is committed, a leader does not know all that is.

@@ -59,6 +59,8 @@ pub(crate) struct Shared {
     pub(crate) admitted_by: Mutex<BTreeSet<NodeId>>,
     /// When a leader last spoke to this node.
     pub(crate) heard_leader: Mutex<Instant>,
+    /// Held while Raft installs a snapshot.
+    pub(crate) installing: tokio::sync::Mutex<()>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) stopped: watch::Sender<Option<StopReason>>,
     pub(crate) leaderless: watch::Sender<Option<Leaderless>>,

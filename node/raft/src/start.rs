@@ -29,7 +29,9 @@ use crate::storage::snapshot::Snapshots;
 use crate::storage::state_version;
 use crate::submit::Submitter;
 use crate::threads::Threads;
-use crate::transport::{Address, Awaited, Calls, Channels, Greeting, Links, forwarder};
+use crate::transport::{
+    Address, Awaited, Calls, Channels, Greeting, Links, RecordedStores, forwarder,
+};
 use crate::types::LogId;
 use crate::{divergence, proposals, tick, time};
 
@@ -121,7 +123,11 @@ async fn open_raft(config: &ConsensusConfig) -> Result<Opened, StartError> {
         node: address.node,
         speaks: config.wire,
     };
-    let channels = Arc::new(Channels::new(config.connect.clone(), greeting));
+    let channels = Arc::new(Channels::new(
+        config.connect.clone(),
+        greeting,
+        RecordedStores::new(address.cluster.clone(), view.clone()),
+    ));
     let disk = snapshots.disk().clone();
     let links = Links::new(address.clone(), Arc::clone(&channels), disk);
     let awaited = links.awaited();
@@ -177,6 +183,7 @@ fn wire_up(config: ConsensusConfig, threads: RaftThreads, opened: Opened) -> Sha
             raft: opened.raft.clone(),
             log: opened.log.clone(),
             calls: calls.clone(),
+            timeout: config.election.end,
         },
         leadership.clone(),
         leaderless.subscribe(),
@@ -212,6 +219,7 @@ fn wire_up(config: ConsensusConfig, threads: RaftThreads, opened: Opened) -> Sha
         found: opened.found,
         admitted_by: Mutex::default(),
         heard_leader: Mutex::new(Instant::now()),
+        installing: tokio::sync::Mutex::default(),
         leadership,
         stopped,
         leaderless,
@@ -235,7 +243,7 @@ pub(crate) async fn open(config: &ConsensusConfig) -> Result<(LogStore, Machine)
             disk: opening.clone(),
             dir: config.directory.clone(),
             engine: config.engine,
-            cluster_id: cluster_id(&config.cluster_name, &config.members),
+            cluster_id: cluster_id(&config, crate::entropy::number()),
             node: config.node.0,
             store_id,
         })?;
@@ -291,6 +299,11 @@ async fn take_part(shared: &Arc<Shared>) -> Result<(), StartError> {
             .stop
             .run_until_cancelled(tick::pulse(&beating))
             .await;
+    });
+    let keeping = Arc::clone(shared);
+    shared.tasks.spawn(async move {
+        let saving = keeping.witness.keep_periodically();
+        keeping.stop.run_until_cancelled(saving).await;
     });
     let comparing = Arc::clone(shared);
     shared.tasks.spawn(async move {

@@ -33,7 +33,6 @@ pub(crate) async fn pulse(shared: &Shared) {
         tokio::join!(
             tell_heard(shared),
             tell_promised(shared, &status, &mut telling),
-            shared.witness.keep(),
             watch.check(shared),
             versions::raise(shared),
             tend_log(shared, &status, &mut newest),

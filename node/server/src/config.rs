@@ -14,7 +14,7 @@ use quorate_api::keychain::TokenSecret;
 pub use quorate_aws::sigv4::AccessKey;
 use quorate_core::network::NetworkSettings;
 use quorate_core::{ArnScope, Policy};
-use quorate_raft::EngineKind;
+use quorate_raft::{EngineKind, Timing};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 pub use self::scaling::ScalingGroup;
@@ -297,6 +297,21 @@ impl Config {
             },
             ..Policy::default()
         }
+    }
+
+    /// The settings that time elections.
+    #[must_use]
+    pub fn timing(&self) -> Timing {
+        Timing {
+            heartbeat: self.heartbeat.duration(),
+            election: self.election.min.duration()..self.election.max.duration(),
+        }
+    }
+
+    /// Where the Raft log and the snapshots are.
+    #[must_use]
+    pub fn consensus_dir(&self) -> PathBuf {
+        self.data_dir.join(crate::node::CONSENSUS)
     }
 
     /// Where the deployment's secret is.

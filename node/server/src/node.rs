@@ -34,7 +34,7 @@ use crate::monitoring::{self, Monitor};
 use crate::security::{self, ApiIdentity, AuditLog, Security, store};
 use crate::services::NodeServices;
 use crate::telemetry::{Metrics, TelemetryError};
-use crate::{entropy, first_key, founding};
+use crate::{first_key, founding};
 
 /// A node that applies slower than it commits serves old reads late; beyond this many entries it says that it is not ready.
 const LAG_READY_MAX: u64 = 5_000;
@@ -503,11 +503,7 @@ fn consensus_config(
     );
     consensus.cluster_name.clone_from(&config.cluster_name);
     consensus.realm = config.realm();
-    if config.init {
-        // Founded on purpose, it is like no other, whatever name and addresses they have.
-        let drawn = entropy::number();
-        consensus.cluster_name = format!("{} {drawn:032x}", config.cluster_name);
-    }
+    consensus.is_new_cluster = config.init;
     consensus.engine = config.log_engine;
     consensus.heartbeat = config.heartbeat.duration();
     consensus.election = config.election.min.duration()..config.election.max.duration();

@@ -305,7 +305,7 @@ fn known_otherwise(node: NodeId, known: &dyn fmt::Display) -> String {
     format!("node {node} is known with another store, {known}")
 }
 
-/// Makes this node known, once: its addresses, its program, and the store it votes with.
+/// Makes this node known, unless it is: its addresses, its program, and the store it votes with.
 pub(crate) async fn record(
     view: &View,
     submitter: &Submitter,

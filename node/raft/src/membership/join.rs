@@ -4,12 +4,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::sleep;
 
 use super::Member;
 use super::admission::{self, Asking, Found};
 use super::watermarks::Kept;
+use crate::config::TICK;
+use crate::election;
 use crate::leadership::StopReason;
 use crate::shared::Shared;
 
@@ -30,6 +33,9 @@ pub(crate) async fn join(
         asking.once().await?;
         asking.check_followed(&shared.found).await?;
     } else {
+        if others.is_empty() && !shared.config.is_new_cluster {
+            wait_for_earlier_members(shared).await?;
+        }
         let found = asking.until_enough().await?;
         asking.check_realm(&shared.config.realm)?;
         if found == Found::New {
@@ -38,8 +44,9 @@ pub(crate) async fn join(
     }
     shared.admitted_by.lock().extend(asking.answered());
     shared.gate.open();
-    shared.raft.runtime_config().elect(true);
+    let timers = election::run(&shared.raft, shared.me.node.0, shared.config.timing());
     tokio::try_join!(
+        timers.map(Ok),
         record(shared),
         hear_the_rest(shared, asking, has_begun),
         notice_removal(shared, &others)
@@ -47,6 +54,15 @@ pub(crate) async fn join(
     .map(drop)
 }
 
+/// A sole founder with an empty disk has nobody to ask. If it founded a cluster before, the nodes that joined it call soon, and
+/// `transport::store_check` stops it.
+async fn wait_for_earlier_members(shared: &Shared) -> Result<(), StopReason> {
+    sleep(shared.config.timing().members_call_within()).await;
+    shared.stopped.borrow().clone().map_or(Ok(()), Err)
+}
+
+/// Keeps this node's record true. One check at the start is not enough: the state here may lack a record that the previous process proposed, with
+/// another version or address.
 async fn record(shared: &Shared) -> Result<(), StopReason> {
     let Shared {
         config,
@@ -56,15 +72,16 @@ async fn record(shared: &Shared) -> Result<(), StopReason> {
         ..
     } = shared;
     let program = (&*config.version, config.knows);
-    admission::record(&shared.view, submitter, me, *store_id, program).await?;
-    if shared.log.identity().initialized {
-        return Ok(());
+    let record = || admission::record(&shared.view, submitter, me, *store_id, program);
+    record().await?;
+    if !shared.log.identity().initialized {
+        let marked = shared.log.mark_initialized().await;
+        marked.map_err(|error| StopReason::Failed(error.to_string()))?;
     }
-    shared
-        .log
-        .mark_initialized()
-        .await
-        .map_err(|error| StopReason::Failed(error.to_string()))
+    loop {
+        sleep(TICK).await;
+        record().await?;
+    }
 }
 
 /// Whoever was down when this node started may know what it has lost, and has to hear where it is.

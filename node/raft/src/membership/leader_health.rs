@@ -69,10 +69,15 @@ impl Checks {
 }
 
 impl Shared {
+    /// Whether this node's fsyncs have taken longer than an election timeout for a while.
+    pub(crate) fn has_slow_disk(&self) -> bool {
+        self.log.is_slow(self.config.election.start)
+    }
+
     /// Whether this node's disk and clock are fit for leading, as others are told.
     pub(crate) fn vitals(&self) -> peer::VitalsReply {
         peer::VitalsReply {
-            has_slow_disk: self.log.is_slow(self.config.election.start),
+            has_slow_disk: self.has_slow_disk(),
             wall_ms: self.config.clock.wall().0,
         }
     }

@@ -18,6 +18,7 @@ use quorate_core::ids::NodeId;
 use quorate_proto::peer;
 use sha2::{Digest, Sha256};
 
+use crate::config::ConsensusConfig;
 use crate::types;
 
 /// A member of the control plane, and where it is.
@@ -75,10 +76,33 @@ impl Member {
     }
 }
 
-/// The id of the cluster that `name` and its first members make: every one of them comes to the same, without asking anyone.
+/// How many digits of a cluster id follow from the founders' settings, also for a sole founder.
+const SETTINGS_DIGITS: usize = 16;
+
+/// The id of the cluster that a node founds with these settings. `drawn` is a random number.
 ///
+/// Several founders must come to the same id. A sole founder never comes to the same one twice, because it cannot know that it has not founded
+/// before. Unless it was told to found a new cluster, the first half of its id still tells which settings it had.
+pub(crate) fn cluster_id(config: &ConsensusConfig, drawn: u128) -> String {
+    let (hash, drawn) = (
+        settings_hash(&config.cluster_name, &config.members),
+        format!("{drawn:032x}"),
+    );
+    match config.members.len() {
+        1 if config.is_new_cluster => drawn,
+        1 => [&hash[..SETTINGS_DIGITS], &drawn[SETTINGS_DIGITS..]].concat(),
+        _ => hash,
+    }
+}
+
+/// Whether two clusters are the same, or were founded with the same `nodes` and `cluster-name`.
+#[must_use]
+pub fn have_same_founders(cluster_id: &str, other: &str) -> bool {
+    cluster_id.get(..SETTINGS_DIGITS) == other.get(..SETTINGS_DIGITS)
+}
+
 /// API addresses are left out, so that moving an API to another port does not make a node a stranger.
-pub(crate) fn cluster_id(name: &str, members: &[Member]) -> String {
+fn settings_hash(name: &str, members: &[Member]) -> String {
     let mut sorted: Vec<_> = members
         .iter()
         .map(|member| (member.node, &member.peer_address))
@@ -111,15 +135,35 @@ mod tests {
     #[test]
     fn the_cluster_id_follows_from_name_and_peers_in_any_order() {
         let (one, two) = (member(1, 10), member(2, 20));
-        let id = cluster_id("main", &[one.clone(), two.clone()]);
+        let id = settings_hash("main", &[one.clone(), two.clone()]);
         assert_eq!(id.len(), 32);
-        assert_eq!(id, cluster_id("main", &[two.clone(), one.clone()]));
-        assert_ne!(id, cluster_id("other", &[one.clone(), two.clone()]));
-        assert_ne!(id, cluster_id("main", &[one.clone(), member(2, 21)]));
+        assert_eq!(id, settings_hash("main", &[two.clone(), one.clone()]));
+        assert_ne!(id, settings_hash("other", &[one.clone(), two.clone()]));
+        assert_ne!(id, settings_hash("main", &[one.clone(), member(2, 21)]));
         let moved = Member {
             api_address: "host:99".to_owned(),
             ..one
         };
-        assert_eq!(id, cluster_id("main", &[moved, two]));
+        assert_eq!(id, settings_hash("main", &[moved, two]));
+    }
+
+    #[test]
+    fn only_several_founders_come_to_the_same_id_twice() {
+        let ids = |members: &[Member], is_new_cluster| {
+            let mut config = ConsensusConfig::new(NodeId(1), members.to_vec(), "".into());
+            config.is_new_cluster = is_new_cluster;
+            [u128::MAX, 7].map(|drawn| cluster_id(&config, drawn))
+        };
+        let founders = [member(1, 10), member(2, 20)];
+        let [first, second] = ids(&founders, false);
+        assert_eq!(first, second);
+
+        let [first, second] = ids(&founders[..1], false);
+        assert!(first != second && have_same_founders(&first, &second));
+        let released = settings_hash("quorate", &founders[..1]);
+        assert!(first.len() == 32 && have_same_founders(&first, &released));
+
+        let [first, second] = ids(&founders[..1], true);
+        assert!(!have_same_founders(&first, &second) && !have_same_founders(&first, &released));
     }
 }

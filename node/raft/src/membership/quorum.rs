@@ -7,7 +7,7 @@ use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics, ServerState};
 use quorate_core::ids::NodeId;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::Member;
 use super::leaderless::Leaderless;
@@ -72,13 +72,15 @@ async fn led_ago(shared: &Shared) -> Option<Duration> {
             let heard = shared
                 .raft
                 .with_raft_state(|state| state.vote_last_modified());
-            heard.await.ok()?.map(|at| at.elapsed())
+            // Raft does not answer while it waits for a stalled disk.
+            let heard = timeout(ANSWER_PATIENCE, heard).await.ok()?;
+            heard.ok()?.map(|at| at.elapsed())
         }
     }
 }
 
 /// How long ago a majority last answered this leader.
-fn majority_ago(metrics: &RaftMetrics<Types>) -> Option<Duration> {
+pub(crate) fn majority_ago(metrics: &RaftMetrics<Types>) -> Option<Duration> {
     let mut voters = metrics.membership_config.membership().voter_ids();
     if voters.all(|voter| voter == metrics.id) {
         return Some(Duration::ZERO);

@@ -1,17 +1,21 @@
 //! Leadership transfer: before a leader shuts down or leaves, and on an operator's request.
 
+use openraft::async_runtime::WatchReceiver as _;
 use quorate_core::ids::NodeId;
 
 use crate::shared::Shared;
 
 impl Shared {
-    /// Gives leadership to the voter that is named, or else to the one whose log is longest, and waits until another node has it. False where
+    /// Gives leadership to the voter that is named, or else to the one whose log is longest and who answered last, and waits until another node has it. False where
     /// there is nobody, or this node does not lead.
     pub(crate) async fn hand_over(&self, to: Option<NodeId>) -> bool {
         let (me, status) = (self.me.node, self.status());
         let others = status.matched.iter();
         let others = others.filter(|(node, _)| **node != me && status.voters.contains(node));
-        let longest = || others.max_by_key(|(_, index)| **index);
+        // In an idle cluster the log of a dead voter is as long as any.
+        let answered = self.raft.metrics().borrow_watched().heartbeat.clone();
+        let answered = |node: &NodeId| answered.as_ref()?.get(&node.0)?.map(|at| *at);
+        let longest = || others.max_by_key(|(node, index)| (**index, answered(node)));
         let Some(next) = to.or_else(|| longest().map(|(node, _)| *node)) else {
             return false;
         };

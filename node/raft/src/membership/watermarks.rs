@@ -14,6 +14,7 @@ use quorate_core::ids::NodeId;
 use quorate_proto::peer;
 
 use super::Member;
+use crate::config::TICK;
 use crate::convert::from_log_id;
 use crate::storage::guard::Loss;
 use crate::storage::log_store::LogStore;
@@ -128,6 +129,14 @@ impl PeerWatermarks {
         if known.nodes.get(&node.0) != Some(&promised) {
             known.nodes.insert(node.0, promised);
             known.is_new = true;
+        }
+    }
+
+    /// Saves what is new about once a second, until dropped. It waits for the disk, so it must not share a task with anything that watches the disk.
+    pub(crate) async fn keep_periodically(&self) {
+        loop {
+            tokio::time::sleep(TICK).await;
+            self.keep().await;
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod digests;
+mod election;
 mod failover;
 mod files;
 mod fitness;

@@ -68,9 +68,10 @@ impl Acknowledged {
     }
 }
 
-/// Opens a stream to `to` that carries `input`, and gives the answers in order.
+/// Opens a stream to `to` that carries `input`, and gives the answers in order. `is_heartbeat`: Raft takes no progress of the log from them.
 pub(super) fn pipeline<S>(
     mut client: RaftClient<Wire>,
+    is_heartbeat: bool,
     from: u64,
     to: Address,
     acknowledged: Acknowledged,
@@ -87,6 +88,7 @@ where
             .map(Response::into_inner)
     };
     let session = Session {
+        is_heartbeat,
         from,
         to,
         acknowledged,
@@ -104,6 +106,7 @@ where
 }
 
 struct Session<S> {
+    is_heartbeat: bool,
     from: u64,
     to: Address,
     acknowledged: Acknowledged,
@@ -166,9 +169,10 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Session<S> {
 
     fn send_parts(&mut self) {
         while self.has_room() {
-            let (Some(requests), Some(part)) = (&self.requests, self.parts.pop_front()) else {
+            let (Some(requests), Some(mut part)) = (&self.requests, self.parts.pop_front()) else {
                 return;
             };
+            part.heartbeat = self.is_heartbeat;
             let bytes = part.entries.iter().map(bytes::Bytes::len).sum();
             match requests.try_send(part) {
                 Ok(()) => {
@@ -258,6 +262,7 @@ fn cut(to: &Address, request: AppendEntriesRequest<Types>) -> VecDeque<peer::App
         entries: Vec::new(),
         cluster_id: to.cluster.clone(),
         target: to.node,
+        heartbeat: false,
     };
     let mut parts = VecDeque::new();
     let mut part = message(request.prev_log_id);

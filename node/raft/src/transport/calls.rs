@@ -116,7 +116,10 @@ impl Calls {
             end: found.end,
             peer_address: self.peer_address.clone(),
         };
-        self.client(to, Lane::Urgent)
+        let wire = self
+            .channels
+            .to_recorded_store(to.node.0, &to.peer_address, Lane::Urgent);
+        RaftClient::new(wire)
             .admit(Self::request(message, patience))
             .await
             .map(Response::into_inner)

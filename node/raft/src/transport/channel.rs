@@ -18,15 +18,18 @@ use tonic::transport::Endpoint;
 use tower::util::BoxCloneSyncService;
 use tower::{ServiceExt as _, service_fn};
 
-use super::Greeting;
+use super::{Greeting, RecordedStores, store_check};
 use crate::types::NodeId;
 
 /// A node that does not take a connection within this is not there; the next try is for the caller to make.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(1);
 /// A silent connection is probed this often, and given up after as long again: a host that lost power says no goodbye.
 const PROBE_EVERY: Duration = Duration::from_secs(2);
-/// As much as one stream may have on its way: the append window of 8 MiB must fit.
-const STREAM_WINDOW: u32 = 16 << 20;
+/// The HTTP/2 window of a stream between nodes, which the append window of 8 MiB must fit. A window limits what its owner receives, so the peer
+/// listener sets it too.
+pub const STREAM_WINDOW: u32 = 16 << 20;
+/// The HTTP/2 window of a connection between nodes.
+pub const CONNECTION_WINDOW: u32 = 2 * STREAM_WINDOW;
 
 /// What carries the calls to one peer address. Whatever it is, it connects when first used and again after a loss, and ends a call whose
 /// `grpc-timeout` has passed.
@@ -97,7 +100,7 @@ fn endpoint(peer_address: &str) -> Result<Endpoint, tonic::transport::Error> {
         .keep_alive_timeout(PROBE_EVERY)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(2 * STREAM_WINDOW))
+        .initial_connection_window_size(CONNECTION_WINDOW))
 }
 
 /// A wire on which every call fails with the reason: a wrong address is found out where it is used, as a dead one is.
@@ -125,6 +128,7 @@ pub(crate) enum Lane {
 pub(crate) struct Channels {
     connect: Connect,
     me: Greeting,
+    stores: RecordedStores,
     open: Mutex<BTreeMap<(String, Lane), Wire>>,
     /// Where nodes said that they are. The membership follows, and a stream of the log does not look there again.
     places: Mutex<BTreeMap<NodeId, String>>,
@@ -132,10 +136,11 @@ pub(crate) struct Channels {
 
 impl Channels {
     /// No connections yet. Every call on them will say who is speaking.
-    pub(crate) fn new(connect: Connect, me: Greeting) -> Self {
+    pub(crate) fn new(connect: Connect, me: Greeting, stores: RecordedStores) -> Self {
         Self {
             connect,
             me,
+            stores,
             open: Mutex::default(),
             places: Mutex::default(),
         }
@@ -150,6 +155,24 @@ impl Channels {
         let wire = open.entry((address, lane));
         wire.or_insert_with_key(|(address, _)| self.me.on(self.connect.to(address)))
             .clone()
+    }
+
+    /// The same for calls that only the store on record for `node` may answer.
+    pub(crate) fn to_recorded_store(&self, node: NodeId, peer_address: &str, lane: Lane) -> Wire {
+        self.with_recorded_store(node, self.to(node, peer_address, lane))
+    }
+
+    /// Has every call on `wire` name the store on record for `node`.
+    pub(super) fn with_recorded_store(&self, node: NodeId, wire: Wire) -> Wire {
+        let Some(value) = self.stores.header(node) else {
+            return wire;
+        };
+        Wire::new(wire.map_request(move |mut request: http::Request<_>| {
+            request
+                .headers_mut()
+                .insert(store_check::HEADER, value.clone());
+            request
+        }))
     }
 
     /// Where a node said that it is.

@@ -1,5 +1,6 @@
 //! openraft's way out: one link for each peer and purpose. Links hold no connection of their own; the channels are shared.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -113,8 +114,11 @@ pub(crate) struct Link {
 
 impl Link {
     fn client(&self, lane: Lane) -> RaftClient<Wire> {
-        RaftClient::new(self.channels.to(self.to.node, &self.peer_address, lane))
-            .max_decoding_message_size(MESSAGE_BYTES)
+        RaftClient::new(
+            self.channels
+                .to_recorded_store(self.to.node, &self.peer_address, lane),
+        )
+        .max_decoding_message_size(MESSAGE_BYTES)
     }
 
     async fn ask_for_vote(
@@ -131,20 +135,36 @@ impl Link {
             target: self.to.node,
             leader_transfer: rpc.leadership_transfer,
         });
-        request.set_timeout(option.soft_ttl());
+        request.set_timeout(option.hard_ttl());
         let reply = self
             .client(Lane::Urgent)
             .vote(request)
             .await
             .map_err(|status| rpc_error(&status))?
             .into_inner();
-        let vote = required(reply.vote)?;
-        Ok(VoteResponse::new(
-            vote,
-            reply.last.map(to_log_id),
-            reply.granted,
-        ))
+        vote_response(reply, pre_vote)
     }
+}
+
+/// A reply to a vote or pre-vote, for openraft.
+///
+/// openraft adopts a higher vote from a refused pre-vote without `committed`, and drops the round. With `committed` the same vote would be higher
+/// again in every round, so one member that refuses first would block all elections.
+fn vote_response(reply: peer::VoteReply, pre_vote: bool) -> Result<VoteResponse<Types>, RpcError> {
+    let mut vote = required(reply.vote)?;
+    vote.committed &= !pre_vote;
+    Ok(VoteResponse::new(
+        vote,
+        reply.last.map(to_log_id),
+        reply.granted,
+    ))
+}
+
+/// Whether the commit index of an append can be its leader's. A replication task that is suspended across a re-election of its node can combine
+/// the old vote with a commit of the new term, which the follower would apply to the old term's entries (openraft issue 2245).
+fn has_own_commit(request: &AppendEntriesRequest<Types>) -> bool {
+    let commit = request.leader_commit.map(from_log_id);
+    commit.is_none_or(|commit| commit.term <= request.vote.leader_id.term)
 }
 
 /// The vote that every answer about votes carries.
@@ -178,8 +198,10 @@ impl RaftNetworkV2<Types> for Link {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
+        let input = input.take_while(|request| ready(has_own_commit(request)));
         let answers = append::pipeline(
             self.client(self.lane),
+            self.lane == Lane::Urgent,
             self.from,
             self.to.clone(),
             self.acknowledged.clone(),
@@ -246,7 +268,7 @@ impl RaftNetworkV2<Types> for Link {
             cluster_id: self.to.cluster.clone(),
             target: self.to.node,
         });
-        request.set_timeout(option.soft_ttl());
+        request.set_timeout(option.hard_ttl());
         let reply = self
             .client(Lane::Urgent)
             .transfer_leader(request)
@@ -271,5 +293,39 @@ impl RaftNetworkV2<Types> for Link {
         Some(Backoff::new(
             BACKOFF.into_iter().chain(std::iter::repeat(longest)),
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::LogId;
+
+    #[test]
+    fn a_refused_pre_vote_carries_no_committed_vote() {
+        let reply = peer::VoteReply {
+            vote: Some(from_vote(Vote::new_committed(7, 1))),
+            granted: false,
+            last: None,
+        };
+        let vote = |pre_vote| vote_response(reply, pre_vote).expect("it has a vote").vote;
+        assert_eq!(vote(true), Vote::new(7, 1));
+        assert_eq!(vote(false), Vote::new_committed(7, 1));
+    }
+
+    #[test]
+    fn an_append_with_a_commit_of_a_later_term_is_not_sent() {
+        let with_commit_of = |term: Option<u64>| {
+            has_own_commit(&AppendEntriesRequest {
+                vote: Vote::new_committed(5, 1),
+                prev_log_id: None,
+                entries: Vec::new(),
+                leader_commit: term.map(|term| LogId::new_term_index(term, 9)),
+            })
+        };
+        assert_eq!(
+            [None, Some(4), Some(5), Some(6)].map(with_commit_of),
+            [true, true, true, false]
+        );
     }
 }

@@ -1,31 +1,34 @@
 //! gRPC between nodes. `channel` builds connections, `link` is openraft's client for one peer, `append` its pipelined stream, `snapshots` the
-//! file transfer, `service` the server side, and `forwarder` sends proposals to the leader. `greeting` checks protocol versions, `arn_scope` the
-//! region and account.
+//! file transfer, `service` the server side with `follower` for appends, and `forwarder` sends proposals to the leader. `greeting` checks protocol
+//! versions, `store_check` the target's disk, and `arn_scope` the region and account.
 
 mod append;
 mod arn_scope;
 mod calls;
 mod channel;
 mod commit_notice;
+mod follower;
 pub(crate) mod forwarder;
 mod greeting;
 mod link;
 mod overruled;
 mod service;
 mod snapshots;
+mod store_check;
 
 use tonic::{Code, Status};
 
 pub(crate) use arn_scope::difference;
 pub use arn_scope::{arn_scope_mismatch, put_arn_scope};
 pub(crate) use calls::Calls;
+pub use channel::{CONNECTION_WINDOW, Connect, STREAM_WINDOW, Wire, connect_tcp};
 pub(crate) use channel::{Channels, Lane};
-pub use channel::{Connect, Wire, connect_tcp};
 pub(crate) use commit_notice::Awaited;
 pub(crate) use greeting::Greeting;
 pub use greeting::{Handshake, WireVersions};
 pub(crate) use link::Links;
 pub use service::RaftService;
+pub(crate) use store_check::RecordedStores;
 
 use crate::types::{NodeId, Types};
 

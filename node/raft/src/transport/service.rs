@@ -5,27 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::stream::{self, BoxStream};
-use futures::{Stream, StreamExt};
-use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, VoteRequest,
-};
+use futures::stream::BoxStream;
+use openraft::raft::{TransferLeaderError, TransferLeaderRequest, VoteRequest};
 use openraft::{Snapshot, SnapshotMeta};
-use parking_lot::Mutex;
 use quorate_core::ids::{InstanceId, NodeId, StoreId};
 use quorate_core::{Item, codec, version};
 use quorate_proto::peer;
-use quorate_proto::peer::append_reply::Result as Replied;
 use quorate_proto::peer::raft_server::Raft as RaftRpc;
 use quorate_proto::peer::snapshot_chunk::Part;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::overruled::overruled;
-use super::{Address, forwarder, snapshots};
+use super::{follower, forwarder, snapshots, store_check};
 use crate::convert::{
-    decode_entry, from_log_id, from_member, from_vote, to_log_id, to_stored_membership, to_vote,
+    from_log_id, from_member, from_vote, to_log_id, to_stored_membership, to_vote,
 };
 use crate::membership::Member;
 use crate::membership::admission::{self, Asker};
@@ -33,7 +26,7 @@ use crate::membership::watermarks::Kept;
 use crate::proposals::{ProposeError, Side};
 use crate::read_index::{Asking, read_index};
 use crate::shared::Shared;
-use crate::types::{SnapshotFile, StoredMembership, Types, Vote};
+use crate::types::{SnapshotFile, StoredMembership, Vote};
 
 /// Serves other nodes.
 pub struct RaftService {
@@ -60,33 +53,17 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<Streaming<peer::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
+        store_check::check(&self.shared, request.metadata())?;
         self.shared.gate.check()?;
-        let shared = Arc::clone(&self.shared);
-        // Why the requests ended, where it was not by themselves: said after the last reply.
-        let broken: Broken = Arc::default();
-        let requests = requests(
-            request.into_inner(),
-            Arc::clone(&shared),
-            Arc::clone(&broken),
-        );
-        let requests = requests.inspect(move |_| *shared.heard_leader.lock() = Instant::now());
-        let replies = self
-            .shared
-            .raft
-            .stream_append(requests)
-            .map(|result| match result {
-                Ok(result) => Ok(reply_of(result)),
-                Err(fatal) => Err(Status::unavailable(fatal.to_string())),
-            });
-        let ending = stream::once(async move { broken.lock().take() })
-            .filter_map(|broken| async { broken.map(Err) });
-        Ok(Response::new(Box::pin(replies.chain(ending))))
+        let replies = follower::replies(Arc::clone(&self.shared), request.into_inner());
+        Ok(Response::new(replies))
     }
 
     async fn vote(
         &self,
         request: Request<peer::VoteRequest>,
     ) -> Result<Response<peer::VoteReply>, Status> {
+        store_check::check(&self.shared, request.metadata())?;
         let request = request.into_inner();
         self.check_raft(&request.cluster_id, request.target)?;
         let rpc = VoteRequest {
@@ -100,7 +77,9 @@ impl RaftRpc for RaftService {
         } else {
             raft.vote(rpc).await
         };
-        let answer = answer.map_err(|error| Status::unavailable(error.to_string()))?;
+        let mut answer = answer.map_err(|error| Status::unavailable(error.to_string()))?;
+        // For callers of a release that lacks `link::vote_response`.
+        answer.vote.committed &= !request.pre_vote;
         Ok(Response::new(peer::VoteReply {
             vote: Some(from_vote(answer.vote)),
             granted: answer.vote_granted,
@@ -112,6 +91,7 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<Streaming<peer::SnapshotChunk>>,
     ) -> Result<Response<peer::SnapshotReply>, Status> {
+        store_check::check(&self.shared, request.metadata())?;
         let mut pieces = request.into_inner();
         let Some(peer::SnapshotChunk {
             part: Some(Part::Header(header)),
@@ -147,8 +127,12 @@ impl RaftRpc for RaftService {
                 .await
                 .map_err(|error| Status::data_loss(error.to_string()));
             checked?;
+            // One at a time: behind another's purge, openraft would start to apply entries that this snapshot replaces.
+            let _turn = shared.installing.lock().await;
             let installed = shared.raft.install_full_snapshot(vote, snapshot).await;
             drop(incoming);
+            // openraft acknowledges a snapshot that it does not need before the entries that it has instead are durable.
+            shared.log.flush().await?;
             installed.map_err(|fatal| Status::unavailable(fatal.to_string()))
         });
         let answer = installing
@@ -294,6 +278,11 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<peer::AdmitRequest>,
     ) -> Result<Response<peer::AdmitReply>, Status> {
+        let is_for_this_store = store_check::check(&self.shared, request.metadata());
+        // A node that stays answers all the same: that tells the caller that it is the one out of date.
+        if self.shared.stopped.borrow().is_some() {
+            is_for_this_store?;
+        }
         let request = request.into_inner();
         if let Some(reply) = admission::superseded(&self.shared, &request.cluster_id) {
             return Ok(Response::new(reply));
@@ -390,80 +379,7 @@ impl RaftRpc for RaftService {
 /// A forwarded proposal waits at most so long here, whatever it asks for: its sender gives up long before.
 const LONGEST_PROPOSAL: Duration = Duration::from_secs(120);
 
-type Broken = Arc<Mutex<Option<Status>>>;
-
-/// The appends of one stream, up to the first that cannot be taken; `broken` says what was wrong with that.
-fn requests(
-    incoming: Streaming<peer::AppendRequest>,
-    shared: Arc<Shared>,
-    broken: Broken,
-) -> impl Stream<Item = AppendEntriesRequest<Types>> + Send + 'static {
-    stream::unfold(
-        (incoming, shared, broken),
-        |(mut incoming, shared, broken)| async move {
-            let taken = match incoming.message().await {
-                Ok(Some(request)) => take(request, &shared).await,
-                Ok(None) => return None,
-                Err(status) => Err(status),
-            };
-            match taken {
-                Ok(request) => Some((request, (incoming, shared, broken))),
-                Err(status) => {
-                    *broken.lock() = Some(status);
-                    None
-                }
-            }
-        },
-    )
-}
-
-/// What the leader wants to be appended, if this node can follow it.
-async fn take(
-    request: peer::AppendRequest,
-    shared: &Shared,
-) -> Result<AppendEntriesRequest<Types>, Status> {
-    let request = append_of(request, &shared.address)?;
-    let Some(reason) = overruled(&shared.log, &request).await else {
-        return Ok(request);
-    };
-    let why = reason.to_string();
-    tracing::error!(%why, "this node stops");
-    shared.stopped.send_replace(Some(reason));
-    Err(Status::failed_precondition(why))
-}
-
-fn append_of(
-    request: peer::AppendRequest,
-    address: &Address,
-) -> Result<AppendEntriesRequest<Types>, Status> {
-    address.check(&request.cluster_id, request.target)?;
-    let entries = request
-        .entries
-        .into_iter()
-        .map(decode_entry)
-        .collect::<Result<Vec<_>, _>>();
-    Ok(AppendEntriesRequest {
-        vote: required(request.vote)?,
-        prev_log_id: request.prev.map(to_log_id),
-        entries: entries.map_err(|error| Status::invalid_argument(error.to_string()))?,
-        leader_commit: request.committed.map(to_log_id),
-    })
-}
-
-fn reply_of(result: StreamAppendResult<Types>) -> peer::AppendReply {
-    let result = match result {
-        Ok(matched) => Replied::Matched(peer::Matched {
-            log_id: matched.map(from_log_id),
-        }),
-        Err(StreamAppendError::Conflict(id)) => Replied::Conflict(from_log_id(id)),
-        Err(StreamAppendError::HigherVote(vote)) => Replied::HigherVote(from_vote(vote)),
-    };
-    peer::AppendReply {
-        result: Some(result),
-    }
-}
-
-fn required(vote: Option<peer::Vote>) -> Result<Vote, Status> {
+pub(super) fn required(vote: Option<peer::Vote>) -> Result<Vote, Status> {
     vote.map(to_vote)
         .ok_or_else(|| Status::invalid_argument("the vote is missing"))
 }

@@ -42,6 +42,7 @@ pub(super) async fn enrol(
     key: Option<&str>,
 ) -> Result<Enrolled, Refused> {
     identity::check_not_superseded(dispatcher, &register.superseded)?;
+    identity::check_not_founded_again(dispatcher, &register.raft_cluster_id)?;
     let (accepts_pieces, offer) = (register.accepts_pieces, register.network.take());
     let fresh = entropy::mint().instance();
     let mut new = registration::parse(register, fresh, dispatcher.node, &dispatcher.arn_scope)

@@ -8,10 +8,12 @@ use quorate_core::documents::definition::privileges::TASK_ROLE_CAPABILITY;
 use quorate_core::{State, superseded};
 use quorate_proto::agent::refused::Code;
 use quorate_proto::agent::{Refused, Superseded};
+use quorate_raft::have_same_founders;
 use subtle::ConstantTimeEq as _;
 
 use super::Dispatcher;
 use super::words::refused;
+use crate::security::warn_rarely;
 
 /// The registration token of an instance that a key created starts with this.
 const KEY_TOKEN: &str = "key of ";
@@ -95,6 +97,24 @@ pub(super) fn check_not_superseded(
         ));
     }
     Ok(())
+}
+
+/// Refuses an agent of the cluster that this node founded on an earlier disk. Told that its instance is unknown, it would stop its tasks.
+pub(super) fn check_not_founded_again(
+    dispatcher: &Dispatcher,
+    agents_cluster: &str,
+) -> Result<(), Refused> {
+    let id = dispatcher.consensus.cluster_id();
+    if id == agents_cluster || !have_same_founders(id, agents_cluster) {
+        return Ok(());
+    }
+    let why = format!(
+        "this agent belongs to cluster {agents_cluster}, and node {} has founded another with the same settings. If the node lost its disk, \
+         stop it and run `quorate node replace` at another node. To begin a new cluster on purpose, found it with --init",
+        dispatcher.node
+    );
+    warn_rarely(&why);
+    Err(refused(Code::Retry, why))
 }
 
 /// Only a node with the same key file can make it, so an agent cannot stop a cluster by itself.

@@ -10,9 +10,10 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, Fuse, FusedFuture as _};
+use futures::future::{BoxFuture, Fuse, FusedFuture as _, try_join};
 use parking_lot::Mutex;
 use quorate_pki::PublicKey;
+use quorate_raft::{CONNECTION_WINDOW, STREAM_WINDOW};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
@@ -43,6 +44,10 @@ const UNPROVEN_TIMEOUT: Duration = Duration::from_secs(30);
 const UNPROVEN_MAX: usize = 2048;
 /// Accepting fails when the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// A connection that is silent this long is pinged, and closed if there is no answer: a machine that loses power closes nothing. Callers watch
+/// their own connections, so this only frees resources, and is rare enough for a large fleet.
+const PING_AFTER: Duration = Duration::from_secs(60);
+const PING_TIMEOUT: Duration = Duration::from_secs(20);
 const WARN_EVERY: Duration = Duration::from_secs(10);
 
 /// One connection. Every request has it as an extension.
@@ -110,7 +115,8 @@ pub(crate) async fn serve_peers(
     handshakes: Handle,
     stop: CancellationToken,
 ) {
-    let (accepted, incoming) = mpsc::unbounded_channel();
+    let ((nodes, from_nodes), (others, from_others)) =
+        (mpsc::unbounded_channel(), mpsc::unbounded_channel());
     let (routes, checker) = (routes.prepare(), Arc::clone(&security));
     let checked = tower::service_fn(move |request: http::Request<tonic::body::Body>| {
         let (permitted, routes) = (check(&request, &checker), routes.clone());
@@ -121,13 +127,25 @@ pub(crate) async fn serve_peers(
             }
         }
     });
-    let serving = Server::builder().serve_with_incoming_shutdown(
-        checked,
-        UnboundedReceiverStream::new(incoming),
-        stop.cancelled(),
+    let serve = |server: Server, incoming| {
+        server
+            .http2_keepalive_interval(Some(PING_AFTER))
+            .http2_keepalive_timeout(Some(PING_TIMEOUT))
+            .serve_with_incoming_shutdown(
+                checked.clone(),
+                UnboundedReceiverStream::new(incoming),
+                stop.cancelled(),
+            )
+    };
+    let for_nodes = Server::builder()
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW);
+    let serving = try_join(
+        serve(for_nodes, from_nodes),
+        serve(Server::builder(), from_others),
     );
     tokio::select! {
-        never = accept(listener, security, handshakes, accepted) => match never {},
+        never = accept(listener, security, handshakes, Accepted { nodes, others }) => match never {},
         served = serving => if let Err(error) = served {
             tracing::error!(%error, "the listener for nodes and agents ended");
         },
@@ -151,12 +169,19 @@ fn check(request: &http::Request<tonic::body::Body>, security: &Security) -> Res
     Ok(())
 }
 
-/// The channel holds at most [`UNPROVEN_MAX`] connections that are not evicted.
+/// Where accepted connections go. Only those that may call as nodes get large HTTP/2 windows, because a window is memory that the caller can fill.
+#[derive(Clone)]
+struct Accepted {
+    nodes: mpsc::UnboundedSender<io::Result<PeerStream>>,
+    others: mpsc::UnboundedSender<io::Result<PeerStream>>,
+}
+
+/// The channels hold at most [`UNPROVEN_MAX`] connections that are not evicted.
 async fn accept(
     listener: TcpListener,
     security: Arc<Security>,
     runtime: Handle,
-    accepted: mpsc::UnboundedSender<io::Result<PeerStream>>,
+    accepted: Accepted,
 ) -> Infallible {
     let (mut handshakes, mut unproven) = (JoinSet::new(), VecDeque::<Arc<Connection>>::new());
     loop {
@@ -196,6 +221,10 @@ async fn accept(
                 ))
                 .await;
             if let Some(Ok(Ok(io))) = opened {
+                let accepted = match connection.may_call(Rpc::Node, &security) {
+                    Ok(()) => accepted.nodes,
+                    Err(_) => accepted.others,
+                };
                 let revoked = Arc::clone(&connection).revoked(security).boxed().fuse();
                 drop(accepted.send(Ok(PeerStream {
                     io,
@@ -239,7 +268,7 @@ async fn handshake(
 }
 
 /// Logs at most one warning in ten seconds: strangers must not be able to fill the log.
-pub(super) fn warn_rarely(text: &str) {
+pub(crate) fn warn_rarely(text: &str) {
     static LAST: Mutex<Option<Instant>> = Mutex::new(None);
     let mut last = LAST.lock();
     if last.is_none_or(|at| at.elapsed() >= WARN_EVERY) {

@@ -17,6 +17,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::TryFutureExt as _;
 use parking_lot::Mutex;
 use quorate_api::keychain::Keychain;
 use quorate_aws::exception::Exception;
@@ -31,7 +32,7 @@ use tokio_util::either::Either;
 
 pub(crate) use self::api::{ApiCertificate, ApiIdentity};
 pub(crate) use self::audit::{AuditLog, AuditRecord};
-pub(crate) use self::listener::{Connection, TLS_HANDSHAKE, serve_peers};
+pub(crate) use self::listener::{Connection, TLS_HANDSHAKE, serve_peers, warn_rarely};
 use self::store::Stored;
 use crate::clock;
 
@@ -53,6 +54,8 @@ pub struct Security {
     pub(crate) audit: AuditLog,
     /// When each principal last called over plain HTTP from each address.
     plain_callers: Mutex<BTreeMap<(String, IpAddr), Millis>>,
+    /// Peer addresses that have lately shown a certificate of another CA.
+    untrusted: Mutex<BTreeSet<String>>,
 }
 
 /// What connections are decided on. It is replaced whole.
@@ -133,6 +136,7 @@ impl Security {
             api,
             audit,
             plain_callers: Mutex::default(),
+            untrusted: Mutex::default(),
         }))
     }
 
@@ -149,13 +153,18 @@ impl Security {
     pub(crate) fn connect(self: &Arc<Self>) -> Connect {
         let this = Arc::clone(self);
         Connect::over(move |address| {
-            let current = this.current();
-            dial(
-                address,
+            let (this, current) = (Arc::clone(&this), this.current());
+            let dialing = dial(
+                address.clone(),
                 current.trust(),
                 Some(current.credential.clone()),
                 !current.stored.requires_node_tls(),
-            )
+            );
+            dialing.inspect_err(move |error| {
+                if error.kind() == io::ErrorKind::InvalidData {
+                    this.untrusted.lock().insert(address);
+                }
+            })
         })
     }
 
@@ -224,7 +233,7 @@ async fn dial(
             Ok(Either::Right(quorate_raft::connect_tcp(address).await?))
         }
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-            listener::warn_rarely(&error.to_string());
+            warn_rarely(&error.to_string());
             Err(error)
         }
         connected => connected.map(Either::Left),

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use quorate_api::security::Settings;
 use quorate_core::StateVersion;
-use quorate_raft::Consensus;
+use quorate_raft::{Connect, Consensus};
 use tokio::time::sleep;
 
 use super::{Current, Security, listener, store};
@@ -15,6 +16,8 @@ use crate::clock;
 /// A removal or a new setting takes effect within this.
 const FOLLOW_EVERY: Duration = Duration::from_millis(100);
 const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// Well within the time that a sole founder waits.
+const NOTIFY_EVERY: Duration = Duration::from_millis(200);
 const WARN_EVERY: Duration = Duration::from_secs(3600);
 /// Half the life of a certificate.
 const RENEW_AFTER_MS: u64 = 30 * 60_000;
@@ -40,6 +43,7 @@ impl Security {
             follow,
             reload,
             self.verify_nodes(&consensus),
+            self.notify_emptied_members(&consensus),
             self.warn_while_open()
         );
     }
@@ -127,6 +131,19 @@ impl Security {
                     .send_modify(|current| Arc::make_mut(current).stored.has_verified_nodes = true);
                 tracing::info!("nodes now have to authenticate with mutual TLS");
             }
+        }
+    }
+
+    /// A member that lost its key file with its disk has made a new CA, so no call reaches it over TLS. Until it has founded a cluster it accepts
+    /// plain calls, and can be told in one that it is known with another store.
+    async fn notify_emptied_members(&self, consensus: &Consensus) {
+        loop {
+            sleep(NOTIFY_EVERY).await;
+            let addresses = std::mem::take(&mut *self.untrusted.lock());
+            let notices = addresses
+                .iter()
+                .map(|address| consensus.name_recorded_store(address, Connect::tcp()));
+            join_all(notices).await;
         }
     }
 

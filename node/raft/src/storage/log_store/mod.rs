@@ -160,6 +160,14 @@ impl LogStore {
         self.write(Op::Initialized).await
     }
 
+    /// Waits until every earlier change is durable.
+    ///
+    /// # Errors
+    /// If the disk fails or the store has stopped.
+    pub(crate) async fn flush(&self) -> io::Result<()> {
+        self.write(Op::Flush).await
+    }
+
     /// A named small value, as it was last written.
     pub(crate) fn catalogue_get(&self, name: &str) -> Option<Bytes> {
         self.shared.view.lock().catalogue.get(name).cloned()
@@ -330,8 +338,8 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn truncate_after(&mut self, keep: Option<LogId>) -> io::Result<()> {
         let from = self.shared.view.lock().truncate_after(keep);
-        self.send(Op::Truncate { from, keep }, IOFlushed::noop())
-            .await
+        // openraft goes on as if the cut were durable, and may commit other entries at the same indexes.
+        self.write(Op::Truncate { from, keep }).await
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {

@@ -38,6 +38,7 @@ pub(super) enum Op {
     Purge(LogId),
     Catalogue { name: String, value: Option<Bytes> },
     Initialized,
+    Flush,
     Stop,
 }
 
@@ -90,7 +91,8 @@ impl Writer {
             commits = commits.wrapping_add(1);
             let lowered = group.batch.truncate_from.is_some();
             self.shared.pace.lock().begin(Instant::now());
-            let written = self.write(&mut group);
+            let promised = self.promise_vote(&mut group).await;
+            let written = promised.and_then(|()| self.write(&mut group));
             self.disk.simulate_latency().await;
             self.shared.pace.lock().end(Instant::now());
             let is_written = written.is_ok();
@@ -122,6 +124,7 @@ impl Writer {
         };
         group.add(first);
         while !group.stop
+            && group.vote.is_none()
             && let Ok(request) = self.requests.try_recv()
         {
             if !group.has_room_for(&request) {
@@ -133,13 +136,24 @@ impl Writer {
         Some(group)
     }
 
-    /// Makes the group durable: promises first, then the log, then what is known of it.
+    /// Writes a vote to the guard, and acknowledges it: a node that starts takes the newer of the guard's vote and the log's. So an election waits
+    /// for one fsync on each side, and the log's copy follows.
+    async fn promise_vote(&mut self, group: &mut Group) -> Result<(), StoreError> {
+        let Some(vote) = group.vote else {
+            return Ok(());
+        };
+        self.guard
+            .update(|promises| promises.vote = Some(from_vote(vote)))?;
+        self.disk.simulate_latency().await;
+        for waiter in group.waiters.drain(..) {
+            waiter.io_completed(Ok(()));
+        }
+        Ok(())
+    }
+
+    /// Makes the group durable: the log, then what the guard knows of it.
     fn write(&mut self, group: &mut Group) -> Result<(), StoreError> {
         self.take_committed(group);
-        if let Some(vote) = group.vote {
-            self.guard
-                .update(|promises| promises.vote = Some(from_vote(vote)))?;
-        }
         let lowers = |from: u64| {
             self.guard
                 .promises()
@@ -161,12 +175,12 @@ impl Writer {
         }
         self.last = group.last;
         self.shared.view.lock().kept = group.last;
-        if group.vote.is_some() || group.initialized {
-            let (vote, initialized) = (group.vote.map(from_vote), group.initialized);
-            self.guard.update(|promises| {
-                promises.confirmed_vote = vote.or(promises.confirmed_vote);
-                promises.initialized |= initialized;
-            })?;
+        if let Some(vote) = group.vote {
+            self.guard
+                .note(|promises| promises.confirmed_vote = Some(from_vote(vote)))?;
+        }
+        if group.initialized {
+            self.guard.update(|promises| promises.initialized = true)?;
         }
         Ok(())
     }
@@ -306,11 +320,13 @@ impl Group {
                 self.bytes + entries.iter().map(size_of_entry).sum::<usize>() <= GROUP_BYTES
                     && self.batch.records.len() + entries.len() <= GROUP_ENTRIES
             }
-            Op::Vote(_)
-            | Op::Truncate { .. }
+            // A vote is acknowledged early, and openraft takes that to cover all earlier changes. So it is a group of its own.
+            Op::Vote(_) => false,
+            Op::Truncate { .. }
             | Op::Purge(_)
             | Op::Catalogue { .. }
             | Op::Initialized
+            | Op::Flush
             | Op::Stop => true,
         }
     }
@@ -341,6 +357,7 @@ impl Group {
             }
             Op::Catalogue { name, value } => self.batch.catalogue(name, value),
             Op::Initialized => self.initialized = true,
+            Op::Flush => {}
             Op::Stop => self.stop = true,
         }
         self.waiters.push(request.waiter);

@@ -85,3 +85,17 @@ async fn readers_beside_truncations_see_one_history_or_the_other() {
         store.stop().await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn a_truncation_is_on_disk_when_it_returns() {
+    for engine in ENGINES {
+        let dir = tempfile::tempdir().unwrap();
+        let mut store = open(&config(dir.path(), engine)).unwrap();
+        let entries = (0..5).map(|index| entry(1, index, 10));
+        append(&mut store, entries).await.unwrap();
+        let keep = Some(LogId::new_term_index(1, 2));
+        store.truncate_after(keep).await.unwrap();
+        assert!(!store.holds(LogId::new_term_index(1, 3)));
+        store.stop().await.unwrap();
+    }
+}

@@ -1,0 +1,156 @@
+//! The follower's side of an append stream: entries, or a single heartbeat.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::{self, BoxStream};
+use futures::{Stream, StreamExt};
+use openraft::errors::Fatal;
+use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use parking_lot::Mutex;
+use quorate_proto::peer;
+use quorate_proto::peer::append_reply::Result as Replied;
+use tokio::time::{Instant, timeout};
+use tonic::{Status, Streaming};
+
+use super::Address;
+use super::overruled::overruled;
+use super::service::required;
+use crate::convert::{decode_entry, from_log_id, from_vote, to_log_id};
+use crate::shared::Shared;
+use crate::types::Types;
+
+/// How long a heartbeat waits for Raft's own answer. Raft gives it at once unless an fsync is under way.
+const HEARTBEAT_DISK_WAIT: Duration = Duration::from_millis(10);
+
+type Reply = Result<peer::AppendReply, Status>;
+
+/// One reply for each request, in their order.
+pub(super) fn replies(
+    shared: Arc<Shared>,
+    mut incoming: Streaming<peer::AppendRequest>,
+) -> BoxStream<'static, Reply> {
+    let replies = async move {
+        match incoming.next().await {
+            Some(Ok(first)) if first.heartbeat && first.entries.is_empty() => {
+                stream::iter([heartbeat(&shared, first).await]).boxed()
+            }
+            first => appends(shared, stream::iter(first).chain(incoming).boxed()),
+        }
+    };
+    stream::once(replies).flatten().boxed()
+}
+
+/// openraft answers a heartbeat only after the fsync of all earlier entries, so a slow disk would cost the leader its lease. The leader needs to
+/// know only that this node still follows it. The vote on disk shows that, because no later one has been granted.
+///
+/// A disk that stays slow gets no such help: a majority that cannot commit must not keep its leader.
+async fn heartbeat(shared: &Shared, request: peer::AppendRequest) -> Reply {
+    let request = take(request, shared).await?;
+    let (vote, prev) = (request.vote, request.prev_log_id);
+    let mut answers = pin!(shared.raft.stream_append(stream::iter([request])));
+    let answer = match timeout(HEARTBEAT_DISK_WAIT, answers.next()).await {
+        Ok(answer) => answer,
+        Err(_) => {
+            let is_following = shared.log.promised().vote == Some(from_vote(vote));
+            let holds_prev = shared.log.end().max(shared.log.purged()) >= prev;
+            if is_following && holds_prev && !shared.has_slow_disk() {
+                return Ok(reply_of(Ok(prev)));
+            }
+            answers.next().await
+        }
+    };
+    reply(answer.unwrap_or(Err(Fatal::Stopped)))
+}
+
+/// Passes appends to Raft up to the first that cannot be taken. Its error follows the last reply.
+fn appends(
+    shared: Arc<Shared>,
+    incoming: BoxStream<'static, Result<peer::AppendRequest, Status>>,
+) -> BoxStream<'static, Reply> {
+    let broken: Broken = Arc::default();
+    let requests = requests(incoming, Arc::clone(&shared), Arc::clone(&broken));
+    let replies = shared.raft.stream_append(requests).map(reply);
+    let ending = stream::once(async move { broken.lock().take() })
+        .filter_map(|broken| async { broken.map(Err) });
+    replies.chain(ending).boxed()
+}
+
+type Broken = Arc<Mutex<Option<Status>>>;
+
+fn requests(
+    incoming: BoxStream<'static, Result<peer::AppendRequest, Status>>,
+    shared: Arc<Shared>,
+    broken: Broken,
+) -> impl Stream<Item = AppendEntriesRequest<Types>> + Send + 'static {
+    stream::unfold(
+        (incoming, shared, broken),
+        |(mut incoming, shared, broken)| async move {
+            let taken = match incoming.next().await? {
+                Ok(request) => take(request, &shared).await,
+                Err(status) => Err(status),
+            };
+            match taken {
+                Ok(request) => Some((request, (incoming, shared, broken))),
+                Err(status) => {
+                    *broken.lock() = Some(status);
+                    None
+                }
+            }
+        },
+    )
+}
+
+/// What the leader wants to be appended, if this node can follow it.
+async fn take(
+    request: peer::AppendRequest,
+    shared: &Shared,
+) -> Result<AppendEntriesRequest<Types>, Status> {
+    let request = append_of(request, &shared.address)?;
+    let Some(reason) = overruled(&shared.log, &request).await else {
+        *shared.heard_leader.lock() = Instant::now();
+        return Ok(request);
+    };
+    let why = reason.to_string();
+    tracing::error!(%why, "this node stops");
+    shared.stopped.send_replace(Some(reason));
+    Err(Status::failed_precondition(why))
+}
+
+fn append_of(
+    request: peer::AppendRequest,
+    address: &Address,
+) -> Result<AppendEntriesRequest<Types>, Status> {
+    address.check(&request.cluster_id, request.target)?;
+    let entries = request
+        .entries
+        .into_iter()
+        .map(decode_entry)
+        .collect::<Result<Vec<_>, _>>();
+    Ok(AppendEntriesRequest {
+        vote: required(request.vote)?,
+        prev_log_id: request.prev.map(to_log_id),
+        entries: entries.map_err(|error| Status::invalid_argument(error.to_string()))?,
+        leader_commit: request.committed.map(to_log_id),
+    })
+}
+
+fn reply_of(result: StreamAppendResult<Types>) -> peer::AppendReply {
+    let result = match result {
+        Ok(matched) => Replied::Matched(peer::Matched {
+            log_id: matched.map(from_log_id),
+        }),
+        Err(StreamAppendError::Conflict(id)) => Replied::Conflict(from_log_id(id)),
+        Err(StreamAppendError::HigherVote(vote)) => Replied::HigherVote(from_vote(vote)),
+    };
+    peer::AppendReply {
+        result: Some(result),
+    }
+}
+
+fn reply(answer: Result<StreamAppendResult<Types>, Fatal<Types>>) -> Reply {
+    answer
+        .map(reply_of)
+        .map_err(|fatal| Status::unavailable(fatal.to_string()))
+}
