@@ -1,8 +1,11 @@
 //! Turns the facts of a machine into findings. Pure.
 
+use std::time::Duration;
+
 use serde::Serialize;
 
 use super::facts::Facts;
+use super::latency::Latency;
 
 const GIB: u64 = 1 << 30;
 const VXLAN_OVERHEAD: u64 = 50;
@@ -86,8 +89,10 @@ pub(super) fn all(facts: &Facts) -> Vec<Finding> {
             ),
         ),
     ];
+    let latency = facts.latency.as_ref();
+    let latency = latency.map(|latency| ("latency", timing(latency), measured(latency)));
     let mut findings = Vec::new();
-    for (check, problems, detail) in checks {
+    for (check, problems, detail) in checks.into_iter().chain(latency) {
         if problems.is_empty() {
             findings.push(Finding {
                 check,
@@ -288,6 +293,53 @@ fn disks(facts: &Facts) -> Vec<Problem> {
     .collect()
 }
 
+/// Whether the `election` setting leaves enough time for this disk and these links.
+fn timing(latency: &Latency) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let fsync = latency.fsync.clone().unwrap_or_else(|error| {
+        let directory = latency.directory.display();
+        problems.push(warn(
+            format!("cannot measure fsync in {directory}: {error}"),
+            "run doctor as root, and check that the disk is writable",
+        ));
+        Duration::ZERO
+    });
+    let trips = latency.round_trips.iter().filter_map(|(_, trip)| *trip);
+    let round_trip = trips.max().unwrap_or_default();
+    let lease = latency.timing.lease();
+    let needed = latency.timing.lease_needed(fsync, round_trip);
+    if needed > lease {
+        // Half as much again, for the moments that are slower than the median.
+        let min_ms = (needed.as_millis() * 3 / 2).next_multiple_of(100);
+        let cannot_vote = fsync + round_trip >= lease;
+        problems.push(if cannot_vote { fail } else { warn }(
+            format!(
+                "{}: elections need {} ms, and the election setting allows {} ms",
+                measured(latency),
+                needed.as_millis(),
+                lease.as_millis()
+            ),
+            format!(
+                r#"set election = "{min_ms}ms..{}ms" on every node and restart them one at a time, or use a faster disk or link"#,
+                2 * min_ms
+            ),
+        ));
+    }
+    problems
+}
+
+fn measured(latency: &Latency) -> String {
+    let ms = |time: &Duration| format!("{:.1} ms", time.as_secs_f64() * 1e3);
+    let fsync = latency.fsync.iter().map(|it| format!("fsync {}", ms(it)));
+    let trips = latency.round_trips.iter().map(|(peer, trip)| match trip {
+        Some(trip) => format!("round trip to {peer} {}", ms(trip)),
+        None => format!("no answer from {peer}"),
+    });
+    let alone = latency.round_trips.is_empty();
+    let alone = alone.then(|| "no other node is known here".to_owned());
+    Vec::from_iter(fsync.chain(trips).chain(alone)).join("; ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::facts::Port;
@@ -347,6 +399,30 @@ mod tests {
                 Vec::from_iter(found.map(|finding| (finding.check, finding.level))),
                 [(check, level)]
             );
+        }
+    }
+
+    #[test]
+    fn slow_disks_and_links_get_an_election_setting_that_is_enough() {
+        let ms = Duration::from_millis;
+        let judge = |fsync, trip, election| {
+            let problems = timing(&Latency {
+                timing: quorate_raft::Timing {
+                    heartbeat: ms(100),
+                    election: ms(election)..ms(2 * election),
+                },
+                directory: "/".into(),
+                fsync: Ok(ms(fsync)),
+                round_trips: vec![("a:1".into(), Some(ms(trip))), ("b:1".into(), None)],
+            });
+            problems.into_iter().next()
+        };
+        assert_eq!(judge(150, 150, 600), None);
+        for (fsync, trip, level, enough) in [(300, 0, "WARN", 1100), (1, 700, "FAIL", 2300)] {
+            let (found, _, fix) = judge(fsync, trip, 600).expect("too slow");
+            assert_eq!(found, level);
+            assert!(fix.contains(&format!("\"{enough}ms..")), "{fix}");
+            assert_eq!(judge(fsync, trip, enough), None);
         }
     }
 }

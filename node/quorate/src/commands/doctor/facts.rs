@@ -1,4 +1,4 @@
-//! Reads what the checks need. It changes nothing, and connects only to the engine and the nodes of the agent's settings.
+//! Reads what the checks need. It changes nothing, and connects only to the engine and to this cluster's nodes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,6 +11,7 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 use tokio::time::timeout;
 
+use super::latency::{self, Latency};
 use crate::commands::{agent, server};
 use crate::failure::{Exit, Failure};
 use crate::render::{list, text};
@@ -41,6 +42,8 @@ pub(super) struct Facts {
     pub(super) task_mtu: Option<u64>,
     /// Directories with their free and total bytes.
     pub(super) disks: Vec<(PathBuf, u64, u64)>,
+    /// `None` on a machine that is only an agent.
+    pub(super) latency: Option<Latency>,
 }
 
 pub(super) struct Port {
@@ -153,6 +156,7 @@ pub(super) async fn read(agent_file: Option<PathBuf>, node_file: Option<PathBuf>
             holder,
         });
     }
+    facts.latency = latency::measure(&node, &agent).await;
     facts.disks = [node.data_dir, agent.data_dir, "/var/lib/docker".into()]
         .into_iter()
         .filter_map(disk)

@@ -1,7 +1,8 @@
-//! `quorate doctor`: checks this machine. `facts` reads it, and `checks` judges without I/O.
+//! `quorate doctor`: checks this machine. `facts` reads it, `latency` measures it, and `checks` judges without I/O.
 
 mod checks;
 mod facts;
+mod latency;
 
 use std::path::{Path, PathBuf};
 
@@ -21,6 +22,9 @@ pub(crate) struct DoctorArgs {
     /// The agent's settings [default: /etc/quorate/agent.toml, if it exists]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// The node's settings [default: /etc/quorate/node.toml, if it exists]
+    #[arg(long, value_name = "FILE")]
+    node_config: Option<PathBuf>,
     /// Form of the output
     #[arg(long, short, value_enum, default_value_t)]
     output: Format,
@@ -48,7 +52,7 @@ pub(crate) async fn report(args: &DoctorArgs) -> Value {
     let existing = |path: &str| Some(Path::new(path).to_owned()).filter(|path| path.exists());
     let facts = facts::read(
         args.config.clone().or_else(|| existing(AGENT_SETTINGS)),
-        existing(NODE_SETTINGS),
+        args.node_config.clone().or_else(|| existing(NODE_SETTINGS)),
     )
     .await;
     json!({"findings": checks::all(&facts)})
