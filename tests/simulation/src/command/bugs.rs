@@ -89,6 +89,7 @@ fn world(arguments: &Arguments, bug: Bug, seed: u64) -> Plan {
         | Bug::StepsNotCounted
         | Bug::HealthyFromStart
         | Bug::DrainedTakesTasks => plan.with_services(),
+        Bug::NeverStepsDown => plan.with_permanent_faults(),
         Bug::StopsBeforeDrain => plan.with_balancers(),
         Bug::OccurrenceMissed | Bug::OccurrenceTwice => Plan::of_schedules(
             seed,

@@ -4,6 +4,7 @@
 mod bugs;
 mod child;
 mod determinism;
+mod regressions;
 mod report;
 mod shrink;
 
@@ -59,6 +60,12 @@ struct Arguments {
     /// Worlds of 200 schedules that fire five times each, while leaders die and clocks jump.
     #[arg(long, conflicts_with_all = ["usual", "services"])]
     schedules: bool,
+    /// Add faults that never end to every world.
+    #[arg(long, conflicts_with = "schedules")]
+    permanent_faults: bool,
+    /// Give every world slow disks, slow links or both.
+    #[arg(long, conflicts_with = "schedules")]
+    slow: bool,
     /// Run a plan from a file instead of drawing one from a seed.
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
@@ -114,6 +121,9 @@ fn command(arguments: &Arguments) -> Result<bool> {
     if arguments.bugs {
         return bugs::find_all(arguments);
     }
+    if arguments.regressions && !arguments.check_determinism {
+        return regressions::run(arguments);
+    }
     let plans = arguments.plans()?;
     if arguments.check_determinism {
         return determinism::check(arguments, &plans);
@@ -132,11 +142,17 @@ impl Arguments {
                 },
             );
         }
-        let drawn = if self.usual {
+        let mut drawn = if self.usual {
             Plan::draw_usual(seed)
         } else {
             Plan::draw(seed)
         };
+        if self.permanent_faults {
+            drawn = drawn.with_permanent_faults();
+        }
+        if self.slow {
+            drawn = drawn.with_slow_hardware();
+        }
         match self.services {
             Some(true) => drawn.with_services(),
             Some(false) => drawn.without_services(),
@@ -151,7 +167,7 @@ impl Arguments {
             return Ok(vec![serde_json::from_str(&text).context("read the plan")?]);
         }
         if self.regressions {
-            return regressions();
+            return regressions::plans();
         }
         let seeds = match self.seed {
             Some(seed) => seed..seed + 1,
@@ -168,31 +184,5 @@ impl Arguments {
     fn jobs(&self) -> usize {
         let cores = || std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         self.jobs.map_or_else(cores, NonZeroUsize::get)
-    }
-}
-
-/// Plans that failed once, each a line of JSON; lines that begin with # say what was found.
-const REGRESSIONS: &str = include_str!("../../regressions.txt");
-
-fn regressions() -> Result<Vec<Plan>> {
-    let lines = REGRESSIONS.lines().map(str::trim);
-    let plans = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
-    plans
-        .map(|line| regression(line).with_context(|| format!("read regression {line}")))
-        .collect()
-}
-
-/// A seed as it is, one in whose world operators replace nodes and do nothing else, one in which they do nothing and which has services or none
-/// whatever it says, or a plan.
-fn regression(line: &str) -> Result<Plan> {
-    let (first, rest) = line.split_once(' ').unwrap_or((line, ""));
-    match (first.parse(), rest) {
-        (Ok(seed), "") => Ok(Plan::draw(seed)),
-        (Ok(seed), "with replaced nodes") => {
-            Ok(Plan::draw_lasting(seed).draw_services().draw_replacements())
-        }
-        (Ok(seed), "without services") => Ok(Plan::draw_lasting(seed).without_services()),
-        (Ok(seed), "with services") => Ok(Plan::draw_lasting(seed).with_services()),
-        _ => Ok(serde_json::from_str(line)?),
     }
 }

@@ -76,6 +76,12 @@ impl Arguments {
         if self.schedules {
             like.push_str(" --schedules");
         }
+        if self.permanent_faults {
+            like.push_str(" --permanent-faults");
+        }
+        if self.slow {
+            like.push_str(" --slow");
+        }
         if let Some(services) = self.services {
             like.push_str(&format!(" --services {services}"));
         }

@@ -54,6 +54,12 @@ impl Plan {
     /// The plan that follows from a seed.
     #[must_use]
     pub fn draw(seed: u64) -> Self {
+        Self::draw_transient(seed).draw_availability()
+    }
+
+    /// The same with faults that all end, on fast disks and links.
+    #[must_use]
+    pub fn draw_transient(seed: u64) -> Self {
         Self::draw_lasting(seed)
             .draw_services()
             .draw_replacements()
@@ -199,7 +205,7 @@ impl Plan {
     }
 
     /// What is drawn from a stream of its own, in one of so many worlds.
-    fn chosen(&self, stream: u64, one_in: u32) -> Option<SmallRng> {
+    pub(super) fn chosen(&self, stream: u64, one_in: u32) -> Option<SmallRng> {
         let mut rng = SmallRng::seed_from_u64(self.seed ^ stream);
         rng.random_ratio(1, one_in).then_some(rng)
     }
@@ -213,7 +219,7 @@ impl Plan {
         self.with_faults(orders.collect())
     }
 
-    fn with_faults(mut self, faults: Vec<Fault>) -> Self {
+    pub(super) fn with_faults(mut self, faults: Vec<Fault>) -> Self {
         self.faults.extend(faults);
         self.faults.sort_by_key(|fault| fault.at_ms);
         self
@@ -460,7 +466,9 @@ mod tests {
         for seed in 1..=50 {
             let text = |plan: Plan| serde_json::to_string(&plan).expect("a plan is JSON");
             let lasting = Plan::draw_lasting(seed);
-            let mut drawn = Plan::draw(seed).with_services().without_services();
+            let mut drawn = Plan::draw_transient(seed)
+                .with_services()
+                .without_services();
             drawn.faults.retain(|fault| lasting.faults.contains(fault));
             let world = text(lasting);
             drawn.mix.provided_one_in = 0;
@@ -471,7 +479,7 @@ mod tests {
     #[test]
     fn operators_act_in_more_than_half_of_all_worlds() {
         let acts = |seed: &u64| {
-            let faults = Plan::draw(*seed).faults;
+            let faults = Plan::draw_transient(*seed).faults;
             faults
                 .iter()
                 .any(|one| matches!(one.what, What::Operate(_)))

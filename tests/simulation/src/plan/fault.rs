@@ -49,6 +49,16 @@ pub enum What {
     Split(Vec<Place>),
     /// Messages from the one to the other take longer, by so many milliseconds.
     Slow(Target, Target, u64),
+    /// Messages between this node and all others take longer, by so many milliseconds each way.
+    SlowLinks(Target, u64),
+    /// Of all other nodes, the first reaches only the second.
+    ReachesOnly(Target, Target),
+    /// The node cannot open connections to other nodes. Those that others open to it work.
+    Firewall(Target),
+    /// The same for the next node that wins an election, from that moment on.
+    FirewallNextLeader,
+    /// Between this node and the others, large messages of streams never arrive, as behind a link with too small an MTU.
+    DropsLarge(Target),
     /// The whole network is like this.
     Storm(Weather),
     /// The node's process is killed; the machine goes on. Afterwards it starts again.
@@ -69,6 +79,8 @@ pub enum What {
     DiskFull(Target),
     /// A sync of the node's disk takes longer, by so many milliseconds.
     DiskSlow(Target, u64),
+    /// No sync of the node's disk returns. Afterwards the node is restarted.
+    DiskHangs(Target),
     /// The wall clock there jumps by so many milliseconds, and back afterwards.
     ClockJump(Target, i64),
     /// The agent there is killed and started again.
@@ -132,6 +144,10 @@ impl What {
             Self::Deafen(_) => "deafen",
             Self::Split(_) => "split",
             Self::Slow(..) => "slow",
+            Self::SlowLinks(..) => "slow-links",
+            Self::ReachesOnly(..) => "reaches-only",
+            Self::Firewall(_) | Self::FirewallNextLeader => "firewall",
+            Self::DropsLarge(_) => "drops-large",
             Self::Storm(_) => "storm",
             Self::Kill(_) => "kill",
             Self::Power(_) => "power",
@@ -142,6 +158,7 @@ impl What {
             Self::DiskFails(..) => "disk-fails",
             Self::DiskFull(_) => "disk-full",
             Self::DiskSlow(..) => "disk-slow",
+            Self::DiskHangs(_) => "disk-hangs",
             Self::ClockJump(..) => "clock-jump",
             Self::KillAgent(_) => "kill-agent",
             Self::FlapAgent(_) => "flap-agent",

@@ -1,6 +1,7 @@
 //! What a seed decides before the run begins: how big the world is, what clients do, and which faults happen when. A plan is a value
 //! that can be written down, read back and made smaller.
 
+mod availability;
 mod draw;
 mod fault;
 mod schedules;

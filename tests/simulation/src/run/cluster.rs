@@ -254,7 +254,8 @@ impl Cluster {
         if let Some((node, _)) = nodes.iter().find(|(_, node)| node.view().is_none()) {
             return Err(format!("n{node} does not run"));
         }
-        let knows = self.newest_program();
+        let programs = nodes.values().map(Node::program);
+        let knows = programs.min().unwrap_or_default();
         let behind = |node: &Node| node.view().is_some_and(|view| view.state.version() < knows);
         if let Some((node, _)) = nodes.iter().find(|(_, node)| behind(node)) {
             return Err(format!(

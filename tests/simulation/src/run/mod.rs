@@ -1,8 +1,9 @@
 //! One run of a plan: builds the world, lets it go wrong for a while, then lets it come to rest, and judges all the time.
 //!
 //! `cluster` is the world with what lives in it, `nodes` and `hosts` keep nodes and agents alive, `nemesis` does the faults, `operator`
-//! has nodes come and go, `looking` shows every moment to the promises, `gate` is the clients' way in.
+//! has nodes come and go, `looking` shows every moment to the promises, `gate` is the clients' way in, `availability` checks that writes succeed.
 
+mod availability;
 mod cluster;
 mod gate;
 mod hosts;
@@ -42,7 +43,7 @@ const CALM: Duration = Duration::from_secs(15);
 const CLIENTS_END: Duration = Duration::from_secs(60);
 
 /// How a run went.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Verdict {
     /// The plan's seed.
@@ -155,6 +156,8 @@ async fn stages(cluster: &Cluster, plan: &Plan) -> Result<(), Breach> {
         ));
     }
     cluster.start_faults();
+    let faults_over = cluster.faults_over().clone();
+    tokio::spawn(faults_over.run_until_cancelled_owned(availability::check(cluster.clone())));
     let began = Instant::now();
     workload::create_schedules(gate.as_ref(), plan.schedules)
         .await

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use quorate_core::StateVersion;
 use quorate_core::ids::NodeId;
 use tokio::time::{Instant, sleep_until};
@@ -14,6 +16,7 @@ use super::operator;
 use crate::plan::{Fault, Order, Target, What};
 use crate::trace::Event;
 use crate::world::Place;
+use crate::world::network::Filter;
 
 /// An agent that flaps lives this long, at most.
 const FLAP: Duration = Duration::from_millis(1_500);
@@ -36,6 +39,11 @@ pub(super) async fn inflict(cluster: Cluster, fault: Fault) {
     match (&fault.what, undo) {
         (What::FlapAgent(number), _) => {
             let _ = over.run_until_cancelled(nemesis.flap(*number)).await;
+        }
+        (What::FirewallNextLeader, _) => {
+            let _ = over
+                .run_until_cancelled(nemesis.firewall_next_leader())
+                .await;
         }
         (What::Operate(order), _) => {
             let _ = over
@@ -71,7 +79,13 @@ impl Nemesis {
             What::Mute(target) => self.cut(self.ways(&[self.at(*target)], true, false)),
             What::Deafen(target) => self.cut(self.ways(&[self.at(*target)], false, true)),
             What::Split(side) => self.cut(self.ways(side, true, true)),
-            What::Slow(from, to, ms) => self.slow(self.at(*from), self.at(*to), *ms),
+            What::Slow(from, to, ms) => self.slow(vec![(self.at(*from), self.at(*to))], *ms),
+            What::SlowLinks(node, ms) => self.slow(self.ways_to_nodes(self.at(*node), None), *ms),
+            What::ReachesOnly(node, other) => {
+                self.cut(self.ways_to_nodes(self.at(*node), Some(self.at(*other))))
+            }
+            What::Firewall(node) => self.filter(*node, Filter::OutgoingConnections),
+            What::DropsLarge(node) => self.filter(*node, Filter::LargeMessages),
             What::Storm(weather) => {
                 let (network, usual) = (
                     self.cluster.network().clone(),
@@ -110,12 +124,22 @@ impl Nemesis {
                 node.disk().set_slower(Duration::from_millis(*ms));
                 Some(Box::new(move || node.disk().set_slower(Duration::ZERO)))
             }),
+            What::DiskHangs(target) => self.on_node(*target, |node| {
+                node.disk().set_slower(self.span);
+                Some(Box::new(move || {
+                    node.disk().set_slower(Duration::ZERO);
+                    node.crash(End {
+                        loses_power: false,
+                        down: Duration::ZERO,
+                    });
+                }))
+            }),
             What::ClockJump(target, ms) => self.clock(*target, *ms),
             What::KillAgent(number) => self.on_host(*number, |host| {
                 host.kill(self.span);
                 None
             }),
-            What::FlapAgent(_) | What::Operate(_) => None,
+            What::FlapAgent(_) | What::Operate(_) | What::FirewallNextLeader => None,
             What::CloneAgent(number) => self.clone_agent(*number),
             What::HostPower(number) => self.on_host(*number, |host| {
                 host.kill(self.span);
@@ -232,10 +256,50 @@ impl Nemesis {
         }))
     }
 
-    fn slow(&self, from: Place, to: Place, ms: u64) -> Option<Undo> {
+    /// The ways between a node and the other nodes, in both directions.
+    fn ways_to_nodes(&self, node: Place, except: Option<Place>) -> Vec<(Place, Place)> {
+        let mut ways = self.ways(&[node], true, true);
+        let counts = |place: &Place| matches!(place, Place::Node(_)) && Some(*place) != except;
+        ways.retain(|(from, to)| counts(if *from == node { to } else { from }));
+        ways
+    }
+
+    fn slow(&self, ways: Vec<(Place, Place)>, ms: u64) -> Option<Undo> {
         let network = self.cluster.network().clone();
-        network.slow(from, to, Duration::from_millis(ms));
-        Some(Box::new(move || network.slow(from, to, Duration::ZERO)))
+        let set = move |by| {
+            ways.iter()
+                .for_each(|(from, to)| network.slow(*from, *to, by))
+        };
+        set(Duration::from_millis(ms));
+        Some(Box::new(move || set(Duration::ZERO)))
+    }
+
+    fn filter(&self, node: Target, filter: Filter) -> Option<Undo> {
+        let firewall = self.cluster.network().firewall(self.at(node), filter);
+        Some(Box::new(move || drop(firewall)))
+    }
+
+    /// Catches the winner of the next election before its first message has arrived.
+    async fn firewall_next_leader(&self) {
+        let nodes = self.cluster.nodes().into_iter();
+        let elections = nodes.filter_map(|(id, node)| {
+            let mut leadership = node.consensus()?.leadership();
+            let term = leadership.borrow().term;
+            Some(Box::pin(async move {
+                let won = leadership.wait_for(|now| now.is_me && now.term > term);
+                won.await.ok().map(|_| Place::Node(id.0))
+            }))
+        });
+        let mut elections: FuturesUnordered<_> = elections.collect();
+        while let Some(winner) = elections.next().await {
+            if let Some(winner) = winner {
+                let _firewall = self
+                    .cluster
+                    .network()
+                    .firewall(winner, Filter::OutgoingConnections);
+                return tokio::time::sleep(self.span).await;
+            }
+        }
     }
 
     fn clock(&self, target: Target, ms: i64) -> Option<Undo> {

@@ -143,6 +143,13 @@ impl Disk {
         self.platter.lock().slower_by = by;
     }
 
+    /// Whether the disk has room and its usual speed.
+    #[must_use]
+    pub fn is_healthy(&self) -> bool {
+        let platter = self.platter.lock();
+        !platter.is_full && platter.slower_by.is_zero()
+    }
+
     /// Everything is as it should be again; what is on it stays.
     pub fn repair(&self) {
         let mut platter = self.platter.lock();

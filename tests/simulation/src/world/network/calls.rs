@@ -114,7 +114,7 @@ impl Network {
             *request.headers_mut() = head.headers.clone();
             request
         };
-        if self.travel(here, there).await == Fate::Lost {
+        if self.travel(here, there).await == Fate::Lost || self.is_firewalled(here) {
             self.trace
                 .note(format_args!("{from}>{there} {method} lost"));
             return self.given_up(here, there).await;

@@ -96,7 +96,33 @@ struct Inner {
     cuts: BTreeMap<(Place, Place), u32>,
     /// Ways that take longer, and by how much.
     slow: BTreeMap<(Place, Place), Duration>,
+    /// What is dropped at which node, once for each fault.
+    firewalled: Vec<(Place, Filter)>,
     served: BTreeMap<String, Served>,
+}
+
+/// What a firewall drops.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Filter {
+    /// Connections that the node opens.
+    OutgoingConnections,
+    /// Messages of streams to and from other nodes that are larger than a heartbeat.
+    LargeMessages,
+}
+
+/// A filter at a node, until this value is dropped.
+pub struct Firewall {
+    network: Network,
+    rule: (Place, Filter),
+}
+
+impl Drop for Firewall {
+    fn drop(&mut self) {
+        let firewalled = &mut self.network.inner.lock().firewalled;
+        if let Some(at) = firewalled.iter().position(|rule| *rule == self.rule) {
+            firewalled.remove(at);
+        }
+    }
 }
 
 /// What answers at an address.
@@ -122,6 +148,7 @@ impl Network {
             weather,
             cuts: BTreeMap::new(),
             slow: BTreeMap::new(),
+            firewalled: Vec::new(),
             served: BTreeMap::new(),
         };
         Self {
@@ -214,6 +241,43 @@ impl Network {
         } else {
             inner.slow.insert((from, to), by);
         }
+    }
+
+    /// Puts a filter at `node`.
+    #[must_use]
+    pub fn firewall(&self, node: Place, filter: Filter) -> Firewall {
+        let (network, rule) = (self.clone(), (node, filter));
+        self.inner.lock().firewalled.push(rule);
+        Firewall { network, rule }
+    }
+
+    /// The weather now.
+    #[must_use]
+    pub fn weather(&self) -> Weather {
+        self.inner.lock().weather.clone()
+    }
+
+    /// Whether no fault affects the way.
+    #[must_use]
+    pub fn is_healthy(&self, from: Place, to: Place) -> bool {
+        let is_slow = self.inner.lock().slow.contains_key(&(from, to));
+        self.is_open(from, to)
+            && !is_slow
+            && !self.is_firewalled(from)
+            && !self.drops_large(from, to)
+    }
+
+    fn is_firewalled(&self, from: Place) -> bool {
+        self.inner
+            .lock()
+            .firewalled
+            .contains(&(from, Filter::OutgoingConnections))
+    }
+
+    fn drops_large(&self, from: Place, to: Place) -> bool {
+        let firewalled = &self.inner.lock().firewalled;
+        let drops = |node| firewalled.contains(&(node, Filter::LargeMessages));
+        matches!((from, to), (Place::Node(_), Place::Node(_))) && (drops(from) || drops(to))
     }
 
     async fn carry(

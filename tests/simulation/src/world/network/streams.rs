@@ -27,6 +27,8 @@ const STREAMS: [&str; 3] = ["Append", "Snapshot", "Session"];
 const WINDOW_FRAMES: usize = 256;
 /// TCP sends again what got lost, but not for ever: for so many messages that would be lost as single calls, one conversation breaks.
 const WORDS_PER_BREAK: u32 = 4;
+/// The largest message that passes [`super::Filter::LargeMessages`].
+const SMALL_BYTES: usize = 300;
 
 type Word = Result<Frame<Bytes>, Status>;
 
@@ -74,7 +76,7 @@ impl Network {
     ) -> Result<Response<Body>, Status> {
         let (here, there) = (from.place, Self::place(address)?);
         sleep(self.delay(here, there)).await;
-        if !self.is_open(here, there) || !self.is_open(there, here) {
+        if !self.is_open(here, there) || !self.is_open(there, here) || self.is_firewalled(here) {
             return self.given_up(here, there).await;
         }
         let Some(server) = self.server(address) else {
@@ -179,6 +181,11 @@ impl Way {
                 () = self.left.cancelled() => return self.reset(&say).await,
                 () = arrival(due), if due.is_some() => {
                     self.pass().await;
+                    if self.is_too_large(queue.front().and_then(|(_, word)| word.as_ref())) {
+                        sleep(self.network.silence(self.from.place, self.to.place)).await;
+                        queue.clear();
+                        self.broken.cancel();
+                    }
                     if self.is_unlucky() {
                         self.broken.cancel();
                     }
@@ -236,6 +243,12 @@ impl Way {
             let _ = say.send(silence());
         }
         drop(source);
+    }
+
+    fn is_too_large(&self, word: Option<&Word>) -> bool {
+        let data = word.and_then(|word| word.as_ref().ok()?.data_ref());
+        data.is_some_and(|data| data.len() > SMALL_BYTES)
+            && self.network.drops_large(self.from.place, self.to.place)
     }
 
     /// Whether so much gets lost that the connection breaks before this word has come through.
