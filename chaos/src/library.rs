@@ -24,6 +24,7 @@ pub const READY: &[Ready] = ready![
     "flapping-agent",
     "zone-loss",
     "slow-disk",
+    "slow-fsync",
     "disk-full",
     "power-cut-all",
     "clock-jump",

@@ -168,6 +168,17 @@ pub const ACTIONS: &[ActionKind] = &[
         |_| Ok(Fault::DiskErrors),
     ),
     kind(
+        "cp:fsync-delay",
+        "make every fsync take longer",
+        &["delayMilliseconds", "duration"],
+        10,
+        |with| {
+            Ok(Fault::FsyncDelay {
+                delay_ms: number(with, "delayMilliseconds", 150, 1..=60_000)?,
+            })
+        },
+    ),
+    kind(
         "cp:power-cut",
         "cut the power: what was not synced is lost",
         &["duration"],

@@ -135,13 +135,14 @@ pub(super) fn time_to_write(
     Ok(if took_ms < SLOWED_MS { 0 } else { took_ms })
 }
 
-/// Has every sync of a node's files fail, by a tracer that answers in the kernel's place.
-pub(super) fn fail_syncing(
+/// Attaches strace to a node, to tamper with every sync. `injection` is in strace's syntax, such as `error=EIO`.
+pub(super) fn inject_into_syncs(
     cluster: &Cluster,
     node: &str,
+    injection: &str,
     told_of: &Path,
 ) -> Result<u64, ClusterError> {
-    let doing = || while_(format!("have {node} fail to sync"));
+    let doing = || while_(format!("inject {injection} into the syncs of {node}"));
     let process = cluster
         .member(node)?
         .process
@@ -153,7 +154,7 @@ pub(super) fn fail_syncing(
             "-e",
             "trace=fsync,fdatasync",
             "-e",
-            "inject=fsync,fdatasync:error=EIO",
+            &format!("inject=fsync,fdatasync:{injection}"),
             "-o",
         ])
         .arg(told_of);
@@ -181,10 +182,10 @@ pub(super) fn fail_syncing(
     Ok(0)
 }
 
-/// How many syncs the tracer has answered.
-pub(super) fn failed_syncs(told_of: &Path) -> u64 {
+/// How many syncs the tracer has failed or delayed.
+pub(super) fn injected_syncs(told_of: &Path) -> u64 {
     let text = fs::read_to_string(told_of).unwrap_or_default();
     text.lines()
-        .filter(|line| line.contains("(INJECTED)"))
+        .filter(|line| line.contains("(INJECTED)") || line.contains("(DELAYED)"))
         .count() as u64
 }

@@ -102,7 +102,7 @@ pub fn examine() -> Vec<Backend> {
             disks.or_else(|| tried(&["perl", "-e", "1"], "perl")),
         ),
         backend(
-            "I/O errors",
+            "I/O errors, slow fsync",
             "strace",
             tried(
                 &[

@@ -12,6 +12,8 @@ const LOST_LINE_PERCENT: u32 = 50;
 /// A line that makes answers as late as this takes its node out of elections: by default heartbeats follow each other, and are given up, after 100 ms, and
 /// votes little later.
 const LOST_LINE_MS: u64 = 100;
+/// The slowest fsync with which a node must still serve.
+const FSYNC_SERVED_MS: u64 = 150;
 
 /// Ten heartbeats a second to four others, and what answers them, take as much, without a single entry.
 const LOST_LINE_KBIT: u64 = 100;
@@ -125,6 +127,11 @@ pub enum Fault {
     },
     /// Syncing files fails.
     DiskErrors,
+    /// Every fsync takes longer.
+    FsyncDelay {
+        /// By this much.
+        delay_ms: u64,
+    },
     /// The machine loses power: what was not synced is gone.
     PowerCut,
     /// The leader hands over to another node.
@@ -172,6 +179,7 @@ impl Fault {
                     || latency_ms.saturating_add(*jitter_ms) >= LOST_LINE_MS
                     || (1..LOST_LINE_KBIT).contains(rate_kbit)
             }
+            Self::FsyncDelay { delay_ms } => *delay_ms > FSYNC_SERVED_MS,
             Self::Cpu { percent } => *percent < LEAST_CPU_PERCENT,
             Self::Clock { .. }
             | Self::TransferLeader
@@ -203,6 +211,7 @@ impl Fault {
             | Self::Partition { .. }
             | Self::Link { .. }
             | Self::DiskErrors
+            | Self::FsyncDelay { .. }
             | Self::Wait => None,
         }
     }
@@ -237,6 +246,7 @@ impl Fault {
             | Self::Pause
             | Self::Upgrade
             | Self::DiskErrors
+            | Self::FsyncDelay { .. }
             | Self::TransferLeader
             | Self::StopTasks { .. }
             | Self::KillTasks { .. }
@@ -308,6 +318,7 @@ impl fmt::Display for Fault {
             Self::DiskFull => f.write_str("disk full"),
             Self::DiskSlow { kib_per_second } => write!(f, "disk writes {kib_per_second} KiB/s"),
             Self::DiskErrors => f.write_str("syncing fails"),
+            Self::FsyncDelay { delay_ms } => write!(f, "fsync {delay_ms} ms slower"),
             Self::PowerCut => f.write_str("power cut"),
             Self::TransferLeader => f.write_str("leader hands over"),
             Self::StopTasks { amount } => write!(f, "{amount} of the tasks stopped"),

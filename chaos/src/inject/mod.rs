@@ -246,6 +246,9 @@ impl Injector {
                     },
                     restart,
                 ]),
+                Fault::FsyncDelay { .. } => undo.push(Undo::End {
+                    told_of: self.told_of(id, member),
+                }),
                 Fault::PowerCut => undo.push(Undo::RestorePower {
                     member: member.clone(),
                 }),
@@ -315,7 +318,13 @@ impl Injector {
                 Fault::DiskSlow { kib_per_second } => {
                     disk::slow(cluster, id, member, *kib_per_second)
                 }
-                Fault::DiskErrors => disk::fail_syncing(cluster, member, &self.told_of(id, member)),
+                Fault::DiskErrors => {
+                    disk::inject_into_syncs(cluster, member, "error=EIO", &self.told_of(id, member))
+                }
+                Fault::FsyncDelay { delay_ms } => {
+                    let injection = format!("delay_exit={}", delay_ms * 1000);
+                    disk::inject_into_syncs(cluster, member, &injection, &self.told_of(id, member))
+                }
                 Fault::PowerCut => cluster.cut_power(member).map(|()| 0),
                 Fault::TransferLeader | Fault::StopTasks { .. } | Fault::Drain | Fault::Wait => {
                     Ok(0)

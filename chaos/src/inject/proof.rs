@@ -81,7 +81,11 @@ impl Injector {
             ),
             Fault::DiskErrors => (
                 "syncs failed",
-                disk::failed_syncs(&self.told_of(id, member)),
+                disk::injected_syncs(&self.told_of(id, member)),
+            ),
+            Fault::FsyncDelay { .. } => (
+                "syncs delayed",
+                disk::injected_syncs(&self.told_of(id, member)),
             ),
             Fault::TransferLeader | Fault::StopTasks { .. } | Fault::Drain | Fault::Wait => {
                 return Ok(Vec::new());
