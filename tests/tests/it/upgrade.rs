@@ -167,6 +167,51 @@ async fn the_first_release_is_upgraded_and_secured_under_load_and_no_task_restar
     );
 }
 
+/// The two releases time their elections differently, so each leads the other, and a leader dies in each mixture.
+#[tokio::test]
+async fn release_16aaf3d_is_upgraded_node_by_node_under_load_and_no_task_restarts() {
+    let (released, new) = (
+        built("QUORATE_16AAF3D_BIN", "16aaf3d/quorate"),
+        quorate_binary(),
+    );
+    let mut cluster = TestCluster::start(|options| {
+        options.binary.clone_from(&released);
+        options.node_arguments = vec!["--snapshot-every".to_owned(), "100".to_owned()];
+    })
+    .await;
+    let ecs = cluster.any();
+    let tasks = ecs.run(&ecs.register_sleeper("steady").await, 2).await;
+    ecs.running(&tasks).await;
+    let processes = cluster.task_processes();
+    let load = Load::start(&cluster);
+
+    let steps = [
+        ("1", &new),
+        ("2", &new),
+        ("2", &released),
+        ("2", &new),
+        ("3", &new),
+    ];
+    for (id, program) in steps {
+        let node = format!("n{id}");
+        run(&mut cluster, &node, program).await;
+        let operator = Operator::of(&cluster);
+        eventually("the restarted node leads", RISE_LIMIT, || async {
+            let _ = operator.run(&["node", "transfer", id]);
+            (cluster.the_leader().await == node).then_some(())
+        })
+        .await;
+        cluster.kill(&node).expect("a node can be killed");
+        cluster.the_leader().await;
+        cluster.start(&node).expect("a node starts on its data");
+        cluster.serve().await;
+    }
+    load.end().await;
+    cluster.settled(&cluster.followers().await[0]).await;
+    ecs.running(&tasks).await;
+    assert_eq!(cluster.task_processes(), processes);
+}
+
 /// Restarts an agent with a token, and waits until its instance can get secrets.
 async fn enroll(cluster: &mut TestCluster, agent: &str) {
     let ecs = cluster.any();
