@@ -37,7 +37,7 @@ pub enum StopReason {
     /// The cluster knows this node with another disk: voting with an empty one could undo what it promised before.
     #[error(
         "{0}. It must not vote with a disk that may hold less than it promised. Bring the old data directory back, or remove the node from the cluster \
-         and let the machine join under a new id: quorate node replace ID"
+         and let the machine join under a new id, with an empty data directory: quorate node replace ID"
     )]
     Refused(String),
     /// The node runs elsewhere, on the disk of which this one's is a copy.

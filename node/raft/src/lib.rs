@@ -69,6 +69,6 @@ pub use storage::log_store::{StoreError, StoreIdentity, identity};
 pub use storage::snapshot::LogLimits;
 pub use threads::Threads;
 pub use transport::{
-    CONNECTION_WINDOW, Connect, Handshake, RaftService, STREAM_WINDOW, Wire, WireVersions,
-    arn_scope_mismatch, connect_tcp, put_arn_scope,
+    CONNECTION_WINDOW, Connect, Handshake, RaftService, STREAM_WINDOW, TARGET_HEADER, Wire,
+    WireVersions, arn_scope_mismatch, connect_tcp, put_arn_scope,
 };

@@ -18,7 +18,7 @@ use crate::leadership::{self, Leadership};
 use crate::liveness::Contacts;
 use crate::membership::gate::Gate;
 use crate::membership::watermarks::{Kept, PeerWatermarks};
-use crate::membership::{Member, cluster_id, join, steps};
+use crate::membership::{Member, cluster_id, join, quorum, steps};
 use crate::node::Consensus;
 use crate::shared::{RaftThreads, Shared};
 use crate::start_error::StartError;
@@ -286,31 +286,26 @@ async fn take_part(shared: &Arc<Shared>) -> Result<(), StartError> {
             joining.stopped.send_replace(Some(reason));
         }
     });
-    let leading = Arc::clone(shared);
-    shared.tasks.spawn(async move {
-        leading
-            .stop
-            .run_until_cancelled(steps::follow_records(&leading))
-            .await;
-    });
-    let beating = Arc::clone(shared);
-    shared.tasks.spawn(async move {
-        beating
-            .stop
-            .run_until_cancelled(tick::pulse(&beating))
-            .await;
-    });
-    let keeping = Arc::clone(shared);
-    shared.tasks.spawn(async move {
-        let saving = keeping.witness.keep_periodically();
-        keeping.stop.run_until_cancelled(saving).await;
-    });
-    let comparing = Arc::clone(shared);
-    shared.tasks.spawn(async move {
-        let comparison = divergence::compare(&comparing);
-        comparing.stop.run_until_cancelled(comparison).await;
-    });
+    spawn(shared, |it| async move { steps::follow_records(&it).await });
+    spawn(shared, |it| async move { tick::pulse(&it).await });
+    spawn(shared, |it| async move { quorum::watch(&it).await });
+    spawn(
+        shared,
+        |it| async move { it.witness.keep_periodically().await },
+    );
+    spawn(shared, |it| async move { divergence::compare(&it).await });
     Ok(())
+}
+
+/// Runs `work` in a task of its own until the node shuts down.
+fn spawn<F>(shared: &Arc<Shared>, work: impl FnOnce(Arc<Shared>) -> F)
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let work = work(Arc::clone(shared));
+    shared
+        .tasks
+        .spawn(shared.stop.clone().run_until_cancelled_owned(work));
 }
 
 /// The members besides this node: those that its disk knows, else those that let it in, else those that found the cluster. Where the settings have

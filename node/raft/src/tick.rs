@@ -1,12 +1,11 @@
-//! Background work, about once a second: the node tells the leader who was heard, and the others what its disk holds, looks whether it is
-//! led itself, keeps its log within bounds, sets metrics, and as the leader takes the cluster to a new version, or gives way to a node that is fitter.
+//! Background work, about once a second: the node tells the leader who was heard, and the others what its disk holds, keeps
+//! its log within bounds, sets metrics, and as the leader takes the cluster to a new version, or gives way to a node that is fitter.
 
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use crate::config::TICK;
 use crate::gauges::{self, OfPeers};
 use crate::membership::leader_health::Checks;
-use crate::membership::quorum::Watch;
 use crate::membership::versions;
 use crate::membership::watermarks::Telling;
 use crate::shared::Shared;
@@ -17,7 +16,6 @@ use crate::storage::snapshot::LogSight;
 pub(crate) async fn pulse(shared: &Shared) {
     let (mut telling, mut checks) = (Telling::default(), Checks::default());
     let mut lags = OfPeers::new("quorate_peer_lag_entries");
-    let mut watch = Watch::begin();
     let mut newest = Newest {
         index: 0,
         since: Instant::now(),
@@ -33,7 +31,6 @@ pub(crate) async fn pulse(shared: &Shared) {
         tokio::join!(
             tell_heard(shared),
             tell_promised(shared, &status, &mut telling),
-            watch.check(shared),
             versions::raise(shared),
             tend_log(shared, &status, &mut newest),
             checks.check(shared, &status)

@@ -6,7 +6,7 @@ use quorate_bugs::{Bug, is_seeded};
 use rand::Rng;
 use tokio::time::Instant;
 
-use super::Timing;
+use super::{NOBODY, Timing};
 use crate::types::Vote;
 
 /// What Raft says of this node at one moment.
@@ -81,6 +81,9 @@ impl<R: Rng> Timer<R> {
             // A leader that has stepped down lets the others try first.
             if self.is_stepping_down {
                 self.timeout += self.timing.election.end;
+            } else if seen.vote.leader_id.voted_for == NOBODY {
+                // Such a leader has refused this node's pre-vote with its later term. There is no candidate to wait for.
+                self.timeout = Duration::ZERO;
             }
         }
         self.is_stepping_down = false;
@@ -251,7 +254,14 @@ mod tests {
         assert_eq!(stalled, Some(ms(4_800)));
 
         let following = |_| Role::Follower { heard: None };
-        let wait = driver.until(Action::Campaign, Vote::new(2, 0), following);
+        let wait = driver.until(Action::Campaign, Vote::new(2, NOBODY), following);
         assert!(wait >= Some(ms(1_800)), "{wait:?}");
+    }
+
+    #[test]
+    fn a_follower_that_learns_of_a_step_down_campaigns_again_at_once() {
+        let following = |_| Role::Follower { heard: None };
+        let wait = Driver::new(1).until(Action::Campaign, Vote::new(2, NOBODY), following);
+        assert_eq!(wait, Some(Duration::ZERO));
     }
 }

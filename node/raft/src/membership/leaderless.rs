@@ -55,7 +55,7 @@ impl fmt::Display for Leaderless {
             );
         }
         if self.has_majority {
-            return f.write_str("a majority answers this node, and has elected nobody yet");
+            return f.write_str("a majority answers this node, and has elected nobody yet; if that lasts, run `quorate doctor` on each node");
         }
         let (silent, strangers, voters) = (&self.silent, &self.strangers, self.voters);
         if !strangers.is_empty() {

@@ -1,4 +1,4 @@
-//! Detects a loss of quorum and finds out which nodes are missing. openraft keeps naming the last leader until there is a new one, so this goes
+//! Detects a loss of quorum and finds out which nodes are missing. A follower keeps naming the last leader until there is a new one, so this goes
 //! by when a leader was last heard, or when a majority last answered it.
 
 use std::time::Duration;
@@ -7,10 +7,11 @@ use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics, ServerState};
 use quorate_core::ids::NodeId;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Member;
 use super::leaderless::Leaderless;
+use crate::config::TICK;
 use crate::shared::Shared;
 use crate::status::is_quorum;
 use crate::transport::is_of_another_cluster;
@@ -23,20 +24,40 @@ const UNCERTAIN_AFTER: Duration = Duration::from_secs(2);
 /// How long a member may take to answer.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Looks about every second whether this node is led.
-pub(crate) struct Watch {
+/// Checks about every second whether this node is led, until dropped. A new leader ends a reported loss of quorum at once.
+pub(crate) async fn watch(shared: &Shared) {
+    let mut leadership = shared.leadership.clone();
+    loop {
+        let known = leadership.borrow_and_update().clone();
+        let mut watch = Watch {
+            led_at: Instant::now(),
+        };
+        let checking = async {
+            loop {
+                tokio::join!(watch.check(shared), sleep(TICK));
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = leadership.wait_for(|now| now.leader.is_some() && *now != known) => {}
+            () = checking => {}
+        }
+        if leadership.has_changed().is_err() {
+            return;
+        }
+        shared
+            .leaderless
+            .send_if_modified(|known| known.take().is_some());
+    }
+}
+
+struct Watch {
     led_at: Instant,
 }
 
 impl Watch {
-    pub(crate) fn begin() -> Self {
-        Self {
-            led_at: Instant::now(),
-        }
-    }
-
     /// Looks, and tells who is missing as long as nobody leads.
-    pub(crate) async fn check(&mut self, shared: &Shared) {
+    async fn check(&mut self, shared: &Shared) {
         let led_at = led_ago(shared).await;
         let led_at = led_at.and_then(|ago| Instant::now().checked_sub(ago));
         self.led_at = led_at.map_or(self.led_at, |at| at.max(self.led_at));

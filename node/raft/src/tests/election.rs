@@ -124,11 +124,14 @@ async fn a_leader_without_a_majority_steps_down_and_is_electable_afterwards() {
     cluster.write(leader, "only-on-two", 1).await;
     cluster.stop(followers[1]).await;
     eventually("the leader steps down", || {
-        !cluster.on(leader).status().leadership.is_me
+        let node = cluster.on(leader);
+        !node.status().leadership.is_me && node.leaderless().borrow().is_some()
     })
     .await;
     cluster.restart(followers[0]).await;
     assert_eq!(cluster.leader().await, leader, "only it has the last write");
+    cluster.write(leader, "after", 2).await;
+    assert_eq!(*cluster.on(leader).leaderless().borrow(), None);
     cluster.end().await;
 }
 

@@ -28,6 +28,7 @@ pub(crate) use greeting::Greeting;
 pub use greeting::{Handshake, WireVersions};
 pub(crate) use link::Links;
 pub use service::RaftService;
+pub use store_check::HEADER as TARGET_HEADER;
 pub(crate) use store_check::RecordedStores;
 
 use crate::types::{NodeId, Types};

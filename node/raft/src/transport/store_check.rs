@@ -19,7 +19,7 @@ use crate::shared::Shared;
 use crate::state_machine::View;
 
 /// The header, with the value `CLUSTER-ID NODE STORE-ID`. Releases without this check neither send nor read it.
-pub(super) const HEADER: &str = "quorate-target";
+pub const HEADER: &str = "quorate-target";
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The stores that this node's state has on record.

@@ -70,6 +70,9 @@ fn plan(text: &str) -> Result<Plan> {
         (Ok(seed), "with transient faults") => Ok(Plan::draw_transient(seed)),
         (Ok(seed), "with permanent faults") => Ok(Plan::draw(seed).with_permanent_faults()),
         (Ok(seed), "on slow hardware") => Ok(Plan::draw(seed).with_slow_hardware()),
+        (Ok(seed), "with permanent faults on slow hardware") => Ok(Plan::draw(seed)
+            .with_permanent_faults()
+            .with_slow_hardware()),
         (Ok(seed), "with replaced nodes") => {
             Ok(Plan::draw_lasting(seed).draw_services().draw_replacements())
         }

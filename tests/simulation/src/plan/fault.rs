@@ -57,7 +57,7 @@ pub enum What {
     Firewall(Target),
     /// The same for the next node that wins an election, from that moment on.
     FirewallNextLeader,
-    /// Between this node and the others, large messages of streams never arrive, as behind a link with too small an MTU.
+    /// Between this node and the others, large appends and snapshots never arrive, as behind a link with too small an MTU.
     DropsLarge(Target),
     /// The whole network is like this.
     Storm(Weather),

@@ -125,9 +125,9 @@ impl Nemesis {
                 Some(Box::new(move || node.disk().set_slower(Duration::ZERO)))
             }),
             What::DiskHangs(target) => self.on_node(*target, |node| {
-                node.disk().set_slower(self.span);
+                node.disk().set_hanging(true);
                 Some(Box::new(move || {
-                    node.disk().set_slower(Duration::ZERO);
+                    node.disk().set_hanging(false);
                     node.crash(End {
                         loses_power: false,
                         down: Duration::ZERO,

@@ -53,6 +53,8 @@ struct Platter {
     sync_us: (u64, u64),
     /// What a sync takes longer at present.
     slower_by: Duration,
+    /// Whether syncs never return.
+    hangs: bool,
     /// What operations took since this was asked last.
     latency: Duration,
 }
@@ -73,6 +75,7 @@ impl Disk {
             is_full: false,
             sync_us,
             slower_by: Duration::ZERO,
+            hangs: false,
             latency: Duration::ZERO,
         };
         Self {
@@ -143,11 +146,16 @@ impl Disk {
         self.platter.lock().slower_by = by;
     }
 
+    /// Syncs that begin from now on do not return within the run, or they do again.
+    pub fn set_hanging(&self, hangs: bool) {
+        self.platter.lock().hangs = hangs;
+    }
+
     /// Whether the disk has room and its usual speed.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
         let platter = self.platter.lock();
-        !platter.is_full && platter.slower_by.is_zero()
+        !platter.is_full && !platter.hangs && platter.slower_by.is_zero()
     }
 
     /// Everything is as it should be again; what is on it stays.
@@ -191,6 +199,9 @@ impl Platter {
         let (shortest, longest) = self.sync_us;
         let drawn = Duration::from_micros(self.rng.random_range(shortest..=longest));
         self.latency += drawn + self.slower_by;
+        if self.hangs {
+            self.latency += Duration::from_secs(86_400);
+        }
     }
 }
 

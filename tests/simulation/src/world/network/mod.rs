@@ -106,7 +106,7 @@ struct Inner {
 pub enum Filter {
     /// Connections that the node opens.
     OutgoingConnections,
-    /// Messages of streams to and from other nodes that are larger than a heartbeat.
+    /// Appends and snapshots to and from other nodes that are larger than a heartbeat.
     LargeMessages,
 }
 

@@ -247,7 +247,9 @@ impl Way {
 
     fn is_too_large(&self, word: Option<&Word>) -> bool {
         let data = word.and_then(|word| word.as_ref().ok()?.data_ref());
-        data.is_some_and(|data| data.len() > SMALL_BYTES)
+        // A leader that still commits is working, even if forwarded calls do not reach it.
+        self.method != "Session"
+            && data.is_some_and(|data| data.len() > SMALL_BYTES)
             && self.network.drops_large(self.from.place, self.to.place)
     }
 
