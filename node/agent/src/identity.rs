@@ -16,7 +16,6 @@ use crate::{clock, durable};
 /// Identities given up are remembered so that what they still run is stopped and, its cleanup wait over, removed; an instance that
 /// is deregistered more often than this within one cleanup wait is not a case.
 const FORMER_KEPT: usize = 16;
-const FILE: &str = "identity.json";
 
 /// The data directory of one agent, held alone while this lives.
 #[derive(Debug)]
@@ -59,7 +58,7 @@ impl DataDir {
 
     /// Where the identity is kept. Use it only while this lives.
     pub(crate) fn identity(&self) -> IdentityFile {
-        IdentityFile(self.path.join(FILE))
+        IdentityFile(self.path.join("identity.json"))
     }
 }
 
@@ -132,14 +131,6 @@ struct Nodes {
     /// The id of their Raft cluster.
     #[serde(default)]
     cluster: String,
-}
-
-/// The peer addresses that the agent of `data_dir` last heard from its cluster. Does not disturb a running agent.
-#[must_use]
-pub fn last_known_nodes(data_dir: &Path) -> BTreeSet<String> {
-    let bytes = fs::read(data_dir.join(FILE)).unwrap_or_default();
-    let record = serde_json::from_slice::<Record>(&bytes);
-    record.map(|record| record.nodes.found).unwrap_or_default()
 }
 
 /// The identity of an agent; every change is stored before it is used.

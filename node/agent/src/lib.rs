@@ -42,7 +42,7 @@ pub use config::{
 pub use connect::{Connect, Wire};
 pub use enrollment::{first_nodes, join};
 pub use host::Host;
-pub use identity::{Identity, IdentityStore, last_known_nodes};
+pub use identity::{Identity, IdentityStore};
 pub use network::{DATAPLANE_COMMAND, NetworkMember};
 pub use runtime::choice::{Detected, detect, import_image, remove_image};
 pub use runtime::process::{PROCESS_SHIM, shim_main};

@@ -427,6 +427,11 @@ impl Client {
         self.shared.endpoints[self.shared.preferred.load(Ordering::Relaxed)].to_string()
     }
 
+    /// Lets the next call begin at the endpoint after [`Client::endpoint`].
+    pub fn skip_endpoint(&self) {
+        self.leave(self.shared.preferred.load(Ordering::Relaxed));
+    }
+
     /// Lets the next call begin at another endpoint, unless a concurrent one has already moved on.
     pub(crate) fn leave(&self, index: usize) {
         let next = (index + 1) % self.shared.endpoints.len();

@@ -197,13 +197,14 @@ impl Config {
         if self.region.is_empty() || !self.region.bytes().all(region_letters) {
             return wrong("region", "must look like us-east-1");
         }
-        if self.heartbeat.as_millis() == 0
-            || self.election.min.as_millis() < 2 * self.heartbeat.as_millis()
-        {
+        if self.heartbeat.as_millis() == 0 {
+            return wrong("heartbeat", "must be positive");
+        }
+        if self.election.min.as_millis() < 2 * self.heartbeat.as_millis() {
             return wrong("election", "must start at two heartbeats or more");
         }
         if self.election.max.as_millis() <= self.election.min.as_millis() {
-            return wrong("election", "must be a range, MIN..MAX");
+            return wrong("election", "must be a range, MIN..MAX, with MAX above MIN");
         }
         if self.backup_every.as_millis() < 1000 {
             return wrong("backup-every", "must be a second or more");

@@ -34,7 +34,7 @@ use crate::monitoring::{self, Monitor};
 use crate::security::{self, ApiIdentity, AuditLog, Security, store};
 use crate::services::NodeServices;
 use crate::telemetry::{Metrics, TelemetryError};
-use crate::{first_key, founding};
+use crate::{first_key, founding, members_file};
 
 /// A node that applies slower than it commits serves old reads late; beyond this many entries it says that it is not ready.
 const LAG_READY_MAX: u64 = 5_000;
@@ -159,6 +159,7 @@ pub async fn run(
     // And who has taken part had one: another would open nothing, and lock out whoever has the right one.
     let has_begun = begun.as_ref().is_some_and(|known| known.initialized);
     let is_first = is_founder && !has_begun && first.min() == Some(node_id);
+    let makes_key_file = is_first && !config.key_file().exists();
     let keychain = Arc::new(keychain(&config, is_first)?);
     let metrics = Metrics::start()?;
     let security = security(&config, node_id.0, &keychain)?;
@@ -178,7 +179,12 @@ pub async fn run(
         reason = node.services.consensus().stopped() => Some(reason),
         never = tell_turns(node.services.consensus(), turn) => match never {},
     };
+    let has_founded = node.services.consensus().status().last_index > 0;
     node.close().await;
+    if makes_key_file && !has_founded && matches!(ended, Some(StopReason::Refused(_))) {
+        // It has sealed nothing, and would make the machine's join fail after that has used its token.
+        let _ = std::fs::remove_file(config.key_file());
+    }
     tracing::info!(node = node_id.0, "node stopped");
     ended.map_or(Ok(()), |reason| Err(ServerError::Stopped(reason)))
 }
@@ -407,6 +413,10 @@ impl Node {
             let status = self.services.gateway().executor().backup_status.clone();
             self.spawn(backups::keep(consensus.clone(), schedule, status));
         }
+        self.spawn(members_file::keep(
+            consensus.clone(),
+            config.consensus_dir(),
+        ));
         self.spawn(async move { alarm(consensus, &data_dir).await });
     }
 

@@ -25,6 +25,14 @@ async fn grown_cluster(agents: usize) -> TestCluster {
         cluster.join(token).expect("a node can be started");
     }
     cluster.all_vote().await;
+    let founder = cluster.member("n1").expect("it is a member");
+    let peers = founder
+        .data_dir(cluster.directory())
+        .join("consensus/peers");
+    eventually("doctor can find the joined nodes", LIMIT, || async {
+        (fs::read_to_string(&peers).ok()?.lines().count() == 2).then_some(())
+    })
+    .await;
     for (_, addresses) in cluster.living_nodes() {
         eventually("TLS is required", LIMIT, || async {
             let metrics = ask(&addresses.health, "/metrics").await.ok()?.body;
@@ -69,6 +77,9 @@ async fn it_exits_and_the_others_serve_on() {
     survivors
         .call("CreateCluster", json!({"clusterName": "after"}))
         .await;
+    let founder = cluster.member("n1").expect("it is a member");
+    let key_file = founder.data_dir(cluster.directory()).join("secret.key");
+    assert!(!key_file.exists(), "it would refuse the machine's join");
 }
 
 #[tokio::test]

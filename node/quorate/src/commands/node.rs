@@ -1,5 +1,6 @@
 //! `quorate node`: the members of the control plane. Who comes and goes is said here; the leader carries it out, and these commands wait for it.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Subcommand;
@@ -7,7 +8,7 @@ use quorate_client::Client;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::Asking;
+use super::{Asking, status};
 use crate::failure::{Exit, Failure};
 use crate::render::{list, show, table, text};
 
@@ -86,8 +87,23 @@ pub(crate) async fn run(command: NodeCommand, asking: &Asking) -> Result<(), Fai
     }
 }
 
-async fn nodes(client: &Client) -> Result<Value, Failure> {
-    Ok(client.call_quorate("ListNodes", json!({})).await?)
+/// The nodes as the first endpoint sees them that knows a leader, or else as the first that answers. A node that is cut off sees none.
+pub(super) async fn nodes(client: &Client) -> Result<Value, Failure> {
+    let first = client.call_quorate("ListNodes", json!({})).await?;
+    if status::leader(&first).is_some() {
+        return Ok(first);
+    }
+    let mut asked = BTreeSet::from([client.endpoint()]);
+    client.skip_endpoint();
+    while asked.insert(client.endpoint()) {
+        let answer = client.call_quorate("ListNodes", json!({})).await.ok();
+        if let Some(answer) = answer.filter(|answer| status::leader(answer).is_some()) {
+            return Ok(answer);
+        }
+        asked.insert(client.endpoint());
+        client.skip_endpoint();
+    }
+    Ok(first)
 }
 
 /// Prints the line that makes another machine a node.
@@ -242,7 +258,52 @@ fn time(seconds: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
+    use hyper::server::conn::http1;
+    use hyper_util::rt::TokioIo;
+    use quorate_client::ClientConfig;
+
     use super::*;
+
+    /// An endpoint that answers every call with a list of one node in this role.
+    async fn endpoint(role: &str) -> String {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let body = json!({"nodes": [{"role": role}]}).to_string();
+        let service = hyper::service::service_fn(move |_| {
+            std::future::ready(http::Response::builder().body(body.clone()))
+        });
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let io = TokioIo::new(stream);
+                tokio::spawn(http1::Builder::new().serve_connection(io, service.clone()));
+            }
+        });
+        url
+    }
+
+    #[tokio::test]
+    async fn a_node_that_knows_no_leader_is_believed_only_if_no_other_knows_one() {
+        let cases = [
+            (["CANDIDATE", "FOLLOWER", "LEADER"], "LEADER"),
+            (["CANDIDATE", "FOLLOWER", "FOLLOWER"], "CANDIDATE"),
+        ];
+        for (roles, shown) in cases {
+            let mut endpoints = Vec::new();
+            for role in roles {
+                endpoints.push(endpoint(role).await);
+            }
+            let client = Client::new(ClientConfig {
+                endpoints,
+                region: "us-east-1".to_owned(),
+                access_key_id: "id".to_owned(),
+                secret_access_key: "secret".to_owned(),
+                session_token: None,
+                timeout: PATIENCE,
+            });
+            let listed = nodes(&client.unwrap()).await.unwrap();
+            assert_eq!(listed["nodes"][0]["role"], shown);
+        }
+    }
 
     fn answer() -> Value {
         json!({"nodes": [

@@ -1,6 +1,6 @@
 //! `quorate status`: the whole at a glance: nodes, clusters, and whether there is a leader.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{Asking, cluster, node, security};
 use crate::failure::{Exit, Failure};
@@ -9,15 +9,14 @@ use crate::render::{list, show};
 /// Nodes come from any node that answers; clusters need a leader.
 pub(crate) async fn run(asking: &Asking) -> Result<(), Failure> {
     let client = asking.access.client()?;
-    let mut whole = client.call_quorate("ListNodes", json!({})).await?;
+    let mut whole = node::nodes(&client).await?;
     if leader(&whole).is_none() {
         show(asking.output, &whole, node::nodes_table)?;
-        return Err(Failure::new(
+        let failure = Failure::new(
             Exit::Unreachable,
             "there is no leader: reads and writes wait",
-        )
-        .next("start the nodes that are not reachable; more than half of those that vote must run. Only if they are lost for good, stop one that is left and run there: \
-             quorate recover --data-dir ITS_DATA_DIR"));
+        );
+        return Err(failure.next(advice(&whole)));
     }
     whole["clusters"] = cluster::describe_all(&client).await?["clusters"].take();
     // Nodes of the first release lack the operation, and a key may lack the right.
@@ -30,6 +29,22 @@ pub(crate) async fn run(asking: &Asking) -> Result<(), Failure> {
             security::warnings(&whole["security"], whole)
         )
     })
+}
+
+/// What to do about a cluster without a leader.
+fn advice(nodes: &Value) -> &'static str {
+    let voters = || {
+        list(nodes, "/nodes")
+            .iter()
+            .filter(|node| node["votes"] != false)
+    };
+    let reachable = voters().filter(|node| node["reachable"] == true).count();
+    if 2 * reachable > voters().count() {
+        return "a majority is reachable, so an election should end within seconds. If not, run `quorate doctor` on each node: its disk or links \
+                may need a longer `election` setting";
+    }
+    "start the nodes that are not reachable; more than half of those that vote must run. Only if they are lost for good, stop one that is left and run \
+     there: quorate recover --data-dir ITS_DATA_DIR"
 }
 
 /// The node that leads, if one does.

@@ -13,7 +13,7 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, Fuse, FusedFuture as _, try_join};
 use parking_lot::Mutex;
 use quorate_pki::PublicKey;
-use quorate_raft::{CONNECTION_WINDOW, STREAM_WINDOW};
+use quorate_raft::{CONNECTION_WINDOW, STREAM_WINDOW, TARGET_HEADER};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
@@ -162,7 +162,15 @@ fn check(request: &http::Request<tonic::body::Body>, security: &Security) -> Res
     let mut granted = connection.granted.lock();
     if let Err(why) = connection.may_call(rpc, security) {
         metrics::counter!("quorate_peer_calls_refused_total").increment(1);
-        warn_rarely(&format!("a call to the peer port was refused: {why}"));
+        let is_plain = matches!(connection.peer.get(), Some((Peer::Plain, _)));
+        if is_plain && rpc == Rpc::Admit && request.headers().contains_key(TARGET_HEADER) {
+            warn_rarely(
+                "a cluster with another CA has a member at this address. If this node was that member and lost its disk, stop it and run \
+                 `quorate node replace` in that cluster",
+            );
+        } else {
+            warn_rarely(&format!("a call to the peer port was refused: {why}"));
+        }
         return Err(Status::unauthenticated(why));
     }
     granted.extend((rpc != Rpc::Join).then_some(rpc));

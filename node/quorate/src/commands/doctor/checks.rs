@@ -304,13 +304,20 @@ fn timing(latency: &Latency) -> Vec<Problem> {
         ));
         Duration::ZERO
     });
+    if latency.round_trips.iter().any(|(_, trip)| trip.is_none()) {
+        problems.push(warn(
+            measured(latency),
+            "start the nodes that do not answer, and allow their peer port in the firewall",
+        ));
+    }
     let trips = latency.round_trips.iter().filter_map(|(_, trip)| *trip);
     let round_trip = trips.max().unwrap_or_default();
     let lease = latency.timing.lease();
     let needed = latency.timing.lease_needed(fsync, round_trip);
     if needed > lease {
         // Half as much again, for the moments that are slower than the median.
-        let min_ms = (needed.as_millis() * 3 / 2).next_multiple_of(100);
+        let min = (needed * 3 / 2).max(2 * latency.timing.heartbeat);
+        let min_ms = min.as_millis().next_multiple_of(100);
         let cannot_vote = fsync + round_trip >= lease;
         problems.push(if cannot_vote { fail } else { warn }(
             format!(
@@ -320,7 +327,7 @@ fn timing(latency: &Latency) -> Vec<Problem> {
                 lease.as_millis()
             ),
             format!(
-                r#"set election = "{min_ms}ms..{}ms" on every node and restart them one at a time, or use a faster disk or link"#,
+                r#"set election = "{min_ms}ms..{}ms" on every node, or the longest that doctor names on any, and restart them one at a time"#,
                 2 * min_ms
             ),
         ));
@@ -365,7 +372,15 @@ mod tests {
     fn each_fault_is_one_finding_with_a_fix() {
         assert!(all(&healthy()).iter().all(|finding| finding.level == "OK"));
         type Fault = fn(&mut Facts);
-        let faults: [(&str, &str, Fault); 10] = [
+        let faults: [(&str, &str, Fault); 11] = [
+            ("latency", "WARN", |facts| {
+                facts.latency = Some(Latency {
+                    timing: quorate_server::Config::default().timing(),
+                    directory: "/".into(),
+                    fsync: Ok(Duration::ZERO),
+                    round_trips: vec![("a:1".into(), None)],
+                });
+            }),
             ("engine", "FAIL", |facts| {
                 facts.engine = Some(Err("refused".to_owned()));
             }),
@@ -413,7 +428,7 @@ mod tests {
                 },
                 directory: "/".into(),
                 fsync: Ok(ms(fsync)),
-                round_trips: vec![("a:1".into(), Some(ms(trip))), ("b:1".into(), None)],
+                round_trips: vec![("a:1".into(), Some(ms(trip))), ("b:1".into(), Some(ms(0)))],
             });
             problems.into_iter().next()
         };

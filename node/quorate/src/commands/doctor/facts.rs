@@ -42,7 +42,7 @@ pub(super) struct Facts {
     pub(super) task_mtu: Option<u64>,
     /// Directories with their free and total bytes.
     pub(super) disks: Vec<(PathBuf, u64, u64)>,
-    /// `None` on a machine that is only an agent.
+    /// `None` on a machine that is only an agent, and if the node's settings are invalid.
     pub(super) latency: Option<Latency>,
 }
 
@@ -92,8 +92,9 @@ pub(super) async fn read(agent_file: Option<PathBuf>, node_file: Option<PathBuf>
     let node = load(
         &server::ROLE,
         given(node_file),
-        |_: &quorate_server::Config| Ok(()),
+        |config: &quorate_server::Config| config.check().map_err(|wrong| (wrong.key, wrong.why)),
     );
+    let has_valid_node_settings = node.is_ok();
     let (node, _) = node
         .map_err(|error| facts.settings_errors.push(Failure::from(error).to_string()))
         .unwrap_or_default();
@@ -156,7 +157,9 @@ pub(super) async fn read(agent_file: Option<PathBuf>, node_file: Option<PathBuf>
             holder,
         });
     }
-    facts.latency = latency::measure(&node, &agent).await;
+    if has_valid_node_settings {
+        facts.latency = latency::measure(&node, &agent).await;
+    }
     facts.disks = [node.data_dir, agent.data_dir, "/var/lib/docker".into()]
         .into_iter()
         .filter_map(disk)

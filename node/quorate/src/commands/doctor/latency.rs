@@ -34,18 +34,19 @@ pub(super) async fn measure(
 ) -> Option<Latency> {
     let identity = quorate_raft::identity(&Fs, &node.consensus_dir());
     let known = identity.as_ref().ok().and_then(Option::as_ref);
-    let mut peers = quorate_agent::last_known_nodes(&agent.data_dir);
     let has_node_settings = node.init || node.join.is_some() || !node.nodes.0.is_empty();
-    if matches!(identity, Ok(None)) && !has_node_settings && !peers.is_empty() {
+    let is_agent = !quorate_agent::first_nodes(agent).is_empty();
+    if matches!(identity, Ok(None)) && !has_node_settings && is_agent {
         return None;
     }
-    // The agent knows today's members. The node's settings and identity name those of its first day.
-    if peers.is_empty() {
+    let peers = quorate_server::last_known_peers(node).unwrap_or_else(|| {
         let hosts = known.iter().flat_map(|known| &known.hosts);
-        peers.extend(hosts.map(|host| host.peer_address.clone()));
-        peers.extend(node.nodes.0.values().map(|address| address.peer.clone()));
-        peers.extend(node.join.iter().flat_map(|token| token.hosts.clone()));
-    }
+        let hosts = hosts.map(|host| host.peer_address.clone());
+        let founders = node.nodes.0.values().map(|address| address.peer.clone());
+        let invited_by = node.join.iter().flat_map(|token| token.hosts.clone());
+        hosts.chain(founders).chain(invited_by).collect()
+    });
+    let mut peers = BTreeSet::from_iter(peers);
     if let Some(id) = node.node_id.or(known.map(|known| known.node)) {
         peers.remove(&node.address(id).peer);
     }

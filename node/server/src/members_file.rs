@@ -1,0 +1,38 @@
+//! The other members' peer addresses, one a line, for `quorate doctor`, which has no credentials. The node never reads the file.
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use quorate_raft::Consensus;
+use tokio::time::sleep;
+
+use crate::Config;
+
+const FILE: &str = "peers";
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// The peers that the node with these settings knew last; `None` if it has written none.
+#[must_use]
+pub fn last_known_peers(config: &Config) -> Option<Vec<String>> {
+    let text = fs::read_to_string(config.consensus_dir().join(FILE)).ok()?;
+    Some(text.lines().map(str::to_owned).collect())
+}
+
+/// Rewrites the file in `directory` whenever the members change, until dropped.
+pub(crate) async fn keep(consensus: Consensus, directory: PathBuf) {
+    let mut written = None;
+    loop {
+        sleep(CHECK_EVERY).await;
+        let status = consensus.status();
+        let others = status.members.iter().filter(|one| one.node != status.node);
+        let text: String = others.map(|one| one.peer_address.clone() + "\n").collect();
+        if status.members.is_empty() || written.as_ref() == Some(&text) {
+            continue;
+        }
+        let path = directory.join(FILE);
+        let writing = consensus.spawn_blocking(move || fs::write(path, &text).map(|()| text));
+        // A disk that fails is reported by the log. The next turn tries again.
+        written = writing.await.flatten().ok();
+    }
+}
