@@ -36,6 +36,8 @@ const SILENCE: Duration = Duration::from_secs(3);
 /// Waiting after a round of nodes that all failed: grows to this, short enough to be back within seconds of a repair.
 const BACK_OFF_FIRST: Duration = Duration::from_millis(100);
 const BACK_OFF_MOST: Duration = Duration::from_secs(2);
+/// The pauses of one round add up to no more than this, however many of the known addresses are dead.
+const ROUND_MOST: Duration = Duration::from_secs(6);
 /// A conversation shorter than this counts as none, or a node that accepts and closes would be called without a pause.
 const BRIEF: Duration = Duration::from_secs(1);
 /// A registration this agent gave up may be committed late and supersede the next one; it can linger no longer than this.
@@ -522,5 +524,6 @@ fn reconnect_spread(heartbeat: Duration) -> Duration {
 fn back_off(failures: usize, nodes: usize) -> Duration {
     let rounds = u32::try_from(failures / nodes.max(1)).unwrap_or(u32::MAX);
     let span = BACK_OFF_FIRST.saturating_mul(2_u32.saturating_pow(rounds.min(8)));
-    clock::jittered(span.min(BACK_OFF_MOST))
+    let share = ROUND_MOST / u32::try_from(nodes.max(1)).unwrap_or(u32::MAX);
+    clock::jittered(span.min(BACK_OFF_MOST).min(share))
 }

@@ -279,7 +279,7 @@ async fn take_part(shared: &Arc<Shared>) -> Result<(), StartError> {
     shared.tasks.spawn(async move {
         let joined = joining
             .stop
-            .run_until_cancelled(join::join(&joining, has_begun, others))
+            .run_until_cancelled(Box::pin(join::join(&joining, has_begun, others)))
             .await;
         if let Some(Err(reason)) = joined {
             tracing::error!(%reason, "this node cannot take part");

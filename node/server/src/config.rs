@@ -312,7 +312,7 @@ impl Config {
     /// Where the Raft log and the snapshots are.
     #[must_use]
     pub fn consensus_dir(&self) -> PathBuf {
-        self.data_dir.join(crate::node::CONSENSUS)
+        self.data_dir.join("consensus")
     }
 
     /// Where the deployment's secret is.

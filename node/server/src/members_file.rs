@@ -1,6 +1,5 @@
 //! The other members' peer addresses, one a line, for `quorate doctor`, which has no credentials. The node never reads the file.
 
-use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -8,6 +7,7 @@ use quorate_raft::Consensus;
 use tokio::time::sleep;
 
 use crate::Config;
+use crate::files::{Files as _, Fs, Open};
 
 const FILE: &str = "peers";
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -15,7 +15,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The peers that the node with these settings knew last; `None` if it has written none.
 #[must_use]
 pub fn last_known_peers(config: &Config) -> Option<Vec<String>> {
-    let text = fs::read_to_string(config.consensus_dir().join(FILE)).ok()?;
+    let text = String::from_utf8(Fs.read(&config.consensus_dir().join(FILE)).ok()?).ok()?;
     Some(text.lines().map(str::to_owned).collect())
 }
 
@@ -31,7 +31,11 @@ pub(crate) async fn keep(consensus: Consensus, directory: PathBuf) {
             continue;
         }
         let path = directory.join(FILE);
-        let writing = consensus.spawn_blocking(move || fs::write(path, &text).map(|()| text));
+        let writing = consensus.spawn_blocking(move || {
+            Fs.open(&path, Open::Create)?
+                .write_all_at(text.as_bytes(), 0)?;
+            Ok(text)
+        });
         // A disk that fails is reported by the log. The next turn tries again.
         written = writing.await.flatten().ok();
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use quorate_api::keychain::{KeyFileError, Keychain};
+use quorate_api::keychain::{KeyFileError, Keychain, remove_secret};
 use quorate_core::history::HistoryLimits;
 use quorate_core::ids::NodeId;
 use quorate_pki::Trust;
@@ -38,8 +38,6 @@ use crate::{first_key, founding, members_file};
 
 /// A node that applies slower than it commits serves old reads late; beyond this many entries it says that it is not ready.
 const LAG_READY_MAX: u64 = 5_000;
-/// Where consensus has its files, below the data directory.
-pub(crate) const CONSENSUS: &str = "consensus";
 /// Where the logs of tasks are.
 const LOGS: &str = "logs";
 /// How often a node asks itself whether it is alive: often enough for whoever ends what is silent for some seconds.
@@ -183,7 +181,7 @@ pub async fn run(
     node.close().await;
     if makes_key_file && !has_founded && matches!(ended, Some(StopReason::Refused(_))) {
         // It has sealed nothing, and would make the machine's join fail after that has used its token.
-        let _ = std::fs::remove_file(config.key_file());
+        let _ = remove_secret(&config.key_file());
     }
     tracing::info!(node = node_id.0, "node stopped");
     ended.map_or(Ok(()), |reason| Err(ServerError::Stopped(reason)))
@@ -191,7 +189,7 @@ pub async fn run(
 
 /// Finds out who this node is: what its data directory says, or who the token makes it. `None`: one that founds a cluster.
 async fn identify(mut config: Config) -> Result<(Config, Option<StoreIdentity>), ServerError> {
-    let directory = config.data_dir.join(CONSENSUS);
+    let directory = config.consensus_dir();
     let identity = || quorate_raft::identity(&Fs, &directory).map_err(StartError::from);
     let mut begun = identity()?;
     if let Some(known) = begun.as_ref().filter(|known| is_other(&config, known)) {
@@ -506,11 +504,8 @@ fn consensus_config(
         peer_address: address.peer,
         api_address: address.api,
     });
-    let mut consensus = ConsensusConfig::new(
-        NodeId(node),
-        members.collect(),
-        config.data_dir.join(CONSENSUS),
-    );
+    let mut consensus =
+        ConsensusConfig::new(NodeId(node), members.collect(), config.consensus_dir());
     consensus.cluster_name.clone_from(&config.cluster_name);
     consensus.realm = config.realm();
     consensus.is_new_cluster = config.init;

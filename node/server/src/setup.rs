@@ -16,7 +16,7 @@ use crate::files::Fs;
 use crate::founding;
 use crate::joining::{self, JoinError};
 use crate::listeners::{self, BeginError, Listeners};
-use crate::node::{CONSENSUS, ServerError, default_advertise};
+use crate::node::{ServerError, default_advertise};
 use crate::security::connect_as_stranger;
 use crate::security::store::{self, Stored};
 
@@ -57,7 +57,7 @@ pub async fn join_cluster(config: &mut Config, token: &JoinToken) -> Result<u64,
         }
     }
     let invitation: Token = reply.invitation.parse().map_err(JoinError::Refused)?;
-    joining::join(config, &invitation, &config.data_dir.join(CONSENSUS), trust).await?;
+    joining::join(config, &invitation, &config.consensus_dir(), trust).await?;
     Ok(invitation.node)
 }
 
@@ -79,7 +79,7 @@ fn prepare(config: &mut Config, hosts: &[String]) -> Result<(), ServerError> {
     }
     listeners::prepare_directory(&config.data_dir)?;
     if let Some(known) =
-        quorate_raft::identity(&Fs, &config.data_dir.join(CONSENSUS)).map_err(StartError::from)?
+        quorate_raft::identity(&Fs, &config.consensus_dir()).map_err(StartError::from)?
     {
         return Err(ServerError::Begun {
             directory: config.data_dir.clone(),

@@ -258,9 +258,8 @@ fn time(seconds: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use hyper::server::conn::http1;
-    use hyper_util::rt::TokioIo;
     use quorate_client::ClientConfig;
+    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
     use super::*;
 
@@ -269,13 +268,15 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let body = json!({"nodes": [{"role": role}]}).to_string();
-        let service = hyper::service::service_fn(move |_| {
-            std::future::ready(http::Response::builder().body(body.clone()))
-        });
+        let response = format!(
+            "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        );
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let io = TokioIo::new(stream);
-                tokio::spawn(http1::Builder::new().serve_connection(io, service.clone()));
+                let mut stream = BufReader::new(stream);
+                stream.read_until(b'}', &mut Vec::new()).await.unwrap();
+                stream.write_all(response.as_bytes()).await.unwrap();
             }
         });
         url

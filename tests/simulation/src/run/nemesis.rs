@@ -268,7 +268,7 @@ impl Nemesis {
         let network = self.cluster.network().clone();
         let set = move |by| {
             ways.iter()
-                .for_each(|(from, to)| network.slow(*from, *to, by))
+                .for_each(|(from, to)| network.slow(*from, *to, by));
         };
         set(Duration::from_millis(ms));
         Some(Box::new(move || set(Duration::ZERO)))
