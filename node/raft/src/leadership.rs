@@ -88,7 +88,7 @@ pub(crate) async fn follow(
         };
         let failed = disk.borrow().as_ref().map(ToString::to_string);
         if let Some(why) = failed.or_else(|| running.err().map(|fatal| fatal.to_string())) {
-            report_end(&stopped, why);
+            report_end(&stopped, &why);
             return;
         }
         publish(&leadership, &contacts, now);
@@ -99,7 +99,7 @@ pub(crate) async fn follow(
             }
             changed = metrics.changed() => if changed.is_err() {
                 // openraft's core is gone without a word: it panicked. A node without it must not go on looking alive.
-                report_end(&stopped, "raft ended by itself; the log says why".to_owned());
+                report_end(&stopped, "raft ended by itself; the log says why");
                 return;
             },
             Ok(()) = disk.changed() => {}
@@ -153,15 +153,15 @@ fn step_down(leadership: &watch::Sender<Leadership>) {
     });
 }
 
-fn report_end(stopped: &watch::Sender<Option<StopReason>>, why: String) {
-    stopped.send_if_modified(|reason| {
-        if reason.is_some() {
-            return false;
-        }
+/// Sets why consensus stops, unless a reason is set already. Returns whether `reason` is the one that counts.
+pub(crate) fn stop_for(stopped: &watch::Sender<Option<StopReason>>, reason: StopReason) -> bool {
+    stopped.send_if_modified(|first| first.is_none() && first.replace(reason).is_none())
+}
+
+fn report_end(stopped: &watch::Sender<Option<StopReason>>, why: &str) {
+    if stop_for(stopped, StopReason::Failed(why.to_owned())) {
         tracing::error!(%why, "consensus stopped");
-        *reason = Some(StopReason::Failed(why));
-        true
-    });
+    }
 }
 
 /// Waits until a leader other than the one in `known` is known, or this node's part in it changes.

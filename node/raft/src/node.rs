@@ -17,7 +17,7 @@ use crate::barrier::BarrierError;
 use crate::clock::Clock;
 use crate::config;
 use crate::events::Events;
-use crate::leadership::{Leadership, StopReason};
+use crate::leadership::{Leadership, StopReason, stop_for};
 use crate::membership::Member;
 use crate::membership::leaderless::Leaderless;
 use crate::proposals::{ProposeError, Proposed, Side};
@@ -272,18 +272,14 @@ impl Consensus {
     /// Stops this node, because it has met proof that its cluster was replaced.
     pub fn stop_superseded(&self) {
         let reason = StopReason::Removed(crate::membership::admission::SUPERSEDED.to_owned());
-        self.shared
-            .stopped
-            .send_if_modified(|stopped| stopped.is_none() && stopped.replace(reason).is_none());
+        stop_for(&self.shared.stopped, reason);
     }
 
     /// Leaves in order: hands leadership over, ends what runs, closes the log.
     pub async fn shutdown(&self) {
         let shared = &self.shared;
         let _ = timeout(config::TRANSFER_WAIT, shared.hand_over(None)).await;
-        shared.stopped.send_if_modified(|reason| {
-            reason.is_none() && reason.replace(StopReason::Shutdown).is_none()
-        });
+        stop_for(&shared.stopped, StopReason::Shutdown);
         shared.stop.cancel();
         shared.tasks.close();
         shared.tasks.wait().await;

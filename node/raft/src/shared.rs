@@ -61,6 +61,8 @@ pub(crate) struct Shared {
     pub(crate) heard_leader: Mutex<Instant>,
     /// Held while Raft installs a snapshot.
     pub(crate) installing: tokio::sync::Mutex<()>,
+    /// Held while a change of the membership is decided and made.
+    pub(crate) changing_membership: tokio::sync::Mutex<()>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) stopped: watch::Sender<Option<StopReason>>,
     pub(crate) leaderless: watch::Sender<Option<Leaderless>>,

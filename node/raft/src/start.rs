@@ -220,6 +220,7 @@ fn wire_up(config: ConsensusConfig, threads: RaftThreads, opened: Opened) -> Sha
         admitted_by: Mutex::default(),
         heard_leader: Mutex::new(Instant::now()),
         installing: tokio::sync::Mutex::default(),
+        changing_membership: tokio::sync::Mutex::default(),
         leadership,
         stopped,
         leaderless,

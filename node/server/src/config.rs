@@ -21,6 +21,8 @@ pub use self::scaling::ScalingGroup;
 pub use self::span::{Span, SpanRange};
 
 const TLS_NAMES_MAX: usize = 100;
+/// Where the Raft log and the snapshots are, below the data directory.
+pub(crate) const CONSENSUS_DIR: &str = "consensus";
 
 /// Settings of `quorate server`. Keys are kebab-case in files; every key is also a flag and an environment variable.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -312,7 +314,7 @@ impl Config {
     /// Where the Raft log and the snapshots are.
     #[must_use]
     pub fn consensus_dir(&self) -> PathBuf {
-        self.data_dir.join("consensus")
+        self.data_dir.join(CONSENSUS_DIR)
     }
 
     /// Where the deployment's secret is.

@@ -510,8 +510,8 @@ fn consensus_config(
     consensus.realm = config.realm();
     consensus.is_new_cluster = config.init;
     consensus.engine = config.log_engine;
-    consensus.heartbeat = config.heartbeat.duration();
-    consensus.election = config.election.min.duration()..config.election.max.duration();
+    let timing = config.timing();
+    (consensus.heartbeat, consensus.election) = (timing.heartbeat, timing.election);
     consensus.snapshot_every = config.snapshot_every;
     consensus.history = HistoryLimits {
         span: config.history.duration(),

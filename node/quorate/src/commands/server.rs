@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::failure::{Exit, Failure};
 use crate::logging::{LogArgs, LogSettings};
-use crate::settings::{Given, Key, Role, Shape, load};
+use crate::settings::{Given, Key, Role, SettingsError, Shape, load};
 use crate::supervisor::supervised;
 
 pub(crate) const ROLE: Role = Role {
@@ -199,11 +199,16 @@ pub(crate) struct ServerArgs {
 }
 
 /// Runs a node until it is told to end.
+/// A node's settings, checked.
+pub(crate) fn load_settings(given: Given) -> Result<(Config, LogSettings), SettingsError> {
+    load(&ROLE, given, |config: &Config| {
+        config.check().map_err(|wrong| (wrong.key, wrong.why))
+    })
+}
+
 pub(crate) async fn run(args: ServerArgs) -> Result<(), Failure> {
     let given = Given::here(&args, args.config.clone());
-    let (config, log) = load(&ROLE, given, |config: &Config| {
-        config.check().map_err(|wrong| (wrong.key, wrong.why))
-    })?;
+    let (config, log) = load_settings(given)?;
     Box::pin(serve(config, &log)).await
 }
 

@@ -13,6 +13,7 @@ use quorate_core::command::NodeChange;
 use quorate_core::ids::{NodeId, RequestId};
 use quorate_core::members::{self, Members, Step};
 use quorate_core::{Command, Item, State};
+use tokio::sync::MutexGuard;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tonic::Code;
 
@@ -33,6 +34,12 @@ const CLOSE: u64 = 500;
 type WriteError = RaftError<Types, ClientWriteError<Types>>;
 
 impl Consensus {
+    /// Keeps every other change of the membership waiting. An operator's change holds it from its roll call until it is applied: two changes that
+    /// are each checked without the other can leave an even number of voters, or too few that answer.
+    pub async fn lock_membership(&self) -> MutexGuard<'_, ()> {
+        self.shared.changing_membership.lock().await
+    }
+
     /// The members as this node sees them, which is worth something if it leads. Those that seem to be there are asked: by its heartbeats, one that died
     /// a moment ago would count toward a majority.
     pub async fn roll_call(&self) -> Members {
@@ -108,6 +115,7 @@ pub(crate) async fn follow_records(shared: &Shared) {
         if !shared.leadership.borrow().is_me {
             continue;
         }
+        let _only_change = shared.changing_membership.lock().await;
         match timeout(STEP_PATIENCE, step(shared)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::debug!(%error, "the membership is looked at again"),
@@ -137,6 +145,20 @@ async fn step(shared: &Shared) -> Result<(), WriteError> {
         tracing::info!(?moved, "members have other addresses");
         return change(ChangeMembers::SetNodes(moved)).await;
     }
+    if members::next(&state, &shared.members()).is_none() {
+        return Ok(());
+    }
+    // An operator's change that has timed out, or that an earlier leader took, may be in the log and not yet in the state.
+    let end = shared.raft.metrics().borrow_watched().last_log_index;
+    let wait = shared.raft.wait(None);
+    if wait
+        .applied_index_at_least(end, "membership")
+        .await
+        .is_err()
+    {
+        return Ok(());
+    }
+    let state = shared.view.state();
     let Some(step) = members::next(&state, &shared.members()) else {
         return Ok(());
     };

@@ -278,10 +278,10 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<peer::AdmitRequest>,
     ) -> Result<Response<peer::AdmitReply>, Status> {
-        let is_for_this_store = store_check::check(&self.shared, request.metadata());
-        // A node that stays answers all the same: that tells the caller that it is the one out of date.
-        if self.shared.stopped.borrow().is_some() {
-            is_for_this_store?;
+        match store_check::check(&self.shared, request.metadata()) {
+            // The answer tells the caller that it is the one out of date.
+            Ok(()) | Err(store_check::Mismatch::OutdatedCaller(_)) => {}
+            Err(mismatch) => return Err(mismatch.into()),
         }
         let request = request.into_inner();
         if let Some(reply) = admission::superseded(&self.shared, &request.cluster_id) {

@@ -12,7 +12,7 @@ use tonic::Status;
 use tonic::metadata::MetadataMap;
 
 use super::Connect;
-use crate::leadership::StopReason;
+use crate::leadership::{StopReason, stop_for};
 use crate::membership::have_same_founders;
 use crate::node::Consensus;
 use crate::shared::Shared;
@@ -36,7 +36,11 @@ impl RecordedStores {
     /// The header of a call to `node`, once its store is on record.
     pub(super) fn header(&self, node: u64) -> Option<HeaderValue> {
         let store = self.view.state().node(NodeId(node))?.store?;
-        HeaderValue::from_str(&format!("{} {node} {store}", self.cluster)).ok()
+        HeaderValue::from_str(&format!("{} {node} {store}", self.cluster))
+            .inspect_err(|error| {
+                tracing::error!(%error, cluster = self.cluster, "calls cannot name their target's store");
+            })
+            .ok()
     }
 }
 
@@ -80,31 +84,54 @@ impl<'a> Identity<'a> {
     }
 }
 
-/// Refuses a call that is meant for an earlier disk of this node, and stops the node.
-///
-/// A node that has fellow members on its present disk is not stopped: the caller is left over from an earlier cluster with the same settings,
-/// and must not take this one down.
-pub(super) fn check(shared: &Shared, headers: &MetadataMap) -> Result<(), Status> {
-    let header = headers.get(HEADER).and_then(|value| value.to_str().ok());
+/// Why a call is not for this node.
+pub(super) enum Mismatch {
+    /// The call is for an earlier disk of this node, which stops.
+    Replaced(String),
+    /// This node has fellow members on its present disk. The caller is left over from an earlier cluster with the same settings, and must not
+    /// take this one down.
+    OutdatedCaller(String),
+    /// The header is there and cannot be read.
+    InvalidHeader,
+}
+
+impl From<Mismatch> for Status {
+    fn from(mismatch: Mismatch) -> Self {
+        match mismatch {
+            Mismatch::Replaced(why) | Mismatch::OutdatedCaller(why) => {
+                Self::failed_precondition(why)
+            }
+            Mismatch::InvalidHeader => {
+                Self::invalid_argument(format!("{HEADER} must be CLUSTER-ID NODE STORE-ID"))
+            }
+        }
+    }
+}
+
+/// Refuses a call that is meant for another disk of this node, and stops the node if its disk was replaced.
+pub(super) fn check(shared: &Shared, headers: &MetadataMap) -> Result<(), Mismatch> {
+    let Some(header) = headers.get(HEADER) else {
+        return Ok(());
+    };
+    let expected = header.to_str().ok().and_then(Identity::parse);
+    let expected = expected.ok_or(Mismatch::InvalidHeader)?;
     let me = Identity {
         cluster: &shared.address.cluster,
         node: shared.address.node,
         store: shared.store_id,
     };
-    let expected = header.and_then(Identity::parse);
-    let Some(expected) = expected.filter(|expected| me.replaces(expected)) else {
+    if !me.replaces(&expected) {
         return Ok(());
-    };
+    }
     let why = format!(
         "node {} is known with another store, {}, in cluster {}",
         me.node, expected.store, expected.cluster
     );
-    if shared.view.state().present_nodes().count() < 2 {
-        shared.stopped.send_if_modified(|stopped| {
-            stopped.is_none() && stopped.replace(StopReason::Refused(why.clone())).is_none()
-        });
+    if shared.view.state().present_nodes().count() > 1 {
+        return Err(Mismatch::OutdatedCaller(why));
     }
-    Err(Status::failed_precondition(why))
+    stop_for(&shared.stopped, StopReason::Refused(why.clone()));
+    Err(Mismatch::Replaced(why))
 }
 
 #[cfg(test)]

@@ -5,14 +5,14 @@ use std::{fs, io};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
-/// Where consensus has its files, below the data directory.
-const CONSENSUS: &str = "consensus";
+use crate::config::CONSENSUS_DIR;
+
 /// What is being made; an attempt that was cut off leaves it.
 const UNFINISHED: &str = "consensus.unfinished";
 
 /// The directory of consensus in `data_dir`.
 pub(super) fn consensus(data_dir: &Path) -> PathBuf {
-    data_dir.join(CONSENSUS)
+    data_dir.join(CONSENSUS_DIR)
 }
 
 /// Where another one is made; free, whatever an earlier attempt left.
@@ -56,7 +56,7 @@ pub(super) fn exchange(data_dir: &Path, cluster_id: &str) -> io::Result<PathBuf>
     let (made, place) = (data_dir.join(UNFINISHED), consensus(data_dir));
     renameat_with(CWD, &made, CWD, &place, RenameFlags::EXCHANGE)?;
     sync(data_dir)?;
-    let kept = data_dir.join(format!("{CONSENSUS}.of-{cluster_id}"));
+    let kept = data_dir.join(format!("{CONSENSUS_DIR}.of-{cluster_id}"));
     fs::rename(&made, &kept)?;
     sync(data_dir)?;
     Ok(kept)

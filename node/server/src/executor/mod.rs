@@ -287,6 +287,13 @@ impl Executor {
         };
         let term = self.catch_up(request.deadline).await?;
         let mut exclusive = self.exclude_conflicting_writes(operation, request).await?;
+        let _membership = match operation.handler {
+            Handler::Membership(..) => {
+                let locked = timeout_at(request.deadline, self.consensus.lock_membership()).await;
+                Some(locked.map_err(|_| Unsettled::NotLeader)?)
+            }
+            _ => None,
+        };
         let mut tries = 0;
         let done = loop {
             tries += 1;

@@ -89,11 +89,7 @@ pub(super) async fn read(agent_file: Option<PathBuf>, node_file: Option<PathBuf>
     let (agent, _, ignored) = agent::settings(given(agent_file))
         .map_err(|error| facts.settings_errors.push(error.to_string()))
         .unwrap_or_default();
-    let node = load(
-        &server::ROLE,
-        given(node_file),
-        |config: &quorate_server::Config| config.check().map_err(|wrong| (wrong.key, wrong.why)),
-    );
+    let node = server::load_settings(given(node_file));
     let has_valid_node_settings = node.is_ok();
     let (node, _) = node
         .map_err(|error| facts.settings_errors.push(Failure::from(error).to_string()))
