@@ -84,10 +84,15 @@ tests:
         values: 2x80
       - series: 'quorate_tasks_waiting{job="quorate", instance="n1"}'
         values: 1x80
+      - series: 'quorate_attention_items{job="quorate", instance="n1", kind="service"}'
+        values: 1x80
+      - series: 'quorate_attention_items{job="quorate", instance="n1", kind="backup"}'
+        values: 0x80
     promql_expr_test:
       - expr: sum by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples:
+          - {labels: '{alertname="QuorateNeedsAttention"}', value: 1}
           - {labels: '{alertname="QuorateNodeCutOff"}', value: 1}
           - {labels: '{alertname="QuorateLeaderFlaps"}', value: 1}
           - {labels: '{alertname="QuorateNodeLags"}', value: 1}

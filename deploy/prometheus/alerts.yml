@@ -100,3 +100,13 @@ groups:
           summary: Tasks find no room
           description: "{{ $value }} services and single tasks have waited for a fitting instance for ten minutes."
           runbook: runbook.md#tasks-find-no-room
+
+      - alert: QuorateNeedsAttention
+        expr: max by (job, kind) (quorate_attention_items{job="quorate"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Something of the kind {{ $labels.kind }} needs attention"
+          description: "`quorate status` lists {{ $value }} such items, each with its cause."
+          runbook: runbook.md#something-needs-attention

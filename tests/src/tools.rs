@@ -430,6 +430,8 @@ fn environment_at(cluster: &Cluster, endpoint: &str) -> Environment {
         ("AWS_EC2_METADATA_DISABLED", "true".to_owned()),
         ("AWS_MAX_ATTEMPTS", "1".to_owned()),
         ("AWS_PAGER", String::new()),
+        // Commands remember the nodes of a cluster there.
+        ("HOME", cluster.directory().display().to_string()),
     ]
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_bugs::{Bug, is_seeded};
 use quorate_proto::agent as wire;
@@ -32,6 +33,8 @@ pub(crate) struct AssignedTask {
     pub(crate) launch_type: String,
     /// Why the assignment cannot be run. The task is reported as having failed to start.
     pub(crate) error: Option<String>,
+    /// Set while the control plane awaits the report that it has run for this long.
+    pub(crate) confirm_after: Option<Duration>,
 }
 
 /// All tasks of this instance.
@@ -70,6 +73,11 @@ impl Assigned {
             && self.is_complete()
             && !self.tasks.contains_key(id)
             && fencing <= self.complete_at
+    }
+
+    /// The index through which all assignments are known; 0 before the first full set.
+    pub(crate) fn complete_at(&self) -> u64 {
+        self.complete_at
     }
 
     /// True once a full set was taken.
@@ -216,6 +224,7 @@ pub(crate) fn parse(
         service_name: assignment.service_name,
         launch_type: assignment.launch_type,
         error: None,
+        confirm_after: assignment.confirm_after_ms.map(Duration::from_millis),
     };
     Ok((id, task))
 }

@@ -19,6 +19,7 @@ mod gpus;
 mod hooks;
 mod host;
 mod identity;
+mod inspection;
 mod launch;
 mod metadata;
 mod monitor;
@@ -44,7 +45,9 @@ pub use enrollment::{first_nodes, join};
 pub use host::Host;
 pub use identity::{Identity, IdentityStore};
 pub use network::{DATAPLANE_COMMAND, NetworkMember};
-pub use runtime::choice::{Detected, detect, import_image, remove_image};
+pub use runtime::choice::{
+    Detected, EngineHealth, check_engine, detect, import_image, remove_image,
+};
 pub use runtime::process::{PROCESS_SHIM, shim_main};
 pub use start::{clean, run};
 

@@ -23,6 +23,7 @@ use crate::connect::Connect;
 use crate::hooks::Hooks;
 use crate::host::Host;
 use crate::identity::Identity;
+use crate::inspection::Inspection;
 use crate::monitor::Contact;
 use crate::network::NetworkMember;
 use crate::node_client::Pending;
@@ -90,6 +91,7 @@ pub(crate) struct Session {
     /// Tells logs and metrics which node has accepted the agent.
     pub(crate) contact: Option<watch::Sender<Option<Contact>>>,
     pub(crate) hooks: Option<Hooks>,
+    pub(crate) inspection: Arc<Inspection>,
     /// The longest random delay before reconnecting; see [`reconnect_spread`].
     pub(crate) reconnect_spread: Duration,
 }
@@ -387,12 +389,7 @@ impl Session {
                     continue;
                 }
                 _ = beat.tick() => {
-                    let sent_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
-                    let runtime_error = self.runtime_error.borrow().clone().unwrap_or_default();
-                    let check = self.network.as_ref().and_then(|network| network.check());
-                    let proxy = self.network.as_ref().and_then(|network| network.proxy_status());
-                    let hook_report = self.hooks.as_ref().zip(stream.hook.as_ref()).map(|(hooks, request)| hooks.poll(request));
-                    let _ = say.try_send(from_agent(Say::Heartbeat(wire::Heartbeat { sent_ms, runtime_error, check, proxy, hook: None, hook_report })));
+                    let _ = say.try_send(from_agent(Say::Heartbeat(self.heartbeat(began, &stream))));
                     if heard_at.elapsed() > silence {
                         return End::Parted("it fell silent".to_owned());
                     }
@@ -406,6 +403,23 @@ impl Session {
             if let Some(end) = self.take(word, &mut stream).await {
                 return end;
             }
+        }
+    }
+
+    fn heartbeat(&self, began: Instant, stream: &InFlight) -> wire::Heartbeat {
+        let (network, hook) = (
+            self.network.as_ref(),
+            self.hooks.as_ref().zip(stream.hook.as_ref()),
+        );
+        wire::Heartbeat {
+            sent_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
+            runtime_error: self.runtime_error.borrow().clone().unwrap_or_default(),
+            check: network.and_then(|network| network.check()),
+            proxy: network.and_then(|network| network.proxy_status()),
+            hook_report: hook.map(|(hooks, request)| hooks.poll(request)),
+            machine: self.inspection.health(),
+            volumes: self.inspection.volumes(),
+            ..wire::Heartbeat::default()
         }
     }
 
@@ -450,6 +464,7 @@ impl Session {
             Some(Hear::Refused(refused)) => return Some(refusal(refused)),
             Some(Hear::Heartbeat(heartbeat)) => {
                 stream.hook = heartbeat.hook;
+                self.inspection.take_orders(heartbeat.volume_orders);
                 return None;
             }
             Some(Hear::Welcome(_)) | None => return None,

@@ -320,6 +320,7 @@ fn here<R: Runtime>(
         "quorate.capability.proxy",
         "quorate.capability.runtime-health",
         "quorate.capability.secrets",
+        "quorate.capability.steady-reports",
     ];
     let s3 = config
         .s3_endpoint

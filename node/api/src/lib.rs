@@ -6,6 +6,7 @@
 pub mod access;
 pub mod acm;
 pub mod admin;
+pub mod attention;
 pub mod automation;
 pub mod autoscaling;
 pub mod cloudwatch;

@@ -90,6 +90,8 @@ pub enum Handler {
     Nodes,
     /// `DescribeUpgrade`, answered in the same way.
     Upgrade,
+    /// `DescribeAttention`: an expensive read, for which the server first asks every node.
+    Attention,
 }
 
 /// Who has to answer.
@@ -154,27 +156,32 @@ impl Operation {
     /// Whether it takes `X-Quorate-At`. No operation that returns a secret's value or credentials does.
     #[must_use]
     pub fn supports_point_in_time_reads(&self) -> bool {
-        matches!(self.handler, Handler::Read(_) | Handler::ExpensiveRead(_))
-            && match self.service {
-                "ecs" | "quorate" => !matches!(self.name, "ExecuteCommand" | "ForwardPort"),
-                "elasticloadbalancing" | "application-autoscaling" => true,
-                _ => matches!(
-                    self.name,
-                    "ListSecrets"
-                        | "DescribeParameters"
-                        | "DescribeAlarms"
-                        | "ListCertificates"
-                        | "ListUsers"
-                        | "ListRoles"
-                ),
-            }
+        matches!(
+            self.handler,
+            Handler::Read(_) | Handler::ExpensiveRead(_) | Handler::Attention
+        ) && match self.service {
+            "ecs" | "quorate" => !matches!(self.name, "ExecuteCommand" | "ForwardPort"),
+            "elasticloadbalancing" | "application-autoscaling" => true,
+            _ => matches!(
+                self.name,
+                "ListSecrets"
+                    | "DescribeParameters"
+                    | "DescribeAlarms"
+                    | "ListCertificates"
+                    | "ListUsers"
+                    | "ListRoles"
+            ),
+        }
     }
 
     /// Which node has to answer.
     #[must_use]
     pub fn kind(&self) -> Kind {
         match self.handler {
-            Handler::Read(_) | Handler::ExpensiveRead(_) | Handler::Monitoring(_) => Kind::Read,
+            Handler::Read(_)
+            | Handler::ExpensiveRead(_)
+            | Handler::Monitoring(_)
+            | Handler::Attention => Kind::Read,
             Handler::Write(..) | Handler::Membership(..) => Kind::Write,
             Handler::Local(_) | Handler::Nodes | Handler::Upgrade => Kind::Here,
         }

@@ -61,6 +61,10 @@ bugs! {
     StatusGoesBack = "status-goes-back",
     /// A new leader takes all instances that it has not heard itself for lost.
     LostTooEarly = "lost-too-early",
+    /// Silent instances lose their tasks even when all of them fell silent together.
+    MassSilenceIgnored = "mass-silence-ignored",
+    /// A sticky volume is released although its unreachable holder may still run the task.
+    ReleaseUnchecked = "release-unchecked",
     /// What an agent said in an older conversation is believed, whatever it says in the present one.
     OlderSessionObeyed = "older-session-obeyed",
     /// An agent leaves running what the control plane has given up.

@@ -38,13 +38,21 @@ pub(crate) const ANSWER_BYTES_MAX: usize = 32 * 1024 * 1024;
 pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(50);
 pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
 
+/// Names the moment that a call looks at.
+const AT: &str = "x-quorate-at";
+/// In a request it asks for the API addresses of all nodes, and in a response it has them.
+const NODES: &str = "x-quorate-nodes";
+
 /// A client of one cluster. Clones share connections; one is enough for hundreds of concurrent calls.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) shared: Arc<Shared>,
     /// The moment that its calls look at; `None`: now.
     at: Option<Arc<str>>,
+    on_nodes: Option<Arc<OnNodes>>,
 }
+
+type OnNodes = dyn Fn(&[&str]) + Send + Sync;
 
 pub(crate) struct Shared {
     pub(crate) http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
@@ -144,6 +152,7 @@ impl Client {
                 timeout: config.timeout,
             }),
             at: None,
+            on_nodes: None,
         })
     }
 
@@ -158,9 +167,18 @@ impl Client {
             return Err(ConfigError::NotPlain("the moment to look at"));
         }
         Ok(Self {
-            shared: Arc::clone(&self.shared),
             at: Some(moment.trim().into()),
+            ..self.clone()
         })
+    }
+
+    /// The same client, which calls `learn` with `HOST:PORT` of every node's API after each successful call. Older nodes do not name them.
+    #[must_use]
+    pub fn on_nodes(self, learn: impl Fn(&[&str]) + Send + Sync + 'static) -> Self {
+        Self {
+            on_nodes: Some(Arc::new(learn)),
+            ..self
+        }
     }
 
     /// Calls an operation of ECS, by its name in the API: `client.call("RunTask", json!({...}))`.
@@ -398,7 +416,7 @@ impl Client {
             let tried = endpoint.to_string();
             ClientError::Unreachable { tried, source }
         };
-        let request = message.signed(endpoint, &shared.signer, None);
+        let request = message.signed(endpoint, &shared.signer, &[]);
         let asked = timeout_at(deadline, shared.http.request(request)).await;
         let response = asked
             .map_err(|elapsed| unreachable(elapsed.into()))?
@@ -444,7 +462,10 @@ impl Client {
     }
 
     async fn send(&self, endpoint: &Endpoint, message: &Message) -> Result<Answer, SendError> {
-        let request = message.signed(endpoint, &self.shared.signer, self.at.as_deref());
+        let at = self.at.as_deref().map(|at| (AT, at));
+        let nodes = self.on_nodes.as_ref().map(|_| (NODES, "1"));
+        let own: Vec<_> = at.into_iter().chain(nodes).collect();
+        let request = message.signed(endpoint, &self.shared.signer, &own);
         let response =
             self.shared
                 .http
@@ -455,6 +476,10 @@ impl Client {
                     false => SendError::Broken(error.into()),
                 })?;
         let (head, body) = response.into_parts();
+        let nodes = head.headers.get(NODES).and_then(|list| list.to_str().ok());
+        if let Some((learn, nodes)) = self.on_nodes.as_ref().zip(nodes) {
+            learn(&nodes.split(',').collect::<Vec<_>>());
+        }
         let body = Limited::new(body, ANSWER_BYTES_MAX)
             .collect()
             .await

@@ -17,9 +17,6 @@ const ECS_TARGET: &str = "AmazonEC2ContainerServiceV20141113";
 /// The prefix of the operations that Quorate adds beside those of ECS, such as `ListNodes`.
 const QUORATE_TARGET: &str = "Quorate_20261122";
 
-/// Names the moment that a call looks at.
-const AT: &str = "x-quorate-at";
-
 /// Says which session a key pair belongs to.
 const SESSION_TOKEN: &str = "x-amz-security-token";
 
@@ -164,12 +161,12 @@ impl Message {
         }
     }
 
-    /// The request for one endpoint, signed now; `at` is the moment that it looks at.
+    /// The request for one endpoint, signed now. `own` has our `x-quorate-*` headers, sorted by name.
     pub(crate) fn signed(
         &self,
         endpoint: &Endpoint,
         signer: &Signer,
-        at: Option<&str>,
+        own: &[(&'static str, &str)],
     ) -> Request<Full<Bytes>> {
         let date = amz_date(now());
         let mut headers = vec![
@@ -184,7 +181,7 @@ impl Message {
                 .as_deref()
                 .map(|target| ("x-amz-target", target)),
         );
-        headers.extend(at.map(|at| (AT, at)));
+        headers.extend(own);
         let authorization = signer.authorization(
             self.service,
             &self.to.signed(),
@@ -207,8 +204,8 @@ impl Message {
         if let Some(token) = token {
             request = request.header(SESSION_TOKEN, token);
         }
-        if let Some(at) = at {
-            request = request.header(AT, at);
+        for (name, value) in own {
+            request = request.header(*name, *value);
         }
         request.body(Full::new(self.body.clone())).expect(
             "hosts, keys, tokens, moments and operation names were checked to be plain ASCII",

@@ -11,6 +11,7 @@ mod since;
 mod tags;
 mod task;
 mod task_set;
+mod volume;
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ use crate::ids::{
     ClusterName, DefinitionId, DeploymentId, Family, InstanceId, NodeId, ProviderName, RequestId,
     ServiceKey, SessionId, StoreId, TaskId, TaskSetKey,
 };
-use crate::state::{AccessKey, StopCode};
+use crate::state::{AccessKey, StopCode, VolumeReport};
 use crate::table::Transaction;
 use crate::time::Millis;
 use crate::version::{Raise, StateVersion};
@@ -40,6 +41,7 @@ pub use service::{
 pub use tags::Tagged;
 pub use task::{Asked, ClientToken, Missed, NewContainer, NewTask, Reservation};
 pub use task_set::{NewTaskSet, TaskSetDeletion, TaskSetRejection, TaskSetUpdate};
+pub use volume::{VolumeAction, VolumeChange};
 
 /// One entry of the Raft log: commands that were waiting together, in order, and the leader's time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -195,7 +197,8 @@ pub enum Command {
         /// DRAINING, not ACTIVE.
         is_draining: bool,
     },
-    /// Duty: an instance has been silent for too long; its tasks are given up.
+    /// Gives up the tasks of a silent instance: by an operator, or as a duty before state version 9. From that version on, tasks with a sticky
+    /// volume are only marked as lost.
     LoseInstance {
         /// Which.
         instance: InstanceId,
@@ -334,7 +337,7 @@ pub enum Command {
         /// The runtime's error; `None` if it answers.
         error: Option<String>,
     },
-    /// Duty: gives up the tasks of an instance whose runtime has been down for too long.
+    /// Duty before state version 9: gives up the tasks of an instance whose runtime has been down for too long.
     EvictTasks {
         /// Which.
         instance: InstanceId,
@@ -370,6 +373,37 @@ pub enum Command {
     Atomic(Vec<Command>),
     /// Emits an event about a roll or about managed scaling, and changes nothing.
     EmitFleetEvent(Box<FleetEvent>),
+    /// Duty: an instance has not reported for `lost-after`, so services replace its tasks.
+    MarkTasksLost {
+        /// Which.
+        instance: InstanceId,
+        /// The session it had when the leader decided; a newer one cancels the loss.
+        session: SessionId,
+        /// When its runtime's outage began; `None` if it is the agent that is silent.
+        outage_since: Option<Millis>,
+    },
+    /// Records what an agent finds wrong with its machine.
+    SetMachineHealth {
+        /// Which agent's instance.
+        instance: InstanceId,
+        /// Its session.
+        session: SessionId,
+        /// A fault that keeps tasks from starting.
+        problem: Option<String>,
+        /// What will become one.
+        warning: Option<String>,
+    },
+    /// Records the copies of sticky volumes on an instance.
+    ReportVolumes {
+        /// Which agent's instance.
+        instance: InstanceId,
+        /// Its session.
+        session: SessionId,
+        /// What it sees.
+        report: Box<VolumeReport>,
+    },
+    /// Releases a sticky volume, or chooses or deletes one of its copies.
+    ChangeVolume(Box<VolumeChange>),
 }
 
 impl Command {

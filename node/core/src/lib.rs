@@ -41,7 +41,7 @@ pub use explain::Explained;
 pub use forecast::{Forecast, forecast};
 pub use mint::Mint;
 pub use placement::{Plan, Problem, place};
-pub use reconcile::{Liveness, Policy, reconcile};
+pub use reconcile::{Liveness, MassSilence, Policy, reconcile};
 pub use state::State;
 pub use time::Millis;
 pub use version::StateVersion;

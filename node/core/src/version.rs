@@ -34,8 +34,10 @@ impl StateVersion {
     pub const AUTOMATION: Self = Self(7);
     /// Adds hooks, rolls, managed scaling and their events.
     pub const FLEET: Self = Self(8);
+    /// Adds lost tasks that stay until they are replaced, agents' reports of steady tasks, the copies of sticky volumes and impaired instances.
+    pub const RESILIENCE: Self = Self(9);
     /// The newest that this program knows.
-    pub const NEWEST: Self = Self(if cfg!(feature = "next-version") { 9 } else { 8 });
+    pub const NEWEST: Self = Self(Self::RESILIENCE.0 + cfg!(feature = "next-version") as u32);
 }
 
 impl Default for StateVersion {

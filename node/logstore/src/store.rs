@@ -48,7 +48,7 @@ pub struct Stats {
 
 /// All methods may be called concurrently.
 pub struct Store {
-    directory: PathBuf,
+    pub(crate) directory: PathBuf,
     limit_bytes: u64,
     /// By group id, the oldest segment first. Never held during I/O.
     pub(crate) groups: RwLock<BTreeMap<u64, Vec<Segment>>>,

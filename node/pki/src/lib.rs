@@ -13,7 +13,9 @@ mod verify;
 
 pub use self::authority::{Authorities, Subject};
 pub use self::key::{PrivateKey, PublicKey, Seed};
-pub use self::server_certificate::{CertificateError, ServerCertificate, is_reserved_name, to_pem};
+pub use self::server_certificate::{
+    CertificateError, ServerCertificate, is_reserved_name, to_pem, validity,
+};
 pub use self::tls::{Credential, Trust, connect, is_untrusted, peer_server_config, provider};
 pub use self::token::{JoinToken, MachineRole, TokenError};
 pub use self::verify::{VerifyError, node_id, verify_client};

@@ -94,6 +94,17 @@ impl ServerCertificate {
     }
 }
 
+/// `notBefore` and `notAfter` of the first certificate in a PEM file, in Unix seconds.
+#[must_use]
+pub fn validity(chain_pem: &[u8]) -> Option<(i64, i64)> {
+    let der = CertificateDer::from_pem_slice(chain_pem).ok()?;
+    let (_, leaf) = X509Certificate::from_der(&der).ok()?;
+    Some((
+        leaf.validity().not_before.timestamp(),
+        leaf.validity().not_after.timestamp(),
+    ))
+}
+
 fn names(certificate: &X509Certificate<'_>) -> Vec<String> {
     let extension = certificate.subject_alternative_name().ok().flatten();
     let mut names: Vec<String> = extension

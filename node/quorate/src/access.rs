@@ -7,6 +7,7 @@ use quorate_client::{Client, ClientConfig, DEFAULT_TIMEOUT};
 
 use crate::dev::defaults;
 use crate::failure::{Exit, Failure};
+use crate::known_nodes::KnownNodes;
 
 /// The flags of every command that calls the API.
 #[derive(Args, Clone, Debug, Default)]
@@ -33,15 +34,25 @@ pub(crate) struct Access {
 impl Access {
     /// A client, once it is clear where it calls.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
-        let config = self.config(|name| std::env::var(name).ok());
-        self.looking(Client::new(config?)?)
+        self.client_within(Duration::MAX)
     }
 
     /// The same for calls that are soon made again, so that a node that hangs is left for the next one.
     pub(crate) fn client_within(&self, limit: Duration) -> Result<Client, Failure> {
         let mut config = self.config(|name| std::env::var(name).ok())?;
         config.timeout = config.timeout.min(limit);
-        self.looking(Client::new(config)?)
+        // The flag names exactly the nodes to ask.
+        let home = std::env::home_dir().filter(|_| self.endpoint_url.is_none());
+        let known = home
+            .zip(config.endpoints.first())
+            .and_then(|(home, first)| KnownNodes::of(first, &home));
+        let Some(known) = known else {
+            return self.looking(Client::new(config)?);
+        };
+        let mut others = known.read();
+        others.retain(|other| !config.endpoints.contains(other));
+        config.endpoints.extend(others);
+        self.looking(Client::new(config)?.on_nodes(move |addresses| known.write(addresses)))
     }
 
     /// The client as it is, or looking at the past.
@@ -92,14 +103,21 @@ impl Access {
     }
 }
 
-/// AWS tools take one endpoint. Ours add the other nodes of `all`, unless it lacks that endpoint and so belongs to another cluster.
+/// AWS tools take one endpoint. Ours add the other nodes of `all`. A list that lacks that endpoint may be of another cluster, so it counts only
+/// where TLS would tell.
 fn combined(one: Option<String>, all: Option<String>) -> Option<String> {
     let (Some(first), Some(list)) = (&one, &all) else {
         return one.or(all);
     };
     let mut list: Vec<&str> = list.split(',').map(str::trim).collect();
     let Some(place) = list.iter().position(|other| other == first) else {
-        return one;
+        list.insert(0, first);
+        let has_tls = list.iter().all(|url| url.starts_with("https://"));
+        return if has_tls {
+            Some(list.join(","))
+        } else {
+            one.clone()
+        };
     };
     list.rotate_left(place);
     Some(list.join(","))
@@ -183,6 +201,14 @@ mod tests {
         assert_eq!(with(""), ["http://a:1", "http://b:2"]);
         assert_eq!(with("http://b:2"), ["http://b:2", "http://a:1"]);
         assert_eq!(with("http://c:3"), ["http://c:3"]);
+        let secure = [
+            ("QUORATE_ENDPOINTS", "https://b:2"),
+            ("AWS_ENDPOINT_URL_ECS", "https://a:1"),
+        ];
+        assert_eq!(
+            config(&Access::default(), &secure).endpoints,
+            ["https://a:1", "https://b:2"]
+        );
     }
 
     #[test]

@@ -8,6 +8,7 @@ mod escape;
 mod failure;
 mod handed_in;
 mod id_prefix;
+mod known_nodes;
 mod logging;
 mod outline;
 mod render;
@@ -91,8 +92,11 @@ enum Command {
         #[command(flatten)]
         asking: Asking,
     },
-    /// Show nodes and clusters at a glance
+    /// Show what needs attention, then nodes and clusters
     Status {
+        /// Exit with 1 if anything needs attention
+        #[arg(long)]
+        check: bool,
         #[command(flatten)]
         asking: Asking,
     },
@@ -233,7 +237,7 @@ enum Command {
         #[command(flatten)]
         asking: Asking,
     },
-    /// List sticky volumes, and release one from its instance
+    /// List the copies of sticky volumes; release a volume, choose a copy or delete one
     Volume {
         #[command(subcommand)]
         command: volume::VolumeCommand,
@@ -362,7 +366,7 @@ fn run(command: Command) -> Result<(), Failure> {
 async fn run_small(command: Command) -> Result<(), Failure> {
     match command {
         Command::Dev(args) => commands::dev::run(args).await,
-        Command::Status { asking } => status::run(&asking).await,
+        Command::Status { check, asking } => status::run(&asking, check).await,
         Command::Console { asking } => commands::console::run(&asking).await,
         Command::Task { command, asking } => task::run(command, &asking).await,
         Command::Service { command, asking } => service::run(command, &asking).await,

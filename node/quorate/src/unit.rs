@@ -69,6 +69,11 @@ impl Unit {
     }
 }
 
+/// The directory that the node's unit provides for backups.
+pub(crate) fn packaged_backups() -> PathBuf {
+    Path::new(PACKAGED_STATE).join("backup")
+}
+
 /// Gives files to the user of a packaged node.
 pub(crate) fn give_to_node(paths: &[&Path]) -> Result<(), Failure> {
     // Root's umask may have closed it.

@@ -51,6 +51,8 @@ pub struct ConsensusConfig {
     pub heartbeat: Duration,
     /// How long followers wait for it, drawn anew from this range each time.
     pub election: Range<Duration>,
+    /// Goes into every backup as it is.
+    pub backup_settings: String,
     /// Entries between two snapshots.
     pub snapshot_every: u64,
     /// Entries kept behind a snapshot.
@@ -94,6 +96,7 @@ impl ConsensusConfig {
             engine: EngineKind::default(),
             heartbeat: Duration::from_millis(100),
             election: Duration::from_millis(600)..Duration::from_millis(1200),
+            backup_settings: String::new(),
             snapshot_every: SNAPSHOT_EVERY,
             entries_kept: ENTRIES_KEPT,
             history: HistoryLimits::default(),

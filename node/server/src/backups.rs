@@ -70,9 +70,19 @@ pub(crate) async fn keep(
             .as_ref()
             .map_or(0, |last| last.at.as_millisecond().unsigned_abs()),
         error: String::new(),
+        every_ms: u64::try_from(schedule.every.as_millis()).unwrap_or(u64::MAX),
     };
     published.send_replace(Some(status.clone()));
     sleep(schedule.due(last.map(|last| last.at), now())).await;
+    // A node that has only just joined has nothing yet.
+    if consensus
+        .applied()
+        .wait_for(|index| *index > 0)
+        .await
+        .is_err()
+    {
+        return;
+    }
     loop {
         let (backup, round) = (consensus.backup(), schedule.clone());
         let done = consensus
@@ -124,9 +134,7 @@ impl Schedule {
         let (directory, about) = (&self.directory, backup.about());
         files.create_dir_all(directory)?;
         let kept = self.kept(files, about.node)?;
-        // A node that has only just joined has nothing yet.
-        let is_known = kept.last().is_some_and(|last| last.index == about.index);
-        if is_known || about.index == 0 {
+        if kept.last().is_some_and(|last| last.index == about.index) {
             return Ok(Done::Unchanged);
         }
         let unfinished = directory.join(format!("{}unfinished", prefix(about.node)));

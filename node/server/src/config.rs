@@ -1,6 +1,7 @@
 //! What a node is told at its start. Read from flags, environment and file by the binary; checked here.
 
 mod scaling;
+mod shared;
 mod span;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,7 +67,7 @@ pub struct Config {
     pub audit_mib: u64,
     /// Disk space for the logs of tasks, in MiB.
     pub logs_mib: u64,
-    /// A silent instance loses its tasks after this long.
+    /// Services replace the tasks of an instance that is silent for this long.
     pub lost_after: Span,
     /// A service's task without a health check counts as healthy after running this long.
     pub healthy_after: Span,

@@ -7,13 +7,18 @@ use std::time::Duration;
 
 use quorate_api::admin::fresh_access_key;
 use quorate_api::keychain::{Keychain, write_secret};
+use quorate_api::security::Settings;
 use quorate_core::command::{AccessKeyRejection, NewAccessKey};
-use quorate_core::state::State;
+use quorate_core::state::{KeyStatus, State};
 use quorate_core::{Command, Item, Rejection};
+use quorate_pki::Authorities;
 use quorate_raft::Consensus;
 use tokio::time::{Instant, sleep};
 
+use crate::config::Config;
 use crate::entropy;
+use crate::files::{Files as _, Fs};
+use crate::security::store;
 
 /// The file in the data directory that holds a cluster's first access key.
 pub const FILE: &str = "first-access-key";
@@ -24,6 +29,10 @@ const USER: &str = "root";
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Before the next try, where there was no answer.
 const AGAIN: Duration = Duration::from_millis(200);
+/// How soon a change of the members is in the file.
+const MEMBERS_EVERY: Duration = Duration::from_secs(1);
+/// Begins the line that names all nodes, for Quorate's own commands.
+const ENDPOINTS: &str = "export QUORATE_ENDPOINTS=";
 
 /// What there is to do, by the state.
 #[derive(Debug, PartialEq, Eq)]
@@ -104,14 +113,87 @@ fn standing(state: &State, ours: &str) -> Standing {
     }
 }
 
-/// The lines that point AWS tools at `address`. `authority` is the path, fingerprint and PEM of the CA, unless the operator has an own certificate.
-/// A copy of the file on another machine writes the CA there.
-pub(crate) fn endpoint_lines(
+/// Writes the file again after a restore, with the oldest key of an administrator that the backup has. Returns whether there is one.
+pub(crate) fn write_restored(
+    config: &Config,
     address: &str,
-    region: &str,
-    authority: Option<(&Path, &str, &str)>,
+    state: &State,
+    keychain: &Keychain,
+) -> io::Result<bool> {
+    let usable = state
+        .access_keys()
+        .filter(|key| key.status == KeyStatus::Active && !key.is_limited);
+    let Some(key) = usable.min_by_key(|key| (key.user != USER, key.created_at)) else {
+        return Ok(false);
+    };
+    let secret = keychain
+        .open(&key.id, &key.secret)
+        .map_err(io::Error::other)?;
+    let authorities = Settings::of(state)
+        .authorities(keychain)
+        .map_err(io::Error::other)?;
+    let endpoint = endpoint_lines_of(config, address, &authorities);
+    write(&config.data_dir.join(FILE), &key.id, &secret, &endpoint).map(|()| true)
+}
+
+/// Keeps all members' addresses in the file, if this node has one, until it is dropped.
+pub(crate) async fn keep_endpoints(consensus: Consensus, path: PathBuf) {
+    let mut written = Vec::new();
+    loop {
+        sleep(MEMBERS_EVERY).await;
+        let members = consensus.status().members.into_iter();
+        let urls: Vec<String> = members
+            .map(|one| format!("https://{}", one.api_address))
+            .collect();
+        if urls.len() < 2 || urls == written {
+            continue;
+        }
+        let (path, list) = (path.clone(), urls.join(","));
+        let rewrite = move || {
+            let text = String::from_utf8(Fs.read(&path)?).map_err(io::Error::other)?;
+            with_endpoints(&text, &list).map_or(Ok(()), |text| write_secret(&path, &text))
+        };
+        match consensus.spawn_blocking(rewrite).await.flatten() {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                tracing::warn!(%error, "{FILE} does not name the current nodes");
+            }
+            Ok(()) | Err(_) => {}
+        }
+        written = urls;
+    }
+}
+
+/// `None` if the text names no endpoint at all, or has this list.
+fn with_endpoints(text: &str, list: &str) -> Option<String> {
+    let others = text.lines().filter(|line| !line.starts_with(ENDPOINTS));
+    let others: String = others.flat_map(|line| [line, "\n"]).collect();
+    let new = format!("{others}{ENDPOINTS}{}\n", quoted(list));
+    (text.contains("AWS_ENDPOINT_URL_ECS") && new != text).then_some(new)
+}
+
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// The lines that point AWS tools at this node.
+pub(crate) fn endpoint_lines_of(
+    config: &Config,
+    address: &str,
+    authorities: &Authorities,
 ) -> String {
-    let quoted = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
+    let (path, pem) = (config.data_dir.join(store::BUNDLE), authorities.bundle());
+    let path = std::path::absolute(&path).unwrap_or(path);
+    let authority = (path.as_path(), authorities.fingerprint(), pem.as_str());
+    endpoint_lines(
+        address,
+        &config.region,
+        config.tls_cert.is_none().then_some(authority),
+    )
+}
+
+/// `authority` is the path, fingerprint and PEM of the CA, unless the operator has an own certificate. A copy of the file on another machine
+/// writes the CA there.
+fn endpoint_lines(address: &str, region: &str, authority: Option<(&Path, &str, &str)>) -> String {
     let url = quoted(&format!("https://{address}"));
     let services = quorate_api::ENDPOINT_NAMES
         .map(|(service, _)| format!("export AWS_ENDPOINT_URL_{service}={url}\n"));
@@ -152,7 +234,6 @@ fn give_up(path: &Path, id: &str) {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::files::{Files as _, Fs};
 
     #[test]
     fn what_is_written_is_for_a_shell() {

@@ -364,22 +364,9 @@ impl Node {
             ));
         }
         if !keychain.has_keys_in_settings() {
-            let (path, pem) = (
-                config.data_dir.join(store::BUNDLE),
-                current.authorities.bundle(),
-            );
-            let path = std::path::absolute(&path).unwrap_or(path);
-            let authority = config.tls_cert.is_none().then_some((
-                path.as_path(),
-                current.authorities.fingerprint(),
-                pem.as_str(),
-            ));
             let endpoint = current.stored.settings.is_closed.then(|| {
-                first_key::endpoint_lines(
-                    &config.address(consensus.node().0).api,
-                    &config.region,
-                    authority,
-                )
+                let address = config.address(consensus.node().0).api;
+                first_key::endpoint_lines_of(config, &address, &current.authorities)
             });
             self.spawn(first_key::make(
                 consensus.clone(),
@@ -396,6 +383,11 @@ impl Node {
         self.spawn(Arc::clone(&self.security).monitor(consensus.clone()));
         self.spawn(Box::pin(Arc::clone(&self.monitor).run()));
         let executor = self.services.gateway().executor().clone();
+        self.spawn(executor.clone().count_attention());
+        self.spawn(first_key::keep_endpoints(
+            consensus.clone(),
+            data_dir.join(first_key::FILE),
+        ));
         self.spawn(crate::fleet::run(
             consensus.clone(),
             executor,
@@ -485,6 +477,7 @@ fn http_config(config: &Config, node: &Node) -> HttpConfig {
         security: Some(Arc::clone(&node.security)),
         monitor: Some(Arc::clone(&node.monitor)),
         console: Some(node.services.gateway()),
+        consensus: Some(node.services.consensus().clone()),
     }
 }
 
@@ -510,6 +503,7 @@ fn consensus_config(
     consensus.realm = config.realm();
     consensus.is_new_cluster = config.init;
     consensus.engine = config.log_engine;
+    consensus.backup_settings = config.settings_for_backups();
     let timing = config.timing();
     (consensus.heartbeat, consensus.election) = (timing.heartbeat, timing.election);
     consensus.snapshot_every = config.snapshot_every;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_api::keychain::write_secret;
+use quorate_api::keychain::{Keychain, write_secret};
 use quorate_api::security::Settings;
 use quorate_pki::{Credential, JoinToken, PrivateKey, Trust};
 use quorate_proto::machine::machines_client::MachinesClient;
@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 
 use crate::config::{Config, ConfigError, Token};
+use crate::disaster::Restored;
 use crate::files::Fs;
 use crate::founding;
 use crate::joining::{self, JoinError};
@@ -59,6 +60,20 @@ pub async fn join_cluster(config: &mut Config, token: &JoinToken) -> Result<u64,
     let invitation: Token = reply.invitation.parse().map_err(JoinError::Refused)?;
     joining::join(config, &invitation, &config.consensus_dir(), trust).await?;
     Ok(invitation.node)
+}
+
+/// Writes `first-access-key` for a node that was restored. Returns whether the backup has a key for it.
+pub fn write_restored_access_key(
+    config: &Config,
+    restored: &Restored,
+    keychain: &Keychain,
+) -> std::io::Result<bool> {
+    crate::first_key::write_restored(
+        config,
+        &restored.node.api_address,
+        &restored.state,
+        keychain,
+    )
 }
 
 /// Refuses what would keep the node from starting, before a token is used.

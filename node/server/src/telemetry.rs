@@ -35,7 +35,11 @@ const COUNTS: [f64; 11] = [
 ];
 
 /// What people read beside the name, where they choose a figure.
-const GAUGES: [(&str, &str); 20] = [
+const GAUGES: [(&str, &str); 21] = [
+    (
+        "quorate_attention_items",
+        "Items that `quorate status` lists as needing attention, by kind.",
+    ),
     (
         "quorate_logs_disk_bytes",
         "What the logs of tasks occupy on this node's disk.",

@@ -182,6 +182,7 @@ impl World {
             pull_started_at: Some(Millis(1)),
             pull_stopped_at: Some(Millis(2)),
             execution_stopped_at: None,
+            is_steady: false,
             stop_code: None,
             reason: String::new(),
         });

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_chaos::cluster::{ProcessId, Runtime};
 use quorate_tests::ecs::TASK_LIMIT;
 use quorate_tests::harness::{TestCluster, eventually, holds, is_in_time};
-use quorate_tests::tools::run;
+use quorate_tests::tools::{Operator, run};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -157,7 +157,7 @@ async fn tasks_go_on_while_the_control_plane_is_gone() {
 }
 
 #[tokio::test]
-async fn a_lost_instance_gives_up_its_tasks_and_stops_them_when_it_returns() {
+async fn tasks_of_a_lost_instance_stay_until_it_is_given_up_and_stop_when_it_returns() {
     let mut cluster = TestCluster::start(|options| options.lost_after = LOST_AFTER).await;
     let any = cluster.any();
     let definition = any.register_sleeper("steady").await;
@@ -186,28 +186,29 @@ async fn a_lost_instance_gives_up_its_tasks_and_stops_them_when_it_returns() {
         "not given up at once"
     );
 
-    let given_up = eventually(
-        "the tasks of the lost instance are given up",
+    let operator = Operator::of(&cluster);
+    eventually(
+        "the tasks are lost",
         LOST_AFTER + Duration::from_secs(10),
         || async {
-            let here: Vec<Value> = any
-                .describe_tasks(&tasks)
-                .await
-                .into_iter()
-                .filter(|task| here(task))
-                .collect();
-            here.iter()
-                .all(|task| task["lastStatus"] == "STOPPED")
-                .then_some(here)
+            operator
+                .ok(&["status"])
+                .contains("Tasks that may still run there")
+                .then_some(())
         },
     )
     .await;
     // Silence is counted from the last sign of life, which may lie one heartbeat before the kill.
     assert!(
         lost.elapsed() + HEARTBEAT >= LOST_AFTER,
-        "given up after {:?}",
+        "lost after {:?}",
         lost.elapsed()
     );
+    assert_eq!(operator.run(&["status", "--check"]).0, 1);
+    any.running(&tasks).await;
+    let _ = operator.ok(&["instance", "give-up", "--disconnected"]);
+    let mut given_up = any.describe_tasks(&tasks).await;
+    given_up.retain(|task| here(task) && task["lastStatus"] == "STOPPED");
     assert_eq!(given_up.len(), processes.len());
     for task in &given_up {
         assert!(
@@ -245,6 +246,11 @@ async fn a_lost_instance_gives_up_its_tasks_and_stops_them_when_it_returns() {
         any.instances().await.len(),
         2,
         "it is the same instance again"
+    );
+    assert!(
+        operator
+            .ok(&["status", "--check"])
+            .starts_with("Nothing needs attention.")
     );
     let anew = any.run(&definition, 2).await;
     any.running(&anew).await;

@@ -6,8 +6,8 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
+use quorate_chaos::application;
 use quorate_tests::harness::quorate_binary;
-use tempfile::TempDir;
 
 /// Ends what a step prints.
 const END: &str = "--- end of step";
@@ -62,33 +62,17 @@ fn shows(printed: &str, wanted: &str) -> bool {
     })
 }
 
-/// Machines that end with this value, or with this process.
-pub(crate) struct Machines {
-    process: Child,
-    folder: TempDir,
-}
+/// Machines, with a shell beside them.
+pub(crate) struct Machines(pub(crate) application::Machines);
 
 impl Machines {
     pub(crate) fn start(flags: &[&str], addresses: &[&str]) -> Self {
-        let folder = tempfile::tempdir().expect("there is a place for temporary files");
-        let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("machines");
-        let mut command = Command::new("setpriv");
-        command.args(["--pdeathsig", "KILL", "--"]).arg(program);
-        command.args(flags).arg(folder.path()).args(addresses);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut process = command.spawn().expect("setpriv is there");
-        let mut said = String::new();
-        let printed = process.stdout.take().expect("it is piped");
-        BufReader::new(printed)
-            .read_line(&mut said)
-            .expect("the script prints text");
-        assert_eq!(said, "ready\n", "the machines do not start");
-        Self { process, folder }
+        Self(application::Machines::start(flags, addresses).expect("the machines start"))
     }
 
     /// A shell in the network of the machines, in the folder of a release, with the AWS CLI and a way to be root on each of them.
     pub(crate) fn shell(&self, deploy: &Path) -> Shell {
-        let folder = self.folder.path();
+        let folder = self.0.folder();
         let (release, programs) = (folder.join("release"), folder.join("bin"));
         fs::create_dir(&release).expect("the folder is ours");
         fs::create_dir(&programs).expect("the folder is ours");
@@ -124,14 +108,6 @@ impl Machines {
             printed: BufReader::new(process.stdout.take().expect("it is piped")),
             process,
         }
-    }
-}
-
-impl Drop for Machines {
-    fn drop(&mut self) {
-        // They end with the standard input of their script.
-        drop(self.process.stdin.take());
-        let _ = self.process.wait();
     }
 }
 

@@ -22,7 +22,7 @@ fn every_command_of_the_runbook_does_what_stands_below_it() {
     let text = fs::read_to_string(deploy.join("runbook.md")).expect("the runbook is there");
     let steps = steps(&text);
     assert!(steps.len() > 5, "the runbook has commands");
-    let machines = Machines::start(&[], &MACHINES);
+    let mut machines = Machines::start(&[], &MACHINES);
     let mut shell = machines.shell(&deploy);
     let (mut task, mut section) = (String::new(), "");
     for step in &steps {
@@ -30,6 +30,14 @@ fn every_command_of_the_runbook_does_what_stands_below_it() {
             section = &step.section;
             let before = DISASTERS.iter().filter(|(name, _)| *name == section);
             before.for_each(|(_, commands)| drop(shell.run(commands)));
+            if section == "All nodes are lost" {
+                for verb in ["off", "erase", "on"] {
+                    machines
+                        .0
+                        .switch(verb, &MACHINES[..1])
+                        .expect("the last node gets a fresh disk");
+                }
+            }
         }
         shell.follow(step);
         let now = shell.run("ssh root@10.0.0.4 pgrep -f [s]ample-app || true");
@@ -41,4 +49,5 @@ fn every_command_of_the_runbook_does_what_stands_below_it() {
         task = now;
     }
     assert!(!task.is_empty(), "no task was run");
+    shell.run("ssh root@10.0.0.1 systemctl is-enabled quorate-server");
 }

@@ -1,6 +1,7 @@
 //! The agent itself: one loop that hears the session, the runtime and the clock, keeps the picture, asks `plan` what to do, has
 //! it done, and tells the control plane what it sees. It holds no wish that it could not find again from labels and a full set.
 
+mod confirmations;
 mod wiring;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,10 +18,12 @@ use tracing::{debug, info, warn};
 pub use wiring::{Environment, run_in};
 pub(crate) use wiring::{Services, run_with};
 
+use self::confirmations::{Confirmations, Question};
 use crate::assigned::{self, Assigned};
 use crate::clock::Clock;
 use crate::config::AgentError;
 use crate::gpus;
+use crate::inspection::Inspection;
 use crate::launch::Launcher;
 use crate::metadata::{Query, TaskView};
 use crate::monitor::Monitor;
@@ -54,6 +57,8 @@ enum Done {
     Removed(Key, Result<(), RuntimeError>),
     Released(TaskId, Result<(), RuntimeError>),
     Looked(Instant, Result<Vec<Sighting>, RuntimeError>),
+    /// With the containers that run.
+    Confirmed(Question, BTreeSet<String>),
 }
 
 struct Agent<R> {
@@ -64,6 +69,8 @@ struct Agent<R> {
     /// Set while the runtime is down. Nothing is started meanwhile.
     runtime_error: watch::Sender<Option<String>>,
     failed_listings: u32,
+    inspection: Arc<Inspection>,
+    confirmations: Confirmations,
     /// Ended tasks whose namespaces and secrets were released.
     released: BTreeSet<TaskId>,
     clock: Clock,
@@ -118,6 +125,8 @@ impl<R: Runtime> Agent<R> {
                 () = poke.notified() => self.look(),
                 _ = tick.tick() => {
                     ticks = ticks.wrapping_add(1);
+                    self.confirm_due();
+                    self.note_volume_usage();
                     if ticks.is_multiple_of(REVIEW_EVERY) {
                         self.observed.touch_all(&self.assigned);
                         self.release_unknown();
@@ -154,8 +163,33 @@ impl<R: Runtime> Agent<R> {
             self.released.insert(task);
             self.release(task, Release::Ended);
         }
+        self.confirmations
+            .note(&touched, (&self.assigned, &self.observed), now);
         self.note_ports(&touched);
         self.report(touched);
+    }
+
+    fn confirm_due(&mut self) {
+        let Some(question) = self.confirmations.ask(&self.observed, Instant::now()) else {
+            return;
+        };
+        let (runtime, instances) = (self.runtime.clone(), self.instances.clone());
+        self.work.spawn(async move {
+            let ids: Vec<&String> = question.values().flatten().collect();
+            let answer = timeout(LIST_WAIT, runtime.running_among(&instances, &ids)).await;
+            // A runtime that fails is reported by the listings.
+            let running = answer.ok().and_then(Result::ok).unwrap_or_default();
+            Done::Confirmed(question, running)
+        });
+    }
+
+    fn note_volume_usage(&self) {
+        let in_use = self
+            .observed
+            .holders()
+            .flat_map(|one| &one.tag.sticky_volumes);
+        let index = self.assigned.complete_at();
+        self.inspection.note_usage(index, in_use.cloned().collect());
     }
 
     fn view(&self, task: &TaskId) -> Option<TaskView> {
@@ -341,6 +375,10 @@ impl<R: Runtime> Agent<R> {
                     Err(reason) => warn!(container = %key, %reason, "not started"),
                 }
                 self.cancels.remove(&key);
+                let container = self.observed.container(&key);
+                if container.is_some_and(|one| !one.tag.sticky_volumes.is_empty()) {
+                    self.inspection.note_start();
+                }
                 self.observed
                     .start_ended(&key, result, now, self.clock.wall_ms());
             }
@@ -362,6 +400,10 @@ impl<R: Runtime> Agent<R> {
                         warn!(container = %key, error = &error as &dyn std::error::Error, "not removed");
                     }
                 }
+            }
+            Done::Confirmed(question, running) => {
+                self.confirmations
+                    .answer(&question, &running, &mut self.observed);
             }
             Done::Looked(began, result) => {
                 self.is_looking = false;

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use super::Agent;
+use super::{Agent, Confirmations};
 use crate::addresses::Addresses;
 use crate::assigned::Assigned;
 use crate::clock::Clock;
@@ -19,6 +19,7 @@ use crate::connect::Connect;
 use crate::hooks::Hooks;
 use crate::host::Host;
 use crate::identity::Identity;
+use crate::inspection::Inspection;
 use crate::launch::Launcher;
 use crate::metadata::{self, Endpoint, Listening};
 use crate::monitor::Monitor;
@@ -152,7 +153,11 @@ pub(crate) async fn run_with<R: Runtime>(
         servers.spawn(async move { match running.run().await {} });
         Some(member)
     });
+    let inspection = Arc::new(Inspection::default());
+    let inspecting = Box::pin(Arc::clone(&inspection).run(Arc::clone(&runtime)));
+    servers.spawn(async move { match inspecting.await {} });
     let session = Session {
+        inspection: Arc::clone(&inspection),
         host,
         addresses: nodes.recalled(&identity),
         identity,
@@ -179,6 +184,8 @@ pub(crate) async fn run_with<R: Runtime>(
         monitor,
         runtime_error,
         failed_listings: 0,
+        inspection,
+        confirmations: Confirmations::default(),
         released: BTreeSet::new(),
         clock,
         cleanup_wait,

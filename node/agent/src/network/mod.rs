@@ -35,6 +35,7 @@ use tracing::{info, warn};
 pub use self::dataplane::DATAPLANE_COMMAND;
 use self::dataplane::{DIRECTORY, Dataplane};
 pub use self::member::NetworkMember;
+pub(crate) use self::netfilter::has_docker_chains;
 use self::netlink::Netlink;
 pub(crate) use self::proxy_only::ProxyOnly;
 use self::subnet::Subnet;

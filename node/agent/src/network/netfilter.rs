@@ -134,3 +134,23 @@ pub(super) async fn set_docker_exceptions(are_wanted: bool) -> io::Result<()> {
     }
     Ok(())
 }
+
+/// Whether Docker's NAT rules exist, in iptables or in a table of its own in nftables; `None` if the rules cannot be read.
+pub(crate) async fn has_docker_chains() -> Option<bool> {
+    let has_chain = async |program| {
+        let rules = run(program, &["--wait", "-t", "nat", "-S"], "")
+            .await
+            .ok()?;
+        Some(rules.lines().any(|line| line == "-N DOCKER"))
+    };
+    if has_chain("iptables").await? {
+        return Some(true);
+    }
+    // An engine may bring its own iptables. Asking the legacy one where it is not in use would create its tables.
+    let legacy = tokio::fs::read_to_string("/proc/net/ip_tables_names").await;
+    if legacy.is_ok_and(|tables| tables.contains("nat")) && has_chain("iptables-legacy").await? {
+        return Some(true);
+    }
+    let tables = run("nft", &["list", "tables"], "").await;
+    Some(tables.is_ok_and(|tables| tables.contains("docker-bridges")))
+}

@@ -39,6 +39,8 @@ pub(crate) struct ObservedTask {
     pub(crate) cause: Option<Cause>,
     /// All of its containers have been started.
     pub(crate) ran: bool,
+    /// It was seen to run after the time that its assignment names.
+    pub(crate) is_steady: bool,
     /// It is STOPPED.
     pub(crate) ended: bool,
     /// The control plane has committed that it is STOPPED, or counts on nothing of it any more.
@@ -423,6 +425,14 @@ impl Observed {
         if let Some(container) = self.container_mut(key) {
             container.runtime_id = None;
             container.is_being_removed = false;
+        }
+    }
+
+    /// The runtime has confirmed that the task still runs.
+    pub(crate) fn confirm(&mut self, id: TaskId) {
+        if let Some(task) = self.tasks.get_mut(&id) {
+            task.is_steady = true;
+            self.touched.insert(id);
         }
     }
 

@@ -47,6 +47,7 @@ pub(super) fn summarise(
         execution_stopped_ms: execution_stopped.unwrap_or(0),
         stop_code: stop_code.to_owned(),
         reason,
+        is_steady: seen.is_steady && assigned.is_some_and(|task| task.confirm_after.is_some()),
     }
 }
 

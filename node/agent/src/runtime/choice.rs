@@ -32,6 +32,28 @@ pub async fn detect(config: &Config) -> Result<Detected, AgentError> {
     }
 }
 
+/// What `doctor` and `join` report of a Docker engine that answers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EngineHealth {
+    /// Whether containers keep running while it restarts.
+    pub has_live_restore: bool,
+    /// A fault that keeps tasks from starting, followed by its fix; empty if there is none.
+    pub problem: String,
+    /// What will become one; empty if there is nothing.
+    pub warning: String,
+}
+
+/// Makes the checks that an agent repeats while it runs.
+pub async fn check_engine(config: &Config) -> Result<EngineHealth, AgentError> {
+    let docker = Docker::connect(config).await.map_err(docker_failed)?;
+    let health = docker.check_machine().await;
+    Ok(EngineHealth {
+        has_live_restore: docker.has_live_restore(),
+        problem: health.problem,
+        warning: health.warning,
+    })
+}
+
 /// Makes an image of one layer from a tar file of its root; `changes` are lines of a Dockerfile. For `quorate dev`, whose
 /// sample comes from no registry.
 pub async fn import_image(

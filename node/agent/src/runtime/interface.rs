@@ -1,15 +1,18 @@
 //! The trait that every container runtime implements. Methods with a default are for features that a runtime need not have.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::future::{Future, ready};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use quorate_proto::agent::{MachineHealth, VolumeCopy};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::{ContainerSpec, Key, RuntimeError, Sighting, StartError, Started, StopSignal, TaskId};
+use super::{
+    ContainerSpec, Key, RuntimeError, Seen, Sighting, StartError, Started, StopSignal, TaskId,
+};
 use crate::network::NetworkMember;
 
 /// An image that is on this machine.
@@ -97,6 +100,49 @@ pub trait Runtime: Send + Sync + 'static {
 
     /// Pokes whenever a container may have changed, or its health. Runs until dropped; may miss things, the agent looks by itself too.
     fn watch(&self, poke: Arc<Notify>) -> impl Future<Output = Infallible> + Send;
+
+    /// The containers that run now, of at least those with these ids. A runtime whose list can lag behind an exit must look at each.
+    fn running_among(
+        &self,
+        instances: &[String],
+        _runtime_ids: &[&String],
+    ) -> impl Future<Output = Result<BTreeSet<String>, RuntimeError>> + Send {
+        async {
+            let listed = self.list(instances).await?.into_iter();
+            let running = listed.filter(|one| one.state == Seen::Running);
+            Ok(running.map(|one| one.runtime_id).collect())
+        }
+    }
+
+    /// What is wrong with the machine although the runtime answers.
+    fn check_machine(&self) -> impl Future<Output = MachineHealth> + Send {
+        ready(MachineHealth::default())
+    }
+
+    /// The copies of sticky volumes, without their sizes. A volume with one of these `names` is sticky whatever its labels say.
+    fn volume_copies(
+        &self,
+        _names: &[String],
+    ) -> impl Future<Output = Result<Vec<VolumeCopy>, RuntimeError>> + Send {
+        ready(Ok(Vec::new()))
+    }
+
+    /// A copy's bytes on disk, and when a file in it was last written, in Unix milliseconds.
+    fn measure_volume(
+        &self,
+        _runtime_name: &str,
+    ) -> impl Future<Output = Option<(u64, i64)>> + Send {
+        ready(None)
+    }
+
+    /// Deletes a copy with its data, unless a container runs with it; content if there is none.
+    fn delete_volume_copy(
+        &self,
+        _name: &str,
+        _generation: u64,
+    ) -> impl Future<Output = Result<(), RuntimeError>> + Send {
+        ready(Ok(()))
+    }
 
     /// Its part in the task network, if it can give tasks addresses.
     fn network(&self) -> Option<Arc<dyn NetworkMember>> {

@@ -100,6 +100,7 @@ ecs_structs! {
         memory_mib: u64,
         container_count: usize,
         existing_volumes: Vec<String>,
+        volume_generations: BTreeMap<String, u64>,
         shared_network: SharedNetwork,
         firelens: Option<Firelens>,
         is_ordered: bool,
@@ -168,6 +169,9 @@ impl ContainerOptions {
     }
 }
 
+/// The label that makes a shared Docker volume sticky.
+pub(crate) const STICKY_LABEL: &str = "quorate.sticky";
+
 impl Volume {
     /// Whether it is a shared Docker volume that ties its service to one instance.
     pub(crate) fn is_sticky(&self) -> bool {
@@ -176,7 +180,7 @@ impl Volume {
             one.scope == "shared"
                 && one
                     .labels
-                    .get("quorate.sticky")
+                    .get(STICKY_LABEL)
                     .is_some_and(|value| value == "true")
         })
     }

@@ -10,6 +10,7 @@ use quorate_core::StateVersion;
 
 pub use self::issuance::{AcmeDirectory, Order};
 pub use self::rows::ProxyCertificate;
+pub(crate) use self::rows::in_use;
 use crate::operation::{ServiceDefinition, embedded_model};
 use crate::untyped::json_operation;
 

@@ -57,6 +57,38 @@ impl Resource for Certificate {
     const KIND: &'static str = CERTIFICATE;
 }
 
+/// An issued certificate that a listener has.
+pub(crate) struct InUse {
+    /// Its first domain name.
+    pub(crate) name: String,
+    /// `NotBefore` and `NotAfter`.
+    pub(crate) validity: (i64, i64),
+    /// Why its last renewal failed.
+    pub(crate) failure: Option<String>,
+}
+
+pub(crate) fn in_use(state: &quorate_core::State) -> Vec<InUse> {
+    let table = state.table();
+    let used = table
+        .resources(CERTIFICATE, "")
+        .filter(|row| table.referrer(&row.key).is_some());
+    let summary = |row| {
+        let Certificate {
+            names,
+            issued,
+            failure,
+            arn,
+            ..
+        } = Record::<Certificate>::of(row).data;
+        Some(InUse {
+            name: names.into_iter().next().unwrap_or(arn),
+            validity: issued.map(|one| (one.not_before_s, one.not_after_s))?,
+            failure,
+        })
+    };
+    used.filter_map(summary).collect()
+}
+
 pub(super) fn invalid(message: impl Into<String>) -> Exception {
     Exception::new(Kind::VALIDATION, message.into())
 }

@@ -22,9 +22,11 @@ pub(super) fn cause_name(command: &str) -> &str {
         "PutClusterCapacity" => "PutClusterCapacityProviders",
         "StepService" | "PlaceTasks" => "scheduler",
         "Atomic" => "schedule or rule",
-        "Observe" | "SetRuntimeHealth" | "PinImage" => "agent report",
+        "Observe" | "SetRuntimeHealth" | "SetMachineHealth" | "ReportVolumes" | "PinImage" => {
+            "agent report"
+        }
         "Disconnect" => "agent disconnected",
-        "LoseInstance" => "instance lost",
+        "LoseInstance" | "MarkTasksLost" => "instance lost",
         "EvictTasks" => "runtime down",
         "ExpireStops" => "stop timed out",
         "Forget" | "PurgeDefinitions" => "retention",

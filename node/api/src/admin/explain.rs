@@ -9,6 +9,7 @@ use quorate_core::{Explained, forecast};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
+use crate::attention::services::describe_failure;
 use crate::context::Context;
 use crate::ecs::render::deployment::Counts;
 use crate::ecs::render::explained::{choice, rows, rules};
@@ -156,6 +157,10 @@ fn of_service(cx: &Context<'_>, service: &Service) -> Map<String, Value> {
     if state.waiting_of(key).next().is_some() {
         notes.push("Tasks that wait in PROVISIONING for room with their capacity provider are pending and missing.");
     }
+    let failing = primary.filter(|one| one.failed_in_row > 0);
+    let failure = failing.and_then(|one| state.last_failed_task(key, one.id));
+    let failure = failure.map(|task| format!("Its last task failed.{}", describe_failure(task)));
+    notes.extend(failure.as_deref());
     let counts = Counts::of(state, service, None);
     let said = service.said.iter();
     let said = said.filter(|one| one.topic != Topic::SteadyState);

@@ -7,6 +7,7 @@ mod changes;
 pub mod console;
 mod explain;
 mod forecast;
+mod give_up;
 mod members;
 mod network;
 mod output;
@@ -17,7 +18,7 @@ mod schedules;
 mod search;
 mod settings;
 mod summaries;
-mod volumes;
+pub(crate) mod volumes;
 
 use bytes::Bytes;
 use quorate_aws::codec::Protocol;
@@ -34,7 +35,7 @@ use crate::ecs::unsupported;
 use crate::fleet::{roll_operations, scaling};
 use crate::iam::presets;
 use crate::operation::Handler::{
-    self, ExpensiveRead, Local, Membership, Monitoring, Nodes, Read, Upgrade, Write,
+    self, Attention, ExpensiveRead, Local, Membership, Monitoring, Nodes, Read, Upgrade, Write,
 };
 use crate::operation::{Operation, ServiceDefinition};
 use crate::security::{machines, operations, tokens};
@@ -57,6 +58,7 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
 #[rustfmt::skip]
 const OPERATIONS: &[Operation] = &[
     row("ListNodes", "*", Nodes),
+    row("DescribeAttention", "*", Attention),
     row("DescribeUpgrade", "*", Upgrade),
     #[cfg(feature = "next-version")]
     row("RehearseUpgrade", "*", Write(rehearsal::ask, rehearsal::answer)),
@@ -87,7 +89,10 @@ const OPERATIONS: &[Operation] = &[
     row("DescribeUsage", "cluster/{cluster}", Monitoring(crate::cloudwatch::usage::describe)),
     row("ForwardPort", "task/{cluster}/{task}", Read(crate::ecs::execute::forward_port)),
     row("ListVolumes", "cluster/{cluster}", Read(volumes::list)),
-    row("ReleaseVolume", "cluster/{cluster}", Write(volumes::release, volumes::released)).since(StateVersion::WORKLOADS),
+    row("ReleaseVolume", "cluster/{cluster}", Write(volumes::release, volumes::changed)).since(StateVersion::WORKLOADS),
+    row("UseVolumeCopy", "cluster/{cluster}", Write(volumes::use_copy, volumes::changed)).since(StateVersion::RESILIENCE),
+    row("DeleteVolumeCopy", "cluster/{cluster}", Write(volumes::delete_copy, volumes::changed)).since(StateVersion::RESILIENCE),
+    row("GiveUpContainerInstance", "container-instance/{cluster}/{containerInstance}", Write(give_up::give_up, give_up::given_up)).since(StateVersion::RESILIENCE),
     row("StartNetworkCheck", "*", handler!(write, network::start_check)).since(StateVersion::NETWORK),
     row("DescribeNetwork", "*", handler!(read, network::describe)),
     row("ListEndpoints", "cluster/{cluster}", handler!(read, network::list_endpoints)),

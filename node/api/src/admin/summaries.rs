@@ -6,14 +6,16 @@ use quorate_core::state::{Instance, InstanceStatus, Service, ServiceStatus, Topi
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::access;
 use crate::context::Context;
 use crate::ecs::clusters;
+use crate::{access, attention};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Request {
     cluster: Option<String>,
+    /// Only the service with this name, or the instance with this id.
+    name: Option<String>,
 }
 
 pub(super) fn services(cx: &Context<'_>, request: Request) -> Result<Value, Exception> {
@@ -21,6 +23,10 @@ pub(super) fn services(cx: &Context<'_>, request: Request) -> Result<Value, Exce
     let allows = access::checker(cx, crate::find("ecs", "DescribeServices")?);
     let visible = cx.state.services_in(cluster).filter(|one| {
         one.status != ServiceStatus::Inactive
+            && request
+                .name
+                .as_ref()
+                .is_none_or(|name| name == one.key.name.as_str())
             && allows(&|| json!({"cluster": cluster.as_str(), "services": [one.key.name.as_str()]}))
     });
     Ok(json!({"services": visible.map(|one| service(cx, one)).collect::<Value>()}))
@@ -43,6 +49,7 @@ fn service(cx: &Context<'_>, service: &Service) -> Value {
         "failedTasks": primary.map(|one| one.failed_in_row), "deployedAt": primary.map(|one| one.created_at.as_epoch_seconds()),
         "isPaused": newest.is_some_and(|one| !one.status.is_final() && one.waits_at().is_some_and(|pause| pause.runs.is_none())),
         "blocked": obstacles.map(|one| one.message.as_str()).collect::<Value>(),
+        "health": attention::services::condition(cx, service),
     })
 }
 
@@ -50,7 +57,9 @@ pub(super) fn instances(cx: &Context<'_>, request: Request) -> Result<Value, Exc
     let cluster = &clusters::existing(cx, request.cluster.as_deref())?.name;
     let allows = access::checker(cx, crate::find("ecs", "DescribeContainerInstances")?);
     let visible = cx.state.instances_in(cluster).filter(|one| {
-        one.status != InstanceStatus::Inactive && allows(&|| json!({"cluster": cluster.as_str(), "containerInstances": [one.id.to_string()]}))
+        one.status != InstanceStatus::Inactive
+            && request.name.as_ref().is_none_or(|name| *name == one.id.to_string())
+            && allows(&|| json!({"cluster": cluster.as_str(), "containerInstances": [one.id.to_string()]}))
     });
     Ok(json!({"instances": visible.map(|one| instance(cx, one)).collect::<Value>()}))
 }
@@ -59,7 +68,7 @@ fn instance(cx: &Context<'_>, one: &Instance) -> Value {
     json!({
         "instanceId": one.id.to_string(), "hostname": &*one.hostname, "zone": one.attribute(ZONE), "status": one.status.as_str(),
         "agentConnected": one.connected, "runtimeError": one.runtime_outage.as_ref().map(|outage| &*outage.error),
-        "taskCount": cx.state.live_task_count(&one.id),
+        "taskCount": cx.state.live_task_count(&one.id), "health": attention::instances::condition(cx, one),
         "cpu": one.registered.cpu_units, "cpuReserved": one.reserved.cpu_units,
         "memory": one.registered.memory_mib, "memoryReserved": one.reserved.memory_mib,
     })

@@ -1,67 +1,237 @@
-//! ListVolumes and ReleaseVolume, Quorate's own: which instance holds each sticky volume, and lifting that tie.
+//! Quorate's operations on sticky volumes: where each is tied, its copies, and what an operator does with them.
 
 use bytes::Bytes;
-use quorate_aws::exception::Exception;
+use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::{Input, check_length};
-use quorate_core::state::Task;
-use quorate_core::{Command, Reply};
+use quorate_core::command::{VolumeAction, VolumeChange};
+use quorate_core::ids::{ClusterName, InstanceId};
+use quorate_core::state::{Cluster, CopyStatus, Instance, VolumeCopy};
+use quorate_core::{Command, Millis, Reply, StateVersion, version};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::context::{Context, Intent, Outcome};
-use crate::ecs::{clusters, render};
+use crate::ecs::{clusters, instances, render};
 
 /// ECS: characters of a volume's name.
 const NAME_MAX: usize = 255;
 
 #[derive(Default, Deserialize)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 struct VolumeRequest {
     cluster: Option<String>,
     name: String,
+    force: bool,
+    container_instance: String,
+    /// It can be left out where the instance has one copy.
+    generation: Option<u64>,
 }
 
 pub(crate) fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let request: VolumeRequest = input.read()?;
     let cluster = &clusters::existing(cx, request.cluster.as_deref())?.name;
-    let mut volumes: Vec<Value> = Vec::new();
+    let (mut volumes, mut copies) = (Vec::new(), Vec::new());
     for instance in cx.state.instances_in(cluster) {
         for (name, volume) in &instance.sticky_volumes {
-            let mounts_it = |task: &&Task| {
-                let definition = cx.state.definition(&task.definition);
-                definition.is_some_and(|one| one.spec.sticky_volumes.contains(name))
-            };
-            let tasks = cx.state.live_tasks_on(&instance.id).filter(mounts_it);
-            volumes.push(json!({
-                "name": name,
-                "containerInstanceArn": cx.arn_scope.instance(cluster, instance.id),
-                "hostname": instance.hostname,
-                "instanceStatus": instance.status.as_str(),
-                "agentConnected": instance.connected,
-                "tiedAt": volume.tied_at.as_epoch_seconds(),
-                "taskArns": tasks.map(|task| cx.arn_scope.task(cluster, task.id)).collect::<Vec<_>>(),
-            }));
+            let tasks = cx.state.tasks_mounting(instance, name);
+            let mut shown = place(cx, instance, name, volume.generation);
+            shown["tiedAt"] = volume.tied_at.as_epoch_seconds().into();
+            shown["taskArns"] = tasks
+                .map(|task| cx.arn_scope.task(cluster, task.id))
+                .collect();
+            volumes.push(shown);
         }
+        copies.extend(copies_on(cx, instance));
     }
-    volumes.sort_by(|one, other| one["name"].as_str().cmp(&other["name"].as_str()));
-    Ok(render::body(&json!({ "volumes": volumes })))
+    let name = |one: &Value| one["name"].as_str().map(str::to_owned);
+    volumes.sort_by_key(name);
+    copies.sort_by_key(|one| (name(one), std::cmp::Reverse(one["generation"].as_u64())));
+    Ok(render::body(
+        &json!({ "volumes": volumes, "copies": copies }),
+    ))
 }
 
-pub(crate) fn release(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
+fn place(cx: &Context<'_>, instance: &Instance, name: &str, generation: u64) -> Value {
+    json!({
+        "name": name, "generation": generation, "containerInstanceArn": cx.arn_scope.instance(&instance.cluster, instance.id),
+        "hostname": instance.hostname, "instanceStatus": instance.status.as_str(), "agentConnected": instance.connected,
+    })
+}
+
+/// The current copies, whether or not the agent has reported them, and the others that are on the disk.
+fn copies_on(cx: &Context<'_>, instance: &Instance) -> Vec<Value> {
+    let row = |name: &str, generation, status: &str, copy: Option<&VolumeCopy>| {
+        let mut shown = place(cx, instance, name, generation);
+        shown["status"] = status.into();
+        shown["dockerVolume"] = copy
+            .map(|it| it.runtime_name.as_str())
+            .filter(|it| !it.is_empty())
+            .into();
+        shown["sizeBytes"] = copy.and_then(|it| it.bytes).into();
+        shown["lastUsedAt"] = copy
+            .and_then(|it| it.last_used_at)
+            .map(Millis::as_epoch_seconds)
+            .into();
+        shown
+    };
+    let recorded = || {
+        instance
+            .volume_copies
+            .iter()
+            .filter(|copy| copy.status != CopyStatus::Gone)
+    };
+    let current = instance.sticky_volumes.iter().map(|(name, volume)| {
+        let copy = recorded().find(|copy| copy.is(name, volume.generation));
+        let is_running = cx
+            .state
+            .tasks_mounting(instance, name)
+            .any(|task| task.started_at.is_some());
+        let is_missing =
+            copy.is_none() && volume.has_data && instance.knows_generations() && !is_running;
+        let mut shown = row(
+            name,
+            volume.generation,
+            if is_missing { "MISSING" } else { "CURRENT" },
+            copy,
+        );
+        if is_running && instance.is_reporting() {
+            shown["lastUsedAt"] = cx.now.as_epoch_seconds().into();
+        }
+        shown
+    });
+    let is_current = |copy: &VolumeCopy| {
+        instance
+            .sticky_volumes
+            .get(&copy.name)
+            .is_some_and(|it| it.generation == copy.generation)
+    };
+    let others = recorded().filter(|copy| !is_current(copy)).map(|copy| {
+        let status = if copy.status == CopyStatus::Deleting {
+            "DELETING"
+        } else {
+            "OLD"
+        };
+        row(&copy.name, copy.generation, status, Some(copy))
+    });
+    current.chain(others).collect()
+}
+
+fn read<'a>(cx: &Context<'a>, input: Input) -> Result<(VolumeRequest, &'a Cluster), Exception> {
     let request: VolumeRequest = input.read()?;
     check_length("A volume name", &request.name, NAME_MAX)?;
     let cluster = clusters::existing(cx, request.cluster.as_deref())?;
-    Ok(Intent::Change(Command::ReleaseVolume {
-        cluster: cluster.name.clone(),
-        name: request.name,
-    }))
+    Ok((request, cluster))
 }
 
-pub(crate) fn released(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
+fn change(cluster: &ClusterName, name: String, action: VolumeAction) -> Intent {
+    Intent::Change(Command::ChangeVolume(Box::new(VolumeChange {
+        cluster: cluster.clone(),
+        name,
+        action,
+    })))
+}
+
+pub(crate) fn release(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
+    let (VolumeRequest { name, force, .. }, cluster) = read(cx, input)?;
+    if version::admit(cx.state, StateVersion::RESILIENCE).is_ok() {
+        return Ok(change(&cluster.name, name, VolumeAction::Release { force }));
+    }
+    // Before that version the state does not record whether a stop was confirmed.
+    let holder = cx.state.volume_holder(&cluster.name, &name);
+    if let Some(holder) = holder.filter(|holder| !force && !holder.is_reporting()) {
+        return Err(may_be_in_use(&name, holder.id));
+    }
+    let cluster = cluster.name.clone();
+    Ok(Intent::Change(Command::ReleaseVolume { cluster, name }))
+}
+
+pub(crate) fn may_be_in_use(name: &str, holder: InstanceId) -> Exception {
+    Exception::new(
+        Kind::ResourceInUse,
+        format!(
+            "A task may still be writing to the volume {name} on container instance {holder}, whose agent has not confirmed that it stopped. \
+             Wait for the agent, or switch the machine off and use --force. With --force and a machine that still runs, two copies take writes \
+             until its agent is back, and they are never merged."
+        ),
+    )
+}
+
+pub(crate) fn use_copy(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
+    let (request, cluster) = read(cx, input)?;
+    let (instance, generation) = named_copy(cx, cluster, &request)?;
+    let force = request.force;
+    let action = VolumeAction::Use {
+        instance,
+        generation,
+        force,
+    };
+    Ok(change(&cluster.name, request.name, action))
+}
+
+pub(crate) fn delete_copy(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
+    let (request, cluster) = read(cx, input)?;
+    let (instance, generation) = named_copy(cx, cluster, &request)?;
+    if cx
+        .state
+        .instance(&instance)
+        .is_some_and(|one| one.connected && !one.knows_generations())
+    {
+        return Err(Exception::invalid_parameter(format!(
+            "The agent of container instance {instance} cannot delete volumes. Upgrade it first."
+        )));
+    }
+    Ok(change(
+        &cluster.name,
+        request.name,
+        VolumeAction::Delete {
+            instance,
+            generation,
+        },
+    ))
+}
+
+fn named_copy(
+    cx: &Context<'_>,
+    cluster: &Cluster,
+    request: &VolumeRequest,
+) -> Result<(InstanceId, u64), Exception> {
+    let (instance, name) = (
+        instances::named(cx, cluster, &request.container_instance)?,
+        &request.name,
+    );
+    let present = instance
+        .volume_copies
+        .iter()
+        .filter(|copy| copy.name == *name && copy.status == CopyStatus::Present);
+    let generations: Vec<u64> = present.map(|copy| copy.generation).collect();
+    match (request.generation, &generations[..]) {
+        (Some(generation), _) | (None, &[generation]) => Ok((instance.id, generation)),
+        (None, []) => Err(no_such_copy(name)),
+        (None, several) => Err(Exception::invalid_parameter(format!(
+            "Container instance {} has the generations {several:?} of the volume {name}. Name one.",
+            instance.id
+        ))),
+    }
+}
+
+pub(crate) fn no_such_copy(name: &str) -> Exception {
+    Exception::new(
+        Kind::ResourceNotFound,
+        format!(
+            "That container instance has no such copy of the volume {name}, or is deregistered. `quorate volume ls` shows the copies."
+        ),
+    )
+}
+
+/// The instance whose copy was released, chosen or deleted.
+pub(crate) fn changed(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let Reply::Instances(ids) = &outcome.reply else {
         return Err(outcome.unexpected_reply());
     };
     let instance = ids.first().and_then(|id| cx.state.instance(id));
-    let arn = instance.map(|one| cx.arn_scope.instance(&one.cluster, one.id));
-    Ok(render::body(&json!({ "containerInstanceArn": arn })))
+    Ok(render::body(&json!({
+        "containerInstanceArn": instance.map(|one| cx.arn_scope.instance(&one.cluster, one.id)),
+        "instanceStatus": instance.map(|one| one.status.as_str()),
+        "agentConnected": instance.map(|one| one.connected),
+    })))
 }

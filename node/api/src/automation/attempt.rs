@@ -2,7 +2,7 @@
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::run_request::decide;
-use quorate_core::state::StopCode;
+use quorate_core::state::{StopCode, TaskStatus};
 use quorate_core::{Command, Mint, explain};
 
 use super::outcome::RunningTask;
@@ -76,7 +76,8 @@ fn resolve_overlap(
         .map(Record::<Run>::of)
         .filter(|other| other.data.target_id == run.data.target_id)
         .collect();
-    if let (Some(other), OverlapPolicy::Skip) = (earlier.first(), policy) {
+    let blocking = earlier.iter().find(|other| !is_lost(cx, &other.data));
+    if let (Some(other), OverlapPolicy::Skip) = (blocking, policy) {
         Run::finish(
             run,
             cx.now,
@@ -98,6 +99,16 @@ fn resolve_overlap(
         step.changes.put(&other);
     }
     true
+}
+
+/// Whether all that is left of the run is on instances that do not report. Waiting for it could take for ever.
+fn is_lost(cx: &Context<'_>, run: &Run) -> bool {
+    let tasks = run.tasks.iter().filter_map(|id| cx.state.task(id));
+    let mut live = tasks
+        .filter(|task| task.last != TaskStatus::Stopped)
+        .peekable();
+    live.peek().is_some()
+        && live.all(|task| task.lost_at.is_some() && cx.state.sticky_volumes_of(task).is_empty())
 }
 
 fn start(cx: &Context<'_>, run: &mut Record<Run>, invocation: &Invocation, step: &mut Step<'_>) {

@@ -107,9 +107,11 @@ fn scale(
         changes.delete(&target);
         return Some(Command::Atomic(vec![changes.into_command()]));
     };
-    let running = state
-        .live_tasks_of(&service.key)
-        .filter(|task| task.last == TaskStatus::Running && task.desired == DesiredStatus::Running);
+    let running = state.live_tasks_of(&service.key).filter(|task| {
+        task.last == TaskStatus::Running
+            && task.desired == DesiredStatus::Running
+            && task.lost_at.is_none()
+    });
     let starts: Vec<Millis> = running.filter_map(|task| task.started_at).collect();
     let (desired, memory) = (service.spec.desired_count, target.data.memory.clone());
     let was_overridden = target.data.memory.observe(desired, now);

@@ -21,6 +21,7 @@ type Members = Map<String, Value>;
 
 pub(crate) fn of(cx: &Context<'_>, operation: &Operation, input: &Members) -> Vec<Need> {
     let listing = match operation.name {
+        "DescribeAttention" => Some("ListClusters"),
         "SearchTasks" => Some("ListTasks"),
         "ListServiceSummaries" => Some("ListServices"),
         "ListInstanceSummaries" => Some("ListContainerInstances"),

@@ -113,7 +113,19 @@ pub fn rejection(rejection: &Rejection, state: &State, arn_scope: &ArnScope) -> 
         ),
         Rejection::VolumeInUse { name, task } => Exception::new(
             Kind::ResourceInUse,
-            format!("Task {task} mounts the volume {name}. Stop it, or drain its instance, first."),
+            format!(
+                "Task {task} mounts the volume {name}. Stop it first; if a service runs it, scale that to 0 or drain the instance."
+            ),
+        ),
+        Rejection::VolumeMayBeInUse { name, instance } => {
+            crate::admin::volumes::may_be_in_use(name, *instance)
+        }
+        Rejection::VolumeCopyNotFound(name) => crate::admin::volumes::no_such_copy(name),
+        Rejection::VolumeCopyIsCurrent(name) => Exception::new(
+            Kind::ResourceInUse,
+            format!(
+                "That is the current copy of the volume {name}. Release the volume, or choose another copy, first."
+            ),
         ),
         Rejection::Transaction(error @ TransactionError::Conflict(_)) => Exception::new(
             Kind::Throttling,

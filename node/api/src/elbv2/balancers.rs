@@ -250,6 +250,21 @@ fn render(cx: &Context<'_>, balancer: &Stored) -> Value {
     shown
 }
 
+/// The name of each balancer that is `active_impaired`, with the reason.
+pub(crate) fn impaired(cx: &Context<'_>) -> Vec<(String, String)> {
+    let balancers = rows::all(cx, BALANCER, "");
+    let shown = balancers.iter().map(|one| render(cx, one));
+    let impaired = shown.filter(|one| one["State"]["Code"] == "active_impaired");
+    impaired
+        .map(|one| {
+            (
+                text(&one["LoadBalancerName"]).to_owned(),
+                text(&one["State"]["Reason"]).to_owned(),
+            )
+        })
+        .collect()
+}
+
 fn requested(cx: &Context<'_>, request: &Request) -> Result<Stored, Exception> {
     find(cx, BALANCER, request.required("LoadBalancerArn")?)
 }

@@ -19,6 +19,7 @@ use quorate_aws::exception::Kind;
 use quorate_core::StateVersion;
 
 pub(crate) use self::actions::forwarded;
+pub(crate) use self::balancers::impaired;
 pub(crate) use self::rows::{Stored, balancers_of, find};
 pub(crate) use self::rules::listener_of_default;
 use crate::operation::{ServiceDefinition, embedded_model};

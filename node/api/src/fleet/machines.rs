@@ -193,7 +193,7 @@ pub(super) fn advance(
         (Status::Draining, Some(instance)) if instance.status == InstanceStatus::Active => {
             machine.enter(Status::Running, cx.now);
         }
-        (Status::Draining, Some(instance)) if !instance.sticky_volumes.is_empty() => {
+        (Status::Draining, Some(instance)) if instance.has_volume_data() => {
             step.set_draining(instance.id, false);
             machine.enter(Status::Running, cx.now);
         }
@@ -211,17 +211,21 @@ pub(super) fn advance(
     true
 }
 
-/// A machine with a sticky volume is never given up, nor is one that a roll restarts.
+/// A machine with a copy of a sticky volume is never given up, nor is one that a roll restarts, nor any while most are silent together.
 fn is_lost(cx: &Context<'_>, instance: &Instance, limit_ms: u64) -> bool {
     let failed_at = if instance.connected {
         instance.runtime_outage.as_ref().map(|outage| outage.since)
     } else {
         Some(instance.connection_changed_at)
     };
-    failed_at.is_some_and(|at| cx.now.since_ms(at) > limit_ms)
-        && cx.state.live_task_count(&instance.id) == 0
-        && instance.sticky_volumes.is_empty()
+    let is_overdue = |since: Option<_>| since.is_some_and(|at| cx.now.since_ms(at) > limit_ms);
+    // After an outage of the control plane, tasks are lost long after their machine fell silent.
+    let mut tasks = cx.state.live_tasks_on(&instance.id);
+    is_overdue(failed_at)
+        && tasks.all(|task| is_overdue(task.lost_at))
+        && !instance.has_volume_data()
         && !Roll::holds(cx.state, instance)
+        && quorate_core::MassSilence::of(cx.state, cx.policy, cx.now).is_none()
 }
 
 /// The call that is due for a machine.

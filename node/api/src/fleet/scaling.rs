@@ -217,7 +217,7 @@ fn is_busy(state: &State, instance: &Instance) -> bool {
             .and_then(|key| state.service(&key))
             .is_some_and(|one| one.spec.scheduling == Scheduling::Daemon)
     };
-    !instance.sticky_volumes.is_empty() || !state.live_tasks_on(&instance.id).all(is_daemon)
+    instance.has_volume_data() || !state.live_tasks_on(&instance.id).all(is_daemon)
 }
 
 fn demand(state: &State, task: &WaitingTask) -> Demand {
@@ -410,7 +410,7 @@ fn remove(
     {
         let is_home = Some(&machine.data.cluster) == home;
         let may_go = |one: &&Instance| {
-            one.sticky_volumes.is_empty() && (one.status == InstanceStatus::Active || !is_home)
+            !one.has_volume_data() && (one.status == InstanceStatus::Active || !is_home)
         };
         if let Some(instance) = machine.data.instance(cx.state).filter(may_go) {
             let is_busy = is_busy(cx.state, instance);

@@ -294,6 +294,9 @@ fn a_certificate_s_key_is_checked_and_stored_encrypted() {
             .to_string()
             .contains("ResourceInUse")
     );
+    assert_eq!(api.attention(), [""; 0]);
+    api.skip_ms(360 * 86_400_000);
+    assert_eq!(api.attention(), ["certificate Expiring"]);
 }
 
 #[test]

@@ -107,7 +107,7 @@ impl TestApi {
 
     fn with_scaling(scaling: Value, protection: &str) -> Self {
         let mut api = Self::new();
-        api.record_node(StateVersion::FLEET);
+        api.record_node(StateVersion::RESILIENCE);
         let group = json!({"autoScalingGroupArn": "lab", "managedScaling": scaling, "managedTerminationProtection": protection});
         api.ok(
             "CreateCapacityProvider",

@@ -3,6 +3,7 @@
 
 mod access_keys;
 mod agent_calls;
+mod attention;
 mod attributes;
 mod autoscaling;
 mod balanced_services;
@@ -60,7 +61,9 @@ use quorate_core::{
 };
 use serde_json::{Value, json};
 
-use crate::Handler::{ExpensiveRead, Local, Membership, Monitoring, Nodes, Read, Upgrade, Write};
+use crate::Handler::{
+    Attention, ExpensiveRead, Local, Membership, Monitoring, Nodes, Read, Upgrade, Write,
+};
 use crate::ecs::{model, refusals};
 use crate::keychain::Keychain;
 use crate::*;
@@ -121,7 +124,7 @@ impl TestApi {
             },
         };
         let raise = Raise {
-            to: StateVersion::FLEET,
+            to: StateVersion::RESILIENCE,
             members: Vec::new(),
         };
         let create = Command::CreateCluster {
@@ -252,6 +255,7 @@ impl TestApi {
                 show(&self.context(row), &outcome)
             }
             Monitoring(handler) => handler(&self.context(row), self, input),
+            Attention => crate::attention::describe(&self.context(row), &[], input),
             Nodes | Upgrade => unreachable!("{} needs no state", row.name),
         }?;
         Ok(serde_json::from_slice(&answer).unwrap())
@@ -430,6 +434,7 @@ impl TestApi {
             pull_started_at: Some(Millis(1)),
             pull_stopped_at: Some(Millis(2)),
             execution_stopped_at: None,
+            is_steady: false,
             stop_code: None,
             reason: String::new(),
         };

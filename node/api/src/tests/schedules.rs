@@ -124,6 +124,7 @@ fn a_schedule_starts_its_task_and_records_the_exit_code() {
         api.automate(55);
     }
     assert_eq!(api.runs(JOB).0, "SUCCEEDED:0 FAILED:3 RUNNING");
+    assert_eq!(api.attention(), ["schedule Failing"]);
     let shown = api
         .call_service("scheduler", "GetSchedule", json!({"Name": "job"}))
         .unwrap();

@@ -83,7 +83,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         "aws acm request-certificate --domain-name example.com",
     );
     let body = html! {
-        @if health.needs_attention() { (notice(Tone::of(health.status), &health.detail)) }
+        @if health.needs_attention() { (notice(Tone::of(&health.status), &health.detail)) }
         @if upgrade["isUnderWay"] == true { (notice(Tone::Busy, "An upgrade is under way. quorate upgrade plan shows the next restart.")) }
         @if cx.at.is_some() { p.hint { "Nodes and backups are not part of the history, and are shown as they are now." } }
         (List::new(cx, "Nodes", NODES).sorted("node").show(all.iter().map(node_row).collect(), ""))
@@ -93,7 +93,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         (section("Join tokens", tokens, |rows| List::new(cx, "Join tokens", TOKENS).prefix("tokens.").sorted("-expires").show(rows, begin("A machine joins with a token:", "quorate token create"))))
     };
     let mut page = Page::new("control-plane", "Control plane", body)
-        .badge(badge(health.status))
+        .badge(badge(&health.status))
         .actions(join);
     // Roles and lag are not in the replicated state.
     page.period_s = Some(1);

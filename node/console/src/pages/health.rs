@@ -1,96 +1,74 @@
-//! Decides whether a service, an instance or the control plane needs attention.
+//! How a service, an instance or the control plane is doing. The API decides it for the first two.
 
-use quorate_presentation::{list, short, text};
-use serde_json::Value;
+use quorate_presentation::{list, text};
+use serde_json::{Value, json};
 
-use crate::ui::format::{amount, counted, duration, number};
-use crate::ui::widgets::Tone;
-
-/// A deployment that takes longer is pointed out.
-const STUCK_AFTER_S: f64 = 1800.0;
+use crate::api::quorate;
+use crate::context::Context;
 
 #[derive(Debug)]
 pub(crate) struct Health {
     /// One or two words, for a badge.
-    pub(crate) status: &'static str,
-    /// Empty if the status says it all.
+    pub(crate) status: String,
+    /// What is wrong; empty if nothing is.
     pub(crate) detail: String,
 }
 
 impl Health {
-    fn new(status: &'static str, detail: impl Into<String>) -> Self {
+    fn new(status: &str, detail: impl Into<String>) -> Self {
         Self {
-            status,
+            status: status.to_owned(),
             detail: detail.into(),
         }
     }
 
     pub(crate) fn needs_attention(&self) -> bool {
-        Tone::of(self.status) <= Tone::Warn && self.status != "Draining"
+        !self.detail.is_empty()
     }
 }
 
-/// Of a row of ListServiceSummaries.
-pub(crate) fn service(summary: &Value, now_s: f64) -> Health {
-    let [desired, running, pending, failed] = [
-        "/desiredCount",
-        "/runningCount",
-        "/pendingCount",
-        "/failedTasks",
-    ]
-    .map(|pointer| number(summary, pointer));
-    let (rollout, blocked) = (text(summary, "/rolloutState"), text(summary, "/blocked/0"));
-    let (is_deploying, age_s) = (
-        rollout == "IN_PROGRESS",
-        now_s - number(summary, "/deployedAt"),
-    );
-    let is_unfinished = is_deploying || running < desired;
-    let counts = format!(
-        "{} of {} running.",
-        amount(running),
-        counted(desired, "task")
-    );
-    match text(summary, "/status").as_str() {
-        "DRAINING" => Health::new("Draining", ""),
+pub(crate) async fn service(cx: &Context, service: &Value) -> Health {
+    match text(service, "/status").as_str() {
         "INACTIVE" => Health::new("Deleted", ""),
-        _ if rollout == "FAILED" => {
-            Health::new("Deployment failed", text(summary, "/rolloutStateReason"))
+        _ => {
+            of_summary(
+                cx,
+                "ListServiceSummaries",
+                "/services",
+                &text(service, "/serviceName"),
+            )
+            .await
         }
-        _ if is_unfinished && failed > 0.0 => Health::new(
-            "Failing",
-            format!(
-                "{} of {} failed in a row.",
-                counted(failed, "task"),
-                short(&text(summary, "/taskDefinition"))
-            ),
-        ),
-        _ if is_unfinished && !blocked.is_empty() => Health::new("Blocked", blocked),
-        _ if summary["isPaused"] == true => {
-            Health::new("Paused", "The deployment waits for someone to continue it.")
-        }
-        _ if is_deploying && age_s > STUCK_AFTER_S => Health::new(
-            "Stuck",
-            format!("The deployment began {} ago.", duration(age_s)),
-        ),
-        _ if is_deploying => Health::new("Deploying", ""),
-        _ if running + pending < desired => Health::new("Degraded", counts),
-        _ if running != desired => Health::new("Scaling", ""),
-        _ if desired == 0.0 => Health::new("Idle", ""),
-        _ => Health::new("Healthy", ""),
     }
 }
 
-/// Of a row of ListInstanceSummaries.
-pub(crate) fn instance(summary: &Value) -> Health {
-    match summary["runtimeError"].as_str() {
-        _ if summary["status"] == "INACTIVE" => Health::new("Deregistered", ""),
-        _ if summary["agentConnected"] == false => {
-            Health::new("Disconnected", "Its agent is not connected to any node.")
+pub(crate) async fn instance(cx: &Context, instance: &Value) -> Health {
+    let arn = text(instance, "/containerInstanceArn");
+    match text(instance, "/status").as_str() {
+        "INACTIVE" => Health::new("Deregistered", ""),
+        _ => {
+            of_summary(
+                cx,
+                "ListInstanceSummaries",
+                "/instances",
+                quorate_presentation::short(&arn),
+            )
+            .await
         }
-        Some(error) => Health::new("Runtime down", error),
-        None if summary["status"] == "DRAINING" => Health::new("Draining", ""),
-        None => Health::new("Active", ""),
     }
+}
+
+/// Empty for a user who may describe the resource but not list it.
+async fn of_summary(cx: &Context, operation: &'static str, pointer: &str, name: &str) -> Health {
+    let response = cx
+        .read(quorate(
+            operation,
+            json!({"cluster": cx.cluster, "name": name}),
+        ))
+        .await;
+    let response = response.unwrap_or_default();
+    let part = |member| text(&response, &format!("{pointer}/0/health/{member}"));
+    Health::new(&part("status"), part("detail"))
 }
 
 /// Of a response of ListNodes.
@@ -139,46 +117,7 @@ pub(crate) fn node_issue(node: &Value) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
-
-    #[test]
-    fn the_worst_fact_names_a_services_health() {
-        for (changes, expected) in [
-            (json!({}), "Healthy"),
-            (json!({"failedTasks": 2, "blocked": ["old"]}), "Healthy"),
-            (json!({"desiredCount": 0, "runningCount": 0}), "Idle"),
-            (json!({"runningCount": 1, "pendingCount": 1}), "Scaling"),
-            (json!({"runningCount": 1}), "Degraded"),
-            (
-                json!({"runningCount": 1, "blocked": ["no room"]}),
-                "Blocked",
-            ),
-            (json!({"rolloutState": "IN_PROGRESS"}), "Deploying"),
-            (
-                json!({"rolloutState": "IN_PROGRESS", "deployedAt": 0}),
-                "Stuck",
-            ),
-            (
-                json!({"rolloutState": "IN_PROGRESS", "deployedAt": 0, "isPaused": true}),
-                "Paused",
-            ),
-            (
-                json!({"rolloutState": "IN_PROGRESS", "failedTasks": 1}),
-                "Failing",
-            ),
-            (json!({"rolloutState": "FAILED"}), "Deployment failed"),
-        ] {
-            let mut summary = json!({"status": "ACTIVE", "desiredCount": 2, "runningCount": 2, "rolloutState": "COMPLETED", "deployedAt": 1990});
-            changes
-                .as_object()
-                .into_iter()
-                .flatten()
-                .for_each(|(name, value)| summary[name] = value.clone());
-            assert_eq!(service(&summary, 2000.0).status, expected, "{changes}");
-        }
-    }
 
     #[test]
     fn learners_do_not_count_for_quorum() {

@@ -79,7 +79,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     for row in &mut rows {
         add_shares(row);
         (row["health"], row["link"]) = (
-            health::instance(row).status.into(),
+            row["health"]["status"].take(),
             cx.link(&["instances", &text(row, "/instanceId")]).into(),
         );
     }
@@ -165,8 +165,7 @@ pub(crate) async fn detail(cx: &Context, id: &str) -> Result<Page> {
             begin("It has no such tasks.", "")
         )
     )?;
-    one["runtimeError"] = one["healthStatus"]["details"][1]["statusReason"].clone();
-    let health = health::instance(&one);
+    let health = health::instance(cx, &one).await;
     let (action, label, status) = if one["status"] == "DRAINING" {
         ("activate", "Activate", "ACTIVE")
     } else {
@@ -190,7 +189,7 @@ pub(crate) async fn detail(cx: &Context, id: &str) -> Result<Page> {
         (List::new(cx, "Attributes", ATTRIBUTES).prefix("attributes.").sorted("-value").show(take_list(&mut one, "/attributes"), "None."))
     };
     Ok(Page::new("instances", id, body)
-        .badge(badge(health.status))
+        .badge(badge(&health.status))
         .actions(button(
             is_offered,
             cx.url(&["instances", id, action]),

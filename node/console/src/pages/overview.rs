@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 
 use super::health::{self, Health};
 use super::{control_plane, instances, services};
-use crate::api::{Result, call};
+use crate::api::{Result, quorate};
 use crate::context::{CLUSTERS_MAX, Context};
-use crate::ui::format::{amount, counted, mebibytes, number, percent};
+use crate::ui::format::{amount, counted, mebibytes, number, percent, words};
 use crate::ui::layout::Page;
 use crate::ui::list::{Column, Kind, List};
 use crate::ui::widgets::{Tone, begin, figures, gauge, notice};
@@ -31,32 +31,26 @@ const CLUSTERS: &[Column] = &[
 ];
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
-    let alarms = cx.read_all(
-        call(
-            "cloudwatch",
-            "DescribeAlarms",
-            json!({"StateValue": "ALARM"}),
-        ),
-        "/MetricAlarms",
-    );
-    let (nodes, alarms) = join!(control_plane::nodes(cx), alarms);
+    let attention = cx.read(quorate("DescribeAttention", json!({})));
+    let (nodes, items) = join!(control_plane::nodes(cx), attention);
     let (mut attention, mut clusters, mut unread) = (Vec::new(), Vec::new(), Vec::new());
-    if let (Ok(nodes), None) = (&nodes, &cx.at) {
-        attention.extend(item(
-            &health::control_plane(nodes),
-            "Control plane",
-            "Nodes",
-            "",
-            || cx.link(&["control-plane"]),
-        ));
-    }
-    match alarms {
-        Ok(alarms) => attention.extend(alarms.iter().filter_map(alarm)),
-        // A user of one cluster may not read alarms.
-        Err(error) => unread.extend((error.status != 403).then_some(error.message)),
+    match items {
+        Ok(items) => attention.extend(list(&items, "/items").iter().map(|item| row(cx, item))),
+        Err(error) => {
+            // Without a quorum nothing can be read, and only the nodes can say why.
+            let health = nodes
+                .as_ref()
+                .ok()
+                .filter(|_| cx.at.is_none())
+                .map(health::control_plane);
+            attention.extend(health.filter(Health::needs_attention).map(|health| {
+                row(cx, &json!({"kind": "node", "name": "Control plane", "status": health.status, "detail": health.detail}))
+            }));
+            unread.push(error.message);
+        }
     }
     for name in &cx.clusters {
-        match cluster(cx, name, &mut attention).await {
+        match cluster(cx, name).await {
             Ok(row) => clusters.push(row),
             Err(error) if error.status == 404 && cx.at.is_some() => {}
             Err(error) => unread.push(error.message),
@@ -76,50 +70,32 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     Ok(Page::new("", "Overview", body))
 }
 
-fn item(
-    health: &Health,
-    name: &str,
-    kind: &str,
-    cluster: &str,
-    link: impl FnOnce() -> String,
-) -> Option<Value> {
-    health.needs_attention().then(|| json!({"name": name, "status": health.status, "kind": kind, "cluster": cluster, "detail": health.detail, "link": link()}))
+/// An item of DescribeAttention, with a link to its page.
+fn row(cx: &Context, item: &Value) -> Value {
+    let (kind, name, mut row) = (text(item, "/kind"), text(item, "/name"), item.clone());
+    let in_cluster = |section| {
+        cx.in_cluster(&text(item, "/cluster"), &[section, &name])
+            .to_string()
+    };
+    row["link"] = match kind.as_str() {
+        "service" => Some(in_cluster("services")),
+        "instance" => Some(in_cluster("instances")),
+        "fleet" => Some(cx.link(&["instances"])),
+        "load-balancer" => Some(cx.link(&["balancers", &name])),
+        "schedule" => Some(cx.link(&["schedules"])),
+        "node" | "backup" | "certificate" => Some(cx.link(&["control-plane"])),
+        _ => None,
+    }
+    .into();
+    row["kind"] = words(&kind.replace('-', " ")).into();
+    row
 }
 
-/// The alarms of target tracking are in ALARM in normal operation.
-fn alarm(alarm: &Value) -> Option<Value> {
-    let name = text(alarm, "/AlarmName");
-    (!name.starts_with("TargetTracking-")).then(|| json!({"name": name, "status": "Alarm", "kind": "Alarm", "detail": alarm["StateReason"]}))
-}
-
-/// Adds the cluster's problems to `attention`, and returns its row.
-async fn cluster(cx: &Context, name: &str, attention: &mut Vec<Value>) -> Result<Value> {
+async fn cluster(cx: &Context, name: &str) -> Result<Value> {
     let (services, instances) = futures::try_join!(
         services::summaries(cx, name),
         instances::summaries(cx, name)
     )?;
-    let link = |section, id: &str| cx.in_cluster(name, &[section, id]).to_string();
-    for one in &services {
-        let id = text(one, "/serviceName");
-        attention.extend(item(
-            &health::service(one, cx.clock_s),
-            &id,
-            "Service",
-            name,
-            || link("services", &id),
-        ));
-    }
-    for one in &instances {
-        let id = text(one, "/instanceId");
-        let label = format!("{} {id}", text(one, "/hostname"));
-        attention.extend(item(
-            &health::instance(one),
-            label.trim(),
-            "Instance",
-            name,
-            || link("instances", &id),
-        ));
-    }
     let mut row = instances::totals(&instances);
     (row["name"], row["services"], row["instances"]) =
         (name.into(), services.len().into(), instances.len().into());

@@ -3,7 +3,6 @@
 use quorate_presentation::text;
 use serde_json::{Value, json};
 
-use super::health;
 use crate::actions::launch;
 use crate::api::{Result, quorate};
 use crate::context::{Context, take_list};
@@ -34,7 +33,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let mut rows = cx.or_empty(summaries(cx, &cx.cluster).await)?;
     for row in &mut rows {
         (row["health"], row["link"]) = (
-            health::service(row, cx.clock_s).status.into(),
+            row["health"]["status"].take(),
             cx.link(&["services", &text(row, "/serviceName")]).into(),
         );
     }

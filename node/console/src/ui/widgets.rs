@@ -25,9 +25,13 @@ impl Tone {
         match words(status).as_str() {
             "Failed" | "Failing" | "Deployment failed" | "Rollback failed" | "Unhealthy"
             | "Alarm" | "Disconnected" | "Runtime down" | "Unreachable" | "Timed out"
-            | "Expired" | "Blocked" => Self::Bad,
+            | "Expired" | "Blocked" | "Impaired" | "Silent" => Self::Bad,
             "Degraded"
             | "Stuck"
+            | "Rolled back"
+            | "Expiring"
+            | "Disk filling"
+            | "Old"
             | "Paused"
             | "Draining"
             | "Rollback requested"

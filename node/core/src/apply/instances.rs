@@ -7,13 +7,14 @@ use quorate_bugs::{Bug, is_seeded};
 
 use super::Applier;
 use crate::command::{Change, NewInstance, Rejection, Reply};
-use crate::ids::{InstanceId, SessionId};
-use crate::state::{Instance, InstanceStatus, Resources, RuntimeOutage, StopCode};
+use crate::ids::{InstanceId, SessionId, TaskId};
+use crate::state::{
+    DesiredStatus, Instance, InstanceStatus, Resources, RuntimeOutage, StopCode, Task,
+};
 use crate::time::Millis;
 
 /// stoppedReason of tasks whose instance was lost.
-pub(super) const LOST_REASON: &str =
-    "Container instance lost: its agent was not heard from for too long.";
+const LOST_REASON: &str = "Container instance lost: its agent was not heard from for too long.";
 /// stoppedReason of tasks whose container runtime was down for too long.
 const EVICTED_REASON: &str =
     "Container instance impaired: its container runtime did not answer for too long.";
@@ -82,6 +83,8 @@ impl Applier<'_> {
             change_count: 1,
             runtime_outage: None,
             sticky_volumes: BTreeMap::new(),
+            volume_copies: Arc::default(),
+            health: None,
             network: None,
             proxy: None,
         }
@@ -205,9 +208,77 @@ impl Applier<'_> {
         instance.incarnation += u64::from(has_tasks);
         self.cut_off(&mut instance);
         self.put_instance(instance);
-        self.give_up_tasks(id, StopCode::InfrastructureHealth, LOST_REASON);
+        if self.is_resilient() {
+            self.lose_tasks(id, |this, task| {
+                this.state.sticky_volumes_of(task).is_empty()
+            });
+        } else {
+            self.give_up_tasks(id, StopCode::InfrastructureHealth, LOST_REASON);
+        }
         self.touch(Change::Instance(id));
         Ok(Reply::Done)
+    }
+
+    pub(super) fn mark_tasks_lost(
+        &mut self,
+        id: InstanceId,
+        session: SessionId,
+        outage_since: Option<Millis>,
+    ) -> Result<Reply, Rejection> {
+        let outage = &self.instance_in_session(id, session)?.runtime_outage;
+        match outage_since {
+            Some(since) if outage.as_ref().is_none_or(|now| now.since != since) => {
+                return Ok(Reply::Done);
+            }
+            Some(_) => {}
+            None => drop(self.disconnect(id, session)?),
+        }
+        // A deployment waits for the task of its hook, and nothing would replace that.
+        self.lose_tasks(id, |_, task| task.hook_of.is_some());
+        Ok(Reply::Done)
+    }
+
+    /// Ends the tasks that are stopping anyway and those that `is_given_up`, and marks the others as lost.
+    fn lose_tasks(&mut self, id: InstanceId, is_given_up: impl Fn(&Self, &Task) -> bool) {
+        let tasks: Vec<Task> = self.state.live_tasks_on(&id).cloned().collect();
+        for task in tasks {
+            if task.desired == DesiredStatus::Stopped || is_given_up(self, &task) {
+                self.end_lost_task(task.id, id);
+            } else if task.lost_at.is_none() {
+                self.note_loss(&task);
+                self.set_lost(task, Some(self.now));
+            }
+        }
+    }
+
+    fn set_lost(&mut self, mut task: Task, lost_at: Option<Millis>) {
+        task.lost_at = lost_at;
+        task.version += 1;
+        self.touch(Change::Task {
+            task: task.id,
+            instance: task.instance,
+        });
+        self.put_task(task);
+    }
+
+    /// Ends a task of an instance that does not report, with the cause as its reason.
+    pub(super) fn end_lost_task(&mut self, task: TaskId, instance: InstanceId) {
+        let is_connected = self
+            .state
+            .instance(&instance)
+            .is_some_and(|one| one.connected);
+        let reason = if is_connected {
+            EVICTED_REASON
+        } else {
+            LOST_REASON
+        };
+        self.end_task(task, StopCode::InfrastructureHealth, reason);
+    }
+
+    /// Whether the task is lost, and its instance still cannot confirm a stop.
+    pub(super) fn is_out_of_reach(&self, task: &Task) -> bool {
+        let instance = self.state.instance(&task.instance);
+        task.lost_at.is_some() && instance.is_some_and(|one| !one.is_reporting())
     }
 
     pub(super) fn set_runtime_health(
@@ -228,6 +299,12 @@ impl Applier<'_> {
         instance.change_count += 1;
         self.put_instance(instance);
         self.touch(Change::Instance(id));
+        if error.is_none() {
+            // The agent reports those that ended meanwhile, and says nothing of the others.
+            let tasks = self.state.live_tasks_on(&id);
+            let lost: Vec<Task> = tasks.filter(|it| it.lost_at.is_some()).cloned().collect();
+            lost.into_iter().for_each(|task| self.set_lost(task, None));
+        }
         self.stir_followers(&before.cluster);
         self.welcome(Some(&before), id);
         Ok(Reply::Done)

@@ -8,6 +8,7 @@ mod balance;
 mod capacity;
 mod clusters;
 mod definitions;
+mod impairment;
 mod instances;
 mod network;
 mod nodes;
@@ -33,6 +34,7 @@ use crate::command::{Applied, Change, Command, Entry, Item, NewTask, Outcome, Re
 use crate::events::Event;
 use crate::state::{NodeRecord, State};
 use crate::time::Millis;
+use crate::version::StateVersion;
 
 /// How long a request id is remembered: longer than any caller goes on trying.
 pub(crate) const REQUEST_KEPT_MS: u64 = 5 * 60 * 1000;
@@ -264,7 +266,28 @@ impl Applier<'_> {
                 container,
                 digest,
             } => self.pin_image(*deployment, container, digest),
-            Command::ReleaseVolume { cluster, name } => self.release_volume(cluster, name),
+            Command::ReleaseVolume { cluster, name } => self.release_volume(cluster, name, false),
+            Command::ChangeVolume(change) => self.change_volume(change),
+            Command::ReportVolumes {
+                instance,
+                session,
+                report,
+            } => self.report_volumes(*instance, *session, report),
+            Command::MarkTasksLost {
+                instance,
+                session,
+                outage_since,
+            } => self.mark_tasks_lost(*instance, *session, *outage_since),
+            Command::SetMachineHealth {
+                instance,
+                session,
+                problem,
+                warning,
+            } => self.set_machine_health(
+                (*instance, *session),
+                problem.as_deref(),
+                warning.as_deref(),
+            ),
             Command::AssignProxy(assignment) => self.assign_proxy(assignment),
             Command::ReportProxy(report) => self.report_proxy(report),
             Command::ReleaseTasks { tasks } => Ok(self.release_tasks(tasks)),
@@ -283,6 +306,11 @@ impl Applier<'_> {
         self.events.append(&mut trial.events);
         *self.state = next;
         Ok(Reply::Done)
+    }
+
+    /// Whether older commands have the effects that [`StateVersion::RESILIENCE`] adds. Before it, all replicas must apply them as an older node does.
+    fn is_resilient(&self) -> bool {
+        self.state.version() >= StateVersion::RESILIENCE
     }
 
     fn touch(&mut self, change: Change) {
@@ -333,6 +361,7 @@ fn is_worth_remembering(command: &Command) -> bool {
         | Command::PutClusterCapacity { .. }
         | Command::Transact(_)
         | Command::ReleaseVolume { .. }
+        | Command::ChangeVolume(_)
         | Command::QueueTasks { .. } => true,
         Command::Disconnect { .. }
         | Command::PurgeDefinitions
@@ -345,6 +374,9 @@ fn is_worth_remembering(command: &Command) -> bool {
         | Command::StepService(_)
         | Command::SetRuntimeHealth { .. }
         | Command::EvictTasks { .. }
+        | Command::MarkTasksLost { .. }
+        | Command::SetMachineHealth { .. }
+        | Command::ReportVolumes { .. }
         | Command::PinImage { .. }
         | Command::AssignProxy(_)
         | Command::ReportProxy(_)

@@ -48,7 +48,11 @@ impl Applier<'_> {
                 return Err(Outdated { node, knows, needs }.into());
             }
         }
+        let was_resilient = self.is_resilient();
         self.state.version = self.state.version.max(needs);
+        if self.is_resilient() && !was_resilient {
+            self.distrust_unreachable_volumes();
+        }
         Ok(Reply::Done)
     }
 

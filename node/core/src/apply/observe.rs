@@ -7,7 +7,9 @@ use super::Applier;
 use crate::command::{Change, ContainerObserved, Rejection, Reply, TaskObserved};
 use crate::ids::{DeploymentId, InstanceId, SessionId};
 use crate::state::health::is_healthy;
-use crate::state::{Container, ContainerStatus, DesiredStatus, Health, StopCode, Task, TaskStatus};
+use crate::state::{
+    Confirmation, Container, ContainerStatus, DesiredStatus, Health, StopCode, Task, TaskStatus,
+};
 
 impl Applier<'_> {
     pub(super) fn observe(
@@ -66,13 +68,15 @@ impl Applier<'_> {
         if task.last.may_become(seen.status) || is_seeded(Bug::StatusGoesBack) {
             self.advance(&mut task, seen);
         }
+        self.confirm(&mut task, seen);
         if task.health() != Health::Healthy {
             task.healthy_at = None;
         } else if before.health() != Health::Healthy {
             task.healthy_at = Some(self.now);
         }
         // A change of health is an event of its own, unless it came with one.
-        if task.version == before.version && healths(&before).ne(healths(&task)) {
+        let is_news = healths(&before).ne(healths(&task)) || before.lost_at != task.lost_at;
+        if task.version == before.version && is_news {
             task.version += 1;
         }
         if is_healthy(&before, self.now) && !is_healthy(&task, self.now) && task.holds_resources() {
@@ -84,6 +88,22 @@ impl Applier<'_> {
                 instance,
             });
             self.put_task(task);
+        }
+    }
+
+    /// A report shows that a lost task is still there, and may show that it has run for `healthy-after`.
+    fn confirm(&self, task: &mut Task, seen: &TaskObserved) {
+        if !self.is_out_of_reach(task) {
+            task.lost_at = None;
+        }
+        if task.confirmation != Some(Confirmation::Awaited) {
+            return;
+        }
+        if seen.is_steady {
+            task.confirmation = Some(Confirmation::Received(self.now));
+        } else if !self.confirms_tasks(task.instance) {
+            // The agent was rolled back to a release that sends no such report.
+            task.confirmation = None;
         }
     }
 
@@ -104,11 +124,13 @@ impl Applier<'_> {
                     container.status = ContainerStatus::Stopped;
                 }
                 task.desired = DesiredStatus::Stopped;
+                self.note_start_failure(task);
                 self.mark_stopped(task);
             }
             TaskStatus::Running => {
                 task.started_at = Some(self.now);
                 self.confirm_volumes(task);
+                self.note_start(task);
                 task.last = TaskStatus::Running;
                 task.version += 1;
             }

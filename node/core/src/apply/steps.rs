@@ -107,7 +107,9 @@ impl Applier<'_> {
         }
         let is_still_there = |instance: &InstanceId| {
             let mut live = self.state.live_tasks_on(instance);
-            live.any(|task| task.service_key().as_ref() == Some(&step.key))
+            live.any(|task| {
+                task.lost_at.is_none() && task.service_key().as_ref() == Some(&step.key)
+            })
         };
         if step.lost.iter().any(is_still_there) {
             return Err(moved());
@@ -335,6 +337,11 @@ impl Applier<'_> {
     }
 
     fn stop_member(&mut self, key: &ServiceKey, stop: &ServiceStop) -> Result<Reply, Rejection> {
+        let task = self.state.task(&stop.task);
+        if let Some(lost) = task.filter(|task| self.is_out_of_reach(task)) {
+            self.end_lost_task(lost.id, lost.instance);
+            return Ok(Reply::Done);
+        }
         if stop.is_failure {
             self.count_failure(key, stop.task);
         }

@@ -9,9 +9,10 @@ use super::network::{is_address_free, release_address, reserve_address};
 use crate::balancing::{TaskTarget, rows};
 use crate::command::{Change, ClientToken, NewContainer, NewTask, NewWaiting, Rejection, Reply};
 use crate::ids::{InstanceId, TaskId};
+use crate::state::health::{CONFIRMATION_CAPABILITY, is_checked};
 use crate::state::{
-    Container, ContainerStatus, DefinitionStatus, DesiredStatus, Health, Instance, Membership,
-    StopCode, Task, TaskStatus, TokenRecord, WaitingTask,
+    Confirmation, Container, ContainerStatus, DefinitionStatus, DesiredStatus, Health, Instance,
+    Membership, StopCode, Task, TaskStatus, TokenRecord, WaitingTask,
 };
 
 /// The mistake of [`Bug::HashOrder`].
@@ -123,6 +124,7 @@ impl Applier<'_> {
             let instance = view.get_mut(&new.instance).expect("inserted above");
             let fits = instance.takes_tasks()
                 && !is_tied_elsewhere
+                && !self.is_volume_blocked(new)
                 && (instance.cluster == new.cluster
                     || instance.cluster == self.state.fargate_host(&new.cluster))
                 && has_room(instance, new);
@@ -181,6 +183,9 @@ impl Applier<'_> {
     ) {
         let mut task = self.new_task(new, service);
         task.healthy_after_ms = healthy_after_ms;
+        let is_confirmed = task.service.is_some() && !is_checked(&task);
+        task.confirmation =
+            (is_confirmed && self.confirms_tasks(task.instance)).then_some(Confirmation::Awaited);
         if let Some(waited) = self.state.waiting_task(&new.id) {
             task.created_at = waited.created_at;
             task.tags.clone_from(&waited.new.tags);
@@ -193,6 +198,12 @@ impl Applier<'_> {
             instance: task.instance,
         });
         self.put_task(task);
+    }
+
+    /// Whether the instance's agent reports that a task has run for `healthy-after`.
+    pub(super) fn confirms_tasks(&self, id: InstanceId) -> bool {
+        let can_confirm = |one: &Instance| one.attributes.contains_key(CONFIRMATION_CAPABILITY);
+        self.is_resilient() && self.state.instance(&id).is_some_and(can_confirm)
     }
 
     fn new_task(&self, new: &NewTask, service: Option<Membership>) -> Task {
@@ -249,6 +260,8 @@ impl Applier<'_> {
             targets,
             drain: None,
             hook_of: None,
+            lost_at: None,
+            confirmation: None,
         }
     }
 
@@ -262,8 +275,11 @@ impl Applier<'_> {
         let Some(task) = self.state.task(&id) else {
             return self.stop_waiting(id, code, reason);
         };
-        if task.desired == DesiredStatus::Running {
+        if self.is_out_of_reach(task) {
+            self.end_task(id, code, reason);
+        } else if task.desired == DesiredStatus::Running {
             let mut task = task.clone();
+            task.lost_at = None;
             self.note_loss(&task);
             task.drain = self.drain_of(&task);
             task.desired = DesiredStatus::Stopped;
@@ -333,6 +349,7 @@ impl Applier<'_> {
             reason.clone_into(&mut task.stopped_reason);
         }
         task.desired = DesiredStatus::Stopped;
+        self.note_unconfirmed_stop(&task);
         self.mark_stopped(&mut task);
         self.touch(Change::Task {
             task: id,
@@ -351,6 +368,7 @@ impl Applier<'_> {
         self.note_end(task);
         self.end_hook(task);
         task.last = TaskStatus::Stopped;
+        task.lost_at = None;
         task.version += 1;
         task.stopping_at = task.stopping_at.or(Some(self.now));
         task.execution_stopped_at = task.execution_stopped_at.or(Some(self.now));
@@ -361,6 +379,7 @@ impl Applier<'_> {
             .cloned()
             .expect("a task's instance is never removed");
         release(&mut instance, task);
+        self.note_volume_use(&mut instance, task);
         self.touch(Change::Instance(instance.id));
         let host = instance.cluster.clone();
         self.put_instance(instance);

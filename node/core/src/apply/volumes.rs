@@ -1,11 +1,20 @@
-//! Sticky volumes: the first task that mounts one ties it to its instance, until an operator releases it.
+//! Sticky volumes: the first task that mounts one ties it to its instance, until an operator releases it or chooses another copy.
 
 use std::collections::BTreeMap;
 
+use quorate_bugs::{Bug, is_seeded};
+
 use super::Applier;
-use crate::command::{Change, NewTask, Rejection, Reply};
-use crate::ids::{ClusterName, DefinitionId, InstanceId};
-use crate::state::{Instance, StickyVolume, Task};
+use crate::command::{Change, NewTask, Rejection, Reply, VolumeAction, VolumeChange};
+use crate::documents::Overrides;
+use crate::ids::{ClusterName, DefinitionId, InstanceId, SessionId, TaskId};
+use crate::state::{
+    CopyStatus, Instance, InstanceStatus, StickyVolume, StopCode, Task, VolumeReport,
+};
+
+/// stoppedReason of a task whose volume was taken away by force.
+const FORCED_REASON: &str =
+    "Its sticky volume was released by force while its instance did not report.";
 
 impl Applier<'_> {
     fn sticky_volumes(&self, definition: &DefinitionId) -> &[String] {
@@ -13,7 +22,7 @@ impl Applier<'_> {
         definition.map_or(&[], |one| &one.spec.sticky_volumes)
     }
 
-    /// Whether another instance holds a volume of the task. `pending` has the instances that earlier tasks of the same command changed.
+    /// Whether another instance holds a volume of the task, or the task would get an old copy. `pending` has the instances that earlier tasks of the same command changed.
     pub(super) fn is_tied_elsewhere(
         &self,
         new: &NewTask,
@@ -24,66 +33,286 @@ impl Applier<'_> {
                 .values()
                 .filter(|one| one.sticky_volumes.contains_key(name));
             let mut holders = holders.chain(self.state.volume_holder(&new.cluster, name));
+            let is_stale = |one: &Instance| {
+                !one.sticky_volumes.contains_key(name) && one.would_reuse_copy(name)
+            };
             holders.any(|holder| holder.id != new.instance)
+                || pending.get(&new.instance).is_some_and(is_stale)
         })
+    }
+
+    /// Whether a volume of the task has a writer already, or a newer copy.
+    pub(super) fn is_volume_blocked(&self, new: &NewTask) -> bool {
+        let definition = self.state.definition(&new.definition);
+        definition
+            .filter(|_| self.is_resilient())
+            .is_some_and(|definition| {
+                definition.spec.sticky_volumes.iter().any(|name| {
+                    let overrides = Overrides::parse(&new.overrides.object()).unwrap_or_default();
+                    let is_writer = definition.writes_to(name, &overrides);
+                    self.state
+                        .volume_block(&new.cluster, name, is_writer)
+                        .is_some()
+                })
+            })
     }
 
     pub(super) fn tie_volumes(&self, instance: &mut Instance, new: &NewTask) {
         for name in self.sticky_volumes(&new.definition) {
+            if instance.sticky_volumes.contains_key(name) {
+                continue;
+            }
             let volume = StickyVolume {
                 tied_at: self.now,
                 has_data: false,
+                generation: self.state.next_generation(instance, name),
+                unconfirmed_stop: None,
             };
-            instance
-                .sticky_volumes
-                .entry(name.clone())
-                .or_insert(volume);
+            instance.sticky_volumes.insert(name.clone(), volume);
         }
     }
 
-    /// The task runs, so its volumes exist. From now on an agent that does not find one must not create it.
+    /// The task runs, so its volumes exist, and its agent has stopped whatever used them before. From now on an agent that does not find one
+    /// must not create it.
     pub(super) fn confirm_volumes(&mut self, task: &Task) {
-        let names = self.sticky_volumes(&task.definition);
-        let Some(instance) = self
+        self.edit_volumes(task, |volume| {
+            (volume.has_data, volume.unconfirmed_stop) = (true, None);
+        });
+    }
+
+    /// The task becomes STOPPED without its agent.
+    pub(super) fn note_unconfirmed_stop(&mut self, task: &Task) {
+        let index = self.index;
+        if self.is_resilient() {
+            self.edit_volumes(task, |volume| volume.unconfirmed_stop = Some(index));
+        }
+    }
+
+    /// Older versions did not record unconfirmed stops, so any holder that does not report may have one.
+    pub(super) fn distrust_unreachable_volumes(&mut self) {
+        let is_in_doubt = |one: &&Instance| !one.is_reporting() && !one.sticky_volumes.is_empty();
+        let holders: Vec<Instance> = self
             .state
-            .instance(&task.instance)
-            .filter(|_| !names.is_empty())
-        else {
+            .instances()
+            .filter(is_in_doubt)
+            .cloned()
+            .collect();
+        for mut holder in holders {
+            for volume in holder.sticky_volumes.values_mut() {
+                volume.unconfirmed_stop = Some(self.index);
+            }
+            self.put_instance(holder);
+        }
+    }
+
+    fn edit_volumes(&mut self, task: &Task, edit: impl Fn(&mut StickyVolume)) {
+        let names = self.sticky_volumes(&task.definition);
+        let instance = self.state.instance(&task.instance);
+        let Some(mut instance) = instance.filter(|_| !names.is_empty()).cloned() else {
             return;
         };
-        let mut instance = instance.clone();
         for (name, volume) in &mut instance.sticky_volumes {
-            volume.has_data |= names.contains(name);
+            if names.contains(name) {
+                edit(volume);
+            }
         }
         self.put_instance(instance);
+    }
+
+    /// Records the end of a task as the last use of its volumes.
+    pub(super) fn note_volume_use(&self, instance: &mut Instance, task: &Task) {
+        if !self.is_resilient() || task.started_at.is_none() {
+            return;
+        }
+        for name in self.sticky_volumes(&task.definition) {
+            if let Some(volume) = instance.sticky_volumes.get(name).copied() {
+                instance.copy_mut(name, volume.generation).last_used_at = Some(self.now);
+            }
+        }
+    }
+
+    pub(super) fn report_volumes(
+        &mut self,
+        id: InstanceId,
+        session: SessionId,
+        report: &VolumeReport,
+    ) -> Result<Reply, Rejection> {
+        if let Some(instance) = self
+            .instance_in_session(id, session)?
+            .with_volume_report(report)
+        {
+            self.put_instance(instance);
+        }
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn change_volume(&mut self, change: &VolumeChange) -> Result<Reply, Rejection> {
+        let (cluster, name) = (&change.cluster, change.name.as_str());
+        match change.action {
+            VolumeAction::Release { force } => self.release_volume(cluster, name, force),
+            VolumeAction::Use {
+                instance,
+                generation,
+                force,
+            } => self.use_copy(change, (instance, generation), force),
+            VolumeAction::Delete {
+                instance,
+                generation,
+            } => self.delete_copy(change, (instance, generation)),
+        }
     }
 
     pub(super) fn release_volume(
         &mut self,
         cluster: &ClusterName,
         name: &str,
+        force: bool,
     ) -> Result<Reply, Rejection> {
         let holder = self.state.volume_holder(cluster, name);
-        let mut instance = holder
-            .ok_or_else(|| Rejection::VolumeNotTied(name.to_owned()))?
-            .clone();
-        let mounts_it = |task: &&Task| {
-            self.sticky_volumes(&task.definition)
-                .iter()
-                .any(|one| one == name)
-        };
-        if let Some(task) = self.state.live_tasks_on(&instance.id).find(mounts_it) {
+        let holder = holder.ok_or_else(|| Rejection::VolumeNotTied(name.to_owned()))?;
+        let (id, given_up) = (holder.id, self.check_release(holder, name, force)?);
+        for task in given_up {
+            self.end_task(task, StopCode::UserInitiated, FORCED_REASON);
+        }
+        let is_resilient = self.is_resilient();
+        Ok(self.edit_instance(id, |instance| {
+            let volume = instance.sticky_volumes.remove(name);
+            if let Some(volume) = volume.filter(|_| is_resilient) {
+                instance.copy_mut(name, volume.generation).is_retired = true;
+            }
+        }))
+    }
+
+    /// Refuses while a task runs, or may run, with the volume. Returns the tasks that `force` gives up.
+    fn check_release(
+        &self,
+        holder: &Instance,
+        name: &str,
+        force: bool,
+    ) -> Result<Vec<TaskId>, Rejection> {
+        let tasks: Vec<TaskId> = self
+            .state
+            .tasks_mounting(holder, name)
+            .map(|it| it.id)
+            .collect();
+        if let Some(task) = tasks
+            .first()
+            .filter(|_| holder.is_reporting() || !self.is_resilient())
+        {
             return Err(Rejection::VolumeInUse {
                 name: name.to_owned(),
-                task: task.id,
+                task: *task,
             });
         }
-        let id = instance.id;
-        instance.sticky_volumes.remove(name);
+        // An older agent never confirms a stop, but once it reports again it has been told.
+        let is_told = holder.is_reporting() && !holder.knows_generations();
+        let is_unconfirmed = holder.sticky_volumes[name].unconfirmed_stop.is_some() && !is_told;
+        if (is_unconfirmed || !tasks.is_empty()) && !force && !is_seeded(Bug::ReleaseUnchecked) {
+            return Err(Rejection::VolumeMayBeInUse {
+                name: name.to_owned(),
+                instance: holder.id,
+            });
+        }
+        Ok(tasks)
+    }
+
+    fn use_copy(
+        &mut self,
+        change: &VolumeChange,
+        (id, generation): (InstanceId, u64),
+        force: bool,
+    ) -> Result<Reply, Rejection> {
+        let (cluster, name) = (&change.cluster, &change.name);
+        let is_current = |one: &Instance| {
+            let volume = one.sticky_volumes.get(name);
+            one.id == id && volume.is_some_and(|volume| volume.generation == generation)
+        };
+        let holder = self.state.volume_holder(cluster, name);
+        let newer = self.state.newer_copies(cluster, name);
+        let newer: Vec<_> = newer.map(|(one, copy)| (one.id, copy.generation)).collect();
+        if holder.is_some_and(is_current) {
+            self.retire_copies(name, &newer);
+            return Ok(Reply::Instances(vec![id]));
+        }
+        if self.instance_with_copy(change, (id, generation))?.status == InstanceStatus::Inactive {
+            return Err(Rejection::VolumeCopyNotFound(name.clone()));
+        }
+        if holder.is_some() {
+            self.release_volume(cluster, name, force)?;
+        }
+        self.retire_copies(name, &newer);
+        // The instance may be one whose task was given up, and that has not been back since.
+        let (tied_at, index) = (self.now, self.index);
+        Ok(self.edit_instance(id, |instance| {
+            let volume = StickyVolume {
+                tied_at,
+                has_data: true,
+                generation,
+                unconfirmed_stop: (!instance.is_reporting()).then_some(index),
+            };
+            instance.sticky_volumes.insert(name.clone(), volume);
+        }))
+    }
+
+    fn retire_copies(&mut self, name: &str, copies: &[(InstanceId, u64)]) {
+        for &(id, generation) in copies {
+            self.edit_instance(id, |one| one.copy_mut(name, generation).is_retired = true);
+        }
+    }
+
+    fn delete_copy(
+        &mut self,
+        change: &VolumeChange,
+        (id, generation): (InstanceId, u64),
+    ) -> Result<Reply, Rejection> {
+        let (cluster, name) = (&change.cluster, &change.name);
+        // Instances with one host name may share a runtime, and then they report the same copy.
+        let is_current = |holder: &Instance| {
+            let instance = self.state.instance(&id);
+            holder.sticky_volumes[name].generation == generation
+                && instance.is_some_and(|one| one.hostname == holder.hostname)
+        };
+        if self
+            .state
+            .volume_holder(cluster, name)
+            .is_some_and(is_current)
+        {
+            return Err(Rejection::VolumeCopyIsCurrent(name.clone()));
+        }
+        let status = match self.instance_with_copy(change, (id, generation))?.status {
+            InstanceStatus::Inactive => CopyStatus::Gone,
+            InstanceStatus::Active | InstanceStatus::Draining => CopyStatus::Deleting,
+        };
+        Ok(self.edit_instance(id, |instance| {
+            let copy = instance.copy_mut(name, generation);
+            (copy.status, copy.is_retired) = (status, true);
+        }))
+    }
+
+    fn instance_with_copy(
+        &self,
+        change: &VolumeChange,
+        (id, generation): (InstanceId, u64),
+    ) -> Result<&Instance, Rejection> {
+        let has_it = |one: &&Instance| {
+            let mut copies = one.volume_copies.iter();
+            one.cluster == change.cluster
+                && copies
+                    .any(|it| it.is(&change.name, generation) && it.status == CopyStatus::Present)
+        };
+        let instance = self.state.instance(&id).filter(has_it);
+        instance.ok_or_else(|| Rejection::VolumeCopyNotFound(change.name.clone()))
+    }
+
+    fn edit_instance(&mut self, id: InstanceId, edit: impl FnOnce(&mut Instance)) -> Reply {
+        let instance = self.state.instance(&id).cloned();
+        let mut instance = instance.expect("the caller looked it up");
+        edit(&mut instance);
         instance.change_count += 1;
+        let cluster = instance.cluster.clone();
         self.put_instance(instance);
         self.touch(Change::Instance(id));
-        self.stir_followers(cluster);
-        Ok(Reply::Instances(vec![id]))
+        self.stir_followers(&cluster);
+        Reply::Instances(vec![id])
     }
 }

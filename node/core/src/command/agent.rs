@@ -72,6 +72,9 @@ pub struct TaskObserved {
     pub stop_code: Option<StopCode>,
     /// The same for people; empty if there is nothing to say.
     pub reason: String,
+    /// The agent has seen it run after `healthy-after` had passed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_steady: bool,
 }
 
 impl TaskObserved {
@@ -87,6 +90,7 @@ impl TaskObserved {
             execution_stopped_at: None,
             stop_code: None,
             reason: String::new(),
+            is_steady: false,
         }
     }
 }

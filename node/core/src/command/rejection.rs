@@ -171,6 +171,20 @@ pub enum Rejection {
         /// One of the tasks.
         task: TaskId,
     },
+    /// A task may still run with the volume on a holder that does not report.
+    #[error("volume {name} may still be in use on {instance}")]
+    VolumeMayBeInUse {
+        /// The volume.
+        name: String,
+        /// Its holder.
+        instance: InstanceId,
+    },
+    /// The instance has no such copy of the volume, or is deregistered.
+    #[error("there is no such copy of volume {0}")]
+    VolumeCopyNotFound(String),
+    /// The current copy of a volume cannot be deleted.
+    #[error("that is the current copy of volume {0}")]
+    VolumeCopyIsCurrent(String),
     /// A transaction on the generic table does not fit.
     #[error(transparent)]
     Transaction(#[from] TransactionError),

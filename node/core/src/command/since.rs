@@ -35,6 +35,13 @@ impl Command {
             Command::AssignProxy(_) | Command::ReportProxy(_) | Command::ReleaseTasks { .. } => {
                 StateVersion::BALANCING
             }
+            Command::Observe { tasks, .. } if tasks.iter().any(|task| task.is_steady) => {
+                StateVersion::RESILIENCE
+            }
+            Command::MarkTasksLost { .. }
+            | Command::SetMachineHealth { .. }
+            | Command::ReportVolumes { .. }
+            | Command::ChangeVolume(_) => StateVersion::RESILIENCE,
             Command::EmitFleetEvent(_) => StateVersion::FLEET,
             Command::Atomic(_) => StateVersion::AUTOMATION,
             Command::Transact(new) if new.puts.iter().any(|(_, row)| row.due_at.is_some()) => {

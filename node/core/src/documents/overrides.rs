@@ -85,6 +85,13 @@ impl Overrides {
         self.has_environment_files() || has_unit(&self.cpu) || has_unit(&self.memory)
     }
 
+    /// Whether any container gets another command.
+    #[must_use]
+    pub fn has_command(&self) -> bool {
+        let mut commands = self.container_overrides.iter().flat_map(|one| &one.command);
+        commands.any(|command| !command.is_empty())
+    }
+
     /// Whether any container gets other environment files.
     #[must_use]
     pub fn has_environment_files(&self) -> bool {

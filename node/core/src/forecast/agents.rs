@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::balancing::{ProxyRole, ProxyStatus};
 use crate::command::{Command, ContainerObserved, ProxyReport, TaskObserved, Verdict};
 use crate::ids::{InstanceId, TaskId};
-use crate::state::{Container, ContainerStatus, DesiredStatus, Health, State, Task, TaskStatus};
+use crate::state::{
+    Confirmation, Container, ContainerStatus, DesiredStatus, Health, State, Task, TaskStatus,
+};
 
 /// What agents report next of these tasks, an instance a report.
 pub(super) fn reports(state: &State, tasks: &BTreeSet<TaskId>) -> Vec<Command> {
@@ -92,7 +94,10 @@ fn report(state: &State, task: &TaskId) -> Option<TaskObserved> {
     let is_told = task.must_stop();
     // One that failed its check stays as it is: it is its service that acts on it.
     let is_unsure = |one: &Container| one.health == Some(Health::Unknown);
-    let is_new = task.last < TaskStatus::Running || task.containers.iter().any(is_unsure);
+    // The task still becomes healthy only after `healthy-after`.
+    let is_steady = task.confirmation == Some(Confirmation::Awaited);
+    let is_new =
+        task.last < TaskStatus::Running || task.containers.iter().any(is_unsure) || is_steady;
     let status = match (is_told, is_new) {
         (true, _) => TaskStatus::Stopped,
         (false, true) => TaskStatus::Running,
@@ -101,6 +106,7 @@ fn report(state: &State, task: &TaskId) -> Option<TaskObserved> {
     let containers = task.containers.iter().map(|one| container(one, is_told));
     Some(TaskObserved {
         containers: containers.collect(),
+        is_steady,
         ..TaskObserved::of(task.id, status)
     })
 }

@@ -234,6 +234,8 @@ impl Run<'_> {
             let since = one.connection_changed_at;
             since.plus_ms(self.policy.lost_after_ms)
         });
+        // Tasks that are lost already, or kept because most instances are silent, have no further deadline.
+        let given_up = given_up.filter(|at| *at > self.now);
         let next = given_up.chain(look).chain(self.agents_at).min();
         next.map(|at| at.max(self.now.plus_ms(1)))
     }
@@ -272,11 +274,17 @@ impl Run<'_> {
             let stops = step
                 .stop
                 .iter()
-                .filter_map(|stop| self.state.task(&stop.task));
+                .filter_map(|stop| self.state.task(&stop.task))
+                .filter(|task| task.lost_at.is_none());
             moved.extend(stops.map(|one| self.moved(What::Stop, one.id, one.instance, service)));
         }
-        if let Command::LoseInstance { instance, .. } = command {
-            let lost = self.state.live_tasks_on(instance);
+        if let Command::LoseInstance { instance, .. } | Command::MarkTasksLost { instance, .. } =
+            command
+        {
+            let lost = self
+                .state
+                .live_tasks_on(instance)
+                .filter(|it| it.lost_at.is_none());
             let clusters = self.state.hosted_by(self.cluster);
             let lost = lost.filter(|task| clusters.contains(&task.cluster));
             moved.extend(lost.map(|task| {

@@ -81,7 +81,7 @@ pub(super) fn counts(state: &State, cluster: &ClusterName, moves: &[Move]) -> Ve
     let count = |service: &Service| {
         let wanted = || {
             let live = state.live_tasks_of(&service.key);
-            live.filter(|task| task.desired == DesiredStatus::Running)
+            live.filter(|task| task.desired == DesiredStatus::Running && task.lost_at.is_none())
         };
         let runs = |task: &&Task| task.last == TaskStatus::Running;
         let running = wanted().filter(runs).count() as u64;

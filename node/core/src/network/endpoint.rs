@@ -133,10 +133,13 @@ impl Endpoint {
         let registries = revision
             .map(|one| Registry::of_revision(&one.document))
             .unwrap_or_default();
+        // Nothing can replace a task with a sticky volume, and its clients may still reach it.
+        let is_counted_on = task.lost_at.is_none() || !definition.spec.sticky_volumes.is_empty();
         Some(Self {
             id: task.id.to_string(),
             address,
-            is_healthy: !task.has_health_check() || task.health() == Health::Healthy,
+            is_healthy: is_counted_on
+                && (!task.has_health_check() || task.health() == Health::Healthy),
             services: own
                 .into_iter()
                 .chain(registries.iter().map(|one| one.registration(&ports)))

@@ -13,7 +13,7 @@ use super::rules::Constraint;
 use crate::documents::{PortSpec, Protocol};
 use crate::ids::InstanceId;
 use crate::network::SUBNET_ATTRIBUTE;
-use crate::state::{HostPort, InstanceStatus};
+use crate::state::{HostPort, InstanceStatus, VolumeBlock};
 
 /// Why an instance does not take a task. Printed as ECS's failure reason (RunTask, StartTask).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +22,10 @@ pub enum Refusal {
     Capacity(Pool),
     /// This sticky volume is on that other instance.
     Volume(String, InstanceId),
+    /// It has an old copy of this sticky volume, and its agent cannot keep generations apart.
+    OldCopy(String),
+    /// A sticky volume can be used nowhere now.
+    VolumeBlocked(VolumeBlock),
     /// Its container runtime does not answer.
     RuntimeDown,
     /// It is DRAINING or INACTIVE.
@@ -76,6 +80,12 @@ impl Refusal {
             Self::Volume(name, holder) => {
                 format!("The sticky volume {name} is on container instance {holder}.")
             }
+            Self::OldCopy(name) => {
+                format!(
+                    "It has an old copy of the sticky volume {name}. Upgrade its agent, which then keeps that copy apart."
+                )
+            }
+            Self::VolumeBlocked(block) => block.to_string(),
             Self::Addresses(subnet) => {
                 format!("Every address of its task subnet {subnet} is taken.")
             }
@@ -99,7 +109,7 @@ impl fmt::Display for Refusal {
             Self::NotActive => "INACTIVE",
             Self::AgentDisconnected => "AGENT",
             Self::RuntimeDown => "CONTAINER_RUNTIME",
-            Self::Volume(..) => "VOLUME",
+            Self::Volume(..) | Self::OldCopy(_) | Self::VolumeBlocked(_) => "VOLUME",
             Self::Overcommitted | Self::Memory => "RESOURCE:MEMORY",
             Self::Cpu => "RESOURCE:CPU",
             Self::Ports(_) | Self::PortTaken(_) => "RESOURCE:PORTS",
@@ -140,6 +150,13 @@ fn check_pool(problem: &Problem<'_>, candidate: &Candidate<'_>) -> Result<(), Re
     let mut volumes = problem.need.volumes.iter();
     if let Some((name, holder)) = volumes.find(|(_, holder)| *holder != candidate.instance.id) {
         return Err(Refusal::Volume(name.clone(), *holder));
+    }
+    let mut old_copies = problem.need.old_copies.iter();
+    if let Some((name, _)) = old_copies.find(|(_, id)| *id == candidate.instance.id) {
+        return Err(Refusal::OldCopy(name.clone()));
+    }
+    if let Some(block) = &problem.need.volume_block {
+        return Err(Refusal::VolumeBlocked(block.clone()));
     }
     for constraint in &problem.rules.constraints {
         match constraint {

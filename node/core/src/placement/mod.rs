@@ -1,6 +1,6 @@
 //! Where tasks go, and if nowhere, why: the placement engine. Pure; every choice ends in a tie-break by id.
 //!
-//! Order as ECS documents it: instances that can take the task at all, then the best of them: strategies in their order, each
+//! Order as ECS documents it: instances that can take the task at all, then the best of them: those that it does not avoid, strategies in their order, each
 //! narrowing what the one before left, then the fewest tasks of the same group, the most memory and CPU left, the lowest id.
 
 mod expression;

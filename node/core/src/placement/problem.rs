@@ -7,7 +7,9 @@ use crate::documents::{Launch, NetworkMode, Overrides, PortSpec};
 use crate::ids::{ClusterName, InstanceId};
 use crate::network::{NetworkNeed, NetworkRequest, TaskNetwork};
 use crate::placement::{Constraint, Refusal, Rules};
-use crate::state::{HostPort, Instance, InstanceStatus, State, TaskDefinition};
+use crate::state::{
+    COPIES_CAPABILITY, HostPort, Instance, InstanceStatus, State, TaskDefinition, VolumeBlock,
+};
 use crate::version::StateVersion;
 
 /// A wish: `count` tasks of one kind, in one cluster.
@@ -44,6 +46,12 @@ pub struct Need {
     pub attributes: Vec<String>,
     /// Its sticky volumes that are tied already, each with the instance that holds it.
     pub volumes: Vec<(String, InstanceId)>,
+    /// Its sticky volumes that must start empty, each with an instance whose agent would use an old copy instead.
+    pub old_copies: Vec<(String, InstanceId)>,
+    /// Set while one of its sticky volumes can be used nowhere.
+    pub volume_block: Option<VolumeBlock>,
+    /// Instances that it goes to only if no other can take it.
+    pub avoided: BTreeSet<InstanceId>,
     /// Set for an `awsvpc` task, which takes an address on an instance that has them.
     pub network: Option<NetworkNeed>,
     /// The other cluster whose instances it takes if it is a Fargate task; see [`State::fargate_host`].
@@ -65,6 +73,9 @@ impl Need {
                 .collect(),
             attributes: attributes.to_vec(),
             volumes: Vec::new(),
+            old_copies: Vec::new(),
+            volume_block: None,
+            avoided: BTreeSet::new(),
             network: None,
             fargate_host: None,
         }
@@ -86,10 +97,9 @@ impl Need {
             need.attributes.push(S3_CAPABILITY.to_owned());
         }
         for name in &definition.spec.sticky_volumes {
-            let holder = state.volume_holder(cluster, name);
-            need.volumes
-                .extend(holder.map(|holder| (name.clone(), holder.id)));
+            need.add_volume(state, cluster, name, definition.writes_to(name, overrides));
         }
+        need.avoided = state.avoided_by(&definition.id);
         need.fargate_host = Some(state.fargate_host(cluster))
             .filter(|host| host != cluster && definition.features().is_confined);
         if definition.spec.network_mode == NetworkMode::Awsvpc
@@ -106,6 +116,31 @@ impl Need {
             need.network = Some(network);
         }
         need
+    }
+
+    /// Adds what a sticky volume demands of the instance.
+    pub fn add_volume(
+        &mut self,
+        state: &State,
+        cluster: &ClusterName,
+        name: &str,
+        is_writer: bool,
+    ) {
+        if self.volume_block.is_none() {
+            self.volume_block = state.volume_block(cluster, name, is_writer);
+        }
+        let Some(holder) = state.volume_holder(cluster, name) else {
+            let stale = state
+                .instances_in(cluster)
+                .filter(|one| one.would_reuse_copy(name));
+            return self
+                .old_copies
+                .extend(stale.map(|one| (name.to_owned(), one.id)));
+        };
+        self.volumes.push((name.to_owned(), holder.id));
+        if holder.sticky_volumes[name].generation > 1 {
+            self.attributes.push(COPIES_CAPABILITY.to_owned());
+        }
     }
 }
 

@@ -9,6 +9,8 @@ use crate::ids::InstanceId;
 /// Compared member by member, in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Score {
+    /// The instance is impaired, or a task of the same revision has just failed to start there.
+    pub is_avoided: bool,
     /// What each strategy says, in the problem's order; 0 where there is none. A spread says how many tasks of the group are there,
     /// binpack how much would be left, random the lot.
     pub by_strategy: [u64; STRATEGIES_MAX],
@@ -43,6 +45,7 @@ pub(super) fn of(
         };
     }
     Score {
+        is_avoided: need.avoided.contains(&candidate.instance.id),
         by_strategy,
         same_group: candidate.same_group,
         memory_mib_free_after: Reverse(memory_mib_left),

@@ -21,7 +21,8 @@ const SMALL_LEVEL: usize = 16;
 
 /// Places as many tasks as fit, up to the problem's count; nothing for rules that are beyond it.
 pub(super) fn place(problem: &Problem<'_>) -> Option<Vec<Placement>> {
-    let by_zone = shape(&problem.rules.strategies)?;
+    // The index does not order instances by whether a task avoids them.
+    let by_zone = shape(&problem.rules.strategies).filter(|_| problem.need.avoided.is_empty())?;
     let mut zones = Zone::all(problem, by_zone);
     // What a task changes, it changes in its own zone only.
     let best = zones.iter_mut().enumerate();

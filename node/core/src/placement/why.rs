@@ -45,6 +45,8 @@ pub struct Winner {
 pub enum Advantage {
     /// There was no other.
     Alone,
+    /// The other is impaired, or a task of the same revision has just failed to start there.
+    Health,
     /// The strategy of that place in the list, from 0.
     Strategy(usize),
     /// Fewer tasks of the group.
@@ -134,7 +136,9 @@ impl Winner {
 
 fn advantage(best: &Score, next: &Score) -> Advantage {
     let differs = |place: &usize| best.by_strategy[*place] != next.by_strategy[*place];
-    if let Some(place) = (0..STRATEGIES_MAX).find(differs) {
+    if best.is_avoided != next.is_avoided {
+        Advantage::Health
+    } else if let Some(place) = (0..STRATEGIES_MAX).find(differs) {
         Advantage::Strategy(place)
     } else if best.same_group != next.same_group {
         Advantage::SameGroup

@@ -1,51 +1,117 @@
-//! Silent instances: first they count as disconnected, later their tasks are given up. So are the tasks of an instance whose runtime stays down.
+//! Instances that do not report. A silent one first counts as disconnected. After `lost-after` its tasks are lost, and so are those of an instance
+//! whose runtime stays down. While most instances are silent together, none is lost.
+
+use quorate_bugs::{Bug, is_seeded};
 
 use super::{Liveness, Policy};
 use crate::command::Command;
 use crate::state::{Instance, InstanceStatus, State};
 use crate::time::Millis;
+use crate::version::StateVersion;
+
+/// Above this share of silent instances, the control plane or its network is the likelier fault.
+const SILENT_PERCENT_MAX: usize = 55;
+
+/// Most instances have fallen silent together, so no task is taken for lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MassSilence {
+    /// How many are silent.
+    pub silent: usize,
+    /// Of how many, in all clusters. Instances that went away earlier are not counted.
+    pub total: usize,
+}
+
+impl MassSilence {
+    /// By the instances that the state has as disconnected.
+    #[must_use]
+    pub fn of(state: &State, policy: &Policy, now: Millis) -> Option<Self> {
+        Self::among(state, policy, now, |instance| !instance.connected)
+    }
+
+    fn among(
+        state: &State,
+        policy: &Policy,
+        now: Millis,
+        is_silent: impl Fn(&Instance) -> bool,
+    ) -> Option<Self> {
+        let silent_since = |one: &Instance| match one.connected {
+            true => now,
+            false => one.connection_changed_at,
+        };
+        let mut silent: Vec<_> = registered(state).filter(|one| is_silent(one)).collect();
+        let with_tasks = || silent.iter().filter(|one| has_tasks_to_lose(state, one));
+        let began = with_tasks().map(|one| silent_since(one)).min()?;
+        silent.retain(|one| {
+            has_tasks_to_lose(state, one)
+                || began.since_ms(silent_since(one)) < policy.lost_after_ms
+                    && state.live_task_count(&one.id) == 0
+        });
+        let heard = || registered(state).filter(|one| !is_silent(one));
+        let total = silent.len() + heard().count();
+        let zone = silent.first()?.zone();
+        // One zone can fail as a whole, however large it is.
+        let is_one_zone = !zone.is_empty()
+            && silent.iter().all(|one| one.zone() == zone)
+            && heard().any(|one| one.zone() != zone);
+        let is_most = silent.len() > 1 && 100 * silent.len() > SILENT_PERCENT_MAX * total;
+        (is_most && !is_one_zone && !is_seeded(Bug::MassSilenceIgnored)).then_some(Self {
+            silent: silent.len(),
+            total,
+        })
+    }
+}
+
+fn registered(state: &State) -> impl Iterator<Item = &Instance> {
+    let all = state.instances();
+    all.filter(|instance| instance.status != InstanceStatus::Inactive)
+}
+
+fn has_tasks_to_lose(state: &State, instance: &Instance) -> bool {
+    let mut tasks = state.live_tasks_on(&instance.id);
+    tasks.any(|task| task.lost_at.is_none())
+}
 
 pub(super) fn owed(state: &State, heard: &Liveness, policy: &Policy, now: Millis) -> Vec<Command> {
     if !heard.knows_silence_of(policy.silent_after_ms) {
         return Vec::new();
     }
-    let live = state
-        .instances()
-        .filter(|instance| instance.status != InstanceStatus::Inactive);
-    live.filter_map(|instance| {
-        owed_to(state, instance, heard, policy).or_else(|| eviction(state, instance, policy, now))
-    })
-    .collect()
+    // Instances that fell silent in the same moment may not be disconnected yet.
+    let is_silent = |one: &Instance| {
+        let limit_ms = policy.silent_after_ms.min(policy.lost_after_ms / 2);
+        !one.connected || heard.silence_ms(&one.id) >= limit_ms
+    };
+    let is_mass_silence =
+        std::cell::LazyCell::new(|| MassSilence::among(state, policy, now, is_silent).is_some());
+    let owed_to = |instance: &Instance| {
+        let silence_ms = heard.silence_ms(&instance.id);
+        let is_overdue = silence_ms >= policy.lost_after_ms && has_tasks_to_lose(state, instance);
+        if is_overdue && !*is_mass_silence {
+            return Some(loss(state, instance, None));
+        }
+        if instance.connected && silence_ms >= policy.silent_after_ms {
+            return Some(Command::Disconnect {
+                instance: instance.id,
+                session: instance.session,
+            });
+        }
+        // Only a connected agent can say that the runtime is still down.
+        let since = instance.runtime_outage.as_ref()?.since;
+        let is_due = instance.connected && now.since_ms(since) >= policy.lost_after_ms;
+        (is_due && has_tasks_to_lose(state, instance)).then(|| loss(state, instance, Some(since)))
+    };
+    registered(state).filter_map(owed_to).collect()
 }
 
-fn owed_to(
-    state: &State,
-    instance: &Instance,
-    heard: &Liveness,
-    policy: &Policy,
-) -> Option<Command> {
-    let silence_ms = heard.silence_ms(&instance.id);
-    let (id, session) = (instance.id, instance.session);
-    let has_tasks = || state.live_tasks_on(&id).next().is_some();
-    if silence_ms >= policy.lost_after_ms && has_tasks() {
-        return Some(Command::LoseInstance {
-            instance: id,
+/// A cluster that still has an older node can only give the tasks up.
+fn loss(state: &State, lost: &Instance, outage_since: Option<Millis>) -> Command {
+    let (instance, session) = (lost.id, lost.session);
+    match outage_since {
+        _ if state.version() >= StateVersion::RESILIENCE => Command::MarkTasksLost {
+            instance,
             session,
-        });
+            outage_since,
+        },
+        Some(since) => Command::EvictTasks { instance, since },
+        None => Command::LoseInstance { instance, session },
     }
-    let is_silent = instance.connected && silence_ms >= policy.silent_after_ms;
-    is_silent.then_some(Command::Disconnect {
-        instance: id,
-        session,
-    })
-}
-
-/// Only a connected agent can say that the runtime is still down. One that is silent loses its tasks by the rule for silence.
-fn eviction(state: &State, instance: &Instance, policy: &Policy, now: Millis) -> Option<Command> {
-    let since = instance.runtime_outage.as_ref()?.since;
-    let is_due = instance.connected && now.since_ms(since) >= policy.lost_after_ms;
-    (is_due && state.live_tasks_on(&instance.id).next().is_some()).then_some(Command::EvictTasks {
-        instance: instance.id,
-        since,
-    })
 }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use quorate_bugs::{Bug, is_seeded};
 
+pub use self::instances::MassSilence;
 use crate::command::Command;
 use crate::ids::InstanceId;
 use crate::mint::Mint;
@@ -24,7 +25,7 @@ use crate::time::Millis;
 pub struct Policy {
     /// A connected agent that is silent for longer counts as disconnected.
     pub silent_after_ms: u64,
-    /// An instance that is silent for longer loses its tasks.
+    /// The tasks of an instance that is silent for longer are lost, and services replace them.
     pub lost_after_ms: u64,
     /// How much longer than its stop timeout a task may take before it is ended without its agent.
     pub stop_grace_ms: u64,

@@ -2,35 +2,47 @@
 //! scheduler's decisions and for `apply`'s accounting.
 
 use super::health_status::Health;
-use super::task::{DesiredStatus, Task, TaskStatus};
+use super::task::{Confirmation, DesiredStatus, Task, TaskStatus};
 use crate::time::Millis;
 
 /// ECS: without a health check, a task is healthy once it has been RUNNING for this long. Ours: with one, only who has been HEALTHY for
 /// this long does not count as a failure when it ends, and ends a row of failures.
 pub const STEADY_MS: u64 = 40_000;
 
-fn steady_ms(task: &Task) -> u64 {
+/// The attribute of an agent that reports when a task has run for `healthy-after`. With any other, that time alone counts.
+pub const CONFIRMATION_CAPABILITY: &str = "quorate.capability.steady-reports";
+
+/// The `healthy-after` setting that holds for the task.
+#[must_use]
+pub fn steady_ms(task: &Task) -> u64 {
     task.healthy_after_ms.unwrap_or(STEADY_MS)
+}
+
+/// Whether a container health check or a target group says how well the task is.
+pub(crate) fn is_checked(task: &Task) -> bool {
+    task.has_health_check() || task.target_healths().next().is_some()
 }
 
 /// When the task becomes healthy if nothing happens to it; `None`: not by waiting.
 #[must_use]
 pub fn healthy_at(task: &Task) -> Option<Millis> {
-    let well_since = well_since(task).filter(|_| runs(task))?;
-    Some(
-        if task.has_health_check() || task.target_healths().next().is_some() {
-            well_since
-        } else {
-            well_since.plus_ms(steady_ms(task))
-        },
-    )
+    if is_checked(task) {
+        well_since(task).filter(|_| runs(task))
+    } else {
+        steady_at(task)
+    }
 }
 
 /// When the task has been well for so long that it ends a row of failures, if nothing happens to it; `None`: not by waiting.
 #[must_use]
 pub fn steady_at(task: &Task) -> Option<Millis> {
     let well_since = well_since(task).filter(|_| runs(task))?;
-    Some(well_since.plus_ms(steady_ms(task)))
+    let due = well_since.plus_ms(steady_ms(task));
+    match task.confirmation {
+        None => Some(due),
+        Some(Confirmation::Received(at)) => Some(due.max(at)),
+        Some(Confirmation::Awaited) => None,
+    }
 }
 
 /// Since when nothing speaks against the task: its start, or when the last of its checks and targets became healthy.
@@ -65,7 +77,9 @@ pub fn unhealthy_at(task: &Task, grace_ms: u64) -> Option<Millis> {
 }
 
 fn runs(task: &Task) -> bool {
-    task.last == TaskStatus::Running && task.desired == DesiredStatus::Running
+    task.last == TaskStatus::Running
+        && task.desired == DesiredStatus::Running
+        && task.lost_at.is_none()
 }
 
 /// Whether the task has been well for long enough when it ends at `now`. Of its checks the last word counts.

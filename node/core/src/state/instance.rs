@@ -7,6 +7,7 @@ use quorate_bugs::{Bug, is_seeded};
 use serde::{Deserialize, Serialize};
 
 use super::resources::{PortRange, Resources};
+use super::{MachineHealth, StickyVolume, VolumeCopy};
 use crate::balancing::Proxy;
 use crate::documents::Tags;
 use crate::ids::{ClusterName, InstanceId, NodeId, SessionId};
@@ -54,15 +55,6 @@ pub struct RuntimeOutage {
     pub since: Millis,
     /// The error that the agent got.
     pub error: Arc<str>,
-}
-
-/// A sticky volume on the instance that holds its data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StickyVolume {
-    /// When the first task that mounts it was placed.
-    pub tied_at: Millis,
-    /// Whether a task has run with it.
-    pub has_data: bool,
 }
 
 /// A container instance. Each task that begins or ends makes a new one: what is large and stays the same is shared.
@@ -117,6 +109,12 @@ pub struct Instance {
     /// The sticky volumes that are tied to it, by name. They stay when it is deregistered.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sticky_volumes: BTreeMap<String, StickyVolume>,
+    /// The copies of sticky volumes that are or were on its disk.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volume_copies: Arc<Vec<VolumeCopy>>,
+    /// Set while something is known to be wrong with its machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<Arc<MachineHealth>>,
     /// Its subnet of the task network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<Box<InstanceNetwork>>,

@@ -14,6 +14,7 @@ mod definition;
 pub mod health;
 mod health_status;
 pub(crate) mod hosting;
+mod impairment;
 mod instance;
 mod node;
 mod placement_index;
@@ -27,6 +28,7 @@ mod tags;
 mod task;
 mod task_set;
 mod tasks_of;
+mod volume;
 mod waiting;
 mod write;
 
@@ -44,7 +46,9 @@ use counts::Counts;
 use dated::Dated;
 pub use definition::{DefinitionStatus, FamilyRecord, TaskDefinition};
 pub use health_status::Health;
-pub use instance::{Instance, InstanceStatus, InstanceVersion, RuntimeOutage, StickyVolume};
+pub(crate) use impairment::FAILURES_KEPT;
+pub use impairment::{Impairment, MachineHealth, StartFailure};
+pub use instance::{Instance, InstanceStatus, InstanceVersion, RuntimeOutage};
 pub use node::{Invitation, NodeRecord};
 pub(crate) use placement_index::{Free, Group, GroupZone, PlacementIndex, ZoneMap};
 pub use provider::{CapacityProvider, ProviderStatus};
@@ -54,10 +58,15 @@ pub use service::{
     Deployment, EVENTS_KEPT, ROLLOUTS_KEPT, Rollout, Said, Service, ServiceEvent, ServiceStatus,
     Topic,
 };
-pub use task::{Container, ContainerStatus, DesiredStatus, Membership, StopCode, Task, TaskStatus};
+pub use task::{
+    Confirmation, Container, ContainerStatus, DesiredStatus, Membership, StopCode, Task, TaskStatus,
+};
 pub(crate) use task_set::PastTaskSets;
 pub use task_set::{PastTaskSet, Stability, TASK_SETS_MAX, TaskSet, TaskSetStatus, TaskSetToken};
 use tasks_of::TasksOf;
+pub use volume::{
+    COPIES_CAPABILITY, CopyStatus, FoundCopy, StickyVolume, VolumeBlock, VolumeCopy, VolumeReport,
+};
 pub(crate) use waiting::WAITING_MAX;
 pub use waiting::{Queue, WaitingStop, WaitingTask};
 
@@ -118,6 +127,8 @@ pub(crate) struct Indexes {
     pub(crate) subnets: Set<Ipv4Net>,
     /// The instances that have one.
     pub(crate) instances_with_subnet: Set<(ClusterName, InstanceId)>,
+    /// Instances with a reported fault or a start failure, by the time until which some task avoids them.
+    pub(crate) avoided: Set<(Millis, InstanceId)>,
     /// Revisions that are being deleted, by the time at which they are to be looked at.
     pub(crate) deletions: Set<(Millis, DefinitionId)>,
     /// What placement looks at.
@@ -130,7 +141,7 @@ pub(crate) struct Indexes {
     pub(crate) stopped: Set<(Millis, TaskId)>,
     pub(crate) tasks_by_service: TasksOf<ServiceKey>,
     pub(crate) live_task_counts: Counts<InstanceId>,
-    /// The placed tasks of each service that are RUNNING (true) or not yet (false).
+    /// The placed tasks of each service that are RUNNING (true) or not yet (false), without lost ones.
     pub(crate) service_task_counts: Counts<(ServiceKey, bool)>,
     /// Services by the time at which they are to be looked at.
     pub(crate) looks: Set<(Millis, ServiceKey)>,
@@ -270,13 +281,6 @@ impl State {
             .instances_by_cluster
             .range((cluster.clone(), low)..=(cluster.clone(), high));
         ids.filter_map(|(_, id)| self.instance(id))
-    }
-
-    /// The instance that a sticky volume is tied to. Costs a walk over the cluster's instances.
-    #[must_use]
-    pub fn volume_holder(&self, cluster: &ClusterName, volume: &str) -> Option<&Instance> {
-        self.instances_in(cluster)
-            .find(|one| one.sticky_volumes.contains_key(volume))
     }
 
     /// Whether any instance of the cluster has a subnet.

@@ -274,6 +274,21 @@ pub struct Task {
     /// The deployment whose lifecycle hook it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hook_of: Option<DeploymentId>,
+    /// Set while its instance has not reported for `lost-after`. It may still run, so it is not STOPPED, but its service does not count on it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_at: Option<Millis>,
+    /// Set for a service's task that has no health check, if its agent can confirm it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confirmation: Option<Confirmation>,
+}
+
+/// The agent's report that a task has run for `healthy-after`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Confirmation {
+    /// It has not come yet, so the task is not healthy.
+    Awaited,
+    /// It came at this time.
+    Received(Millis),
 }
 
 /// Which service a task belongs to, for life.

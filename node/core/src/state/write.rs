@@ -81,6 +81,8 @@ impl State {
             is.map(member),
         );
         shift(&mut self.index.subnets, was, is);
+        let avoided = before.as_deref().and_then(Instance::avoided_key);
+        shift(&mut self.index.avoided, avoided, instance.avoided_key());
         let instance = Arc::new(instance);
         self.put_in_placement_index(before.as_deref(), &instance);
         self.instances.insert(instance.id, instance);
@@ -181,7 +183,7 @@ impl State {
         let of = |task: &Task| {
             Some((
                 task.service_key()
-                    .filter(|_| task.last <= TaskStatus::Running)?,
+                    .filter(|_| task.last <= TaskStatus::Running && task.lost_at.is_none())?,
                 task.last == TaskStatus::Running,
             ))
         };

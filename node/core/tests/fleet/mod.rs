@@ -447,6 +447,7 @@ impl Fleet {
                 pull_started_at: None,
                 pull_stopped_at: None,
                 execution_stopped_at: None,
+                is_steady: false,
                 stop_code,
                 reason: String::new(),
             }],

@@ -178,14 +178,12 @@ pub(crate) fn need() -> impl Strategy<Value = Need> {
     let attributes = prop_oneof![3 => Just(Vec::new()), 1 => vec(attribute, 0..2)];
     let parts = (0_u64..300, 0_u64..300, gpus, vec(port, 0..3), attributes);
     parts.prop_map(|(cpu_units, memory_mib, gpus, ports, attributes)| Need {
-        fargate_host: None,
-        network: None,
         cpu_units,
         memory_mib,
         gpus,
         ports,
         attributes,
-        volumes: Vec::new(),
+        ..Need::default()
     })
 }
 

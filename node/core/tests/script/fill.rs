@@ -39,6 +39,12 @@ pub(crate) fn command(mut command: Value) -> Value {
         ),
         "RegisterInstance" => instance(body),
         "Disconnect" | "LoseInstance" => under(body, json!({"session": "s1"})),
+        "ChangeVolume" => under(body, json!({"cluster": "default", "name": "data"})),
+        "ReportVolumes" => volume_report(body),
+        "SetMachineHealth" => under(
+            body,
+            json!({"session": "s1", "problem": null, "warning": null}),
+        ),
         "SetDraining" => under(body, json!({"is_draining": true})),
         "CreateService" | "UpdateService" => service(body, name == "CreateService"),
         "DeleteService" => {
@@ -76,6 +82,20 @@ pub(crate) fn command(mut command: Value) -> Value {
 }
 
 /// A hash in a script is one number, thirty-two times.
+/// `"copies": [1, 2]` are these generations of the volume `data`.
+fn volume_report(body: &mut Value) {
+    under(
+        body,
+        json!({"session": "s1", "report": {"assignments_index": 1000, "in_use": [], "copies": []}}),
+    );
+    for copy in body["report"]["copies"]
+        .as_array_mut()
+        .expect("copies is a list")
+    {
+        *copy = json!({"name": "data", "generation": copy.take(), "runtime_name": "data"});
+    }
+}
+
 fn node_change(body: &mut Value) {
     let (kind, change) = body
         .as_object_mut()

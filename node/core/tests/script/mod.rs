@@ -12,12 +12,12 @@
 //! place on iN KEY=VALUE ...      the same, on one instance
 //! place why KEY=VALUE ...        the same: why the next goes where it goes
 //! at MS lead office=MS iN=MS     the same, done, until nothing is owed
-//! at MS report VERB tN ...       agents see tasks `running`, `failed` (before they ran), `ended` (after) or `stopped` (as told);
-//!                                `all VERB` means all whom it may concern
+//! at MS report VERB tN ...       agents see tasks `running`, `steady` (after `healthy-after`), `failed` (before they ran), `refused` (by
+//!                                the runtime), `ended` (after they ran) or `stopped` (as told); `all VERB` means all whom it may concern
 //! at MS plan COMMAND             what would come of a change, or of `[COMMAND, ...]`
 //! why tN                         why a task is where it is; `why tN now`: as if nobody remembered; `why service NAME`: of its next task
 //! show KIND ID                   a row: task, instance, cluster, definition, family, token, node, service, rollout, events, provider,
-//!                                waiting (a task), queue (a cluster's); or `show tasks`
+//!                                waiting (a task), queue (a cluster's); or `show tasks`, `show volumes`, `show impaired`
 //! ```
 //!
 //! Ids are short: `t1` is a task, `i1` an instance, `s1` a session, `d1` a store (disk), `c1` a container.
@@ -238,6 +238,7 @@ impl Stage {
             let task = self.state.task(&id).expect("a task that exists");
             let wants_stop = task.must_stop();
             let is_done = match verb {
+                "running" if task.lost_at.is_some() => false,
                 "running" => task.last >= TaskStatus::Running || wants_stop,
                 "stopped" => task.last == TaskStatus::Stopped || !wants_stop,
                 _ => task.last == TaskStatus::Stopped,
@@ -280,22 +281,18 @@ impl Stage {
             .text("cluster", "default")
             .parse()
             .expect("a cluster's name");
-        let holder = |name: &str| {
-            Some((
-                name.to_owned(),
-                self.state.volume_holder(&cluster, name)?.id,
-            ))
-        };
-        let need = Need {
-            fargate_host: None,
+        let mut need = Need {
             network: (words.text("awsvpc", "no") == "yes").then(NetworkNeed::default),
-            volumes: words.list("volumes").filter_map(holder).collect(),
             cpu_units: words.number("cpu", 100),
             memory_mib: words.number("memory", 100),
             gpus: words.number("gpus", 0),
             ports: words.list("ports").map(port_spec).collect(),
             attributes: words.list("attributes").map(str::to_owned).collect(),
+            ..Need::default()
         };
+        for name in words.list("volumes") {
+            need.add_volume(&self.state, &cluster, name, true);
+        }
         let mut problem = Problem {
             state: &self.state,
             cluster: &cluster,
@@ -401,8 +398,8 @@ fn rules(words: &Words<'_>, expression: &str) -> Result<Rules, RuleError> {
 fn observed(state: &State, task: &Task, verb: &str) -> Command {
     let instance = state.instance(&task.instance).expect("a task's instance");
     let (status, stop_code) = match verb {
-        "running" => (TaskStatus::Running, None),
-        "failed" => (TaskStatus::Stopped, Some(StopCode::TaskFailedToStart)),
+        "running" | "steady" => (TaskStatus::Running, None),
+        "failed" | "refused" => (TaskStatus::Stopped, Some(StopCode::TaskFailedToStart)),
         "ended" | "stopped" => (
             TaskStatus::Stopped,
             Some(StopCode::EssentialContainerExited),
@@ -413,14 +410,13 @@ fn observed(state: &State, task: &Task, verb: &str) -> Command {
         instance: task.instance,
         session: instance.session,
         tasks: vec![TaskObserved {
-            task: task.id,
-            status,
-            containers: Vec::new(),
-            pull_started_at: None,
-            pull_stopped_at: None,
-            execution_stopped_at: None,
             stop_code,
-            reason: String::new(),
+            reason: match verb {
+                "refused" => "CannotStartContainerError: no such chain".to_owned(),
+                _ => String::new(),
+            },
+            is_steady: verb == "steady",
+            ..TaskObserved::of(task.id, status)
         }],
     }
 }

@@ -24,20 +24,21 @@ variants!(Command, COMMANDS, command: CreateCluster, DeleteCluster, RegisterDefi
     Observe, ExpireStops, Forget, RecordNode, RaiseVersion, CreateService, UpdateService, DeleteService, StopDeployment, ContinueDeployment,
     StepService, UpdateCluster, DeleteDefinitions, PurgeDefinitions, Tag, Untag, PutSetting, ProtectTasks, CreateTaskSet, UpdateTaskSet, DeleteTaskSet, MakePrimary, CreateProvider, UpdateProvider, DeleteProvider,
     PutClusterCapacity, QueueTasks, PlaceTasks, CreateAccessKey, UpdateAccessKey, DeleteAccessKey, ChangeNode,
-    Transact, SetRuntimeHealth, EvictTasks, PinImage, ReleaseVolume, AssignProxy, ReportProxy, ReleaseTasks, Atomic, EmitFleetEvent);
+    Transact, SetRuntimeHealth, EvictTasks, PinImage, ReleaseVolume, AssignProxy, ReportProxy, ReleaseTasks, Atomic, EmitFleetEvent,
+    MarkTasksLost, SetMachineHealth, ReportVolumes, ChangeVolume);
 variants!(Rejection, REJECTIONS, rejection: ClusterNotFound, ClusterInactive, ClusterHasInstances, ClusterHasTasks,
     DefinitionNotFound, DefinitionInactive, TokenConflict, NoLongerFits, TaskNotFound, InstanceNotFound, InstanceHasAgent, InstanceInactive,
     InstanceHasTasks, TooManyAttributes, InstanceElsewhere, StaleSession, NodeHasOtherStore, Outdated, ClusterHasServices,
     ServiceNotFound, ServiceNotActive, ServiceExists, ServiceDraining, ServiceScaled, ServiceMoved, DeploymentNotFound,
     NotPaused, DeploymentEnded, ProviderExists, ProviderNotFound, GroupTaken, ProviderAttached, ProviderNotAttached,
     ProviderInUse, TooManyWaiting, QueueMoved, TaggedNotFound, TooManyTags, TaskSet, AccessKey, Node, VolumeNotTied, VolumeInUse,
-    Transaction);
+    VolumeMayBeInUse, VolumeCopyNotFound, VolumeCopyIsCurrent, Transaction);
 variants!(TaskSetRejection, OF_TASK_SETS, of_task_sets: NotExternal, External, Remain, NotFound, TooMany, Exists, Scaled, Primary,
     Draining);
 variants!(AccessKeyRejection, OF_ACCESS_KEYS, of_access_keys: NotFound, Exists, NotFirst, TooMany, Last, OtherKeyFile);
 variants!(NodeRejection, OF_NODES, of_nodes: Known, NotInvited, WrongToken, Expired, Used, Removed);
 variants!(Refusal, REFUSALS, refusal: Capacity, NotActive, AgentDisconnected, Overcommitted, Cpu, Memory, Ports, PortTaken, Gpu, Attribute, MemberOf,
-    DistinctInstance, Volume, RuntimeDown, Addresses);
+    DistinctInstance, Volume, OldCopy, VolumeBlocked, RuntimeDown, Addresses);
 
 /// What has been shown.
 #[derive(Default)]

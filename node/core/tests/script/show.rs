@@ -16,6 +16,17 @@ pub(crate) fn show(state: &State, what: &str) -> String {
     let words: Vec<&str> = what.split(' ').collect();
     let shown = match words[..] {
         ["tasks"] => return tasks(state),
+        ["volumes"] => return lines(state.instances().flat_map(volumes)),
+        ["impaired"] => {
+            let impaired = |one: &Instance| {
+                Some(format!(
+                    "{} {}",
+                    short(&one.id),
+                    one.impairment(state.now())?.cause
+                ))
+            };
+            return lines(state.instances().filter_map(impaired));
+        }
         ["service", name] => state.service(&service(name)).map(of_service),
         ["events", name] => {
             let mut lines: Vec<String> = state
@@ -241,17 +252,37 @@ fn of_rollout(one: &ServiceDeployment) -> String {
 }
 
 fn tasks(state: &State) -> String {
-    let lines: Vec<String> = state
-        .tasks()
-        .map(|task| {
-            format!(
-                "{} {} on {}",
-                short(&task.id),
-                task.last.as_str(),
-                short(&task.instance)
-            )
-        })
-        .collect();
+    lines(state.tasks().map(|task| {
+        let lost = task.lost_at.map_or("", |_| " lost");
+        format!(
+            "{} {} on {}{lost}",
+            short(&task.id),
+            task.last.as_str(),
+            short(&task.instance)
+        )
+    }))
+}
+
+fn volumes(instance: &Instance) -> impl Iterator<Item = String> {
+    let on = short(&instance.id);
+    let tied = instance.sticky_volumes.iter().map(|(name, volume)| {
+        let doubt = volume
+            .unconfirmed_stop
+            .map_or("", |_| ", stop not confirmed");
+        format!("{name} is generation {}{doubt}", volume.generation)
+    });
+    let copies = instance.volume_copies.iter();
+    let copies = copies.map(|it| {
+        format!(
+            "copy of {}, generation {}: {:?}",
+            it.name, it.generation, it.status
+        )
+    });
+    tied.chain(copies).map(move |line| format!("{on} {line}"))
+}
+
+fn lines(lines: impl Iterator<Item = String>) -> String {
+    let lines: Vec<String> = lines.collect();
     if lines.is_empty() {
         "none".to_owned()
     } else {

@@ -189,6 +189,7 @@ fn observed(task: TaskId, status: TaskStatus) -> TaskObserved {
         pull_started_at: None,
         pull_stopped_at: None,
         execution_stopped_at: None,
+        is_steady: false,
         stop_code: None,
         reason: String::new(),
     }

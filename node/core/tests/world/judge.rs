@@ -70,6 +70,9 @@ fn score(case: &Case<'_>, instance: &Instance, earlier: &[Placement]) -> Option<
     let Need {
         fargate_host: _,
         network: _,
+        old_copies: _,
+        volume_block: _,
+        avoided: _,
         cpu_units,
         memory_mib,
         gpus,

@@ -216,6 +216,7 @@ fn observed() -> impl Strategy<Value = TaskObserved> {
             pull_started_at: pulling,
             pull_stopped_at: pulled,
             execution_stopped_at: ended,
+            is_steady: false,
             stop_code,
             reason,
         },

@@ -5,13 +5,13 @@ use std::io::{self, BufReader, Read, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use quorate_api::keychain::{Encryptor, Keychain, decrypted, remove_secret};
-use quorate_raft::{About, EngineKind, check_backup, read_backup};
-use quorate_server::disaster::{KeyFile, RestoreError, Restored, Target, restore};
+use quorate_raft::{About, check_backup, read_backup};
 use serde_json::{Value, json};
 
 use super::Asking;
+use super::restore::{self, RestoreArgs};
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::outline::outline;
@@ -39,32 +39,8 @@ pub(crate) enum BackupCommand {
         #[arg(long, value_name = "FILE")]
         key_file: Option<PathBuf>,
     },
-    /// Make a data directory that begins a new cluster with the backup. Asks no node
+    /// Make this machine the first node of a new cluster with the backup. Asks no node
     Restore(RestoreArgs),
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct RestoreArgs {
-    /// The backup
-    file: PathBuf,
-    /// Data directory of the new node; nothing may be in it but a key file
-    #[arg(long, value_name = "DIR")]
-    data_dir: PathBuf,
-    /// The key file of the deployment that was saved; it may be put there later [default: secret.key in --data-dir]
-    #[arg(long, value_name = "FILE")]
-    key_file: Option<PathBuf>,
-    /// Id of the new node [default: the first that the backup knows]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    node_id: Option<u64>,
-    /// Where other nodes and agents will reach it [default: where the backup knows that node]
-    #[arg(long, value_name = "HOST:PORT")]
-    peer_address: Option<String>,
-    /// Where people will reach it [default: the same]
-    #[arg(long, value_name = "HOST:PORT")]
-    api_address: Option<String>,
-    /// How its log is kept, as the server's setting: sled or segments
-    #[arg(long, value_name = "ENGINE", default_value = "sled")]
-    log_engine: EngineKind,
 }
 
 pub(crate) async fn run(command: BackupCommand, asking: &Asking) -> Result<(), Failure> {
@@ -78,12 +54,7 @@ pub(crate) async fn run(command: BackupCommand, asking: &Asking) -> Result<(), F
             .await?
         }
         BackupCommand::Inspect { file, key_file } => inspect(&file, key_file.as_deref())?,
-        BackupCommand::Restore(args) => {
-            let restored = begin(&args)?;
-            return show(asking.output, &restored_shown(&restored), |value| {
-                outline(value) + &next_steps(&args, &restored)
-            });
-        }
+        BackupCommand::Restore(args) => return restore::run(&args, asking.output),
     };
     show(asking.output, &told, outline)
 }
@@ -168,7 +139,7 @@ async fn save(path: PathBuf, key_file: Option<&Path>, asking: &Asking) -> Result
 }
 
 /// Reads a backup, encrypted or not.
-fn open(path: &Path, key_file: Option<&Path>) -> io::Result<Box<dyn Read>> {
+pub(super) fn open(path: &Path, key_file: Option<&Path>) -> io::Result<Box<dyn Read>> {
     let keychain = || {
         Keychain::load(key_file.ok_or("name it with --key-file")?)
             .map_err(|error| error.to_string())
@@ -199,7 +170,7 @@ fn inspect(path: &Path, key_file: Option<&Path>) -> Result<Value, Failure> {
     Ok(told)
 }
 
-fn shown(about: &About, digest: &str) -> Value {
+pub(super) fn shown(about: &About, digest: &str) -> Value {
     let at = i64::try_from(about.at_ms).ok();
     let at = at.and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     let members = about.members.iter();
@@ -213,60 +184,4 @@ fn shown(about: &About, digest: &str) -> Value {
         "version": about.version,
         "keyFile": Some(&about.key_file).filter(|print| !print.is_empty()),
     })
-}
-
-fn begin(args: &RestoreArgs) -> Result<Restored, Failure> {
-    let target = Target {
-        data_dir: args.data_dir.clone(),
-        key_file: key_file(args),
-        node: args.node_id,
-        peer_address: args.peer_address.clone(),
-        api_address: args.api_address.clone(),
-        log_engine: args.log_engine,
-    };
-    restore(&args.file, &target).map_err(|error| {
-        let exit = match &error {
-            RestoreError::Open { .. } => Exit::NotFound,
-            RestoreError::NoAddress { .. } => Exit::Usage,
-            RestoreError::NotEmpty { .. } | RestoreError::Directory { .. } => Exit::DataDir,
-            RestoreError::Backup { .. } | RestoreError::Write(_) => Exit::Failed,
-        };
-        Failure::new(exit, "nothing was restored").because(error)
-    })
-}
-
-fn key_file(args: &RestoreArgs) -> PathBuf {
-    let otherwise = || args.data_dir.join("secret.key");
-    args.key_file.clone().unwrap_or_else(otherwise)
-}
-
-fn restored_shown(restored: &Restored) -> Value {
-    let mut told = shown(&restored.about, &restored.digest.to_string());
-    told["restored"] = json!({"clusterId": restored.cluster_id, "nodeId": restored.node.node.0, "peerAddress": restored.node.peer_address});
-    told
-}
-
-/// What there is to do before the node starts, and what will be different.
-fn next_steps(args: &RestoreArgs, restored: &Restored) -> String {
-    let path = key_file(args);
-    let (path, print) = (path.display(), &restored.about.key_file);
-    let key_file = match &restored.key_file {
-        KeyFile::Unneeded => "There are no access keys in it.".to_owned(),
-        KeyFile::Fits => {
-            format!("Access keys are sealed with the key file, and {path} opens them.")
-        }
-        KeyFile::Missing(why) => format!(
-            "Access keys are sealed with the key file {print} of the deployment that was saved. Put it at {path} before you start the node ({why})."
-        ),
-        KeyFile::Other(other) => format!(
-            "Access keys are sealed with the key file {print}, but {path} is {other}: put the right one there before you start the node."
-        ),
-    };
-    format!(
-        "\nThis begins a new cluster: nodes of the old one are strangers to it, and must not run beside it.\n{key_file}\n\
-         Agents that find it stop tasks that the backup does not know, and go on with those it does.\n\
-         next: start node {}, with the settings it had, on {}\n",
-        restored.node.node,
-        args.data_dir.display()
-    )
 }

@@ -15,6 +15,8 @@ use crate::render::{Format, list, print, short, show, table, text};
 
 /// ECS's limit for one UpdateContainerInstancesState.
 const CHANGED_AT_ONCE: usize = 10;
+/// Asks DescribeContainerInstances for `healthStatus`.
+const HEALTH: &str = "CONTAINER_INSTANCE_HEALTH";
 /// Between two looks at what still runs.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
@@ -33,6 +35,8 @@ pub(crate) enum InstanceCommand {
     Drain(DrainArgs),
     /// Give drained instances tasks again
     Activate(InstancesArgs),
+    /// Say that silent machines are gone: their tasks become STOPPED at once, except those with a sticky volume
+    GiveUp(GiveUpArgs),
     /// Patch instances zone by zone: drain, run a hook of the machine, wait until it is back, activate
     Roll(super::roll::RollArgs),
 }
@@ -59,6 +63,23 @@ pub(crate) struct DrainArgs {
     timeout: u64,
 }
 
+#[derive(Args, Debug)]
+pub(crate) struct GiveUpArgs {
+    /// Ids, unique id prefixes or ARNs
+    #[arg(
+        value_name = "INSTANCE",
+        required_unless_present = "disconnected",
+        conflicts_with = "disconnected"
+    )]
+    instances: Vec<String>,
+    /// Every disconnected instance of the cluster
+    #[arg(long)]
+    disconnected: bool,
+    /// Name or ARN of the cluster
+    #[arg(long, default_value = "default")]
+    cluster: String,
+}
+
 pub(crate) async fn run(mut command: InstanceCommand, asking: &Asking) -> Result<(), Failure> {
     let client = asking.access.client()?;
     if let InstanceCommand::Describe(which)
@@ -82,6 +103,7 @@ pub(crate) async fn run(mut command: InstanceCommand, asking: &Asking) -> Result
             }
             refused(&answer).map_or(Ok(()), Err)
         }
+        InstanceCommand::GiveUp(args) => give_up(&client, args, asking.output).await,
         InstanceCommand::Roll(args) => super::roll::run(&client, &args, asking.output).await,
         InstanceCommand::Drain(args) => drain(&client, &args, asking.output).await,
         InstanceCommand::Activate(which) => {
@@ -93,11 +115,57 @@ pub(crate) async fn run(mut command: InstanceCommand, asking: &Asking) -> Result
 }
 
 async fn describe(client: &Client, which: &InstancesArgs) -> Result<Value, ClientError> {
-    let body = json!({"cluster": which.cluster});
+    let body = json!({"cluster": which.cluster, "include": [HEALTH]});
     let member = "containerInstances";
     client
         .describe("DescribeContainerInstances", body, member, &which.instances)
         .await
+}
+
+async fn give_up(client: &Client, args: GiveUpArgs, output: Format) -> Result<(), Failure> {
+    let instances = if args.disconnected {
+        let all = describe_all(client, &args.cluster).await?;
+        let silent = list(&all, "/containerInstances")
+            .iter()
+            .filter(|one| one["agentConnected"] == false);
+        silent
+            .map(|one| text(one, "/containerInstanceArn"))
+            .collect()
+    } else {
+        Kind::Instance
+            .complete(client, &args.cluster, &args.instances)
+            .await?
+    };
+    for instance in &instances {
+        let input = json!({"cluster": args.cluster, "containerInstance": instance});
+        client
+            .call_quorate("GiveUpContainerInstance", input)
+            .await?;
+    }
+    if instances.is_empty() {
+        let none = |_: &Value| {
+            format!(
+                "no instance of the cluster {} is disconnected\n",
+                args.cluster
+            )
+        };
+        return show(output, &json!({"containerInstances": []}), none);
+    }
+    let which = InstancesArgs {
+        instances,
+        cluster: args.cluster,
+    };
+    show(
+        output,
+        &describe(client, &which).await?,
+        |answer| match tasks_left(answer) {
+            0 => instances_table(answer),
+            _ => {
+                instances_table(answer)
+                    + "Tasks with a sticky volume are kept. See: quorate volume ls\n"
+            }
+        },
+    )
 }
 
 async fn drain(client: &Client, args: &DrainArgs, output: Format) -> Result<(), Failure> {
@@ -199,7 +267,7 @@ pub(crate) async fn describe_all(client: &Client, cluster: &str) -> Result<Value
     Ok(client
         .describe(
             "DescribeContainerInstances",
-            json!({"cluster": cluster}),
+            json!({"cluster": cluster, "include": [HEALTH]}),
             "containerInstances",
             &arns,
         )
@@ -219,9 +287,10 @@ fn instances_table(answer: &Value) -> String {
         } else {
             "no"
         };
+        let is_impaired = instance["healthStatus"]["details"][1]["status"] == "IMPAIRED";
         vec![
             short(&text(instance, "/containerInstanceArn")).to_owned(),
-            text(instance, "/status"),
+            text(instance, "/status") + if is_impaired { ",IMPAIRED" } else { "" },
             connected.to_owned(),
             free_of(instance, "CPU"),
             free_of(instance, "MEMORY"),

@@ -24,6 +24,7 @@ pub(crate) mod node;
 pub(crate) mod plan;
 pub(crate) mod port_forward;
 pub(crate) mod recover;
+pub(crate) mod restore;
 pub(crate) mod roll;
 pub(crate) mod schedule;
 pub(crate) mod secret;

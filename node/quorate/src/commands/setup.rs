@@ -1,6 +1,7 @@
 //! `quorate init` and `quorate join`: make this machine a node or an agent, write its settings, and run it.
 
 use std::fs;
+use std::io::{self, IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -14,8 +15,10 @@ use tokio::time::{sleep, timeout};
 use toml::Table;
 
 use super::agent::{self, AgentArgs};
+use super::doctor::{self, AGENT_SETTINGS};
 use super::server::{self, ServerArgs};
 use super::token::join_line;
+use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::logging::LogSettings;
 use crate::render::print;
@@ -70,7 +73,7 @@ fn parse_flags<T: Args + FromArgMatches>(name: &'static str, flags: &[String]) -
 }
 
 /// The settings of this machine, and where they are kept.
-struct Setup<C> {
+pub(super) struct Setup<C> {
     config: C,
     log: LogSettings,
     /// What flags and variables say, to be written to the file.
@@ -151,10 +154,59 @@ impl Setup<Config> {
         Ok(setup)
     }
 
+    /// The settings of a node that is about to be restored. `flags` override those of the file.
+    pub(super) fn of_restored(flags: &impl Serialize) -> Result<Self, Failure> {
+        let setup = Self::load(&server::ROLE, &Unit::SERVER, flags, None)?;
+        let invalid = |error| Failure::new(Exit::Config, "nothing was restored").because(error);
+        setup.config.check().map_err(invalid)?;
+        if setup.is_packaged && Unit::SERVER.is_active() {
+            let failure = Failure::new(
+                Exit::DataDir,
+                "nothing was restored: a node runs on this machine",
+            );
+            return Err(failure.next(format!(
+                "systemctl stop {}, and move its data directory away",
+                Unit::SERVER.name()
+            )));
+        }
+        Ok(setup)
+    }
+
+    pub(super) fn config(&self) -> &Config {
+        &self.config
+    }
+
+    /// Returns how the node runs, or how it is started.
+    pub(super) fn install_restored(&mut self) -> Result<String, Failure> {
+        let running = self.install()?;
+        let file = self
+            .file
+            .clone()
+            .unwrap_or_else(|| Unit::SERVER.file_in(&self.config.data_dir));
+        Ok(match self.is_packaged {
+            true => running,
+            false => format!(
+                "There is no systemd unit for it. To start it: {}",
+                Unit::SERVER.command_line(&file)
+            ),
+        })
+    }
+
     /// Writes the settings with what was found out, and starts the unit. Returns how it runs.
     fn install(&mut self) -> Result<String, Failure> {
+        let default_backups = match self.is_packaged {
+            true => unit::packaged_backups(),
+            false => self.config.data_dir.join("backups"),
+        };
+        let backups = self
+            .config
+            .backup_dir
+            .get_or_insert(default_backups)
+            .display()
+            .to_string();
         let config = self.config.clone();
         let found = [
+            ("backup-dir", backups),
             ("api", config.api.to_string()),
             ("peer", config.peer.to_string()),
             ("region", config.region.clone()),
@@ -207,6 +259,7 @@ impl Setup<Config> {
 
 pub(crate) async fn init(args: ServerArgs) -> Result<(), Failure> {
     let mut setup = Setup::of_node(&args)?;
+    confirm_beside_agent()?;
     quorate_server::prepare_founding(&mut setup.config).map_err(|error| setup.refused(error))?;
     let running = setup.install()?;
     let announced = announce(setup.config.clone(), running);
@@ -220,6 +273,72 @@ pub(crate) async fn init(args: ServerArgs) -> Result<(), Failure> {
         announced = announced => announced?,
     }
     served.await
+}
+
+/// `init` on an agent's machine is usually meant to be `join`. It warns, and at a terminal it asks.
+fn confirm_beside_agent() -> Result<(), Failure> {
+    let file = Some(PathBuf::from(AGENT_SETTINGS)).filter(|file| file.exists());
+    let settings = agent::settings(Given::here(&serde_json::Map::new(), file));
+    let nodes = settings
+        .map(|(config, ..)| quorate_agent::first_nodes(&config))
+        .unwrap_or_default();
+    if nodes.is_empty() {
+        return Ok(());
+    }
+    warn(&format!(
+        "this machine is an agent of the cluster at {}, and init founds a separate one. To add a node to that cluster, run the line that \
+         `quorate token create --role node` prints there",
+        nodes.join(", ")
+    ));
+    let stdin = io::stdin();
+    if !stdin.is_terminal() {
+        return Ok(());
+    }
+    let mut answer = String::new();
+    write!(io::stderr(), "Found a separate cluster? [y/N] ")?;
+    stdin.read_line(&mut answer)?;
+    match answer.trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Failure::new(Exit::Failed, "no node was set up")),
+    }
+}
+
+/// Says what would cost this machine's tasks later.
+async fn warn_about_engine(config: &quorate_agent::Config) {
+    if config.runtime == quorate_agent::RuntimeChoice::Process {
+        return;
+    }
+    let Ok(engine) = quorate_agent::check_engine(config).await else {
+        return;
+    };
+    if !engine.has_live_restore {
+        warn(&format!(
+            "{}. To fix it, {}",
+            doctor::NO_LIVE_RESTORE,
+            doctor::LIVE_RESTORE_FIX
+        ));
+    }
+    [engine.problem, engine.warning]
+        .iter()
+        .filter(|text| !text.is_empty())
+        .for_each(|text| warn(text));
+}
+
+fn warn(text: &str) {
+    let _ = writeln!(io::stderr(), "quorate: warning: {}", escape::lines(text));
+}
+
+/// Where the backups are, and what to copy elsewhere.
+fn backup_advice(config: &Config) -> String {
+    let directory = config.backup_dir.clone().unwrap_or_default();
+    format!(
+        "Every node writes a backup to {} every {}, and keeps {}. A restore needs one of them and the key file, {}.\n\
+         Copy the backups to another machine regularly, and the key file once, to a different place.\n",
+        directory.display(),
+        config.backup_every,
+        config.backup_keep,
+        config.key_file().display()
+    )
 }
 
 /// Waits until the new node has made its first key and tokens, and prints how to go on.
@@ -259,9 +378,10 @@ async fn announce(config: Config, running: String) -> Result<(), Failure> {
         ),
     };
     print(&format!(
-        "This machine is node 1 of a new cluster.\n{running}\n\n{}\n{}\n{access}",
+        "This machine is node 1 of a new cluster.\n{running}\n\n{}\n{}\n{}\n{access}",
         join_line(&tokens["node"]),
-        join_line(&tokens["agent"])
+        join_line(&tokens["agent"]),
+        backup_advice(&config)
     ))?;
     Ok(fs::remove_file(tokens_file)?)
 }
@@ -304,6 +424,7 @@ pub(crate) async fn join_as_agent(token: JoinToken, args: AgentArgs) -> Result<(
         );
     }
     let file = setup.save(&Unit::AGENT, &config.data_dir)?;
+    Box::pin(warn_about_engine(&config)).await;
     if setup.is_packaged {
         Unit::AGENT.systemctl("enable")?;
         Unit::AGENT.systemctl("restart")?;

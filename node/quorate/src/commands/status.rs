@@ -1,13 +1,16 @@
-//! `quorate status`: the whole at a glance: nodes, clusters, and whether there is a leader.
+//! `quorate status`: what needs attention, then nodes and clusters.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{Asking, cluster, node, security};
 use crate::failure::{Exit, Failure};
-use crate::render::{list, show};
+use crate::render::{list, show, table, text};
+
+/// Items that the table shows. JSON has more.
+const ITEMS_SHOWN: usize = 50;
 
 /// Nodes come from any node that answers; clusters need a leader.
-pub(crate) async fn run(asking: &Asking) -> Result<(), Failure> {
+pub(crate) async fn run(asking: &Asking, check: bool) -> Result<(), Failure> {
     let client = asking.access.client()?;
     let mut whole = node::nodes(&client).await?;
     if leader(&whole).is_none() {
@@ -21,14 +24,51 @@ pub(crate) async fn run(asking: &Asking) -> Result<(), Failure> {
     whole["clusters"] = cluster::describe_all(&client).await?["clusters"].take();
     // Nodes of the first release lack the operation, and a key may lack the right.
     whole["security"] = security::describe(&client).await.unwrap_or_default();
+    let attention = client.call_quorate("DescribeAttention", json!({})).await;
+    whole["attention"] = attention.as_ref().ok().cloned().into();
+    let first = match &attention {
+        Ok(attention) => attention_table(attention),
+        Err(error) => format!("What needs attention is not known: {error}\n"),
+    };
     show(asking.output, &whole, |whole| {
         format!(
-            "{}\n{}{}",
+            "{first}\n{}\n{}{}",
             node::nodes_table(whole),
             cluster::clusters_table(whole),
             security::warnings(&whole["security"], whole)
         )
-    })
+    })?;
+    if !check {
+        return Ok(());
+    }
+    match attention?["total"].as_u64() {
+        Some(0) | None => Ok(()),
+        Some(total) => Err(Failure::new(
+            Exit::Failed,
+            format!("items that need attention: {total}"),
+        )),
+    }
+}
+
+fn attention_table(attention: &Value) -> String {
+    let total = attention["total"].as_u64().unwrap_or(0);
+    if total == 0 {
+        return "Nothing needs attention.\n".to_owned();
+    }
+    let row = |item: &Value| {
+        ["/kind", "/cluster", "/name", "/status", "/detail"]
+            .map(|pointer| text(item, pointer))
+            .to_vec()
+    };
+    let rows = list(attention, "/items").iter().take(ITEMS_SHOWN).map(row);
+    let more = match total.saturating_sub(ITEMS_SHOWN as u64) {
+        0 => String::new(),
+        more => format!("and {more} more\n"),
+    };
+    format!(
+        "Needs attention:\n{}{more}",
+        table(&["KIND", "CLUSTER", "NAME", "STATUS", "DETAIL"], rows)
+    )
 }
 
 /// What to do about a cluster without a leader.

@@ -1,76 +1,203 @@
-//! `quorate volume`: which instance holds each sticky volume, and lifting that tie.
+//! `quorate volume`: the copies of sticky volumes, and which of them tasks use.
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
+use quorate_client::Client;
 use serde_json::{Value, json};
 
 use super::Asking;
 use crate::failure::Failure;
+use crate::id_prefix::Kind;
 use crate::render::{list, short, show, table, text, time};
 
 /// What can be done with sticky volumes.
 #[derive(Debug, Subcommand)]
 pub(crate) enum VolumeCommand {
-    /// List the sticky volumes and the instances that hold them
+    /// List every copy of every sticky volume, with its machine, size and last use
     Ls {
         /// Name or ARN of the cluster
         #[arg(long, default_value = "default")]
         cluster: String,
     },
-    /// Let the next task start on any instance, with an empty volume if need be. The data is neither moved nor deleted
+    /// Let the next task start on any instance, with an empty volume. The data is neither moved nor deleted
     Release {
         /// Name of the volume
         name: String,
         /// Name or ARN of the cluster
         #[arg(long, default_value = "default")]
         cluster: String,
+        #[command(flatten)]
+        force: Force,
     },
+    /// Make another copy the current one. The next task starts on its instance, with its data
+    Use {
+        #[command(flatten)]
+        copy: CopyArgs,
+        #[command(flatten)]
+        force: Force,
+    },
+    /// Delete a copy that is not the current one, with its data
+    Delete(CopyArgs),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Force {
+    /// Also while a task may still run with the current copy on an unreachable machine. Two copies then take writes until its agent is back
+    #[arg(long)]
+    force: bool,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct CopyArgs {
+    /// Name of the volume
+    name: String,
+    /// Id, unique id prefix or ARN of the instance that has the copy
+    #[arg(long)]
+    instance: String,
+    /// Which copy, if the instance has several
+    #[arg(long, value_name = "N")]
+    generation: Option<u64>,
+    /// Name or ARN of the cluster
+    #[arg(long, default_value = "default")]
+    cluster: String,
+}
+
+impl CopyArgs {
+    async fn call(&self, client: &Client, operation: &str, force: bool) -> Result<Value, Failure> {
+        let instance = Kind::Instance
+            .complete_one(client, &self.cluster, &self.instance)
+            .await?;
+        let input = json!({"cluster": self.cluster, "name": self.name, "containerInstance": instance, "generation": self.generation, "force": force});
+        Ok(client.call_quorate(operation, input).await?)
+    }
 }
 
 pub(crate) async fn run(command: VolumeCommand, asking: &Asking) -> Result<(), Failure> {
     let client = asking.access.client()?;
+    let instance = |answer: &Value| short(&text(answer, "/containerInstanceArn")).to_owned();
     match command {
         VolumeCommand::Ls { cluster } => {
             let answer = client
                 .call_quorate("ListVolumes", json!({ "cluster": cluster }))
                 .await?;
-            show(asking.output, &answer, volumes_table)
+            show(asking.output, &answer, copies_table)
         }
-        VolumeCommand::Release { name, cluster } => {
-            let answer = client
-                .call_quorate("ReleaseVolume", json!({"cluster": cluster, "name": name}))
-                .await?;
-            let instance = text(&answer, "/containerInstanceArn");
-            show(asking.output, &answer, |_| {
-                format!("released {name}; its data stays on {}\n", short(&instance))
+        VolumeCommand::Release {
+            name,
+            cluster,
+            force: Force { force },
+        } => {
+            let input = json!({"cluster": cluster, "name": name, "force": force});
+            let answer = client.call_quorate("ReleaseVolume", input).await?;
+            show(asking.output, &answer, |answer| {
+                format!(
+                    "released {name}; the next task starts with an empty volume, and the old data stays on {}\n{}",
+                    instance(answer),
+                    consequence(force)
+                )
+            })
+        }
+        VolumeCommand::Use {
+            copy,
+            force: Force { force },
+        } => {
+            let answer = copy.call(&client, "UseVolumeCopy", force).await?;
+            show(asking.output, &answer, |answer| {
+                format!(
+                    "the next task of {} starts with the copy on {}\n{}",
+                    copy.name,
+                    instance(answer),
+                    consequence(force)
+                )
+            })
+        }
+        VolumeCommand::Delete(copy) => {
+            let answer = copy.call(&client, "DeleteVolumeCopy", false).await?;
+            show(asking.output, &answer, |answer| {
+                let (name, instance) = (&copy.name, instance(answer));
+                match (
+                    answer["instanceStatus"].as_str(),
+                    answer["agentConnected"] == true,
+                ) {
+                    (Some("INACTIVE"), _) => format!(
+                        "{instance} is deregistered, so only the record of its copy of {name} was removed\n"
+                    ),
+                    (_, true) => format!("{instance} is deleting its copy of {name}\n"),
+                    (_, false) => format!(
+                        "{instance} will delete its copy of {name} when its agent is back\n"
+                    ),
+                }
             })
         }
     }
 }
 
-fn volumes_table(answer: &Value) -> String {
-    let row = |volume: &Value| {
+fn consequence(force: bool) -> &'static str {
+    match force {
+        true => {
+            "warning: a task that still runs with the old copy is stopped only when its agent is back. What it writes until then stays in the old copy\n"
+        }
+        false => "",
+    }
+}
+
+/// Nodes of older releases list only the volumes.
+fn copies_table(answer: &Value) -> String {
+    let row = |copy: &Value| {
+        let is_it = |volume: &&Value| {
+            ["name", "containerInstanceArn", "generation"]
+                .iter()
+                .all(|key| volume[key] == copy[key])
+        };
+        let volume = list(answer, "/volumes")
+            .iter()
+            .find(is_it)
+            .unwrap_or(&Value::Null);
         let tasks = list(volume, "/taskArns")
             .iter()
             .filter_map(Value::as_str)
             .map(short);
         vec![
-            text(volume, "/name"),
-            short(&text(volume, "/containerInstanceArn")).to_owned(),
-            text(volume, "/hostname"),
-            text(volume, "/instanceStatus"),
-            text(volume, "/agentConnected"),
-            time(&volume["tiedAt"]),
+            text(copy, "/name"),
+            text(copy, "/generation"),
+            text(copy, "/status"),
+            short(&text(copy, "/containerInstanceArn")).to_owned(),
+            text(copy, "/hostname"),
+            text(copy, "/instanceStatus"),
+            text(copy, "/agentConnected"),
+            text(copy, "/dockerVolume"),
+            copy["sizeBytes"].as_u64().map(size).unwrap_or_default(),
+            time(&copy["lastUsedAt"]),
             tasks.collect::<Vec<_>>().join(","),
         ]
     };
     let heads = [
         "VOLUME",
+        "GENERATION",
+        "COPY",
         "INSTANCE",
         "HOST",
         "STATUS",
         "CONNECTED",
-        "SINCE",
+        "DOCKER VOLUME",
+        "SIZE",
+        "LAST USED",
         "TASKS",
     ];
-    table(&heads, list(answer, "/volumes").iter().map(row))
+    let rows = list(
+        answer,
+        if answer["copies"].is_null() {
+            "/volumes"
+        } else {
+            "/copies"
+        },
+    );
+    table(&heads, rows.iter().map(row))
+}
+
+fn size(bytes: u64) -> String {
+    match bytes {
+        ..0x10_0000 => format!("{} KiB", bytes >> 10),
+        0x10_0000..0x4000_0000 => format!("{} MiB", bytes >> 20),
+        _ => format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30)),
+    }
 }

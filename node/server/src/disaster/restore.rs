@@ -49,6 +49,8 @@ pub struct Restored {
     pub cluster_id: String,
     /// Its node.
     pub node: Member,
+    /// The state in it.
+    pub state: State,
     /// How the key file is.
     pub key_file: KeyFile,
 }
@@ -154,6 +156,7 @@ pub fn restore(backup: &Path, target: &Target) -> Result<Restored, RestoreError>
         key_file: key_file(&about, &target.key_file),
         about,
         digest,
+        state,
         cluster_id,
         node,
     })

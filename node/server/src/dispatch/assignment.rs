@@ -7,7 +7,8 @@ use quorate_api::TaskRoles;
 use quorate_core::documents::definition::features::ContainerFeatures;
 use quorate_core::documents::{ContainerSpec, HealthCheck, Overrides};
 use quorate_core::ids::TaskId;
-use quorate_core::state::{Container, PortBinding, Task};
+use quorate_core::state::health::steady_ms;
+use quorate_core::state::{Confirmation, Container, PortBinding, Task};
 use quorate_core::{ArnScope, State, StateVersion};
 use quorate_proto::agent as wire;
 use serde_json::{Map, Value};
@@ -130,12 +131,13 @@ fn assignment(state: &State, arn_scope: &ArnScope, task: &Task) -> wire::Assignm
         container.pinned_digest = pinned.cloned().unwrap_or_default();
         container
     });
-    let volumes = state
+    let tied = state
         .instance(&task.instance)
         .into_iter()
         .flat_map(|one| &one.sticky_volumes);
-    let existing = volumes
-        .filter(|(name, volume)| volume.has_data && definition.spec.sticky_volumes.contains(name));
+    let volumes = tied.filter(|(name, _)| definition.spec.sticky_volumes.contains(name));
+    let existing = volumes.clone().filter(|(_, volume)| volume.has_data);
+    let is_awaited = task.confirmation == Some(Confirmation::Awaited);
     wire::Assignment {
         task_id: task.id.to_string(),
         task_arn: arn_scope.task(&task.cluster, task.id),
@@ -154,6 +156,10 @@ fn assignment(state: &State, arn_scope: &ArnScope, task: &Task) -> wire::Assignm
         repeats_previous: false,
         options_json: task_options(&features.task_json, TaskRoles::has_task_role(state, task)),
         existing_volumes: existing.map(|(name, _)| name.clone()).collect(),
+        volume_generations: volumes
+            .map(|(name, it)| (name.clone(), it.generation))
+            .collect(),
+        confirm_after_ms: is_awaited.then(|| steady_ms(task)),
         service_name: task
             .service
             .as_ref()

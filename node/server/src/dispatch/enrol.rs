@@ -209,6 +209,9 @@ pub(super) fn refusal(rejection: &Rejection) -> Refused {
         | Rejection::QueueMoved(_)
         | Rejection::VolumeNotTied(_)
         | Rejection::VolumeInUse { .. }
+        | Rejection::VolumeMayBeInUse { .. }
+        | Rejection::VolumeCopyNotFound(_)
+        | Rejection::VolumeCopyIsCurrent(_)
         | Rejection::Transaction(_)
         | Rejection::TaskSet(_)
         | Rejection::AccessKey(_)

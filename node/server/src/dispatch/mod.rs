@@ -10,6 +10,7 @@ mod delta;
 mod endpoints;
 mod enrol;
 mod identity;
+mod machine;
 mod network;
 mod redaction;
 mod registration;

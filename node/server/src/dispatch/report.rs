@@ -67,6 +67,7 @@ fn parse(mut seen: wire::TaskObserved) -> Result<TaskObserved, Invalid> {
         execution_stopped_at: time(seen.execution_stopped_ms),
         stop_code: StopCode::parse(&seen.stop_code),
         reason: cut(&seen.reason, REASON_MAX_CHARS),
+        is_steady: seen.is_steady,
     })
 }
 
@@ -149,7 +150,7 @@ fn binding(seen: wire::PortMapping) -> Result<PortBinding, Invalid> {
     })
 }
 
-fn time(unix_ms: i64) -> Option<Millis> {
+pub(super) fn time(unix_ms: i64) -> Option<Millis> {
     u64::try_from(unix_ms).ok().filter(|ms| *ms > 0).map(Millis)
 }
 

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Fuse, FusedFuture};
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use quorate_api::admin::record_network_check;
 use quorate_api::fleet::hooks;
 use quorate_core::command::TaskObserved;
 use quorate_core::ids::TaskId;
 use quorate_core::network::PROBLEM_ATTRIBUTE;
 use quorate_core::{Command, Item, Mint, Rejection, Reply, State, StateVersion};
 use quorate_proto::agent::{
-    Ack, FromAgent, NetworkCheck, Nodes, Report, Request, Response, TableUpdate, Welcome,
-    from_agent,
+    Ack, FromAgent, Heartbeat, Nodes, Report, Request, Response, TableUpdate, Welcome, from_agent,
 };
 use quorate_raft::ProposeError;
 use tokio::time::{Duration, Instant, sleep, sleep_until, timeout};
@@ -27,7 +27,7 @@ use super::network::{DelayedStops, full_set_delay};
 use super::roster::{Entered, News};
 use super::submit::{item, submit};
 use super::words::{SILENCE, Word, as_ms, nodes};
-use super::{Dispatcher, assignment, report, requests};
+use super::{Dispatcher, assignment, machine, report, requests};
 use crate::{entropy, heartbeats};
 
 /// Words to one agent, in order.
@@ -41,8 +41,6 @@ const TASKS_PER_COMMAND: usize = 25;
 const TASKS_WAITING: usize = 20_000;
 /// Requests of one agent that are answered at once. Further ones are told to retry.
 const REQUESTS_MAX: usize = 256;
-/// Characters of a runtime's error that enter the log.
-const RUNTIME_ERROR_MAX_CHARS: usize = 255;
 
 /// Why a session ends.
 #[derive(Debug, thiserror::Error)]
@@ -85,7 +83,7 @@ pub(super) struct Session {
     /// How long the agent may be silent.
     silence: Duration,
     responses: FuturesUnordered<BoxFuture<'static, Response>>,
-    /// What a heartbeat reported and is being committed: the runtime's health, or a network check.
+    /// What a heartbeat reported and is being committed: the machine's health, its volumes, or a network check.
     health_update: Fuse<BoxFuture<'static, ()>>,
     /// Set if the instance is on the task network.
     endpoints: Option<Subscription>,
@@ -281,35 +279,7 @@ impl Session {
         self.note_sign_of_life();
         match word.body {
             Some(from_agent::Body::Request(request)) => self.take_request(request).await,
-            Some(from_agent::Body::Heartbeat(mut heartbeat)) => {
-                self.update_health(&std::mem::take(&mut heartbeat.runtime_error));
-                if let Some(check) = heartbeat.check.take() {
-                    self.record_check(&check);
-                }
-                let (state, session) = (
-                    self.dispatcher.consensus.state(),
-                    (self.me.instance, self.me.session),
-                );
-                self.record(
-                    heartbeat
-                        .proxy
-                        .take()
-                        .and_then(|status| super::balancing::report(&state, session, status)),
-                );
-                let now = self.dispatcher.consensus.clock().wall();
-                let (hook, result) =
-                    hooks::exchange(&state, self.me.instance, heartbeat.hook_report.take(), now);
-                heartbeat.hook = hook;
-                self.record(result);
-                if self.me.awaits_network_version && state.version() >= StateVersion::NETWORK {
-                    return Err(Ending::Lapsed);
-                }
-                metrics::counter!("quorate_agent_heartbeats_total").increment(1);
-                if self.reports.acknowledged < self.reports.committed {
-                    self.acknowledge().await?;
-                }
-                self.say(heartbeat).await
-            }
+            Some(from_agent::Body::Heartbeat(heartbeat)) => self.take_heartbeat(heartbeat).await,
             Some(from_agent::Body::Report(report)) => {
                 metrics::counter!("quorate_agent_reports_total").increment(1);
                 self.take_report(report).await
@@ -327,34 +297,56 @@ impl Session {
         self.dispatcher.consensus.hear(&self.me.instance);
     }
 
-    /// Proposes the runtime's health if the state has another. Every heartbeat repeats it, so a failed proposal needs no retry.
-    fn update_health(&mut self, error: &str) {
+    /// Records what the heartbeat reports, and answers it.
+    async fn take_heartbeat(&mut self, heartbeat: Heartbeat) -> Result<(), Ending> {
         let state = self.dispatcher.consensus.state();
-        let is_recorded = state
-            .instance(&self.me.instance)
-            .is_none_or(|one| one.runtime_outage.is_none() == error.is_empty());
-        if is_recorded || state.version() < StateVersion::WORKLOADS {
-            return;
-        }
-        self.record(Some(Command::SetRuntimeHealth {
-            instance: self.me.instance,
-            session: self.me.session,
-            error: (!error.is_empty())
-                .then(|| error.chars().take(RUNTIME_ERROR_MAX_CHARS).collect()),
-        }));
-    }
-
-    /// Heartbeats repeat a check too.
-    fn record_check(&mut self, check: &NetworkCheck) {
-        let state = self.dispatcher.consensus.state();
-        let command = quorate_api::admin::record_network_check(
+        let (id, me) = (self.me.instance, (self.me.instance, self.me.session));
+        self.record(machine::runtime_health(
             &state,
-            self.me.instance,
-            check.round,
-            check.peers_probed,
-            &check.problems,
+            me,
+            &heartbeat.runtime_error,
+        ));
+        let health = heartbeat.machine.as_ref();
+        if let Some(mut check) = heartbeat.check {
+            let problem = health.map(|it| it.problem.clone());
+            check.problems.extend(problem.filter(|it| !it.is_empty()));
+            let (round, probed) = (check.round, check.peers_probed);
+            self.record(record_network_check(
+                &state,
+                id,
+                round,
+                probed,
+                &check.problems,
+            ));
+        }
+        self.record(
+            heartbeat
+                .proxy
+                .and_then(|status| super::balancing::report(&state, me, status)),
         );
-        self.record(command);
+        let now = self.dispatcher.consensus.clock().wall();
+        let (hook, result) = hooks::exchange(&state, id, heartbeat.hook_report, now);
+        self.record(result);
+        self.record(health.and_then(|health| machine::machine_health(&state, me, health)));
+        self.record(
+            heartbeat
+                .volumes
+                .and_then(|report| machine::volumes(&state, me, &report)),
+        );
+        if self.me.awaits_network_version && state.version() >= StateVersion::NETWORK {
+            return Err(Ending::Lapsed);
+        }
+        metrics::counter!("quorate_agent_heartbeats_total").increment(1);
+        if self.reports.acknowledged < self.reports.committed {
+            self.acknowledge().await?;
+        }
+        self.say(Heartbeat {
+            sent_ms: heartbeat.sent_ms,
+            hook,
+            volume_orders: machine::volume_orders(&state, id),
+            ..Heartbeat::default()
+        })
+        .await
     }
 
     /// One command of a heartbeat is in flight at a time. What is skipped comes again with the next heartbeat.

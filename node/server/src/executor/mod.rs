@@ -4,6 +4,7 @@
 //! and after that nothing is acknowledged before it is applied here. A request that is refused without a proposal is confirmed by a barrier too,
 //! so that a deposed leader does not refuse what its successor would allow.
 
+mod attention;
 mod authorize;
 pub(crate) mod nodes;
 mod upgrade;
@@ -14,9 +15,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use quorate_api::access::{self, RightsCache};
 use quorate_api::keychain::Keychain;
-use quorate_api::{
-    Caller, Context, Handler, Intent, MonitoringFn, Operation, Outcome, ReadFn, admin, ecs,
-};
+use quorate_api::{Caller, Context, Handler, Intent, MonitoringFn, Operation, Outcome, admin, ecs};
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::Input;
 use quorate_core::history::At;
@@ -189,6 +188,7 @@ impl Executor {
             Handler::Local(read) => {
                 read(&self.context(&state, operation, request), input).map(Response::without_state)
             }
+            Handler::Attention => self.describe_attention(operation, request, input).await,
             Handler::Nodes => Ok(Response::without_state(
                 nodes::list(
                     self,
@@ -210,7 +210,7 @@ impl Executor {
     async fn expensive_read(
         &self,
         operation: &'static Operation,
-        read: ReadFn,
+        read: impl FnOnce(&Context<'_>, Input) -> Result<Bytes, Exception> + Send + 'static,
         request: &Request,
         input: Input,
     ) -> Result<Response, Exception> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use quorate_api::attention::NodeReport;
 use quorate_api::json_body;
 use quorate_core::ids::NodeId;
 use quorate_core::node_health::{NodeHealth, health_issues};
@@ -76,16 +77,14 @@ pub(crate) async fn list(executor: &Executor, without_digest: bool, deadline: In
         &executor.consensus,
         ask_all(executor, StatusRequest { without_digest }, deadline).await,
     );
-    // All were asked at one moment.
-    let vitals: Vec<NodeHealth> = nodes.iter().filter_map(|(_, said)| vitals(said)).collect();
-    let voters = consensus.status().voters;
-    let nodes = nodes.into_iter().map(|(member, said)| {
-        let own = vitals.iter().find(|one| one.node == member.node);
-        let ailments = own.map(|own| health_issues(own, &vitals, voters.len()));
-        let ailments = ailments.iter().flatten().map(ToString::to_string);
-        let votes = voters.contains(&member.node);
-        node(member, votes, said, ailments.collect())
-    });
+    let (issues, voters) = (issues(executor, &nodes), consensus.status().voters);
+    let nodes = nodes
+        .into_iter()
+        .zip(issues)
+        .map(|((member, said), issues)| {
+            let votes = voters.contains(&member.node);
+            node(member, votes, said, issues)
+        });
     let mut nodes: Vec<NodeJson> = nodes.collect();
     let leaders = nodes.iter().filter_map(|node| node.said.as_ref());
     let leaders = leaders.filter(|said| said.role == "LEADER");
@@ -95,6 +94,37 @@ pub(crate) async fn list(executor: &Executor, without_digest: bool, deadline: In
         said.for_each(|said| said.lag = Some(end.saturating_sub(said.applied_index)));
     }
     json_body(&Answer { nodes })
+}
+
+/// All members, for the list of what needs attention.
+pub(super) async fn reports(executor: &Executor, deadline: Instant) -> Vec<NodeReport> {
+    let nodes = ask_all(
+        executor,
+        StatusRequest {
+            without_digest: true,
+        },
+        deadline,
+    )
+    .await;
+    let issues = issues(executor, &nodes);
+    let report = |((member, status), issues): ((Member, _), _)| NodeReport {
+        id: member.node.0,
+        peer_address: member.peer_address,
+        status,
+        issues,
+    };
+    nodes.into_iter().zip(issues).map(report).collect()
+}
+
+/// What makes each node a bad leader. All were asked at one moment.
+fn issues(executor: &Executor, nodes: &[(Member, Option<StatusReply>)]) -> Vec<Vec<String>> {
+    let all: Vec<NodeHealth> = nodes.iter().filter_map(|(_, said)| vitals(said)).collect();
+    let voters = executor.consensus.status().voters.len();
+    let of = |(_, said): &(Member, _)| {
+        let issues = vitals(said).map(|own| health_issues(&own, &all, voters));
+        issues.iter().flatten().map(ToString::to_string).collect()
+    };
+    nodes.iter().map(of).collect()
 }
 
 /// All members by id, with what each says of itself.
@@ -136,8 +166,14 @@ pub(crate) async fn here(executor: &Executor, request: StatusRequest) -> StatusR
         digest_in_time(&executor.digest_turn, compute).await
     };
     let disk = consensus.clone();
-    let disk_bytes = consensus
-        .spawn_blocking(move || disk.disk_bytes())
+    let directory = security.map(|security| security.data_dir().to_owned());
+    let (disk_bytes, (disk_free_bytes, disk_total_bytes)) = consensus
+        .spawn_blocking(move || {
+            (
+                disk.disk_bytes(),
+                directory.and_then(disk_space).unwrap_or_default(),
+            )
+        })
         .await
         .expect("it does not panic, and is never aborted");
     // Who led, and hears from no majority any more, goes on calling itself leader.
@@ -168,8 +204,17 @@ pub(crate) async fn here(executor: &Executor, request: StatusRequest) -> StatusR
         state_version: knows.0,
         last_index: status.last_index,
         disk_bytes,
+        disk_free_bytes,
+        disk_total_bytes,
+        certificate: security.and_then(|security| security.api.validity()),
         started_at_ms: consensus.started_at().0,
     }
+}
+
+/// The free and the total bytes of a directory's file system.
+fn disk_space(directory: std::path::PathBuf) -> Option<(u64, u64)> {
+    let disk = rustix::fs::statvfs(directory).ok()?;
+    Some((disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize))
 }
 
 /// `compute` keeps the turn until its thread ends, so callers that give up do not start one computation each.

@@ -42,6 +42,8 @@ const CALLS: usize = 4096;
 pub(super) const CALL_TIME: Duration = Duration::from_secs(30);
 /// The moment that a call wants to look at, in our own clients' calls.
 const AT: HeaderName = HeaderName::from_static("x-quorate-at");
+/// A request with this header gets the API addresses of all nodes in the same header of a successful response.
+const NODES: HeaderName = HeaderName::from_static("x-quorate-nodes");
 /// What a handler may take beyond the deadline that it was told, before it is given up.
 const GRACE: Duration = Duration::from_secs(1);
 
@@ -58,6 +60,7 @@ pub(super) struct ApiService {
     console: Option<Console>,
     tally: Tally,
     pub(super) security: Option<Arc<Security>>,
+    consensus: Option<quorate_raft::Consensus>,
 }
 
 /// What is known of a request by the time that it is answered.
@@ -95,6 +98,7 @@ impl ApiService {
             console: config.console.map(Console::new),
             tally: Tally::default(),
             security: config.security,
+            consensus: config.consensus,
         }
     }
 
@@ -142,13 +146,21 @@ impl ApiService {
         };
         let operation = seen.operation.unwrap_or("none");
         self.record(operation, &answer, &request_id, started);
-        seen.wire_format.render(
-            seen.service.and_then(Service::model),
-            seen.operation,
-            answer,
-            &request_id,
-            now(),
-        )
+        let wants_nodes = answer.status == 200 && parts.headers.contains_key(NODES);
+        let model = seen.service.and_then(Service::model);
+        let mut response =
+            seen.wire_format
+                .render(model, seen.operation, answer, &request_id, now());
+        if let Some(nodes) = wants_nodes.then(|| self.node_addresses()).flatten() {
+            response.headers_mut().insert(NODES, nodes);
+        }
+        response
+    }
+
+    fn node_addresses(&self) -> Option<HeaderValue> {
+        let members = self.consensus.as_ref()?.status().members.into_iter();
+        let addresses: Vec<String> = members.map(|member| member.api_address).collect();
+        HeaderValue::from_str(&addresses.join(",")).ok()
     }
 
     /// Answers with Prometheus's targets. The request's body is not read.

@@ -57,6 +57,8 @@ pub struct HttpConfig {
     pub monitor: Option<Arc<Monitor>>,
     /// The state and the key file, for sessions. Without them, there is no web console.
     pub console: Option<Gateway>,
+    /// Names the nodes to clients that ask for them.
+    pub consensus: Option<quorate_raft::Consensus>,
 }
 
 /// Who stands behind the API listener.

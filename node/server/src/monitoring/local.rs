@@ -65,6 +65,10 @@ impl Monitor {
                     })
                     .await?;
             }
+            Kind::Holds(asked) => {
+                let holds = move |store: &Store, _: &Retention<'_>| Ok(store.holds(&asked.spans));
+                reply.held = self.with_store(&self.scans, index, holds).await?;
+            }
             Kind::GroupSizes(_) => {
                 reply.group_bytes = self.store.get().map(Store::group_bytes).unwrap_or_default();
             }
@@ -85,7 +89,7 @@ impl Monitor {
     }
 
     /// Runs `work` on a thread for blocking, once the state has reached `index`.
-    async fn with_store<T: Send + 'static>(
+    pub(super) async fn with_store<T: Send + 'static>(
         self: &Arc<Self>,
         turns: &Arc<Semaphore>,
         index: u64,

@@ -9,6 +9,7 @@ mod ingest;
 mod local;
 mod metrics;
 mod peers;
+mod repair;
 mod sessions;
 
 use std::collections::BTreeMap;
@@ -123,6 +124,7 @@ impl Monitor {
     pub(crate) async fn run(self: Arc<Self>) {
         tokio::join!(
             self.maintain_store(),
+            self.repair_copies(),
             self.share_points(),
             self.sample_state(),
             self.evaluate_alarms(),

@@ -61,7 +61,10 @@ impl Monitor {
         member: &Member,
         kind: Kind,
     ) -> Result<NodeReply, Status> {
-        let uses_store = matches!(kind, Kind::Append(_) | Kind::Scan(_) | Kind::Streams(_));
+        let uses_store = matches!(
+            kind,
+            Kind::Append(_) | Kind::Scan(_) | Kind::Streams(_) | Kind::Holds(_)
+        );
         let request = NodeRequest {
             applied_index: self.consensus.state().applied_index(),
             kind: Some(kind),

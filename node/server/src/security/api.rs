@@ -49,6 +49,15 @@ impl ApiCertificate {
         Arc::clone(&self.config.lock()).into()
     }
 
+    /// That of the operator's certificate. One from the cluster's CA is renewed by the node.
+    pub(crate) fn validity(&self) -> Option<quorate_proto::peer::Validity> {
+        let (not_before_s, not_after_s) = quorate_pki::validity(&self.loaded.lock()[0])?;
+        Some(quorate_proto::peer::Validity {
+            not_before_s,
+            not_after_s,
+        })
+    }
+
     pub(super) fn reissue(&self, authorities: &Authorities) {
         if let ApiIdentity::Names(names) = &self.identity {
             *self.config.lock() = issued(names, authorities);

@@ -102,6 +102,10 @@ impl Current {
 }
 
 impl Security {
+    pub(crate) fn data_dir(&self) -> &std::path::Path {
+        &self.data_dir
+    }
+
     /// Starts from what the data directory holds. The error says which setting is wrong.
     pub(crate) fn open(
         data_dir: PathBuf,

@@ -5,7 +5,7 @@ use quorate_bugs::Bug;
 
 use super::report::each;
 use super::{Arguments, child};
-use crate::plan::{Plan, Schedules};
+use crate::plan::{Application, Plan, Schedules};
 use crate::run::Verdict;
 
 /// Seeds within which each has to be found.
@@ -83,13 +83,15 @@ fn find(arguments: &Arguments, bug: Bug) -> Result<Option<Verdict>> {
 
 /// Mistakes of the service scheduler are looked for where there are services.
 fn world(arguments: &Arguments, bug: Bug, seed: u64) -> Plan {
-    let plan = arguments.draw(seed);
+    let plan = arguments.draw_without_application(seed);
     match bug {
         Bug::LossesOverlooked
         | Bug::StepsNotCounted
         | Bug::HealthyFromStart
         | Bug::DrainedTakesTasks => plan.with_services(),
         Bug::NeverStepsDown => plan.with_permanent_faults(),
+        Bug::MassSilenceIgnored => Plan::of_application(seed, Application::Outages),
+        Bug::ReleaseUnchecked => Plan::of_application(seed, Application::Volumes),
         Bug::StopsBeforeDrain => plan.with_balancers(),
         Bug::OccurrenceMissed | Bug::OccurrenceTwice => Plan::of_schedules(
             seed,

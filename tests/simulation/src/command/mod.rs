@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use clap::Parser;
 
-use crate::plan::{Plan, Schedules};
+use crate::plan::{Application, Plan, Schedules};
 
 /// Runs the whole control plane in simulated worlds and says whether it kept its promises.
 #[derive(Clone, Debug, Parser)]
@@ -60,6 +60,9 @@ struct Arguments {
     /// Worlds of 200 schedules that fire five times each, while leaders die and clocks jump.
     #[arg(long, conflicts_with_all = ["usual", "services"])]
     schedules: bool,
+    /// Worlds of a web service and a database on a sticky volume only; otherwise a sixth of all worlds are such.
+    #[arg(long, conflicts_with_all = ["usual", "services", "schedules", "permanent_faults", "slow"])]
+    application: bool,
     /// Add faults that never end to every world.
     #[arg(long, conflicts_with = "schedules")]
     permanent_faults: bool,
@@ -133,6 +136,19 @@ fn command(arguments: &Arguments) -> Result<bool> {
 
 impl Arguments {
     fn draw(&self, seed: u64) -> Plan {
+        if self.application {
+            return Plan::of_application(seed, Application::of(seed));
+        }
+        let is_narrowed = self.usual
+            || self.services.is_some()
+            || self.schedules
+            || self.permanent_faults
+            || self.slow;
+        let application = Plan::draw_application(seed).filter(|_| !is_narrowed);
+        application.unwrap_or_else(|| self.draw_without_application(seed))
+    }
+
+    fn draw_without_application(&self, seed: u64) -> Plan {
         if self.schedules {
             return Plan::of_schedules(
                 seed,

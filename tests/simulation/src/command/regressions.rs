@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 
 use super::{Arguments, child, report};
-use crate::plan::Plan;
+use crate::plan::{Application, Plan};
 use crate::run::Verdict;
 
 const REGRESSIONS: &str = include_str!("../../regressions.txt");
@@ -76,6 +76,7 @@ fn plan(text: &str) -> Result<Plan> {
         (Ok(seed), "with replaced nodes") => {
             Ok(Plan::draw_lasting(seed).draw_services().draw_replacements())
         }
+        (Ok(seed), "with an application") => Ok(Plan::of_application(seed, Application::of(seed))),
         (Ok(seed), "without services") => Ok(Plan::draw_lasting(seed).without_services()),
         (Ok(seed), "with services") => Ok(Plan::draw_lasting(seed).with_services()),
         _ => Ok(serde_json::from_str(text)?),

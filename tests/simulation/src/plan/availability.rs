@@ -40,6 +40,12 @@ impl Plan {
         self.chosen(STREAM_OF_SLOWNESS, SLOW_ONE_IN).is_some()
     }
 
+    /// Whether all disks or all links are slow.
+    #[must_use]
+    pub fn has_slow_hardware(&self) -> bool {
+        self.sync_us.1 >= SLOW_US || 2 * self.weather.delay_us.1 >= SLOW_US
+    }
+
     /// The same plan with one or two faults that never end.
     #[must_use]
     pub fn with_permanent_faults(mut self) -> Self {

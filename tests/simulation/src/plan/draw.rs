@@ -304,6 +304,7 @@ impl Plan {
             weather: draw_weather(rng),
             mix: Mix::draw(rng),
             schedules: super::Schedules::default(),
+            application: None,
             faults: Vec::new(),
         };
         plan.faults = Drawing { size, rng }.faults(plan.safety_ms);

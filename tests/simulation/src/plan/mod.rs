@@ -1,6 +1,7 @@
 //! What a seed decides before the run begins: how big the world is, what clients do, and which faults happen when. A plan is a value
 //! that can be written down, read back and made smaller.
 
+mod application;
 mod availability;
 mod draw;
 mod fault;
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::workload::Mix;
 use crate::world::network::Weather;
 
+pub use application::Application;
 pub use fault::{Damage, Fault, Order, Target, What};
 pub use schedules::{SCHEDULES_BEGIN_MS, Schedules};
 
@@ -55,6 +57,9 @@ pub struct Plan {
     /// The schedules that are created at the start.
     #[serde(default)]
     pub schedules: Schedules,
+    /// Set if an application is created at the start.
+    #[serde(default)]
+    pub application: Option<Application>,
     /// What goes wrong, by the time at which it begins.
     pub faults: Vec<Fault>,
 }

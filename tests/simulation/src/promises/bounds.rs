@@ -20,6 +20,8 @@ pub(super) struct Bounds {
     /// Tasks that were ever unhealthy, and instances that were ever DRAINING: when they are well again, there is one more than was counted on.
     sick: BTreeSet<TaskId>,
     drained: BTreeSet<InstanceId>,
+    /// Tasks that were ever lost. They do not count against the maximum, and may return beside their replacements.
+    lost: BTreeSet<TaskId>,
 }
 
 impl Promise for Bounds {
@@ -29,7 +31,7 @@ impl Promise for Bounds {
         };
         self.remember(step);
         for one in decided(step) {
-            let wrong = too_many(step, &one)
+            let wrong = too_many(step, &one, &self.lost)
                 .or_else(|| self.more_than_wanted(step, &one))
                 .or_else(|| too_few(step, &one, scene));
             if let Some(how) = wrong {
@@ -45,6 +47,8 @@ impl Bounds {
     fn remember(&mut self, step: &Step) {
         let tasks = step.touched.tasks.iter();
         let tasks = tasks.filter_map(|id| step.after.task(id));
+        let lost = tasks.clone().filter(|task| task.lost_at.is_some());
+        self.lost.extend(lost.map(|task| task.id));
         let sick = tasks.filter(|task| task.health() == Health::Unhealthy);
         self.sick.extend(sick.map(|task| task.id));
         let instances = step.touched.instances.iter();
@@ -62,6 +66,7 @@ impl Bounds {
             task.desired == DesiredStatus::Running
                 && member.is_some_and(|member| member.deployment == deployment)
                 && !self.sick.contains(&task.id)
+                && !self.lost.contains(&task.id)
                 && !self.drained.contains(&task.instance)
         };
         let live = step.after.live_tasks_of(&one.after.key);
@@ -78,8 +83,9 @@ impl Bounds {
     }
 }
 
-fn too_many(step: &Step, one: &Decided<'_>) -> Option<String> {
-    let count = step.after.live_tasks_of(&one.after.key).count() as u64;
+fn too_many(step: &Step, one: &Decided<'_>, lost: &BTreeSet<TaskId>) -> Option<String> {
+    let live = step.after.live_tasks_of(&one.after.key);
+    let count = live.filter(|task| !lost.contains(&task.id)).count() as u64;
     let max = one.after.spec.running_max();
     (!one.started.is_empty() && count > max).then(|| {
         format!(

@@ -80,7 +80,7 @@ fn voters(state: &State, views: &BTreeMap<NodeId, NodeView>) -> Option<String> {
         (record.store.is_some() && record.removed_at.is_none() && is_there)
             .then(|| format!("n{old} is there beside n{}, which replaces it", record.node))
     });
-    let by_hand = state.present_nodes().any(|record| record.votes_anyway);
+    let by_hand = state.nodes().any(|record| record.votes_anyway);
     let odd = views.iter().find_map(|(node, view)| match view.voters {
         None => Some(format!("n{node} waits for a change of who votes")),
         Some(count) if count.is_multiple_of(2) && !by_hand => {
@@ -107,7 +107,9 @@ fn restless(state: &State, task: &Task) -> Option<String> {
         DesiredStatus::Running if task.last < TaskStatus::Running => {
             Some(format!("task {} is still {last}", task.id))
         }
-        DesiredStatus::Running => None,
+        DesiredStatus::Running => task
+            .lost_at
+            .map(|_| format!("task {} is still lost", task.id)),
         DesiredStatus::Stopped => Some(format!(
             "task {} was told to stop and is still {last}",
             task.id

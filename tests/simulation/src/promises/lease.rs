@@ -1,9 +1,10 @@
 //! I11, the lease: an instance is not lost, and its resources not given to others, before its agent had the time to be heard.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::ids::{InstanceId, SessionId};
+use quorate_core::state::Task;
 
 use super::{Promise, Scene, Seen, Step};
 
@@ -36,12 +37,29 @@ impl Promise for Lease {
 
 impl Lease {
     fn take(&mut self, step: &Step, scene: &mut Scene<'_>) {
-        for id in &step.touched.instances {
+        let is_newly_lost = |task: &&Task| {
+            let before = step.before.task(&task.id);
+            task.lost_at.is_some() && before.is_some_and(|before| before.lost_at.is_none())
+        };
+        let tasks = step
+            .touched
+            .tasks
+            .iter()
+            .filter_map(|id| step.after.task(id));
+        let losers: BTreeSet<InstanceId> = tasks
+            .filter(is_newly_lost)
+            .map(|task| task.instance)
+            .collect();
+        let instances: BTreeSet<_> = step.touched.instances.iter().chain(&losers).collect();
+        for id in instances {
             let Some(after) = step.after.instance(id) else {
                 continue;
             };
             let before = step.before.instance(id);
-            let was_lost = before.is_some_and(|before| before.incarnation < after.incarnation);
+            let was_lost = before.is_some_and(|before| {
+                before.incarnation < after.incarnation
+                    || losers.contains(id) && before.runtime_outage.is_none()
+            });
             let known = self.sessions.get(id).copied();
             if let Some((session, since_us)) =
                 known.filter(|(session, _)| was_lost && *session == after.session)

@@ -17,6 +17,7 @@ mod lease;
 mod lives;
 mod members;
 mod occurrences;
+mod outages;
 mod outside;
 mod placement;
 mod reads;
@@ -35,6 +36,7 @@ mod truth;
 mod view;
 mod watch;
 mod wishes;
+mod writers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -33,6 +33,8 @@ pub struct Settings {
     pub lost_after: Duration,
     /// Of all schedules together.
     pub occurrences: u64,
+    /// Only the control plane fails, and nobody asks for a stop.
+    pub has_only_outages: bool,
 }
 
 /// A promise, as people read of it.
@@ -188,6 +190,16 @@ rows! {
     "Each occurrence of a schedule starts exactly one task",
     "docs/schedules.md",
     "Outages of more than five minutes, and a majority of wrong clocks, to which the policy for missed occurrences applies";
+
+    "I20 outages", |settings| super::outages::Outages { applies: settings.has_only_outages },
+    "No healthy task is stopped because of an outage of the control plane",
+    "docs/scheduling.md, lost instances; Kubernetes, node controller: rate limits on eviction",
+    "Worlds in which machines fail too, and clusters of one instance";
+
+    "I21 writers", |_| super::writers::Writers::default(),
+    "At most one container runs with a sticky volume, unless an operator has used force",
+    "docs/task-definitions.md, sticky volumes",
+    "Services that want more than one task; copies of a machine";
 }
 
 #[cfg(test)]
@@ -204,7 +216,7 @@ mod tests {
             .collect();
         let wanted = [
             "I1", "I2", "I3", "I4", "I5", "I6", "I7", "I8", "I9", "I10", "I11", "I12", "I13",
-            "I15", "I16", "I17", "I18",
+            "I15", "I16", "I17", "I18", "I20", "I21",
         ];
         assert_eq!(numbers, BTreeSet::from(wanted));
         let names: BTreeSet<&str> = TABLE.iter().map(|row| row.name).collect();

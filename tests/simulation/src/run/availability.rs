@@ -20,6 +20,8 @@ use crate::world::Place;
 
 /// The longest time without a successful write, counted from the last change of the faults.
 const LIMIT: Duration = Duration::from_secs(10);
+/// The same on slow disks or links, where each election takes about two seconds and a faulty node may win the first.
+const SLOW_LIMIT: Duration = Duration::from_secs(15);
 /// How often the faults are read.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// The age of the last success, and of the last attempt, at which another write is sent.
@@ -89,6 +91,11 @@ impl Health {
 /// Checks until it is dropped or the invariant breaks.
 pub(super) async fn check(cluster: Cluster) {
     let gate = Gate::new(cluster.clone());
+    let limit = if cluster.plan().has_slow_hardware() {
+        SLOW_LIMIT
+    } else {
+        LIMIT
+    };
     let (mut health, mut majority) = (Health::default(), BTreeSet::new());
     // The last success or change of the faults, and the last attempt.
     let (mut since, mut sent) = (Instant::now(), Instant::now());
@@ -109,10 +116,10 @@ pub(super) async fn check(cluster: Cluster) {
             (majority, since) = (now.majority(), Instant::now());
             health = now;
         }
-        if !majority.is_empty() && since.elapsed() > LIMIT {
+        if !majority.is_empty() && since.elapsed() > limit {
             let nodes: Vec<_> = majority.iter().map(|node| node.0).collect();
             let what = format!(
-                "at {:?}: nodes {nodes:?} are healthy and connected, and no write has succeeded for {LIMIT:?}",
+                "at {:?}: nodes {nodes:?} are healthy and connected, and no write has succeeded for {limit:?}",
                 cluster.trace().now()
             );
             return cluster.looking().tell(breach("I19 availability", &what));

@@ -66,6 +66,7 @@ impl Cluster {
             seed: plan.seed,
             lost_after: Duration::from_millis(plan.lost_after_ms),
             occurrences: plan.schedules.count * plan.schedules.minutes,
+            has_only_outages: plan.application == Some(crate::plan::Application::Outages),
         };
         let shared = Shared {
             nodes: Mutex::new(nodes.collect()),

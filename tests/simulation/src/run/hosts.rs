@@ -11,6 +11,8 @@ use quorate_agent::{
     Addresses, AgentError, Clock, Connect, Environment, Identity, IdentityStore, run_in,
 };
 use quorate_core::balancing::PROXY_CAPABILITY;
+use quorate_core::state::COPIES_CAPABILITY;
+use quorate_core::state::health::CONFIRMATION_CAPABILITY;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -246,6 +248,7 @@ impl Host {
             ("ecs.capability.task-cpu-mem-limit", ""),
             ("ecs.capability.container-ordering", ""),
             ("quorate.capability.runtime-health", ""),
+            ("quorate.capability.volumes", ""),
             ("quorate.runtime", "simulated"),
             ("ecs.capability.task-eni", ""),
             (
@@ -259,6 +262,10 @@ impl Host {
             .machine
             .dns_answers()
             .map(|_| (PROXY_CAPABILITY.to_owned(), String::new()));
+        // The fourth machine stands for an agent of an older release.
+        let newer = [CONFIRMATION_CAPABILITY, COPIES_CAPABILITY].into_iter();
+        let newer = newer.filter(|_| self.shared.clone_of.unwrap_or(self.shared.number) != 3);
+        let newer = newer.map(|name| (name.to_owned(), String::new()));
         quorate_agent::Host {
             cluster: "default".to_owned(),
             hostname: format!("h{}", self.shared.clone_of.unwrap_or(self.shared.number)),
@@ -267,7 +274,7 @@ impl Host {
             gpus: BTreeSet::new(),
             reserved_ports: BTreeSet::new(),
             listening: |_| BTreeSet::new(),
-            attributes: BTreeMap::from_iter(attributes.into_iter().chain(proxy)),
+            attributes: BTreeMap::from_iter(attributes.into_iter().chain(proxy).chain(newer)),
             docker_version: String::new(),
             dynamic_ports: None,
         }

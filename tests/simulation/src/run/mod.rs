@@ -27,7 +27,7 @@ use self::cluster::Cluster;
 use self::gate::Gate;
 use crate::api::{Api, Call, Outcome};
 use crate::entropy;
-use crate::plan::Plan;
+use crate::plan::{Application, Plan};
 use crate::trace::Trace;
 use crate::workload;
 
@@ -162,6 +162,7 @@ async fn stages(cluster: &Cluster, plan: &Plan) -> Result<(), Breach> {
     workload::create_schedules(gate.as_ref(), plan.schedules)
         .await
         .map_err(|why| breach("schedules", &why))?;
+    start_application(cluster, &gate).await?;
     cluster
         .looking()
         .unbroken_for(plan.safety().saturating_sub(began.elapsed()))
@@ -185,6 +186,27 @@ async fn stages(cluster: &Cluster, plan: &Plan) -> Result<(), Breach> {
     // A duty may have come due meanwhile, and one node be a moment behind another.
     rest(cluster, plan.liveness()).await?;
     cluster.looking().settle()
+}
+
+async fn start_application(cluster: &Cluster, gate: &Arc<Gate>) -> Result<(), Breach> {
+    let Some(application) = cluster.plan().application else {
+        return Ok(());
+    };
+    let created = workload::create_application(gate.as_ref(), cluster.plan().hosts).await;
+    created.map_err(|why| breach("application", &why))?;
+    if application == Application::Volumes {
+        let (cluster, gate) = (cluster.clone(), Arc::clone(gate));
+        tokio::spawn(
+            cluster
+                .faults_over()
+                .clone()
+                .run_until_cancelled_owned(async move {
+                    let records = (cluster.history(), cluster.trace());
+                    workload::move_volumes(gate.as_ref(), cluster.plan().seed, records).await;
+                }),
+        );
+    }
+    Ok(())
 }
 
 /// Waits until the cluster answers its first write, which makes the cluster that instances join.

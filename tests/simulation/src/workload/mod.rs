@@ -4,6 +4,7 @@
 //! Every wish is marked, so that what came of it can be counted: `startedBy` names the wish behind a task, the tag `attempt` the call behind a
 //! revision. Clients tell each other nothing; they find what others made by listing it.
 
+mod application;
 mod balancer;
 mod client;
 mod known;
@@ -12,8 +13,10 @@ mod mix;
 mod schedules;
 mod service_mix;
 mod service_wish;
+mod setup;
 mod wish;
 
+pub use application::{DATABASE, FORCED, VOLUME, create_application, move_volumes};
 pub use client::client;
 pub use look::last_look;
 pub use mix::Mix;

@@ -1,40 +1,13 @@
 //! Creates the schedules of a plan. Each task has the time of its occurrence in its overrides.
 
-use std::time::Duration;
+use serde_json::json;
 
-use serde_json::{Value, json};
-
-use crate::api::{Api, Call, Outcome};
+use super::setup::call;
+use crate::api::Api;
 use crate::plan::{SCHEDULES_BEGIN_MS, Schedules};
 use crate::world::clocks::BEGINNING_MS;
 
 const ARN: &str = "arn:aws:ecs:us-east-1:000000000000";
-const TRIES: usize = 5;
-
-async fn call(
-    api: &dyn Api,
-    service: &'static str,
-    operation: &'static str,
-    body: Value,
-) -> Result<(), String> {
-    let mut last = Outcome::NotSent;
-    for _ in 0..TRIES {
-        last = api
-            .call(Call {
-                client: 0,
-                node: api.nodes()[0],
-                service,
-                operation,
-                body: body.clone(),
-                patience: Duration::from_secs(5),
-            })
-            .await;
-        if matches!(&last, Outcome::Answered(answer) if answer.status == 200) {
-            return Ok(());
-        }
-    }
-    Err(format!("{operation}: {last:?}"))
-}
 
 /// Creates them, with their role and definition.
 ///

@@ -1,6 +1,6 @@
 //! Every line arrives once and in order, whatever dies, and whatever it holds.
 
-use quorate_chaos::cluster::Runtime;
+use quorate_chaos::cluster::{Member, Runtime};
 use quorate_tests::harness::{TestCluster, eventually};
 use quorate_tests::tools::Operator;
 use serde_json::{Value, json};
@@ -56,6 +56,52 @@ async fn lines_survive(runtime: Runtime, more: Value) {
         down = format!("n{}", down[1..].parse::<u8>().expect("a number") % 3 + 1);
         cluster.kill(&down).expect("the node runs");
     }
+}
+
+#[tokio::test]
+async fn slow_lines_survive_the_replacement_of_every_node() {
+    let mut cluster = TestCluster::start_enrolled(|options| options.agents = 1).await;
+    register(
+        &cluster.any(),
+        "count",
+        "seq 0 999; echo done; sleep 3600",
+        json!({}),
+    )
+    .await;
+    let task = run(&cluster.any(), "count").await;
+    Running::start(Operator::of(&cluster).command(&["logs", "-f", &task])).until("done");
+    cluster.kill_machine("a1").expect("the machine runs");
+    for old in 1..=3 {
+        cluster.kill(&format!("n{old}")).expect("the node runs");
+        let invited =
+            Operator::of(&cluster).ok(&["node", "replace", &old.to_string(), "--output", "json"]);
+        let invited: Value = serde_json::from_str(&invited).expect("it prints JSON");
+        let new = cluster
+            .join(invited["token"].as_str().expect("a token"))
+            .expect("a node starts");
+        cluster.all_vote().await;
+        eventually(
+            "every node has checked its blocks against the new one",
+            LIMIT,
+            || async {
+                let has_checked = |member: &Member| {
+                    let file = member
+                        .data_dir(cluster.directory())
+                        .join("logs/replicated-among");
+                    let among = std::fs::read_to_string(file).unwrap_or_default();
+                    let ids: Vec<&str> = among.trim().split([' ', ',']).skip(1).collect();
+                    ids.len() == 2 && (member.name == new || ids.contains(&&new[1..]))
+                };
+                cluster
+                    .living_nodes()
+                    .all(|(member, _)| has_checked(member))
+                    .then_some(())
+            },
+        )
+        .await;
+    }
+    let read = Operator::of(&cluster).ok(&["logs", &task]);
+    assert_numbered(&read.lines().map(str::to_owned).collect::<Vec<_>>(), 1_000);
 }
 
 #[tokio::test]

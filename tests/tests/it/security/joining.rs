@@ -8,7 +8,7 @@ use std::process::Child;
 
 use quorate_tests::ecs::TASK_LIMIT;
 use quorate_tests::harness::{eventually, quorate_binary};
-use quorate_tests::tools::{client, tool};
+use quorate_tests::tools::{client, run, tool};
 use serde_json::{Value, json};
 
 use super::Site;
@@ -221,6 +221,48 @@ async fn a_token_that_is_refused_names_the_cause() {
             .operator
             .ok(&["token", "ls"])
             .contains(good.split('.').nth(3).unwrap())
+    );
+}
+
+#[tokio::test]
+async fn the_first_access_key_reaches_any_node_and_every_node_writes_backups() {
+    let mut site = Site::start(3, 0).await;
+    assert!(
+        site.log("n1")
+            .contains("Copy the backups to another machine")
+    );
+    eventually("each node has a backup", TASK_LIMIT, || async {
+        let has_one = |name| {
+            fs::read_dir(site.file(name, "backups")).is_ok_and(|mut files| files.next().is_some())
+        };
+        ["n1", "n2", "n3"].into_iter().all(has_one).then_some(())
+    })
+    .await;
+    let key = site.file("n1", "first-access-key");
+    eventually("the file names all nodes", TASK_LIMIT, || async {
+        fs::read_to_string(&key)
+            .unwrap()
+            .contains(&site.address("n3", 6570))
+            .then_some(())
+    })
+    .await;
+    // This user has only the first node's address, and learns the others.
+    let _ = site.operator.ok(&["node", "ls"]);
+    site.cluster.kill("n1").unwrap();
+    let _ = site.operator.ok(&["cluster", "ls"]);
+    let script = "HOME=/nonexistent; . $0; $1 status --check || echo $?";
+    let shown = run(
+        "sh",
+        &[
+            "-c",
+            script,
+            &key.to_string_lossy(),
+            &quorate_binary().to_string_lossy(),
+        ],
+    );
+    assert!(
+        shown.contains("Unreachable") && shown.ends_with("\n1\n"),
+        "{shown}"
     );
 }
 

@@ -83,7 +83,7 @@ async fn with_live_restore_tasks_outlast_a_restart_of_the_engine_and_the_agent()
 }
 
 #[tokio::test]
-async fn without_live_restore_the_tasks_of_a_stopped_engine_are_given_up_and_replaced() {
+async fn without_live_restore_the_tasks_of_a_stopped_engine_are_lost_and_replaced() {
     let mut engine = engine(false).await;
     let cluster = cluster_on(&engine, Duration::from_secs(5)).await;
     let ecs = cluster.any();
@@ -96,11 +96,15 @@ async fn without_live_restore_the_tasks_of_a_stopped_engine_are_given_up_and_rep
     let first = settled(&ecs, "web").await;
     engine.stop();
     until_health(&ecs, "IMPAIRED").await;
-    ecs.stopped(&[text(&first["taskArn"])]).await;
+    eventually("the task is lost", TASK_LIMIT, || async {
+        (ecs.service("web").await["runningCount"] == 0).then_some(())
+    })
+    .await;
     let why = Operator::of(&cluster).run(&["why", "web"]).1;
     assert!(why.contains("CONTAINER_RUNTIME"), "{why}");
 
     engine.start().await;
+    ecs.stopped(&[text(&first["taskArn"])]).await;
     let replacement = settled(&ecs, "web").await;
     let listed = run(
         "docker",

@@ -137,7 +137,13 @@ impl SharedVolume {
 impl Drop for SharedVolume {
     fn drop(&mut self) {
         let _ = Command::new("docker")
-            .args(["volume", "rm", "--force", &self.0])
+            .args([
+                "volume",
+                "rm",
+                "--force",
+                &self.0,
+                &format!("{}.gen2", self.0),
+            ])
             .output();
     }
 }

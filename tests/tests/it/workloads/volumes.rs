@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use quorate_tests::ecs::TASK_LIMIT;
+use quorate_tests::ecs::{Ecs, TASK_LIMIT};
 use quorate_tests::harness::eventually;
 use quorate_tests::tools::{Operator, run};
 use serde_json::{Value, json};
@@ -100,7 +100,7 @@ async fn every_kind_of_volume_is_mounted_and_task_volumes_go_with_the_task() {
 }
 
 #[tokio::test]
-async fn a_service_waits_for_the_instance_of_its_sticky_volume_until_that_is_released() {
+async fn a_service_waits_for_the_instance_of_its_sticky_volume_and_each_copy_is_kept_apart() {
     let volume = SharedVolume::new();
     let mut cluster = docker_cluster(|options| {
         (options.agents, options.lost_after) = (2, Duration::from_secs(5));
@@ -143,6 +143,7 @@ async fn a_service_waits_for_the_instance_of_its_sticky_volume_until_that_is_rel
         "it is mounted"
     );
 
+    exec(&first, "db", "echo first >/data/file");
     cluster.start("a2").expect("an agent starts again");
     cluster.kill("a1").expect("an agent can be killed");
     eventually("the service says what it waits for", TASK_LIMIT, || async {
@@ -152,15 +153,89 @@ async fn a_service_waits_for_the_instance_of_its_sticky_volume_until_that_is_rel
             .then_some(())
     })
     .await;
-    assert_eq!(ecs.service_tasks("db").await, Vec::<Value>::new());
     assert!(operator.run(&["why", "db"]).1.contains("VOLUME"));
-
+    let (code, _, said) = operator.run(&["volume", "release", &volume.0]);
+    assert!(code == 1 && said.contains("may still be writing"), "{said}");
     assert!(
         operator
-            .ok(&["volume", "release", &volume.0])
-            .starts_with("released")
+            .ok(&["volume", "release", &volume.0, "--force"])
+            .contains("warning")
     );
-    assert_ne!(settled(&ecs, "db").await["containerInstanceArn"], holder);
+    let second = settled(&ecs, "db").await;
+    assert_ne!(second["containerInstanceArn"], holder);
+    // Both agents have one engine, so the old copy is on this machine too.
+    assert_eq!(exec(&second, "db", "ls /data"), "");
+
+    cluster.start("a1").expect("an agent starts again");
+    eventually("the old task is stopped", TASK_LIMIT, || async {
+        (inspect(&first, "db")["State"]["Running"] == false).then_some(())
+    })
+    .await;
+    return_to_first_copy(&ecs, &operator, &volume, &holder).await;
+}
+
+/// Chooses the copy on `holder`, and then removes it behind Quorate's back.
+async fn return_to_first_copy(ecs: &Ecs, operator: &Operator, volume: &SharedVolume, holder: &str) {
+    let scale = async |count: u64| {
+        ecs.call(
+            "UpdateService",
+            json!({"service": "db", "desiredCount": count}),
+        )
+        .await
+    };
+    let copy = |verb, generation| {
+        operator.run(&[
+            "volume",
+            verb,
+            &volume.0,
+            "--instance",
+            holder,
+            "--generation",
+            generation,
+        ])
+    };
+    scale(0).await;
+    eventually("the first copy is chosen", TASK_LIMIT, || async {
+        (copy("use", "1").0 == 0).then_some(())
+    })
+    .await;
+    scale(1).await;
+    let task = settled(ecs, "db").await;
+    assert_eq!(exec(&task, "db", "cat /data/file"), "first");
+    assert!(copy("delete", "1").2.contains("current copy"));
+    eventually("the second copy is deleted", TASK_LIMIT, || async {
+        let _ = copy("delete", "2");
+        (!run("docker", &["volume", "ls"]).contains(&format!("{}.gen2", volume.0))).then_some(())
+    })
+    .await;
+
+    scale(0).await;
+    ecs.stopped(&[text(&task["taskArn"])]).await;
+    let _ = run(
+        "sh",
+        &[
+            "-c",
+            "docker ps -aq --filter volume=$0 | xargs docker rm; docker volume rm $0",
+            &volume.0,
+        ],
+    );
+    scale(1).await;
+    eventually(
+        "the loss is in the events, in status and in why",
+        TASK_LIMIT,
+        || async {
+            let shown = [
+                ecs.service("db").await["events"].to_string(),
+                operator.ok(&["status"]),
+                operator.run(&["why", "db"]).1,
+            ];
+            shown
+                .iter()
+                .all(|text| text.contains("held data on this instance and is gone"))
+                .then_some(())
+        },
+    )
+    .await;
 }
 
 #[tokio::test]

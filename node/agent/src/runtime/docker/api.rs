@@ -11,7 +11,7 @@ pub(super) use bollard::models::{
     ContainerStateStatusEnum, ContainerSummary, ContainerSummaryStateEnum, DeviceMapping,
     DeviceRequest, HealthConfig, HealthStatusEnum, HostConfig, HostConfigLogConfig, ImageInspect,
     Mount, MountType, PortBinding, ResourcesUlimits, SystemInfo, SystemInfoCgroupDriverEnum,
-    SystemInfoCgroupVersionEnum, VolumeCreateRequest,
+    SystemInfoCgroupVersionEnum, Volume as EngineVolume, VolumeCreateRequest,
 };
 pub(super) use bollard::query_parameters::{
     CreateContainerOptionsBuilder, CreateImageOptionsBuilder, EventsOptionsBuilder,

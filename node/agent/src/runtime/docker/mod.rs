@@ -5,6 +5,7 @@ pub(super) mod access;
 mod api;
 mod auth;
 mod create;
+mod faults;
 mod gpus;
 mod health;
 mod image_cleanup;
@@ -15,18 +16,20 @@ mod metadata;
 mod network;
 mod pause;
 mod reference;
+mod sticky;
 mod task_cgroup;
 mod task_files;
 mod task_network;
 mod volumes;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use ipnet::Ipv4Net;
+use quorate_proto::agent::{MachineHealth, VolumeCopy};
 use tokio::sync::{Mutex, Notify, Semaphore};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -64,12 +67,13 @@ const PREPARE_WAIT: Duration = Duration::from_secs(180);
 /// Pause before events are asked for again after the engine went away.
 const EVENTS_AGAIN: Duration = Duration::from_secs(1);
 /// What every engine applies.
-const CAPABILITIES: [&str; 6] = [
+const CAPABILITIES: [&str; 7] = [
     "ecs.capability.pid-ipc-namespace-sharing",
     "quorate.capability.docker-options",
     "quorate.capability.log-drivers",
     "quorate.capability.registry-credentials",
     "quorate.capability.ulimits",
+    "quorate.capability.volume-copies",
     "quorate.capability.volumes",
 ];
 
@@ -337,6 +341,48 @@ impl Runtime for Docker {
             never = Box::pin(self.clean_images()) => never,
             never = Box::pin(self.maintain_network()) => never,
         }
+    }
+
+    async fn running_among(
+        &self,
+        _: &[String],
+        runtime_ids: &[&String],
+    ) -> Result<BTreeSet<String>, RuntimeError> {
+        // The engine lists a container as running while it handles its exit. An inspection waits for that.
+        let mut running = BTreeSet::new();
+        for id in runtime_ids {
+            match self.engine.inspect_container(id, None).await {
+                Ok(found)
+                    if found
+                        .state
+                        .as_ref()
+                        .is_some_and(|it| it.running == Some(true)) =>
+                {
+                    running.insert((*id).clone());
+                }
+                Err(error) if !is_status(&error, 404) => {
+                    return Err(failed("inspect a container")(error));
+                }
+                Ok(_) | Err(_) => {}
+            }
+        }
+        Ok(running)
+    }
+
+    async fn check_machine(&self) -> MachineHealth {
+        Box::pin(self.faults()).await
+    }
+
+    async fn volume_copies(&self, names: &[String]) -> Result<Vec<VolumeCopy>, RuntimeError> {
+        Box::pin(self.list_copies(names)).await
+    }
+
+    async fn measure_volume(&self, runtime_name: &str) -> Option<(u64, i64)> {
+        Box::pin(self.measure(runtime_name)).await
+    }
+
+    async fn delete_volume_copy(&self, name: &str, generation: u64) -> Result<(), RuntimeError> {
+        Box::pin(self.delete_copy(name, generation)).await
     }
 
     fn network(&self) -> Option<Arc<dyn NetworkMember>> {

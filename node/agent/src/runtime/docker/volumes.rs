@@ -71,8 +71,12 @@ impl Docker {
             .docker_volume_configuration
             .clone()
             .unwrap_or_default();
+        if volume.is_sticky() {
+            let name = self.provide_sticky(spec, &volume.name, docker).await?;
+            return Ok((MountType::VOLUME, name));
+        }
         if docker.scope == "shared" {
-            self.provide_shared(spec, &volume.name, docker).await?;
+            self.provide_shared(&volume.name, docker).await?;
             return Ok((MountType::VOLUME, volume.name.clone()));
         }
         let task = spec.tag.key.task;
@@ -92,29 +96,13 @@ impl Docker {
         Ok((MountType::VOLUME, name))
     }
 
-    async fn provide_shared(
-        &self,
-        spec: &ContainerSpec,
-        name: &str,
-        docker: DockerVolume,
-    ) -> Result<(), String> {
+    async fn provide_shared(&self, name: &str, docker: DockerVolume) -> Result<(), String> {
         match self.engine.inspect_volume(name).await {
             Ok(found) if found.labels.contains_key(labels::TASK) => {
                 Err("it belongs to another task, and cannot be shared".to_owned())
             }
             Ok(_) => Ok(()),
             Err(error) if !is_status(&error, 404) => Err(text(&error)),
-            Err(_)
-                if spec
-                    .task
-                    .existing_volumes
-                    .iter()
-                    .any(|existing| existing == name) =>
-            {
-                Err(format!(
-                    "this sticky volume held data on this instance and is gone. Restore it, or start empty with: quorate volume release {name}"
-                ))
-            }
             Err(_) if docker.autoprovision => self
                 .engine
                 .create_volume(request(name, docker))
@@ -185,7 +173,7 @@ impl Docker {
     }
 }
 
-fn request(name: &str, docker: DockerVolume) -> VolumeCreateRequest {
+pub(super) fn request(name: &str, docker: DockerVolume) -> VolumeCreateRequest {
     VolumeCreateRequest {
         name: Some(name.to_owned()),
         driver: non_blank(&docker.driver),

@@ -48,13 +48,15 @@ impl Counts {
     }
 }
 
-/// The tasks of a service that are not STOPPED: of which deployment, and how they stand.
+/// The tasks of a service that are neither STOPPED nor lost: of which deployment, and how they stand.
 fn tasks<'a>(
     state: &'a State,
     service: &'a Service,
 ) -> impl Iterator<Item = (Option<DeploymentId>, TaskStatus, DesiredStatus)> + use<'a> {
     let deployment = |of: &Option<Membership>| of.as_ref().map(|member| member.deployment);
-    let placed = state.live_tasks_of(&service.key);
+    let placed = state
+        .live_tasks_of(&service.key)
+        .filter(|task| task.lost_at.is_none());
     let waiting = state.waiting_of(&service.key);
     placed
         .map(move |one| (deployment(&one.service), one.last, one.desired))

@@ -23,11 +23,17 @@ pub(crate) fn rows(arn_scope: &ArnScope, cluster: &ClusterName, why: &Explained)
 
 fn row(arn_scope: &ArnScope, cluster: &ClusterName, rules: &Rules, row: &Row) -> Value {
     match &row.verdict {
-        Ok(score) => json!({
-            "containerInstanceArn": arn_scope.instance(cluster, row.instance),
-            "fits": true,
-            "score": of_score(rules, score),
-        }),
+        Ok(score) => {
+            let mut shown = json!({
+                "containerInstanceArn": arn_scope.instance(cluster, row.instance),
+                "fits": true,
+                "score": of_score(rules, score),
+            });
+            if score.is_avoided {
+                shown["detail"] = "It is chosen last: it is impaired, or a task of this revision failed to start there.".into();
+            }
+            shown
+        }
         Err(why) => refused(
             arn_scope,
             cluster,
@@ -85,6 +91,7 @@ pub(crate) fn choice(arn_scope: &ArnScope, cluster: &ClusterName, why: &Explaine
 fn by(winner: &Winner) -> &'static str {
     match winner.by {
         Advantage::Alone => "ALONE",
+        Advantage::Health => "HEALTH",
         Advantage::Strategy(_) => "STRATEGY",
         Advantage::SameGroup => "GROUP_TASKS",
         Advantage::Memory => "MEMORY",
@@ -96,6 +103,7 @@ fn by(winner: &Winner) -> &'static str {
 fn reason(rules: &Rules, winner: &Winner) -> String {
     match winner.by {
         Advantage::Alone => "no other takes it".to_owned(),
+        Advantage::Health => "healthier".to_owned(),
         Advantage::Strategy(place) => match rules.strategies.get(place) {
             Some(strategy) => format!("better by {strategy}"),
             None => "better by a strategy".to_owned(),

@@ -213,6 +213,8 @@ impl HealthJson {
     fn of(instance: &Instance, now: Millis) -> Self {
         let status = |is_ok: bool| if is_ok { "OK" } else { "IMPAIRED" };
         let outage = instance.runtime_outage.as_ref();
+        let outage = outage.map(|outage| (outage.since, outage.error.to_string()));
+        let outage = outage.or_else(|| instance.impairment(now).map(|it| (it.since, it.cause)));
         let mut details = vec![HealthDetailJson {
             r#type: "AGENT_CONNECTIVITY",
             status: status(instance.connected),
@@ -234,9 +236,10 @@ impl HealthJson {
                 },
                 last_updated: now.as_epoch_seconds(),
                 last_status_change: outage
-                    .map_or(instance.connection_changed_at, |outage| outage.since)
+                    .as_ref()
+                    .map_or(instance.connection_changed_at, |(since, _)| *since)
                     .as_epoch_seconds(),
-                status_reason: outage.map(|outage| outage.error.to_string()),
+                status_reason: outage.as_ref().map(|(_, cause)| cause.clone()),
             });
         }
         Self {

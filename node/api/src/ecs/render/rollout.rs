@@ -240,6 +240,7 @@ fn images(state: &State, revision: &Revision) -> Vec<Value> {
     let task = tasks.find(|task| {
         let member = task.service.as_ref();
         task.last == TaskStatus::Running
+            && task.lost_at.is_none()
             && member.is_some_and(|member| member.deployment == revision.id)
     });
     let containers = definition.map(|one| one.spec.containers.as_slice());

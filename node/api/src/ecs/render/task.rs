@@ -129,7 +129,10 @@ impl<'a> TaskJson<'a> {
             enable_execute_command: task.enable_execute_command,
             execution_stopped_at: seconds(task.execution_stopped_at),
             group: &task.group,
-            health_status: task.health().as_str(),
+            health_status: task
+                .lost_at
+                .map_or_else(|| task.health(), |_| quorate_core::state::Health::Unknown)
+                .as_str(),
             last_status: task.shown_status().as_str(),
             launch_type: &task.launch_type,
             memory: task.reserved.memory_mib.to_string(),

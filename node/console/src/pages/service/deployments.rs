@@ -92,14 +92,22 @@ impl Deployment {
             .iter()
             .map(|revision| revision["arn"].clone())
             .collect();
-        let (revisions, cause) = futures::join!(revisions(cx, &arns), self.cause(cx, service));
+        // A deployment that succeeded says nothing about how its tasks are doing now.
+        let is_primary = short(&text(target, "/arn")) == short(&text(service, "/deployments/0/id"));
+        let (status, health) = (
+            text(one, "/status"),
+            crate::pages::health::service(cx, service).await,
+        );
+        let is_ailing = is_primary && status == "SUCCESSFUL" && health.needs_attention();
+        let (revisions, cause) =
+            futures::join!(revisions(cx, &arns), self.cause(cx, service, is_ailing));
         let (revisions, desired) = (
             revisions.unwrap_or_default(),
             number(service, "/desiredCount"),
         );
         let tools = html! {
             span.hint { "Started " (moment(cx, &one["createdAt"])) @if let Some(stage) = one["lifecycleStage"].as_str() { " · " (words(stage)) } }
-            (badge(&text(one, "/status")))
+            (badge(if is_ailing { &health.status } else { &status }))
         };
         card(
             "Deployment",
@@ -126,10 +134,8 @@ impl Deployment {
     }
 
     /// Stopped tasks are kept for an hour, so an older deployment has only its reason.
-    async fn cause(&self, cx: &Context, service: &Value) -> Option<Cause> {
-        let is_short = number(service, "/runningCount") < number(service, "/desiredCount")
-            && number(service, "/deployments/0/failedTasks") > 0.0;
-        if self.0["status"] == "SUCCESSFUL" && !is_short {
+    async fn cause(&self, cx: &Context, service: &Value, is_ailing: bool) -> Option<Cause> {
+        if self.0["status"] == "SUCCESSFUL" && !is_ailing {
             return None;
         }
         let started_by = format!(
@@ -170,6 +176,11 @@ pub(super) async fn tab(cx: &Context, service: &Value, mut rows: Vec<Value>) -> 
         .map(|row| row["targetServiceRevisionArn"].clone())
         .collect();
     let revisions = revisions(cx, &arns).await?;
+    let health = crate::pages::health::service(cx, service).await;
+    let is_ailing = |row: &&mut Value| row["status"] == "SUCCESSFUL" && health.needs_attention();
+    if let Some(newest) = rows.first_mut().filter(is_ailing) {
+        newest["status"] = health.status.as_str().into();
+    }
     for (row, arn) in rows.iter_mut().zip(&arns) {
         (row["definition"], row["link"]) = (
             definition_of(&revisions, arn).into(),

@@ -6,7 +6,6 @@ mod scaling;
 
 use futures::FutureExt as _;
 use maud::{Markup, html};
-use quorate_presentation::cause::Cause;
 use quorate_presentation::{list, text};
 use serde_json::{Value, json};
 
@@ -16,7 +15,6 @@ use crate::actions;
 use crate::api::{Result, ecs};
 use crate::context::Context;
 use crate::routes::no_such_page;
-use crate::ui::format::number;
 use crate::ui::layout::Page;
 use crate::ui::list::{Column, Kind, List};
 use crate::ui::widgets::{
@@ -55,7 +53,7 @@ pub(crate) async fn page(cx: &Context, name: &str, tab: &str) -> Result<Page> {
         Err(error) => Err(error.clone()),
     };
     let current = newest.as_ref().ok().and_then(Option::as_ref);
-    let health = health::service(&summary(&service, current), cx.clock_s);
+    let health = health::service(cx, &service).await;
     let offered = actions::service::offered(
         cx,
         &service,
@@ -91,9 +89,9 @@ pub(crate) async fn page(cx: &Context, name: &str, tab: &str) -> Result<Page> {
         "placement" => placement::table(cx, json!({"service": name})).await?,
         _ => return no_such_page().await,
     };
-    let body = html! { @if health.needs_attention() && tab.is_empty() { (notice(Tone::of(health.status), &health.detail)) } (body) };
+    let body = html! { @if health.needs_attention() && tab.is_empty() { (notice(Tone::of(&health.status), &health.detail)) } (body) };
     let page = Page::new("services", name, body)
-        .badge(badge(health.status))
+        .badge(badge(&health.status))
         .actions(offered)
         .tabs(cx, ["services", name], TABS, tab);
     Ok(if tab == "placement" {
@@ -101,24 +99,6 @@ pub(crate) async fn page(cx: &Context, name: &str, tab: &str) -> Result<Page> {
     } else {
         page
     })
-}
-
-/// The service's row of ListServiceSummaries, as far as its description tells.
-fn summary(service: &Value, newest: Option<&Deployment>) -> Value {
-    let mut summary = service["deployments"][0].clone();
-    for member in ["status", "desiredCount", "runningCount", "pendingCount"] {
-        summary[member] = service[member].clone();
-    }
-    let last_event = text(service, "/events/0/message");
-    summary["blocked"] = Cause::of_events([last_event.as_str()].into_iter())
-        .into_iter()
-        .map(|cause| cause.what)
-        .collect();
-    (summary["deployedAt"], summary["isPaused"]) = (
-        number(&summary, "/createdAt").into(),
-        newest.is_some_and(|one| one.pause().is_some()).into(),
-    );
-    summary
 }
 
 fn target_groups(service: &Value) -> Vec<String> {

@@ -84,6 +84,8 @@ pub struct Features {
     pub unsupported: Option<String>,
     /// Names of the mounted sticky volumes.
     pub sticky_volumes: Vec<String>,
+    /// Those of them that every container mounts with `readOnly`.
+    pub read_only_volumes: Vec<String>,
     /// `volumes`, `pidMode` and `ipcMode` as a JSON object; empty if none is set.
     pub task_json: String,
     /// In the order of the definition's containers.
@@ -145,6 +147,9 @@ impl Features {
             passed.insert("volumes".into(), mounted.into());
         }
         features.task_json = json_text(passed);
+        let sticky = features.sticky_volumes.iter();
+        let read_only = sticky.filter(|name| is_read_only(containers, name));
+        features.read_only_volumes = read_only.cloned().collect();
         for member in set_members(document, UNAPPLIED_TASK_MEMBERS) {
             features.best_effort.insert(member.into(), None);
         }
@@ -393,6 +398,15 @@ fn asks_for_something(member: &str, value: &Value) -> bool {
         "ipcMode" if value == "none" => false,
         _ => is_set(value),
     }
+}
+
+fn is_read_only(containers: &[Value], volume: &str) -> bool {
+    let mounts = containers
+        .iter()
+        .flat_map(|one| items(one.get("mountPoints")));
+    mounts
+        .filter(|mount| mount["sourceVolume"] == volume)
+        .all(|mount| mount["readOnly"] == true)
 }
 
 /// The volumes that some container mounts. Others have no effect.

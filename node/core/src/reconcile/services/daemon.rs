@@ -38,7 +38,11 @@ pub(super) fn moves(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut 
         plan,
         short,
         &mut healthy,
-        goes_last(service_view),
+        // No other instance can replace a lost task of a daemon.
+        |task| {
+            goes_last(service_view)(task)
+                || task.lost_at.is_some() && meant.contains(&task.instance)
+        },
     );
     plan.look_at(service_view.next_turn());
     if service_view
@@ -96,7 +100,7 @@ fn start(
     let max = service_view.service.spec.running_max();
     let room = max.saturating_sub(service_view.members.len() as u64);
     let ending = service_view.members.iter();
-    let ending = ending.filter(|one| one.standing == Standing::Ending);
+    let ending = ending.filter(|one| one.standing == Standing::Ending || one.is_lost());
     let ending: BTreeSet<InstanceId> = ending.map(|one| one.task.instance).collect();
     let mut bare: Vec<InstanceId> = meant.difference(served).copied().collect();
     bare.retain(|id| !ending.contains(id));
@@ -126,6 +130,9 @@ fn leave(
     meant: &BTreeSet<InstanceId>,
     healthy: &mut u64,
 ) {
+    let lost = service_view.leaving().filter(|one| one.is_lost());
+    let unwanted = lost.filter(|one| !meant.contains(&one.task.instance));
+    replica::stop(service_view, plan, unwanted.collect(), healthy);
     let mut seen = BTreeSet::new();
     let mut by_age: Vec<_> = service_view.staying().collect();
     by_age.sort_by_key(|one| (one.task.created_at, one.task.id));
@@ -146,6 +153,7 @@ fn goes_last<'s>(service_view: &'s ServiceView<'_>) -> impl Fn(&Task) -> bool + 
         let is_drained = instance.is_some_and(|one| one.status == InstanceStatus::Draining);
         let mut others = service_view.state.live_tasks_on(&task.instance);
         is_drained
+            && task.lost_at.is_none()
             && others.any(|other| {
                 let service = other
                     .service_key()

@@ -424,7 +424,7 @@ pub(super) fn closeness(why: &Refusal) -> u8 {
         Refusal::Capacity(_) | Refusal::Volume(..) | Refusal::NotActive => 0,
         Refusal::AgentDisconnected | Refusal::RuntimeDown => 1,
         Refusal::Overcommitted => 2,
-        Refusal::Attribute(_) => 3,
+        Refusal::Attribute(_) | Refusal::OldCopy(_) | Refusal::VolumeBlocked(_) => 3,
         Refusal::Cpu => 4,
         Refusal::Memory => 5,
         Refusal::Gpu | Refusal::Addresses(_) => 6,

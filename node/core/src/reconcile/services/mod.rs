@@ -43,6 +43,8 @@ const TASKS_PER_STEP: usize = 100;
 const STEPS_PER_SERVICE: usize = 8;
 /// Steps at one look; whoever is left is first at the next.
 const STEPS_PER_LOOK: usize = 64;
+/// How often a service checks whether it still has to wait for the first report of an instance that is back.
+const REPORT_POLL_MS: u64 = 2_000;
 
 /// Adds what services are owed to `owed`, counting on what is owed before.
 pub(super) fn owe(
@@ -82,8 +84,9 @@ pub(super) fn owe(
 fn lost(state: &State, owed: &[Command]) -> BTreeMap<ServiceKey, Vec<InstanceId>> {
     let mut lost: BTreeMap<ServiceKey, Vec<InstanceId>> = BTreeMap::new();
     for command in owed {
-        let (Command::LoseInstance { instance, .. } | Command::EvictTasks { instance, .. }) =
-            command
+        let (Command::LoseInstance { instance, .. }
+        | Command::EvictTasks { instance, .. }
+        | Command::MarkTasksLost { instance, .. }) = command
         else {
             continue;
         };
@@ -120,6 +123,10 @@ fn decide(
     let service = state.service(key)?;
     let service_view = ServiceView::new(state, service, policy, now);
     let mut plan = Plan::default();
+    if service_view.awaits_report() {
+        plan.look_at(Some(now.plus_ms(REPORT_POLL_MS)));
+        return Some(plan.into_step(&service_view, mint));
+    }
     match service.status {
         ServiceStatus::Inactive => {}
         ServiceStatus::Draining => progress::end(&service_view, &mut plan),

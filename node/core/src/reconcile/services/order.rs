@@ -118,6 +118,7 @@ fn rank<'a>(
     (
         Reverse(member.is_healthy),
         Reverse(member.is_running()),
+        Reverse(member.is_lost()),
         crowds.against(service_view, member.task.instance),
         crowds.by_instance[&member.task.instance],
         member.task.created_at,

@@ -11,6 +11,9 @@ use crate::mint::Mint;
 use crate::state::{Deployment, Task, Topic};
 use crate::time::Millis;
 
+/// How often a service checks whether an unhealthy task is still in doubt.
+const DOUBT_POLL_MS: u64 = 15_000;
+
 pub(super) fn moves(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut Mint) {
     let staying = service_view.staying().count() as u64;
     let missing = service_view.desired.saturating_sub(staying);
@@ -35,7 +38,7 @@ fn start(service_view: &ServiceView<'_>, plan: &mut Plan, missing: u64, mint: &m
         return 0;
     };
     let running_max = service_view.running_max();
-    let room = running_max.saturating_sub(service_view.members.len() as u64);
+    let room = running_max.saturating_sub(service_view.counted());
     let wanted = missing.min(room);
     plan.unplaced.count = wanted;
     if wanted == 0 || is_throttled(service_view, plan, deployment) {
@@ -61,6 +64,7 @@ pub(super) fn is_throttled(
     deployment: &Deployment,
 ) -> bool {
     let desired = service_view.desired;
+    words::failed_to_start(service_view, plan, deployment);
     if throttle::is_impaired(deployment, desired) {
         plan.say_about(
             service_view,
@@ -99,14 +103,15 @@ pub(super) fn replace(
     stays: impl Fn(&Task) -> bool,
 ) {
     let leaving = || service_view.leaving().filter(|one| !stays(one.task));
-    let waiting = leaving().filter(|one| !one.is_running() && one.standing != Standing::Unhealthy);
+    let may_run = |one: &&Member<'_>| one.is_running() || one.is_lost();
+    let waiting = leaving().filter(|one| !may_run(one) && one.standing != Standing::Unhealthy);
     stop(
         service_view,
         plan,
         order::first(service_view, waiting, u64::MAX),
         healthy,
     );
-    let running = || leaving().filter(|one| one.is_running());
+    let running = || leaving().filter(may_run);
     let replaced = service_view.staying().filter(|one| one.is_healthy).count() as u64;
     let kept = service_view.desired.saturating_sub(replaced);
     let spare = (running().count() as u64).saturating_sub(kept);
@@ -126,7 +131,14 @@ pub(super) fn replace(
     }
     if gap_end.is_none() {
         let freed = service_view.ending_count() + plan.stop.len() as u64;
-        let more = running().filter(|one| !plan.is_stopping(&one.task.id));
+        let (doubtful, more): (Vec<_>, Vec<_>) =
+            running().partition(|one| service_view.is_in_doubt(one));
+        if short > 0 && doubtful.iter().any(|one| !one.is_lost()) {
+            plan.look_at(Some(service_view.now.plus_ms(DOUBT_POLL_MS)));
+        }
+        let more = more
+            .into_iter()
+            .filter(|one| !plan.is_stopping(&one.task.id));
         let mut more = order::first(service_view, more, short.saturating_sub(freed));
         let mut sick_left = sick_spare(service_view, plan, *healthy);
         more.retain(|one| {
@@ -185,6 +197,12 @@ pub(super) fn tell_if_blocked(
         );
         return;
     }
+    let mut members = service_view.members.iter();
+    let in_doubt = members.find(|one| service_view.is_in_doubt(one));
+    if let Some(member) = in_doubt.filter(|_| service_view.has_sticky_volume()) {
+        let message = words::waits_for_instance(service_view, member.task);
+        return plan.say_about(service_view, Topic::Blocked, message);
+    }
     let awaits_check = service_view.staying().any(|one| {
         one.task.started_at.is_some()
             && one
@@ -196,7 +214,7 @@ pub(super) fn tell_if_blocked(
         return plan.say_about(service_view, Topic::Blocked, words::unchecked(service_view));
     }
     let moves = !plan.start.is_empty() || !plan.stop.is_empty() || service_view.ending_count() > 0;
-    let is_told = plan.wants_room || plan.is_unplaceable;
+    let is_told = plan.wants_room || plan.is_unplaceable || in_doubt.is_some();
     let has_hope = is_told || service_view.staying().any(|one| !one.is_healthy);
     let starter = service_view.starter();
     let may_start = starter.is_some_and(|one| gap_end(service_view, one).is_none());

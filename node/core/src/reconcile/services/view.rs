@@ -4,15 +4,22 @@ use quorate_bugs::{Bug, is_seeded};
 
 use super::plan::Plan;
 use super::{daemon, pauses, replica};
+use crate::balancing::TargetHealth;
 use crate::documents::Scheduling;
 use crate::ids::DeploymentId;
 use crate::mint::Mint;
 use crate::reconcile::Policy;
 use crate::state::health::{healthy_at, is_healthy, unhealthy_at};
 use crate::state::{
-    Deployment, DesiredStatus, InstanceStatus, Rollout, Service, State, Task, TaskSet, TaskStatus,
+    Deployment, DesiredStatus, Health, InstanceStatus, Rollout, Service, State, Task, TaskSet,
+    TaskStatus,
 };
 use crate::time::Millis;
+
+/// An agent reports its tasks right after it has registered. One that does not holds its services up for this long at most.
+const FIRST_REPORT_MS: u64 = 10_000;
+/// How long after its instance's return a task may take to pass its targets' checks again: five checks at ELB's default interval, and one more.
+const RECHECK_MS: u64 = 180_000;
 
 /// What a live task is to its service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,6 +32,8 @@ pub(super) enum Standing {
     Draining,
     /// It failed its health checks.
     Unhealthy,
+    /// Its instance has not reported for `lost-after`. It may still serve, so it is stopped only once a replacement is healthy.
+    Lost,
     /// Told to stop.
     Ending,
 }
@@ -41,9 +50,13 @@ impl Member<'_> {
     /// It is to be replaced.
     pub(super) fn is_leaving(&self) -> bool {
         match self.standing {
-            Standing::Outdated | Standing::Draining | Standing::Unhealthy => true,
+            Standing::Outdated | Standing::Draining | Standing::Unhealthy | Standing::Lost => true,
             Standing::Staying | Standing::Ending => false,
         }
+    }
+
+    pub(super) fn is_lost(&self) -> bool {
+        self.standing == Standing::Lost
     }
 
     pub(super) fn is_running(&self) -> bool {
@@ -138,6 +151,38 @@ impl<'a> ServiceView<'a> {
         self.members.iter().filter(|member| member.is_leaving())
     }
 
+    /// How many tasks count against the maximum. Lost ones do not, unless a replacement would share their sticky volume.
+    pub(super) fn counted(&self) -> u64 {
+        let has_sticky_volume = self.has_sticky_volume();
+        let counts = |one: &&Member<'_>| has_sticky_volume || !one.is_lost();
+        self.members.iter().filter(counts).count() as u64
+    }
+
+    /// Whether the instance of a lost task has just come back, and is about to report if the task still runs.
+    pub(super) fn awaits_report(&self) -> bool {
+        let lost = self.members.iter().filter(|one| one.is_lost());
+        let mut instances = lost.filter_map(|one| self.state.instance(&one.task.instance));
+        instances.any(|one| {
+            one.is_reporting() && self.now.since_ms(one.connection_changed_at) < FIRST_REPORT_MS
+        })
+    }
+
+    /// Whether the task may be fine although it is to be replaced: it is lost, or it fails only its targets' checks, because its instance is or
+    /// just was out of reach. Such a task is not stopped to make room.
+    pub(super) fn is_in_doubt(&self, member: &Member<'_>) -> bool {
+        let (task, instance) = (member.task, self.state.instance(&member.task.instance));
+        let was_cut_off = |(_, target): (&str, &TargetHealth)| {
+            instance.is_some_and(|one| {
+                let back_at = one.connection_changed_at;
+                !one.connected || target.since <= back_at && self.now.since_ms(back_at) < RECHECK_MS
+            })
+        };
+        member.is_lost()
+            || member.standing == Standing::Unhealthy
+                && task.health() != Health::Unhealthy
+                && task.unhealthy_target().is_some_and(was_cut_off)
+    }
+
     pub(super) fn ending_count(&self) -> u64 {
         let ending = |member: &&Member<'_>| member.standing == Standing::Ending;
         self.members.iter().filter(ending).count() as u64
@@ -162,7 +207,7 @@ impl<'a> ServiceView<'a> {
     pub(super) fn lacks_tasks(&self) -> bool {
         let stay = self.members.iter().filter(|member| match member.standing {
             Standing::Staying | Standing::Outdated => true,
-            Standing::Draining | Standing::Unhealthy | Standing::Ending => false,
+            Standing::Draining | Standing::Unhealthy | Standing::Lost | Standing::Ending => false,
         });
         (stay.count() as u64) < self.desired
     }
@@ -192,7 +237,7 @@ impl<'a> ServiceView<'a> {
     }
 
     /// A service with a sticky volume stops its task before it starts the next, whatever its percentages allow.
-    fn has_sticky_volume(&self) -> bool {
+    pub(super) fn has_sticky_volume(&self) -> bool {
         let definition = self
             .lead
             .and_then(|lead| self.state.definition(&lead.definition));
@@ -230,7 +275,7 @@ fn member<'a>(
         task,
         standing: standing(state, service, primary, task, now),
         is_healthy: is_healthy(task, now) || is_seeded(Bug::HealthyFromStart),
-        is_protected: task.is_protected(now),
+        is_protected: task.is_protected(now) && task.lost_at.is_none(),
     }
 }
 
@@ -246,6 +291,8 @@ fn standing(
     let takes_tasks = instance.is_some_and(|one| one.status == InstanceStatus::Active);
     if task.desired == DesiredStatus::Stopped {
         Standing::Ending
+    } else if task.lost_at.is_some() {
+        Standing::Lost
     } else if unhealthy_at(task, service.spec.grace_ms).is_some_and(|at| at <= now) {
         Standing::Unhealthy
     } else if !takes_tasks {

@@ -8,12 +8,14 @@ use super::view::{Member, ServiceView, Standing};
 use crate::documents::Controller;
 use crate::ids::{DeploymentId, TaskId};
 use crate::placement::{Refusal, Refused, RuleError};
-use crate::state::Membership;
-use crate::state::Task;
+use crate::state::{Deployment, Membership, StopCode, Task};
 
 /// Ends messages about placement, as in ECS.
 const MORE: &str =
     "For more information, see the Troubleshooting section of the Amazon ECS Developer Guide.";
+
+/// A failure is reported again once so many events have followed, so that it stays among the newest.
+const REPEATS_SEARCHED: usize = 10;
 
 fn of(service_view: &ServiceView<'_>, text: impl AsRef<str>) -> String {
     let (name, text) = (&service_view.service.key.name, text.as_ref());
@@ -77,7 +79,7 @@ pub(super) fn stop_reason(service_view: &ServiceView<'_>, member: &Member<'_>) -
             None => "Task failed container health checks".to_owned(),
         },
         Standing::Draining => "Service scheduler: container instance is DRAINING".to_owned(),
-        Standing::Staying | Standing::Outdated | Standing::Ending => {
+        Standing::Staying | Standing::Outdated | Standing::Lost | Standing::Ending => {
             scaled(service_view, member.task.service.as_ref())
         }
     }
@@ -286,6 +288,12 @@ fn waits_for_volume(service_view: &ServiceView<'_>, refused: &[Refused]) -> Opti
         .find(|one| one.instance == holder)
         .map(|one| &one.why)
     {
+        Some(Refusal::VolumeBlocked(block)) => {
+            return Some(of(
+                service_view,
+                format!("is unable to place a task. {block}"),
+            ));
+        }
         None => "is deregistered.".to_owned(),
         Some(Refusal::NotActive) => "is draining.".to_owned(),
         Some(Refusal::AgentDisconnected) => "is disconnected.".to_owned(),
@@ -296,6 +304,46 @@ fn waits_for_volume(service_view: &ServiceView<'_>, refused: &[Refused]) -> Opti
          To start elsewhere with an empty volume, run: quorate volume release {name}"
     );
     Some(of(service_view, text))
+}
+
+/// For a service whose task has a sticky volume, and may still run on an instance that is out of reach.
+pub(super) fn waits_for_instance(service_view: &ServiceView<'_>, task: &Task) -> String {
+    let name = service_view.state.sticky_volumes_of(task).join(", ");
+    let text = format!(
+        "is waiting for (container-instance {}), which holds the sticky volume {name} and may still run (task {}). \
+         If the machine is gone for good, see: quorate volume ls",
+        task.instance, task.id
+    );
+    of(service_view, text)
+}
+
+/// Reports why the deployment's last task did not start, once for each instance and reason.
+pub(super) fn failed_to_start(
+    service_view: &ServiceView<'_>,
+    plan: &mut Plan,
+    deployment: &Deployment,
+) {
+    let (state, key) = (service_view.state, &service_view.service.key);
+    if deployment.failed_in_row == 0 {
+        return;
+    }
+    let has_reason = |task: &&Task| {
+        task.stop_code == Some(StopCode::TaskFailedToStart) && !task.stopped_reason.is_empty()
+    };
+    let Some(task) = state
+        .last_failed_task(key, deployment.id)
+        .filter(has_reason)
+    else {
+        return;
+    };
+    let (instance, reason) = (task.instance, &task.stopped_reason);
+    let text = format!("could not start a task on (container-instance {instance}): {reason}");
+    let message = of(service_view, text);
+    let events = state.events_of(key).take(REPEATS_SEARCHED);
+    let mut recent = events.take_while(|event| event.at >= deployment.created_at);
+    if !recent.any(|event| event.message == message) {
+        plan.say(message);
+    }
 }
 
 /// Reports once which members of a definition are not applied where a task starts.
@@ -337,11 +385,13 @@ fn in_the_way(why: &Refusal) -> String {
             "is already using a port required by your task.".to_owned()
         }
         Refusal::Attribute(_) => "is missing an attribute required by your task.".to_owned(),
+        Refusal::VolumeBlocked(block) => format!("cannot take the task. {block}"),
         Refusal::Capacity(_)
         | Refusal::NotActive
         | Refusal::AgentDisconnected
         | Refusal::RuntimeDown
         | Refusal::Volume(..)
+        | Refusal::OldCopy(_)
         | Refusal::Gpu
         | Refusal::Addresses(_)
         | Refusal::MemberOf(_)

@@ -9,6 +9,9 @@ use super::latency::Latency;
 
 const GIB: u64 = 1 << 30;
 const VXLAN_OVERHEAD: u64 = 50;
+pub(crate) const NO_LIVE_RESTORE: &str = "Docker's live-restore is off, so a restart or an upgrade of Docker stops every task on this machine";
+pub(crate) const LIVE_RESTORE_FIX: &str =
+    r#"set "live-restore": true in /etc/docker/daemon.json, then: systemctl reload docker"#;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Finding {
@@ -138,7 +141,24 @@ fn engine(facts: &Facts) -> Vec<Problem> {
         .engine
         .as_ref()
         .and_then(|engine| engine.as_ref().err());
-    Vec::from_iter(error.map(|error| fail(error, "apt install docker.io && systemctl enable --now docker; a machine that is only a node needs none")))
+    let mut problems = Vec::from_iter(error.map(|error| fail(error, "apt install docker.io && systemctl enable --now docker; a machine that is only a node needs none")));
+    let Some(health) = &facts.engine_health else {
+        return problems;
+    };
+    problems.extend(
+        health
+            .problem
+            .split_once(". ")
+            .map(|(what, fix)| fail(what, fix)),
+    );
+    if !health.warning.is_empty() {
+        problems.push(warn(
+            &health.warning,
+            "grow the disk or free space; `docker system df` shows what Docker uses",
+        ));
+    }
+    problems.extend((!health.has_live_restore).then(|| warn(NO_LIVE_RESTORE, LIVE_RESTORE_FIX)));
+    problems
 }
 
 fn cgroups(facts: &Facts) -> Vec<Problem> {
@@ -372,7 +392,17 @@ mod tests {
     fn each_fault_is_one_finding_with_a_fix() {
         assert!(all(&healthy()).iter().all(|finding| finding.level == "OK"));
         type Fault = fn(&mut Facts);
-        let faults: [(&str, &str, Fault); 11] = [
+        let faults: [(&str, &str, Fault); 13] = [
+            ("engine", "WARN", |facts| {
+                facts.engine_health = Some(quorate_agent::EngineHealth::default());
+            }),
+            ("engine", "FAIL", |facts| {
+                facts.engine_health = Some(quorate_agent::EngineHealth {
+                    has_live_restore: true,
+                    problem: "It is full. Free space".to_owned(),
+                    warning: String::new(),
+                });
+            }),
             ("latency", "WARN", |facts| {
                 facts.latency = Some(Latency {
                     timing: quorate_server::Config::default().timing(),

@@ -15,7 +15,7 @@ use super::latency::{self, Latency};
 use crate::commands::{agent, server};
 use crate::failure::{Exit, Failure};
 use crate::render::{list, text};
-use crate::settings::{Given, load};
+use crate::settings::Given;
 
 const WAIT: Duration = Duration::from_secs(10);
 const DNS_PORT: u16 = 6574;
@@ -27,6 +27,8 @@ pub(super) struct Facts {
     pub(super) ignored_ecs_settings: Vec<String>,
     /// `None` if the agent runs processes.
     pub(super) engine: Option<Result<String, String>>,
+    /// `None` unless an engine answers.
+    pub(super) engine_health: Option<quorate_agent::EngineHealth>,
     pub(super) controllers: BTreeSet<String>,
     /// `None` if systemd cannot say.
     pub(super) is_clock_synchronized: Option<bool>,
@@ -106,6 +108,7 @@ pub(super) async fn read(agent_file: Option<PathBuf>, node_file: Option<PathBuf>
                 .because(error)
                 .to_string()
         }));
+        facts.engine_health = quorate_agent::check_engine(&docker).await.ok();
         facts.wants_task_network = agent.task_network != TaskNetworkChoice::Off;
     }
     facts.is_clock_synchronized = output(

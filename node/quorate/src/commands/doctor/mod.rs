@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde_json::{Value, json};
 
+pub(crate) use self::checks::{LIVE_RESTORE_FIX, NO_LIVE_RESTORE};
 pub(crate) use self::facts::output;
 use crate::escape;
 use crate::failure::{Exit, Failure};

@@ -47,6 +47,9 @@ pub struct About {
     /// Fingerprint of the key file that its access keys are sealed with; empty if there are none.
     #[prost(string, tag = "9")]
     pub key_file: String,
+    /// The settings that all nodes of the cluster share; empty in a backup of an older release.
+    #[prost(string, tag = "10")]
+    pub settings: String,
 }
 
 /// The state of one moment, ready to be written. It shares the state's rows with the node, which goes on.
@@ -77,6 +80,7 @@ impl Consensus {
             node: status.node.0,
             members: members.collect(),
             key_file: state.key_file().unwrap_or_default().to_owned(),
+            settings: self.shared.config.backup_settings.clone(),
         };
         let pace = self.shared.config.threads.pace();
         Backup { about, state, pace }

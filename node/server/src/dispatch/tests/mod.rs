@@ -154,6 +154,7 @@ fn observe(on: InstanceId, by: u128, number: u128, status: TaskStatus) -> Comman
             pull_started_at: None,
             pull_stopped_at: None,
             execution_stopped_at: None,
+            is_steady: false,
             stop_code: None,
             reason: String::new(),
         }],

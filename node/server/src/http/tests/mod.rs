@@ -49,6 +49,7 @@ impl Server {
         let config = HttpConfig {
             monitor: None,
             console: None,
+            consensus: None,
             security: None,
             region: REGION.into(),
             account: ACCOUNT.into(),

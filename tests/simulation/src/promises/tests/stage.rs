@@ -48,6 +48,7 @@ impl Stage {
             seed: 7,
             lost_after: Duration::from_secs(60),
             occurrences: 0,
+            has_only_outages: true,
         };
         let mut watch = Watch::new(History::default(), &settings);
         watch.keep_only(name);
@@ -300,6 +301,7 @@ impl Stage {
             pull_started_at: None,
             pull_stopped_at: None,
             execution_stopped_at: None,
+            is_steady: false,
             stop_code: None,
             reason: String::new(),
         };

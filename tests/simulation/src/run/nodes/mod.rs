@@ -147,7 +147,7 @@ impl Node {
             network: network.clone(),
             trace: trace.clone(),
             now: Mutex::new(Now {
-                program: StateVersion::FLEET,
+                program: StateVersion::RESILIENCE,
                 ..Now::default()
             }),
             recovered: CancellationToken::new(),

@@ -11,6 +11,7 @@ use quorate_agent::runtime::{
     ContainerSpec, HealthStatus, Key, Runtime, RuntimeError, Seen, Sighting, StartError, Started,
     StopSignal,
 };
+use quorate_proto::agent::VolumeCopy;
 use rand::Rng;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -79,6 +80,14 @@ impl Machine {
                 is_met(dependency.condition, state),
                 "{} was created before {dependency:?}",
                 spec.tag.key
+            );
+        }
+        for (name, generation) in &spec.task.volume_generations {
+            let is_new = inner.volumes.insert((name.clone(), *generation));
+            let had_data = spec.task.existing_volumes.contains(name);
+            assert!(
+                !(is_new && had_data),
+                "generation {generation} of {name} held data and is gone"
             );
         }
         inner.made += 1;
@@ -232,6 +241,29 @@ impl Runtime for Engine {
                 source: io::ErrorKind::ResourceBusy.into(),
             }),
         }
+    }
+
+    async fn volume_copies(&self, _: &[String]) -> Result<Vec<VolumeCopy>, RuntimeError> {
+        self.take(LIST).await;
+        self.check("list volumes")?;
+        let volumes = self.machine.inner.lock().volumes.clone();
+        let copy = |(name, generation)| VolumeCopy {
+            name,
+            generation,
+            ..VolumeCopy::default()
+        };
+        Ok(volumes.into_iter().map(copy).collect())
+    }
+
+    async fn delete_volume_copy(&self, name: &str, generation: u64) -> Result<(), RuntimeError> {
+        self.take(REMOVE).await;
+        self.check("remove a volume")?;
+        self.machine
+            .inner
+            .lock()
+            .volumes
+            .remove(&(name.to_owned(), generation));
+        Ok(())
     }
 
     async fn watch(&self, poke: Arc<Notify>) -> Infallible {

@@ -6,7 +6,7 @@
 mod dns;
 mod engine;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,6 +94,8 @@ struct Inner {
     rng: SmallRng,
     containers: BTreeMap<Key, Container>,
     made: u32,
+    /// The copies of sticky volumes, by name and generation.
+    volumes: BTreeSet<(String, u64)>,
     /// Every answer takes longer by up to this.
     slower_by: Duration,
     /// It refuses everything.
@@ -122,6 +124,7 @@ impl Machine {
             rng: SmallRng::seed_from_u64(seed),
             containers: BTreeMap::new(),
             made: 0,
+            volumes: BTreeSet::new(),
             slower_by: Duration::ZERO,
             is_refusing: false,
             pokes: Vec::new(),

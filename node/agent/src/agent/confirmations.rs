@@ -1,0 +1,127 @@
+//! Confirms that a task still runs once `healthy-after` has passed. The control plane waits for that before it counts the task as healthy,
+//! because the report of an exit can be late.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tokio::time::Instant;
+
+use crate::assigned::Assigned;
+use crate::observe::{Observed, ObservedTask, Phase};
+use crate::runtime::TaskId;
+
+/// The tasks whose confirmation the control plane awaits.
+#[derive(Debug, Default)]
+pub(super) struct Confirmations {
+    /// When each running task is due.
+    due: BTreeMap<TaskId, Instant>,
+    /// One question to the runtime is under way at a time.
+    is_asking: bool,
+}
+
+/// For each task, the runtime's ids of the containers that must run.
+pub(super) type Question = BTreeMap<TaskId, Vec<String>>;
+
+impl Confirmations {
+    /// Starts the timer of each of these tasks that has just come up.
+    pub(super) fn note(
+        &mut self,
+        touched: &BTreeSet<TaskId>,
+        (assigned, observed): (&Assigned, &Observed),
+        now: Instant,
+    ) {
+        for id in touched {
+            let is_waiting =
+                |seen: &ObservedTask| seen.ran && seen.cause.is_none() && !seen.is_steady;
+            let after = assigned.task(id).and_then(|task| task.confirm_after);
+            match after.filter(|_| observed.task(id).is_some_and(is_waiting)) {
+                Some(after) => _ = self.due.entry(*id).or_insert(now + after),
+                None => _ = self.due.remove(id),
+            }
+        }
+    }
+
+    /// What to ask the runtime now, if anything.
+    pub(super) fn ask(&mut self, observed: &Observed, now: Instant) -> Option<Question> {
+        let due = self
+            .due
+            .iter()
+            .filter(|(_, at)| !self.is_asking && **at <= now);
+        let containers = |(id, _): (&TaskId, _)| Some((*id, required(observed.task(id)?)?));
+        let question: Question = due.filter_map(containers).collect();
+        self.is_asking |= !question.is_empty();
+        (!question.is_empty()).then_some(question)
+    }
+
+    /// Takes the containers that the runtime has as running. A task that is not confirmed is asked for again.
+    pub(super) fn answer(
+        &mut self,
+        question: &Question,
+        running: &BTreeSet<String>,
+        observed: &mut Observed,
+    ) {
+        self.is_asking = false;
+        for (task, containers) in question {
+            if containers.iter().all(|id| running.contains(id)) {
+                observed.confirm(*task);
+            }
+        }
+    }
+}
+
+/// The essential containers; `None` while one of them is not running, as between two restarts.
+fn required(task: &ObservedTask) -> Option<Vec<String>> {
+    let essential = task.containers.values().filter(|one| one.tag.essential);
+    essential
+        .map(|one| {
+            one.runtime_id
+                .clone()
+                .filter(|_| one.phase == Phase::Running)
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::assigned::AssignedTask;
+    use crate::gpus::tests::asking;
+    use crate::runtime::{Seen, Sighting, Tag};
+
+    #[test]
+    fn a_task_is_confirmed_only_by_an_answer_from_after_its_time() {
+        let tag = Tag {
+            essential: true,
+            ..asking("1", 0).tag
+        };
+        let (id, start, after) = (tag.key.task, Instant::now(), Duration::from_secs(2));
+        let mut observed = Observed::new(tag.instance_id.clone());
+        let mut assigned = Assigned::default();
+        let task = AssignedTask {
+            fencing: 1,
+            confirm_after: Some(after),
+            ..AssignedTask::default()
+        };
+        assigned.replace(1, vec![(id, task)]);
+        let sighting = Sighting {
+            tag,
+            runtime_id: "c".to_owned(),
+            state: Seen::Running,
+            health: None,
+        };
+        observed.absorb(vec![sighting], start, 0);
+        let touched = observed.settle(&mut assigned, start, 0);
+        let mut confirmations = Confirmations::default();
+        confirmations.note(&touched, (&assigned, &observed), start);
+        assert_eq!(confirmations.ask(&observed, start + after / 2), None);
+        for (running, is_steady) in [(BTreeSet::new(), false), (["c".to_owned()].into(), true)] {
+            let question = confirmations
+                .ask(&observed, start + after)
+                .expect("it is due");
+            assert_eq!(confirmations.ask(&observed, start + after), None);
+            confirmations.answer(&question, &running, &mut observed);
+            assert_eq!(observed.summary(&assigned)[&id].is_steady, is_steady);
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Faults of the machine that keep a Docker engine from starting containers although it answers.
+
+use quorate_proto::agent::MachineHealth;
+use rustix::fs::StatVfsMountFlags;
+
+use super::Docker;
+use crate::network::has_docker_chains;
+
+/// With less than this, hardly an image can be pulled or a container created.
+const FREE_BYTES_MIN: u64 = 64 << 20;
+const FREE_INODES_MIN: u64 = 1_000;
+/// A tenth of a large disk is a lot of room, so a warning also needs less than this.
+const WARN_BELOW_BYTES: u64 = 20 << 30;
+
+const CHAINS_MISSING: &str = "Docker's firewall chains are gone, so tasks with ports cannot start and bridged tasks reach no other machine. \
+                              Restart Docker: systemctl restart docker";
+
+/// Of the file system of Docker's data directory.
+#[derive(Clone, Copy)]
+struct Disk {
+    is_read_only: bool,
+    /// Free and total.
+    bytes: (u64, u64),
+    /// Free and total; btrfs has no total.
+    inodes: (u64, u64),
+}
+
+impl Disk {
+    fn of(directory: &str) -> Option<Self> {
+        let disk = rustix::fs::statvfs(directory).ok()?;
+        Some(Self {
+            is_read_only: disk.f_flag.contains(StatVfsMountFlags::RDONLY),
+            bytes: (disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize),
+            inodes: (disk.f_favail, disk.f_files),
+        })
+    }
+
+    /// The texts have no figures, because each new text is an entry in the Raft log.
+    fn judge(self, directory: &str) -> MachineHealth {
+        let ((bytes, all_bytes), (inodes, all_inodes)) = (self.bytes, self.inodes);
+        let problem = if self.is_read_only {
+            Some("is read-only. Check the disk with dmesg, and mount it read-write")
+        } else if bytes < FREE_BYTES_MIN {
+            Some("is full. Grow the disk or free space; `docker system df` shows what uses it")
+        } else if all_inodes > 0 && inodes < FREE_INODES_MIN {
+            Some("has no free inodes. Delete files or unused images; `df -i` shows the count")
+        } else {
+            None
+        };
+        let warning = if bytes < (all_bytes / 10).min(WARN_BELOW_BYTES) {
+            Some("has less than 10% of its space free")
+        } else {
+            (inodes < all_inodes / 10).then_some("has less than 10% of its inodes free")
+        };
+        let say = |what: Option<&str>| {
+            what.map(|what| format!("Docker's data directory {directory} {what}"))
+                .unwrap_or_default()
+        };
+        MachineHealth {
+            problem: say(problem),
+            warning: say(warning.filter(|_| problem.is_none())),
+        }
+    }
+}
+
+impl Docker {
+    /// Whether the engine's paths are this machine's.
+    pub(super) fn is_local(&self) -> bool {
+        let host = self.config.docker_host.clone();
+        let host = host.or_else(|| std::env::var("DOCKER_HOST").ok());
+        host.is_none_or(|host| host.is_empty() || host.starts_with("unix://"))
+    }
+
+    /// Whether containers keep running while the engine restarts.
+    pub(crate) fn has_live_restore(&self) -> bool {
+        self.info.live_restore_enabled == Some(true)
+    }
+
+    pub(super) async fn faults(&self) -> MachineHealth {
+        let Some(directory) = self
+            .info
+            .docker_root_dir
+            .clone()
+            .filter(|_| self.is_local())
+        else {
+            return MachineHealth::default();
+        };
+        let judge = move || Some(Disk::of(&directory)?.judge(&directory));
+        let judged = tokio::task::spawn_blocking(judge).await;
+        let mut health = judged.ok().flatten().unwrap_or_default();
+        if health.problem.is_empty()
+            && has_docker_chains().await == Some(false)
+            && self.needs_chains().await
+        {
+            CHAINS_MISSING.clone_into(&mut health.problem);
+        }
+        health
+    }
+
+    /// An engine with `iptables: false` does not masquerade, and the bridge of a rootless one is in another network namespace.
+    async fn needs_chains(&self) -> bool {
+        let bridge = self.engine.inspect_network("bridge", None).await;
+        let options = bridge.ok().and_then(|it| it.options).unwrap_or_default();
+        let option = |name| options.get(&format!("com.docker.network.bridge.{name}"));
+        let links = tokio::fs::read_to_string("/proc/self/net/dev").await;
+        let links = links.unwrap_or_default();
+        let mut links = links
+            .lines()
+            .filter_map(|line| line.trim().split(':').next());
+        option("enable_ip_masquerade").is_some_and(|value| value == "true")
+            && option("name").is_some_and(|name| links.any(|link| link == name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_that_fills_is_a_warning_and_then_a_problem() {
+        const GIB: u64 = 1 << 30;
+        let says = |is_read_only, bytes, inodes| {
+            let disk = Disk {
+                is_read_only,
+                bytes,
+                inodes,
+            };
+            let health = disk.judge("/d");
+            format!("{}|{}", health.problem, health.warning)
+                .replace("Docker's data directory /d ", "")
+        };
+        let (room, files) = ((50 * GIB, 100 * GIB), (500_000, 1_000_000));
+        assert_eq!(says(false, room, files), "|");
+        assert_eq!(says(false, (50 * GIB, 4000 * GIB), (0, 0)), "|");
+        assert!(says(true, room, files).starts_with("is read-only"));
+        assert!(says(false, (0, 100 * GIB), files).starts_with("is full"));
+        assert!(says(false, room, (3, 1_000_000)).starts_with("has no free inodes"));
+        assert!(
+            says(false, (GIB, 100 * GIB), files).starts_with("|has less than 10% of its space")
+        );
+        assert!(
+            says(false, room, (5_000, 1_000_000)).starts_with("|has less than 10% of its inodes")
+        );
+    }
+}

@@ -1,0 +1,78 @@
+//! How a container instance is doing.
+
+use quorate_core::MassSilence;
+use quorate_core::state::{Instance, InstanceStatus};
+
+use super::{Condition, Item, Kind, span};
+use crate::context::Context;
+
+pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
+    let silence = MassSilence::of(cx.state, cx.policy, cx.now).map(|MassSilence { silent, total }| {
+        let detail = format!(
+            "{silent} of {total} instances fell silent together, so their tasks are not replaced. Check that agents can reach the nodes' peer \
+             port. If the machines are really gone: quorate instance give-up --disconnected"
+        );
+        Item::new(Kind::Fleet, "instances", Condition::problem("Silent", detail))
+    });
+    let each = cx.state.instances().filter_map(|instance| {
+        let mut condition = Some(condition(cx, instance)).filter(|it| it.needs_attention)?;
+        if !instance.hostname.is_empty() {
+            condition.detail = format!("{}: {}", instance.hostname, condition.detail);
+        }
+        Some(
+            Item::new(Kind::Instance, instance.id.to_string(), condition)
+                .in_cluster(&instance.cluster),
+        )
+    });
+    let newer = cx
+        .state
+        .instances()
+        .flat_map(|holder| newer_copies(cx, holder));
+    silence.into_iter().chain(each).chain(newer).collect()
+}
+
+/// Listed also while a task runs with the older copy.
+fn newer_copies<'a>(cx: &'a Context<'_>, holder: &'a Instance) -> impl Iterator<Item = Item> + 'a {
+    holder.sticky_volumes.keys().filter_map(|name| {
+        let block = cx.state.volume_block(&holder.cluster, name, false)?;
+        let condition = Condition::problem("Outdated volume", block.to_string());
+        Some(
+            Item::new(Kind::Instance, holder.id.to_string(), condition).in_cluster(&holder.cluster),
+        )
+    })
+}
+
+pub(crate) fn condition(cx: &Context<'_>, instance: &Instance) -> Condition {
+    let warning = instance.health.as_ref().and_then(|it| it.warning.as_ref());
+    if instance.status == InstanceStatus::Inactive {
+        Condition::fine("Deregistered")
+    } else if !instance.connected {
+        let since = span(cx.now.since_ms(instance.connection_changed_at));
+        let detail = format!(
+            "Its agent has been disconnected for {since}.{}",
+            lost(cx, instance)
+        );
+        Condition::problem("Disconnected", detail)
+    } else if let Some(outage) = &instance.runtime_outage {
+        Condition::problem("Runtime down", &*outage.error)
+    } else if let Some(impairment) = instance.impairment(cx.now) {
+        Condition::problem("Impaired", impairment.cause)
+    } else if let Some(warning) = warning {
+        Condition::problem("Degraded", warning)
+    } else if instance.status == InstanceStatus::Draining {
+        Condition::fine("Draining")
+    } else {
+        Condition::fine("Active")
+    }
+}
+
+fn lost(cx: &Context<'_>, instance: &Instance) -> String {
+    let tasks = cx.state.live_tasks_on(&instance.id);
+    match tasks.filter(|task| task.lost_at.is_some()).count() {
+        0 => String::new(),
+        count => format!(
+            " Tasks that may still run there: {count}. If the machine is gone: quorate instance give-up {}",
+            instance.id
+        ),
+    }
+}

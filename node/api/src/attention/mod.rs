@@ -1,0 +1,226 @@
+//! What needs an operator's attention: one list for `quorate status`, the console and the metric `quorate_attention_items`. Pure.
+
+pub(crate) mod instances;
+mod nodes;
+mod resources;
+pub(crate) mod services;
+
+use bytes::Bytes;
+use quorate_aws::exception::Exception;
+use quorate_aws::input::Input;
+use quorate_core::ids::ClusterName;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+pub use self::nodes::NodeReport;
+use crate::access;
+use crate::context::{Context, json_body};
+
+/// Items in one response; `total` counts all.
+const ITEMS_MAX: usize = 1000;
+
+/// What an item is about, in the order of the list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// A node of the control plane, its disk or its certificate.
+    Node,
+    /// All instances together.
+    Fleet,
+    /// A service or its deployment.
+    Service,
+    /// A container instance or its disk.
+    Instance,
+    /// A load balancer.
+    LoadBalancer,
+    /// A schedule or an event rule.
+    Schedule,
+    /// A metric alarm.
+    Alarm,
+    /// A certificate of ACM.
+    Certificate,
+    /// The periodic backups of a node.
+    Backup,
+}
+
+impl Kind {
+    /// Every kind.
+    pub const ALL: [Self; 9] = [
+        Self::Node,
+        Self::Fleet,
+        Self::Service,
+        Self::Instance,
+        Self::LoadBalancer,
+        Self::Schedule,
+        Self::Alarm,
+        Self::Certificate,
+        Self::Backup,
+    ];
+
+    /// Its name in responses and in the metric's label.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Node => "node",
+            Self::Fleet => "fleet",
+            Self::Service => "service",
+            Self::Instance => "instance",
+            Self::LoadBalancer => "load-balancer",
+            Self::Schedule => "schedule",
+            Self::Alarm => "alarm",
+            Self::Certificate => "certificate",
+            Self::Backup => "backup",
+        }
+    }
+
+    /// The service and the operation that a caller must be allowed to see such an item.
+    const fn operation(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Node | Self::Fleet | Self::Backup => ("quorate", "ListNodes"),
+            Self::Service => ("ecs", "DescribeServices"),
+            Self::Instance => ("ecs", "DescribeContainerInstances"),
+            Self::LoadBalancer => ("elasticloadbalancing", "DescribeLoadBalancers"),
+            Self::Schedule => ("quorate", "DescribeSchedules"),
+            Self::Alarm => ("cloudwatch", "DescribeAlarms"),
+            Self::Certificate => ("acm", "ListCertificates"),
+        }
+    }
+}
+
+/// How a resource is doing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Condition {
+    /// One to three words.
+    pub status: &'static str,
+    /// The cause, and what to do; empty if the status says it all.
+    pub detail: String,
+    /// Whether it is on the list.
+    pub needs_attention: bool,
+}
+
+impl Condition {
+    pub(crate) const fn fine(status: &'static str) -> Self {
+        Self {
+            status,
+            detail: String::new(),
+            needs_attention: false,
+        }
+    }
+
+    pub(crate) fn problem(status: &'static str, detail: impl Into<String>) -> Self {
+        Self {
+            status,
+            detail: detail.into(),
+            needs_attention: true,
+        }
+    }
+}
+
+/// One entry of the list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Item {
+    /// What it is about.
+    pub kind: Kind,
+    /// Set for a service or an instance.
+    pub cluster: Option<ClusterName>,
+    /// The resource's name or id.
+    pub name: String,
+    /// What is wrong.
+    pub condition: Condition,
+}
+
+impl Item {
+    fn new(kind: Kind, name: impl Into<String>, condition: Condition) -> Self {
+        Self {
+            kind,
+            cluster: None,
+            name: name.into(),
+            condition,
+        }
+    }
+
+    fn in_cluster(self, cluster: &ClusterName) -> Self {
+        Self {
+            cluster: Some(cluster.clone()),
+            ..self
+        }
+    }
+
+    /// The input of [`Kind::operation`] that describes it.
+    fn request(&self) -> Value {
+        let cluster = self.cluster.as_ref().map(ClusterName::as_str);
+        match self.kind {
+            Kind::Service => json!({"cluster": cluster, "services": [self.name]}),
+            Kind::Instance => json!({"cluster": cluster, "containerInstances": [self.name]}),
+            _ => json!({}),
+        }
+    }
+
+    fn render(&self) -> Value {
+        json!({
+            "kind": self.kind.as_str(), "cluster": self.cluster.as_ref().map(ClusterName::as_str), "name": self.name,
+            "status": self.condition.status, "detail": self.condition.detail,
+        })
+    }
+}
+
+/// Everything that needs attention, whoever asks.
+#[must_use]
+pub fn list(cx: &Context<'_>, nodes: &[NodeReport]) -> Vec<Item> {
+    let mut items: Vec<Item> = nodes.iter().flat_map(nodes::items).collect();
+    items.extend(instances::items(cx));
+    items.extend(services::items(cx));
+    items.extend(resources::items(cx));
+    items.sort_by_key(|item| item.kind);
+    items
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Request {}
+
+/// DescribeAttention: the items about resources that the caller may describe.
+///
+/// # Errors
+/// If the input has a member.
+pub fn describe(cx: &Context<'_>, nodes: &[NodeReport], input: Input) -> Result<Bytes, Exception> {
+    let Request {} = input.read()?;
+    let mut visible = Vec::new();
+    let items = list(cx, nodes);
+    for of_kind in items.chunk_by(|one, other| one.kind == other.kind) {
+        let (service, operation) = of_kind[0].kind.operation();
+        let allows = access::checker(cx, crate::find(service, operation)?);
+        visible.extend(of_kind.iter().filter(|item| allows(&|| item.request())));
+    }
+    let shown: Vec<Value> = visible
+        .iter()
+        .take(ITEMS_MAX)
+        .map(|item| item.render())
+        .collect();
+    Ok(json_body(&json!({"items": shown, "total": visible.len()})))
+}
+
+/// A time span in its largest unit, rounded down.
+fn span(ms: u64) -> String {
+    match ms / 1000 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// A certificate that is near the end of its validity, or past it. Renewal begins at a third of its life, so a sixth means that it has failed.
+fn expiry((not_before_s, not_after_s): (i64, i64), now_s: i64) -> Option<Condition> {
+    const NOTICE_MAX_S: i64 = 21 * 86_400;
+    let left_s = not_after_s.saturating_sub(now_s);
+    let left = span(left_s.unsigned_abs().saturating_mul(1000));
+    if left_s < 0 {
+        return Some(Condition::problem(
+            "Expired",
+            format!("The certificate expired {left} ago."),
+        ));
+    }
+    (left_s < NOTICE_MAX_S.min(not_after_s.saturating_sub(not_before_s) / 6))
+        .then(|| Condition::problem("Expiring", format!("The certificate expires in {left}.")))
+}

@@ -1,0 +1,89 @@
+//! Rows of the generic table that need attention: load balancers, schedules, alarms and certificates.
+
+use quorate_core::monitoring::ALARM;
+use quorate_core::table::Row;
+use serde_json::Value;
+
+use super::{Condition, Item, Kind, expiry, span};
+use crate::automation::runs::{self, Run, Status};
+use crate::context::Context;
+use crate::events::rules::{self, Rule};
+use crate::records::Record;
+use crate::scheduler::schedules::{self, Schedule};
+use crate::{acm, elbv2};
+
+pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
+    let balancers = elbv2::impaired(cx).into_iter().map(|(name, reason)| {
+        Item::new(
+            Kind::LoadBalancer,
+            name,
+            Condition::problem("Impaired", reason),
+        )
+    });
+    let now_s = (cx.now.0 / 1000).cast_signed();
+    let certificates = acm::in_use(cx.state).into_iter().filter_map(|one| {
+        let mut condition = expiry(one.validity, now_s)?;
+        condition
+            .detail
+            .extend(one.failure.map(|why| format!(" Its renewal failed: {why}")));
+        Some(Item::new(Kind::Certificate, one.name, condition))
+    });
+    let alarms = cx.state.table().resources(ALARM, "").filter_map(alarm);
+    balancers
+        .chain(certificates)
+        .chain(alarms)
+        .chain(failing_schedules(cx))
+        .collect()
+}
+
+/// The alarms of target tracking are in ALARM in normal operation.
+fn alarm(row: &Row) -> Option<Item> {
+    let alarm = Record::<Value>::of(row).data;
+    let reason = alarm["StateReason"].as_str().unwrap_or_default();
+    (alarm["StateValue"] == "ALARM" && !row.key.id.starts_with("TargetTracking-")).then(|| {
+        Item::new(
+            Kind::Alarm,
+            &row.key.id,
+            Condition::problem("Alarm", reason),
+        )
+    })
+}
+
+/// Enabled schedules and rules whose last finished run did not succeed.
+fn failing_schedules(cx: &Context<'_>) -> Vec<Item> {
+    let is_enabled = |shown: &Value| shown["State"] != "DISABLED";
+    let of_schedules =
+        Record::<Schedule>::list(cx.state, "").filter(|one| is_enabled(&one.data.shown));
+    let of_rules = Record::<Rule>::list(cx.state, "").filter(|one| is_enabled(&one.data.shown));
+    let sources = of_schedules.map(|one| schedules::source(one.id()));
+    let sources = sources.chain(of_rules.map(|one| rules::source(one.id())));
+    let item = |source: String| {
+        let mut runs = runs::rows_of(cx.state, &source)
+            .into_iter()
+            .rev()
+            .map(|row| Record::<Run>::of(row).data);
+        let last = runs.find(|run| {
+            !matches!(
+                run.status,
+                Status::Pending | Status::Running | Status::Skipped | Status::Replaced
+            )
+        })?;
+        let (how, ago) = match last.status {
+            Status::Failed => ("failed", last.ended_at?),
+            Status::TimedOut => ("timed out", last.ended_at?),
+            Status::Missed => ("was missed", last.scheduled_at),
+            _ => return None,
+        };
+        let detail = format!(
+            "Its last run {how} {} ago: {}",
+            span(cx.now.since_ms(ago)),
+            last.reason
+        );
+        Some(Item::new(
+            Kind::Schedule,
+            source,
+            Condition::problem("Failing", detail),
+        ))
+    };
+    sources.filter_map(item).collect()
+}

@@ -1,0 +1,295 @@
+//! Sticky volumes on an instance: the ones that are tied to it, and every copy that is on its disk.
+//!
+//! A release makes the next task start with an empty volume, which is a copy of the next generation. The old copy stays where it is, and no
+//! task uses it again unless an operator chooses it.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Instance, State, Task, TaskDefinition};
+use crate::documents::Overrides;
+use crate::ids::{ClusterName, InstanceId, TaskId};
+use crate::time::Millis;
+
+/// The attribute of an agent that keeps generations apart and reports its copies. Any other has only generation 1.
+pub const COPIES_CAPABILITY: &str = "quorate.capability.volume-copies";
+
+/// A sticky volume on the instance that holds its current copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StickyVolume {
+    /// When the first task that mounts it was placed.
+    pub tied_at: Millis,
+    /// Whether a task has run with it.
+    pub has_data: bool,
+    /// That of the current copy.
+    #[serde(default = "first_generation", skip_serializing_if = "is_first")]
+    pub generation: u64,
+    /// The log index at which a task that mounts it became STOPPED without its agent. That task may still run, until the agent reports otherwise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unconfirmed_stop: Option<u64>,
+}
+
+const fn first_generation() -> u64 {
+    1
+}
+
+const fn is_first(generation: &u64) -> bool {
+    *generation == 1
+}
+
+/// A copy of a sticky volume on one instance, current or not.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeCopy {
+    /// The volume's name in task definitions.
+    pub name: String,
+    /// With the name, it identifies the copy on its instance.
+    pub generation: u64,
+    /// The runtime's name for it; empty until the agent has reported it.
+    pub runtime_name: String,
+    /// Its size, if the agent can measure it.
+    pub bytes: Option<u64>,
+    /// When a task that mounts it ended, or a file in it was written, whichever is later.
+    pub last_used_at: Option<Millis>,
+    /// It was released or deleted. The record then stays, so that its generation is never given again.
+    pub is_retired: bool,
+    /// Whether it is on the disk.
+    pub status: CopyStatus,
+}
+
+/// Whether a copy is on its instance's disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CopyStatus {
+    /// It is.
+    Present,
+    /// An operator has deleted it, and the agent has not confirmed that yet.
+    Deleting,
+    /// It is not.
+    Gone,
+}
+
+/// What an agent reports of the sticky volumes on its machine.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeReport {
+    /// The log index through which the agent knows its assignments.
+    pub assignments_index: u64,
+    /// The names of the volumes that containers are using.
+    pub in_use: BTreeSet<String>,
+    /// All copies.
+    pub copies: Vec<FoundCopy>,
+}
+
+/// A copy as its agent sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FoundCopy {
+    /// See [`VolumeCopy::name`].
+    pub name: String,
+    /// See [`VolumeCopy::generation`].
+    pub generation: u64,
+    /// See [`VolumeCopy::runtime_name`].
+    pub runtime_name: String,
+    /// See [`VolumeCopy::bytes`].
+    pub bytes: Option<u64>,
+    /// When a file in it was last written.
+    pub written_at: Option<Millis>,
+}
+
+/// Why no task can start with a sticky volume now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum VolumeBlock {
+    /// This task writes to the volume, and the new one would too.
+    Written(String, TaskId),
+    /// This instance has a copy of a generation that the state has never given out, as after the restore of an older backup.
+    NewerCopy(String, InstanceId),
+}
+
+impl fmt::Display for VolumeBlock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Written(name, task) => write!(
+                f,
+                "Task {task} writes to the sticky volume {name}. A second task must mount it with readOnly, or override its command."
+            ),
+            Self::NewerCopy(name, instance) => write!(
+                f,
+                "Container instance {instance} has a newer copy of the sticky volume {name} than the current one. \
+                 Compare them with quorate volume ls, and choose one with quorate volume use."
+            ),
+        }
+    }
+}
+
+impl TaskDefinition {
+    /// Whether its task counts as the one writer of a sticky volume. A task with another command is a job that was meant to run beside the writer.
+    #[must_use]
+    pub fn writes_to(&self, volume: &str, overrides: &Overrides) -> bool {
+        let mut read_only = self.features().read_only_volumes.iter();
+        !overrides.has_command() && !read_only.any(|name| name == volume)
+    }
+}
+
+impl VolumeCopy {
+    /// Whether it has this name and generation.
+    #[must_use]
+    pub fn is(&self, name: &str, generation: u64) -> bool {
+        self.name == name && self.generation == generation
+    }
+}
+
+impl Instance {
+    /// Whether it holds a sticky volume, or an old copy of one.
+    #[must_use]
+    pub fn has_volume_data(&self) -> bool {
+        let is_present = |copy: &VolumeCopy| copy.status == CopyStatus::Present;
+        !self.sticky_volumes.is_empty() || self.volume_copies.iter().any(is_present)
+    }
+
+    /// Whether its agent keeps the generations of a volume apart.
+    #[must_use]
+    pub fn knows_generations(&self) -> bool {
+        self.attributes.contains_key(COPIES_CAPABILITY)
+    }
+
+    /// Whether a task that expects an empty volume `name` would get an old copy here.
+    #[must_use]
+    pub fn would_reuse_copy(&self, name: &str) -> bool {
+        let is_old = |copy: &VolumeCopy| copy.name == name && copy.status != CopyStatus::Gone;
+        self.volume_copies.iter().any(is_old) && !self.knows_generations()
+    }
+
+    /// The record of a copy, which is added as present if there is none.
+    pub(crate) fn copy_mut(&mut self, name: &str, generation: u64) -> &mut VolumeCopy {
+        let copies = Arc::make_mut(&mut self.volume_copies);
+        let found = copies.iter().position(|copy| copy.is(name, generation));
+        let place = found.unwrap_or_else(|| {
+            copies.push(VolumeCopy {
+                name: name.to_owned(),
+                generation,
+                runtime_name: String::new(),
+                bytes: None,
+                last_used_at: None,
+                is_retired: false,
+                status: CopyStatus::Present,
+            });
+            copies.len() - 1
+        });
+        &mut copies[place]
+    }
+
+    /// The instance with the report worked in; `None` if the report has nothing new.
+    #[must_use]
+    pub fn with_volume_report(&self, report: &VolumeReport) -> Option<Self> {
+        let mut after = self.clone();
+        for (name, volume) in &mut after.sticky_volumes {
+            let is_idle = !report.in_use.contains(name);
+            let stop = &mut volume.unconfirmed_stop;
+            stop.take_if(|index| is_idle && *index <= report.assignments_index);
+        }
+        for found in &report.copies {
+            let copy = after.copy_mut(&found.name, found.generation);
+            copy.runtime_name.clone_from(&found.runtime_name);
+            copy.bytes = found.bytes;
+            copy.last_used_at = copy.last_used_at.max(found.written_at);
+            if copy.status == CopyStatus::Gone {
+                copy.status = CopyStatus::Present;
+            }
+        }
+        Arc::make_mut(&mut after.volume_copies).retain_mut(|copy| {
+            let mut found = report.copies.iter();
+            if !found.any(|found| copy.is(&found.name, found.generation)) {
+                copy.status = CopyStatus::Gone;
+            }
+            copy.is_retired || copy.status != CopyStatus::Gone
+        });
+        let is_same = after.sticky_volumes == self.sticky_volumes
+            && after.volume_copies == self.volume_copies;
+        (!is_same).then_some(after)
+    }
+}
+
+impl State {
+    /// The instance that a sticky volume is tied to. Costs a walk over the cluster's instances.
+    #[must_use]
+    pub fn volume_holder(&self, cluster: &ClusterName, volume: &str) -> Option<&Instance> {
+        self.instances_in(cluster)
+            .find(|one| one.sticky_volumes.contains_key(volume))
+    }
+
+    /// The names of the sticky volumes that a task mounts.
+    #[must_use]
+    pub fn sticky_volumes_of(&self, task: &Task) -> &[String] {
+        let definition = self.definition(&task.definition);
+        definition.map_or(&[], |one| &one.spec.sticky_volumes)
+    }
+
+    /// The tasks on an instance that mount a sticky volume and are not STOPPED.
+    pub fn tasks_mounting<'a>(
+        &'a self,
+        instance: &'a Instance,
+        name: &'a str,
+    ) -> impl Iterator<Item = &'a Task> {
+        let mounts_it =
+            move |task: &&Task| self.sticky_volumes_of(task).iter().any(|it| it == name);
+        self.live_tasks_on(&instance.id).filter(mounts_it)
+    }
+
+    /// The copies of a later generation than any that is current or was released.
+    pub fn newer_copies<'a>(
+        &'a self,
+        cluster: &'a ClusterName,
+        name: &'a str,
+    ) -> impl Iterator<Item = (&'a Instance, &'a VolumeCopy)> {
+        let all = move || {
+            let instances = self.instances_in(cluster);
+            let copies =
+                instances.flat_map(|one| one.volume_copies.iter().map(move |it| (one, it)));
+            copies.filter(move |(_, copy)| copy.name == name)
+        };
+        let retired = all().filter(|(_, copy)| copy.is_retired);
+        let holder = self.volume_holder(cluster, name);
+        let current = holder.map(|one| one.sticky_volumes[name].generation);
+        let known = retired.map(|(_, copy)| copy.generation).max().max(current);
+        all().filter(move |(_, copy)| known.is_some_and(|known| copy.generation > known))
+    }
+
+    /// What keeps a task from starting with a sticky volume on any instance.
+    #[must_use]
+    pub fn volume_block(
+        &self,
+        cluster: &ClusterName,
+        name: &str,
+        is_writer: bool,
+    ) -> Option<VolumeBlock> {
+        if let Some((instance, _)) = self.newer_copies(cluster, name).next() {
+            return Some(VolumeBlock::NewerCopy(name.to_owned(), instance.id));
+        }
+        let holder = self.volume_holder(cluster, name).filter(|_| is_writer)?;
+        let writer = self.tasks_mounting(holder, name).find(|task| {
+            let overrides = Overrides::parse(&task.overrides.object()).unwrap_or_default();
+            let definition = self.definition(&task.definition);
+            definition.is_some_and(|one| one.writes_to(name, &overrides))
+        })?;
+        Some(VolumeBlock::Written(name.to_owned(), writer.id))
+    }
+
+    /// The generation that a volume gets when it is tied to `instance`.
+    pub(crate) fn next_generation(&self, instance: &Instance, name: &str) -> u64 {
+        let all = || {
+            let instances = self.instances_in(&instance.cluster);
+            let copies = instances.flat_map(|one| one.volume_copies.iter());
+            copies.filter(|copy| copy.name == name)
+        };
+        if !instance.knows_generations() {
+            return 1;
+        }
+        if all().any(|copy| copy.is_retired) {
+            let newest = all().map(|copy| copy.generation).max();
+            return newest.unwrap_or(0).saturating_add(1);
+        }
+        // Nobody was promised an empty volume, so the first task uses what its machine already has.
+        let own = instance.volume_copies.iter().filter(|it| it.name == name);
+        own.map(|copy| copy.generation).max().unwrap_or(1)
+    }
+}

@@ -1,0 +1,344 @@
+//! `quorate backup restore`: a backup becomes the first node of a new cluster. Without `--data-dir` it also sets this machine up, as `init` does.
+
+use std::net::{TcpListener, ToSocketAddrs as _};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use quorate_api::keychain::{Keychain, write_secret};
+use quorate_raft::{About, EngineKind, check_backup};
+use quorate_server::disaster::{KeyFile, RestoreError, Restored, Target, restore};
+use quorate_server::{Config, FIRST_ACCESS_KEY};
+use serde_json::{Map, Value, json};
+
+use super::backup::{open, shown};
+use super::setup::Setup;
+use crate::failure::{Exit, Failure};
+use crate::outline::outline;
+use crate::render::{Format, show};
+
+const EFFECTS: &str = "This begins a new cluster. Nodes of the old one must not run beside it.\n\
+                       Agents that find it stop tasks that the backup does not know, and go on with those it does.\n";
+
+#[derive(Args, Debug)]
+pub(crate) struct RestoreArgs {
+    /// The backup
+    file: PathBuf,
+    /// Only write this data directory, which may hold nothing but a key file. Without it, the node's settings are written too and its unit is started
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// The key file of the deployment that was saved [default: secret.key in the data directory]
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// Id of the new node [default: the one that had this machine's address; with --data-dir, the first]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    node_id: Option<u64>,
+    /// Where other nodes and agents will reach it [default: where the backup knows that node]
+    #[arg(long, value_name = "HOST:PORT")]
+    peer_address: Option<String>,
+    /// Where people will reach it [default: the same]
+    #[arg(long, value_name = "HOST:PORT")]
+    api_address: Option<String>,
+    /// Where it serves /metrics and /readyz [default: 127.0.0.1:6572]
+    #[arg(long, value_name = "ADDRESS", conflicts_with = "data_dir")]
+    health: Option<String>,
+    /// How its log is kept, as the server's setting: sled or segments
+    #[arg(long, value_name = "ENGINE", default_value = "sled")]
+    log_engine: EngineKind,
+}
+
+pub(crate) fn run(args: &RestoreArgs, output: Format) -> Result<(), Failure> {
+    let (restored, next) = match &args.data_dir {
+        Some(data_dir) => write_directory(args, data_dir)?,
+        None => set_up(args)?,
+    };
+    let mut told = shown(&restored.about, &restored.digest.to_string());
+    told["restored"] = json!({"clusterId": restored.cluster_id, "nodeId": restored.node.node.0, "peerAddress": restored.node.peer_address});
+    show(output, &told, |told| {
+        format!("{}\n{EFFECTS}{next}", outline(told))
+    })
+}
+
+fn not_restored(exit: Exit) -> Failure {
+    Failure::new(exit, "nothing was restored")
+}
+
+fn restore_to(file: &Path, target: &Target) -> Result<Restored, Failure> {
+    restore(file, target).map_err(|error| {
+        let exit = match &error {
+            RestoreError::Open { .. } => Exit::NotFound,
+            RestoreError::NoAddress { .. } => Exit::Usage,
+            RestoreError::NotEmpty { .. } | RestoreError::Directory { .. } => Exit::DataDir,
+            RestoreError::Backup { .. } | RestoreError::Write(_) => Exit::Failed,
+        };
+        not_restored(exit).because(error)
+    })
+}
+
+/// Writes only the data directory. Returns what is left to do.
+fn write_directory(args: &RestoreArgs, data_dir: &Path) -> Result<(Restored, String), Failure> {
+    let target = Target {
+        data_dir: data_dir.to_owned(),
+        key_file: args
+            .key_file
+            .clone()
+            .unwrap_or_else(|| data_dir.join("secret.key")),
+        node: args.node_id,
+        peer_address: args.peer_address.clone(),
+        api_address: args.api_address.clone(),
+        log_engine: args.log_engine,
+    };
+    let restored = restore_to(&args.file, &target)?;
+    let (path, print, node) = (
+        target.key_file.display(),
+        &restored.about.key_file,
+        &restored.node,
+    );
+    let key_file = match &restored.key_file {
+        KeyFile::Unneeded => "There are no access keys in it.".to_owned(),
+        KeyFile::Fits => {
+            format!("Access keys are sealed with the key file, and {path} opens them.")
+        }
+        KeyFile::Missing(why) => format!(
+            "Access keys are sealed with the key file {print} of the deployment that was saved. Put it at {path} before you start the node ({why})."
+        ),
+        KeyFile::Other(other) => format!(
+            "Access keys are sealed with the key file {print}, but {path} is {other}: put the right one there before you start the node."
+        ),
+    };
+    let next = format!(
+        "{key_file}\nNo settings were written, as they are without --data-dir. Unless its settings make the node listen at {} and {}, agents do not find it.\n\
+         next: start node {}, with the settings it had, on {}\n",
+        node.peer_address,
+        node.api_address,
+        node.node,
+        data_dir.display()
+    );
+    Ok((restored, next))
+}
+
+/// Writes the data directory, the key file, an administrator's key and the settings, and starts the unit. All that can be checked is checked first.
+fn set_up(args: &RestoreArgs) -> Result<(Restored, String), Failure> {
+    let key_file = args
+        .key_file
+        .clone()
+        .unwrap_or_else(|| Config::default().key_file());
+    let keychain = Keychain::load(&key_file).map_err(|error| {
+        not_restored(Exit::Config)
+            .because(error)
+            .next("name the deployment's key file with --key-file")
+    })?;
+    let file = open(&args.file, Some(&key_file)).map_err(|error| {
+        Failure::new(
+            Exit::NotFound,
+            format!("nothing was restored: open {}", args.file.display()),
+        )
+        .because(error)
+    })?;
+    let (about, _) =
+        check_backup(file).map_err(|error| not_restored(Exit::Failed).because(error))?;
+    if !about.key_file.is_empty() && about.key_file != keychain.fingerprint() {
+        let why = format!(
+            "{} is not the key file of this backup, {}",
+            key_file.display(),
+            about.key_file
+        );
+        return Err(not_restored(Exit::Config).because(why));
+    }
+    let place = Place::choose(args, &about, is_local)?;
+    let mut setup = Setup::of_restored(&place.settings(args, &about)?)?;
+    let config = setup.config().clone();
+    let kept = Keychain::load(&config.key_file()).ok();
+    if config.key_file().exists()
+        && kept.is_none_or(|kept| kept.fingerprint() != keychain.fingerprint())
+    {
+        let why = format!(
+            "{} is another key file; move it away",
+            config.key_file().display()
+        );
+        return Err(not_restored(Exit::DataDir).because(why));
+    }
+    let target = Target {
+        data_dir: config.data_dir.clone(),
+        key_file: key_file.clone(),
+        node: Some(place.node),
+        peer_address: Some(place.peer.clone()),
+        api_address: Some(place.api.clone()),
+        log_engine: args.log_engine,
+    };
+    let restored = restore_to(&args.file, &target)?;
+    let failed = |error| {
+        Failure::new(
+            Exit::DataDir,
+            format!("write the key files in {}", config.data_dir.display()),
+        )
+        .because(error)
+    };
+    std::fs::read_to_string(&key_file)
+        .and_then(|key| write_secret(&config.key_file(), &key))
+        .map_err(failed)?;
+    let has_key =
+        quorate_server::write_restored_access_key(&config, &restored, &keychain).map_err(failed)?;
+    let running = setup.install_restored()?;
+    let access = match has_key {
+        true => format!(
+            "To call the cluster as its administrator: . {}\n",
+            config.data_dir.join(FIRST_ACCESS_KEY).display()
+        ),
+        false => String::new(),
+    };
+    let settings = match about.settings.is_empty() {
+        true => {
+            "The backup is of a release that saved no settings. If the old nodes had another region, account or task network, set them and restart the node."
+        }
+        false => {
+            "The old nodes' scaling-groups, floating-address, tls-cert and access-key are not in a backup. Add those that you had."
+        }
+    };
+    let next = format!(
+        "{settings}\n\nThis machine is node {}.\n{running}\n{access}next: add nodes, with quorate token create --role node\n",
+        place.node
+    );
+    Ok((restored, next))
+}
+
+/// Who the new node is, and where it is reached.
+#[derive(Debug, PartialEq, Eq)]
+struct Place {
+    node: u64,
+    peer: String,
+    api: String,
+}
+
+impl Place {
+    /// Agents know only the old nodes' addresses, so the node takes one of these unless it is told another.
+    fn choose(
+        args: &RestoreArgs,
+        about: &About,
+        is_local: impl Fn(&str) -> bool,
+    ) -> Result<Self, Failure> {
+        let mut candidates = about
+            .members
+            .iter()
+            .filter(|one| args.node_id.is_none_or(|id| id == one.node));
+        let known = match &args.peer_address {
+            Some(peer) => candidates.find(|one| one.peer_address == *peer),
+            None => candidates.find(|one| is_local(&one.peer_address)),
+        };
+        let Some(peer) = args
+            .peer_address
+            .clone()
+            .or(known.map(|one| one.peer_address.clone()))
+        else {
+            let nodes = about
+                .members
+                .iter()
+                .map(|one| format!("node {} at {}", one.node, one.peer_address));
+            let why = format!(
+                "this machine has no address that agents know for it; the backup has {}",
+                Vec::from_iter(nodes).join(", ")
+            );
+            return Err(not_restored(Exit::Usage).because(why).next(
+                "give the machine one of these addresses. Or name another with --peer-address, and run `quorate join` again on each agent",
+            ));
+        };
+        let api = args
+            .api_address
+            .clone()
+            .or(known.map(|one| one.api_address.clone()));
+        let default_api = format!("{}:{}", split(&peer)?.0, Config::default().api.port());
+        let first = about.members.iter().map(|one| one.node).min();
+        Ok(Self {
+            node: known
+                .map(|one| one.node)
+                .or(args.node_id)
+                .or(first)
+                .unwrap_or(1),
+            api: api.unwrap_or(default_api),
+            peer,
+        })
+    }
+
+    /// As flags of `quorate server`.
+    fn settings(&self, args: &RestoreArgs, about: &About) -> Result<Map<String, Value>, Failure> {
+        let ((host, peer_port), (api_host, api_port)) = (split(&self.peer)?, split(&self.api)?);
+        if host != api_host {
+            let why =
+                format!("a node has one host for peers and the API, not {host} and {api_host}");
+            return Err(not_restored(Exit::Usage)
+                .because(why)
+                .next("name them with --peer-address and --api-address"));
+        }
+        let listener = match host.parse::<std::net::IpAddr>() {
+            Ok(ip) if ip.is_loopback() => host,
+            _ if host.starts_with('[') => "[::]",
+            _ => "0.0.0.0",
+        };
+        let mut settings = Config::restored_settings(&about.settings);
+        let own = [
+            ("advertise", Some(host.to_owned())),
+            ("peer", Some(format!("{listener}:{peer_port}"))),
+            ("api", Some(format!("{listener}:{api_port}"))),
+            ("health", args.health.clone()),
+            (
+                "log-engine",
+                json!(args.log_engine).as_str().map(str::to_owned),
+            ),
+        ];
+        settings.extend(
+            own.into_iter()
+                .filter_map(|(key, value)| Some((key.to_owned(), value?.into()))),
+        );
+        Ok(settings)
+    }
+}
+
+fn split(address: &str) -> Result<(&str, u16), Failure> {
+    let parts = address
+        .rsplit_once(':')
+        .and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    parts.ok_or_else(|| not_restored(Exit::Usage).because(format!("{address} is not HOST:PORT")))
+}
+
+/// Whether the host of `address` is this machine.
+fn is_local(address: &str) -> bool {
+    let mut resolved = address.to_socket_addrs().into_iter().flatten();
+    resolved.any(|one| TcpListener::bind((one.ip(), 0)).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use clap::FromArgMatches as _;
+
+    use super::*;
+
+    fn place(flags: &[&str], local: &str) -> Result<(u64, String, String), u8> {
+        let command = RestoreArgs::augment_args(clap::Command::new("restore"));
+        let args = RestoreArgs::from_arg_matches(
+            &command.get_matches_from([&["restore", "file"], flags].concat()),
+        )
+        .unwrap();
+        let mut about = About::default();
+        about.members.resize_with(2, Default::default);
+        for (member, id) in about.members.iter_mut().zip(1..) {
+            (member.node, member.peer_address, member.api_address) =
+                (id, format!("n{id}:1"), format!("n{id}:2"));
+        }
+        let place = Place::choose(&args, &about, |address| address.starts_with(local));
+        place
+            .map(|it| (it.node, it.peer, it.api))
+            .map_err(|failure| failure.code)
+    }
+
+    #[test]
+    fn the_node_is_the_one_that_had_this_address() {
+        let found = |node, peer: &str, api: &str| Ok((node, peer.to_owned(), api.to_owned()));
+        assert_eq!(place(&[], "n2"), found(2, "n2:1", "n2:2"));
+        assert_eq!(place(&[], "other"), Err(Exit::Usage as u8));
+        assert_eq!(place(&["--node-id", "1"], "n2"), Err(Exit::Usage as u8));
+        assert_eq!(
+            place(&["--peer-address", "new:1"], "n2"),
+            found(1, "new:1", "new:6570")
+        );
+    }
+}

@@ -1,0 +1,76 @@
+//! The nodes that a cluster has named to this user's commands, kept in `~/.quorate/nodes`. AWS's settings hold one endpoint, and with these a
+//! command still gets through when that node is down.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// More are not read from the file, or written to it.
+const NODES_MAX: usize = 16;
+
+/// The file of one endpoint.
+pub(crate) struct KnownNodes(PathBuf);
+
+impl KnownNodes {
+    /// `None` unless the endpoint has TLS, which keeps a command from reaching another cluster at a remembered address.
+    pub(crate) fn of(endpoint: &str, home: &Path) -> Option<Self> {
+        let name = endpoint
+            .strip_prefix("https://")?
+            .replace(|it: char| !it.is_ascii_alphanumeric(), "-");
+        Some(Self(home.join(".quorate/nodes").join(name)))
+    }
+
+    pub(crate) fn read(&self) -> Vec<String> {
+        let text = fs::read_to_string(&self.0).unwrap_or_default();
+        let addresses = text.lines().filter(|line| is_address(line)).take(NODES_MAX);
+        addresses
+            .map(|address| format!("https://{address}"))
+            .collect()
+    }
+
+    /// Takes `HOST:PORT` of each node. A home directory that cannot be written costs only the failover.
+    pub(crate) fn write(&self, addresses: &[&str]) {
+        let text: String = addresses
+            .iter()
+            .take(NODES_MAX)
+            .flat_map(|one| [one, "\n"])
+            .collect();
+        if fs::read_to_string(&self.0).is_ok_and(|known| known == text) {
+            return;
+        }
+        let unfinished = self.0.with_extension(std::process::id().to_string());
+        let _ = self
+            .0
+            .parent()
+            .map_or(Ok(()), fs::create_dir_all)
+            .and_then(|()| fs::write(&unfinished, text))
+            .and_then(|()| fs::rename(&unfinished, &self.0));
+    }
+}
+
+fn is_address(text: &str) -> bool {
+    text.rsplit_once(':').is_some_and(|(host, port)| {
+        let fits = |byte: u8| byte.is_ascii_alphanumeric() || b".-:[]".contains(&byte);
+        !host.is_empty() && host.bytes().all(fits) && port.parse::<u16>().is_ok()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn only_addresses_are_read_back_and_only_for_their_endpoint() {
+        let home = tempfile::tempdir().unwrap();
+        let of = |endpoint| KnownNodes::of(endpoint, home.path());
+        of("https://a:1")
+            .unwrap()
+            .write(&["a:1", "[::1]:2", "b/c:3"]);
+        assert_eq!(
+            of("https://a:1").unwrap().read(),
+            ["https://a:1", "https://[::1]:2"]
+        );
+        assert!(of("https://b:1").unwrap().read().is_empty());
+        assert!(of("http://a:1").is_none());
+    }
+}

@@ -1,0 +1,77 @@
+//! The settings that a backup carries, so that a node can be restored without the old settings file.
+
+use serde_json::{Map, Value};
+
+use super::Config;
+
+/// What all nodes of a cluster share. Secrets, paths and programs to run are left out.
+const KEYS: [&str; 21] = [
+    "account",
+    "audit-mib",
+    "backup-encrypt",
+    "backup-every",
+    "backup-keep",
+    "cluster-name",
+    "election",
+    "healthy-after",
+    "heartbeat",
+    "history",
+    "history-mib",
+    "logs-mib",
+    "lost-after",
+    "moves-per-minute",
+    "region",
+    "snapshot-every",
+    "stopped-kept",
+    "task-network-range",
+    "task-subnet-prefix",
+    "tls-name",
+    "vxlan-port",
+];
+
+impl Config {
+    /// Those that differ from the defaults, as a JSON object of flags: each a text or a list of texts.
+    #[must_use]
+    pub fn settings_for_backups(&self) -> String {
+        let [own, defaults] = [self, &Self::default()].map(|it| serde_json::json!(it));
+        let changed = KEYS.iter().filter(|key| own[key] != defaults[key]);
+        let flag = |key: &&str| match &own[key] {
+            value @ (Value::String(_) | Value::Array(_)) => ((*key).to_owned(), value.clone()),
+            value => ((*key).to_owned(), value.to_string().into()),
+        };
+        Value::Object(changed.map(flag).collect()).to_string()
+    }
+
+    /// The flags in [`Self::settings_for_backups`]. A backup cannot set any other.
+    #[must_use]
+    pub fn restored_settings(saved: &str) -> Map<String, Value> {
+        let mut flags: Map<String, Value> = serde_json::from_str(saved).unwrap_or_default();
+        flags.retain(|key, _| KEYS.contains(&key.as_str()));
+        flags
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_backup_has_the_shared_settings_that_were_changed_and_no_others() {
+        let defaults = json!(Config::default());
+        assert!(KEYS.iter().all(|key| !defaults[key].is_null()));
+        let config = Config {
+            region: "eu-west-1".into(),
+            vxlan_port: 4789,
+            data_dir: "/elsewhere".into(),
+            ..Config::default()
+        };
+        let restored = Config::restored_settings(&config.settings_for_backups());
+        assert_eq!(
+            Value::Object(restored),
+            json!({"region": "eu-west-1", "vxlan-port": "4789"})
+        );
+        assert!(Config::restored_settings(r#"{"access-key": "A:B"}"#).is_empty());
+    }
+}

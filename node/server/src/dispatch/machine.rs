@@ -1,0 +1,106 @@
+//! What heartbeats say of an agent's machine, as commands, and the orders for its sticky volumes. Pure.
+//!
+//! Every heartbeat repeats its report, so a command is made only where the state differs, and one that fails needs no retry.
+
+use std::collections::BTreeSet;
+
+use quorate_core::ids::{InstanceId, SessionId};
+use quorate_core::state::{CopyStatus, FoundCopy, Instance, VolumeReport};
+use quorate_core::{Command, State, StateVersion};
+use quorate_proto::agent as wire;
+
+use super::report::{cut, time};
+
+/// Characters of a fault's text, and of a name, that enter the log.
+const TEXT_MAX_CHARS: usize = 300;
+/// Copies of one machine that are recorded.
+const COPIES_MAX: usize = 500;
+
+/// An instance, and its agent's session.
+type Reporter = (InstanceId, SessionId);
+
+fn reporting(state: &State, id: InstanceId, since: StateVersion) -> Option<&Instance> {
+    state.instance(&id).filter(|_| state.version() >= since)
+}
+
+fn text(reported: &str) -> Option<String> {
+    (!reported.is_empty()).then(|| cut(reported, TEXT_MAX_CHARS))
+}
+
+pub(super) fn runtime_health(
+    state: &State,
+    (instance, session): Reporter,
+    error: &str,
+) -> Option<Command> {
+    let known = reporting(state, instance, StateVersion::WORKLOADS)?;
+    (known.runtime_outage.is_none() != error.is_empty()).then(|| Command::SetRuntimeHealth {
+        instance,
+        session,
+        error: text(error),
+    })
+}
+
+pub(super) fn machine_health(
+    state: &State,
+    (instance, session): Reporter,
+    reported: &wire::MachineHealth,
+) -> Option<Command> {
+    let known = reporting(state, instance, StateVersion::RESILIENCE)?
+        .health
+        .as_deref();
+    let (problem, warning) = (text(&reported.problem), text(&reported.warning));
+    let is_known = known.and_then(|it| Some(&it.problem.as_ref()?.cause)) == problem.as_ref()
+        && known.and_then(|it| it.warning.as_ref()) == warning.as_ref();
+    (!is_known).then_some(Command::SetMachineHealth {
+        instance,
+        session,
+        problem,
+        warning,
+    })
+}
+
+pub(super) fn volumes(
+    state: &State,
+    (instance, session): Reporter,
+    reported: &wire::VolumeReport,
+) -> Option<Command> {
+    let known = reporting(state, instance, StateVersion::RESILIENCE)?;
+    let copy = |copy: &wire::VolumeCopy| FoundCopy {
+        name: cut(&copy.name, TEXT_MAX_CHARS),
+        generation: copy.generation,
+        runtime_name: cut(&copy.runtime_name, TEXT_MAX_CHARS),
+        bytes: copy.bytes,
+        written_at: copy.written_ms.and_then(time),
+    };
+    let is_tied = |name: &&String| known.sticky_volumes.contains_key(*name);
+    let report = VolumeReport {
+        assignments_index: reported.assignments_index,
+        in_use: reported.in_use.iter().filter(is_tied).cloned().collect(),
+        copies: reported.copies.iter().take(COPIES_MAX).map(copy).collect(),
+    };
+    known.with_volume_report(&report)?;
+    Some(Command::ReportVolumes {
+        instance,
+        session,
+        report: Box::new(report),
+    })
+}
+
+pub(super) fn volume_orders(state: &State, instance: InstanceId) -> Option<wire::VolumeOrders> {
+    let instance = reporting(state, instance, StateVersion::RESILIENCE)
+        .filter(|one| one.knows_generations())?;
+    let copies = || instance.volume_copies.iter();
+    let names = copies()
+        .map(|copy| &copy.name)
+        .chain(instance.sticky_volumes.keys());
+    let deleting = copies().filter(|copy| copy.status == CopyStatus::Deleting);
+    let delete = deleting.map(|copy| wire::VolumeCopy {
+        name: copy.name.clone(),
+        generation: copy.generation,
+        ..wire::VolumeCopy::default()
+    });
+    Some(wire::VolumeOrders {
+        names: Vec::from_iter(names.cloned().collect::<BTreeSet<_>>()),
+        delete: delete.collect(),
+    })
+}

@@ -1,0 +1,53 @@
+//! What needs attention, as a response and as a metric. The list itself is made in `quorate_api::attention`.
+
+use std::time::Duration;
+
+use quorate_api::Operation;
+use quorate_api::attention::{self, Kind};
+use quorate_aws::exception::Exception;
+use quorate_aws::input::Input;
+use tokio::time::{Instant, sleep};
+
+use super::{Executor, Request, Response, nodes};
+
+/// Each count asks every node and reads every service and instance.
+const COUNT_EVERY: Duration = Duration::from_secs(15);
+
+impl Executor {
+    /// Nodes keep no history of their own health, so a point-in-time read leaves them out.
+    pub(super) async fn describe_attention(
+        &self,
+        operation: &'static Operation,
+        request: &Request,
+        input: Input,
+    ) -> Result<Response, Exception> {
+        let nodes = match request.at {
+            None => nodes::reports(self, request.deadline).await,
+            Some(_) => Vec::new(),
+        };
+        let read =
+            move |cx: &quorate_api::Context<'_>, input| attention::describe(cx, &nodes, input);
+        self.expensive_read(operation, read, request, input).await
+    }
+
+    /// Keeps `quorate_attention_items` current, until it is dropped.
+    pub(crate) async fn count_attention(self) {
+        loop {
+            let (nodes, this) = (
+                nodes::reports(&self, Instant::now() + COUNT_EVERY).await,
+                self.clone(),
+            );
+            let list = move || {
+                this.with_context(&this.consensus.state(), |cx| attention::list(cx, &nodes))
+            };
+            if let Ok(items) = self.consensus.spawn_blocking(list).await {
+                for kind in Kind::ALL {
+                    let count = items.iter().filter(|item| item.kind == kind).count();
+                    metrics::gauge!("quorate_attention_items", "kind" => kind.as_str())
+                        .set(count as f64);
+                }
+            }
+            sleep(COUNT_EVERY).await;
+        }
+    }
+}
