@@ -6,6 +6,7 @@
 //!
 //! An [`experiment`] is read, a [`plan`] is drawn from it, a [`run`] carries it out by means of injectors ([`inject`]).
 
+pub mod application;
 pub mod cluster;
 pub mod experiment;
 pub mod inject;

@@ -5,6 +5,7 @@ use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use quorate_chaos::application;
 use quorate_chaos::experiment::{Experiment, Problems, Size, read};
 use quorate_chaos::library::Ready;
 use quorate_chaos::plan::{Census, Plan, draw};
@@ -102,6 +103,19 @@ pub(super) fn listen() -> Result<Stop, Failure> {
 }
 
 pub(super) fn run(arguments: Run) -> Result<(), Failure> {
+    if arguments.experiment == application::NAME && !Path::new(application::NAME).is_file() {
+        let Run {
+            seed,
+            dry_run,
+            place,
+            ..
+        } = &arguments;
+        if seed.is_some() || *dry_run || place.dir.is_some() {
+            let why = "application has fixed faults and machines of its own, so it takes no --seed, --dry-run or --dir";
+            return Err(Failure::Usage(why.to_owned()));
+        }
+        return super::application::run(place);
+    }
     let (file, experiment) = find(&arguments.experiment)?;
     let seed = arguments
         .seed

@@ -8,6 +8,7 @@ macro_rules! tell {
     }};
 }
 
+mod application;
 mod check;
 mod cluster;
 mod experiment;

@@ -1,6 +1,7 @@
 //! What there is to choose from: ready experiments, and actions for one's own.
 
 use clap::Args;
+use quorate_chaos::application;
 use quorate_chaos::experiment::{ACTIONS, read};
 use quorate_chaos::library::{READY, Ready};
 
@@ -19,8 +20,14 @@ pub(super) fn experiments(arguments: &Experiments) -> Result<(), Failure> {
                 .map_err(|problems| Failure::Usage(problems.to_string()))?;
             tell!("{:<20}{}", ready.name, experiment.description);
         }
+        tell!("{:<20}{}", application::NAME, application::DESCRIPTION);
         return Ok(());
     };
+    if name == application::NAME {
+        return Err(Failure::Usage(format!(
+            "{name} is built in and has no file"
+        )));
+    }
     let unknown = || {
         Failure::Usage(format!(
             "there is no ready experiment {name}; `quorate-chaos experiments` lists them"

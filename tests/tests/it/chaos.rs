@@ -2,6 +2,7 @@
 //! they end.
 
 mod again;
+mod application;
 mod ended;
 mod three_minutes;
 mod usage;

@@ -1,0 +1,129 @@
+//! The faults, in their order. Each does its harm, checks what an operator sees meanwhile, and repairs what an operator would.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use super::ADDRESSES;
+use super::load::Load;
+use super::site::{BRIDGED, DATABASE, LOST_AFTER_S, SERVICES, Site, VOLUME, WEB};
+use super::verdict::Unavoidable;
+
+type Fault = fn(&mut Site, &Load) -> io::Result<Unavoidable>;
+
+pub(super) const FAULTS: [(&str, Fault); 5] = [
+    ("partition", partition),
+    ("docker-restart", docker_restart),
+    ("firewall-flush", firewall_flush),
+    ("power-cut", power_cut),
+    ("restore", restore),
+];
+
+fn status_shows(site: &Site, text: &str) -> io::Result<()> {
+    site.until(&format!("status shows {text:?}"), || {
+        Ok(site.quorate("status")?.contains(text))
+    })
+}
+
+/// The database's machine is cut off for three times `lost-after`, and the operator tries to release its volume.
+fn partition(site: &mut Site, load: &Load) -> io::Result<Unavoidable> {
+    let cut = site.database()?;
+    let others: Vec<&str> = ADDRESSES
+        .into_iter()
+        .filter(|address| *address != cut)
+        .collect();
+    // A stateless task is replaced, and moves back when its machine has returned.
+    let mut restarts = BTreeMap::new();
+    for family in [WEB, BRIDGED] {
+        restarts.insert(family.to_owned(), 2 * site.running(cut, family)?.len());
+    }
+    (site.operator, load.record().avoided) = (others[0], Some(cut));
+    site.machines.set_link(cut, false)?;
+    site.wait_s(3 * LOST_AFTER_S)?;
+    site.until("the web service is whole on the other machines", || {
+        site.runs_exactly(&others, SERVICES[0])
+    })?;
+    status_shows(site, DATABASE)?;
+    if !site
+        .quorate(&format!("volume release {VOLUME}"))
+        .is_err_and(|refusal| refusal.to_string().contains("may still be writing"))
+    {
+        return Err(io::Error::other(
+            "the release of a volume in use was not refused",
+        ));
+    }
+    site.machines.set_link(cut, true)?;
+    site.until("the tasks have moved back", || {
+        Ok(site.runs_exactly(&[cut], (WEB, 1))? && site.runs_exactly(&[cut], (BRIDGED, 1))?)
+    })?;
+    load.record().avoided = None;
+    Ok(Unavoidable {
+        failed_pages: false,
+        failed_writes: true,
+        restarts,
+    })
+}
+
+fn docker_restart(site: &mut Site, _: &Load) -> io::Result<Unavoidable> {
+    for address in ADDRESSES {
+        site.on(address, "systemctl restart docker")?;
+    }
+    site.wait_s(LOST_AFTER_S)?;
+    Ok(Unavoidable::default())
+}
+
+/// All firewall rules of a machine vanish, and then one of its tasks ends.
+fn firewall_flush(site: &mut Site, _: &Load) -> io::Result<Unavoidable> {
+    let flushed = site.database()?;
+    let ended = site.running(flushed, BRIDGED)?;
+    site.on(flushed, "nft flush ruleset")?;
+    status_shows(site, "firewall chains are gone")?;
+    for task in &ended {
+        site.quorate(&format!("task stop {task}"))?;
+    }
+    let others: Vec<&str> = ADDRESSES
+        .into_iter()
+        .filter(|address| *address != flushed)
+        .collect();
+    site.until("the task is replaced on another machine", || {
+        site.runs_exactly(&others, SERVICES[2])
+    })?;
+    site.on(flushed, "systemctl restart docker")?;
+    site.until("the task has moved back", || {
+        site.runs_exactly(&[flushed], (BRIDGED, 1))
+    })?;
+    Ok(Unavoidable {
+        restarts: [(BRIDGED.to_owned(), 2 * ended.len())].into(),
+        ..Unavoidable::default()
+    })
+}
+
+fn power_cut(site: &mut Site, _: &Load) -> io::Result<Unavoidable> {
+    site.machines.switch("off", &ADDRESSES)?;
+    site.machines.switch("on", &ADDRESSES)?;
+    // The first machine that is back may get all stateless tasks, which then move.
+    let most = |(family, count): (&str, usize)| (family.to_owned(), 2 * count - 1);
+    Ok(Unavoidable {
+        failed_pages: true,
+        failed_writes: true,
+        restarts: SERVICES.map(most).into(),
+    })
+}
+
+/// All nodes lose their data and settings. One is restored, and at first no agent can reach it.
+fn restore(site: &mut Site, _: &Load) -> io::Result<Unavoidable> {
+    let node = site.operator;
+    site.quorate("backup save cluster.backup")?;
+    site.on(node, "cp /var/lib/quorate/server/secret.key .")?;
+    for address in ADDRESSES {
+        site.on(address, "systemctl disable --now quorate-server; rm -r /var/lib/quorate/server /etc/quorate/node.toml; sh deploy/install server")?;
+    }
+    site.on(node, "nft 'add table inet test; add chain inet test in { type filter hook input priority 0; }; add rule inet test in tcp dport 6571 drop'")?;
+    site.on(
+        node,
+        "quorate backup restore cluster.backup --key-file secret.key",
+    )?;
+    site.wait_s(3 * LOST_AFTER_S)?;
+    status_shows(site, "fell silent together")?;
+    site.on(node, "nft delete table inet test")?;
+    Ok(Unavoidable::default())
+}

@@ -1,0 +1,118 @@
+//! The experiment `application`: a web service and a database in real containers, under client load, through five faults.
+//!
+//! It judges the application and not the API, and its machines have systemd and Docker. So it has no file and no plan, unlike other experiments.
+
+mod faults;
+mod load;
+mod machines;
+mod site;
+mod verdict;
+
+use std::io;
+use std::mem::take;
+use std::path::Path;
+use std::time::Instant;
+
+use self::load::Load;
+pub use self::load::Requests;
+pub use self::machines::Machines;
+use self::site::{SERVICES, Site};
+use self::verdict::Unavoidable;
+pub use self::verdict::{Phase, Verdict};
+use crate::run::Stop;
+
+/// What `run` knows it by.
+pub const NAME: &str = "application";
+/// For the list of experiments.
+pub const DESCRIPTION: &str = "A web service and a database in containers, under load: a partition, a Docker restart, a firewall flush, a power cut and a restore.";
+/// What the machines need of this system, each with its Debian package.
+pub const PROGRAMS: [(&str, &str); 6] = [
+    ("/usr/bin/curl", "curl"),
+    ("/lib/systemd/systemd", "systemd"),
+    ("/usr/sbin/dockerd", "docker.io"),
+    ("/usr/sbin/nft", "nftables"),
+    ("/bin/busybox", "busybox-static"),
+    ("/usr/bin/redis-server", "redis-server"),
+];
+
+const ADDRESSES: [&str; 3] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"];
+/// The application is whole again after so many good requests of each kind in a row: about ten seconds.
+const STREAK: usize = 90;
+
+/// Runs it, and writes logs to `out`. `progress` gets the name of each phase as it begins.
+///
+/// # Errors
+/// If the application could not be set up, or the tool was told to stop.
+pub fn run(binary: &Path, out: &Path, stop: &Stop, progress: impl Fn(&str)) -> io::Result<Verdict> {
+    progress("set-up");
+    let mut site = Site::start(stop.clone())?;
+    let load = site.install(binary).and_then(|()| {
+        let load = Load::start(&site.machines.network()?)?;
+        recovered(&site, &load).map(|()| load)
+    });
+    site.save_logs(out, "set-up")?;
+    let (load, mut verdict) = (load?, Verdict::default());
+    for (name, fault) in faults::FAULTS {
+        progress(name);
+        let mut phase = Phase {
+            name,
+            ..Phase::default()
+        };
+        let observed = observe(&mut site, &load, &mut phase, fault);
+        if stop.is_told() {
+            return Err(io::ErrorKind::Interrupted.into());
+        }
+        site.save_logs(out, name)?;
+        phase
+            .findings
+            .extend(observed.as_ref().err().map(ToString::to_string));
+        verdict.phases.push(phase);
+        if observed.is_err() {
+            break;
+        }
+    }
+    Ok(verdict)
+}
+
+fn observe(
+    site: &mut Site,
+    load: &Load,
+    phase: &mut Phase,
+    fault: impl Fn(&mut Site, &Load) -> io::Result<Unavoidable>,
+) -> io::Result<()> {
+    let (began, before) = (Instant::now(), site.tasks()?);
+    let take_requests = || {
+        let mut record = load.record();
+        (take(&mut record.pages), take(&mut record.writes))
+    };
+    take_requests();
+    let ended =
+        fault(site, load).and_then(|unavoidable| recovered(site, load).map(|()| unavoidable));
+    (phase.pages, phase.writes) = take_requests();
+    phase.seconds = began.elapsed().as_secs();
+    let unavoidable = ended?;
+    // A lost row is counted once.
+    let acknowledged = load.record().acknowledged.clone();
+    let lost = &acknowledged - &site.rows()?;
+    load.record().acknowledged.retain(|row| !lost.contains(row));
+    phase.lost_rows = lost.len();
+    phase.judge(&unavoidable, &(&site.tasks()? - &before));
+    Ok(())
+}
+
+/// Waits until every service runs its count, requests succeed, and nothing needs attention.
+fn recovered(site: &Site, load: &Load) -> io::Result<()> {
+    load.record().streaks = [0; 2];
+    site.until(
+        "the application is whole, and nothing needs attention",
+        || {
+            site.quorate("status --check")?;
+            for service in SERVICES {
+                if !site.runs_exactly(&ADDRESSES, service)? {
+                    return Ok(false);
+                }
+            }
+            Ok(load.record().streaks.iter().all(|streak| *streak >= STREAK))
+        },
+    )
+}
