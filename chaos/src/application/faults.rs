@@ -53,7 +53,15 @@ fn partition(site: &mut Site, load: &Load) -> io::Result<Unavoidable> {
     }
     site.machines.set_link(cut, true)?;
     site.until("the tasks have moved back", || {
-        Ok(site.runs_exactly(&[cut], (WEB, 1))? && site.runs_exactly(&[cut], (BRIDGED, 1))?)
+        // Until the machine has stopped the tasks that were replaced, there is one too many.
+        for service @ (family, _) in [SERVICES[0], SERVICES[2]] {
+            if !(site.runs_exactly(&ADDRESSES, service)?
+                && site.runs_exactly(&[cut], (family, 1))?)
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     })?;
     load.record().avoided = None;
     Ok(Unavoidable {

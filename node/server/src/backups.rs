@@ -74,13 +74,12 @@ pub(crate) async fn keep(
     };
     published.send_replace(Some(status.clone()));
     sleep(schedule.due(last.map(|last| last.at), now())).await;
-    // A node that has only just joined has nothing yet.
-    if consensus
-        .applied()
-        .wait_for(|index| *index > 0)
-        .await
-        .is_err()
-    {
+    // A node that has only just joined or founded has nothing yet that a restore could use.
+    let is_usable = |_: &u64| {
+        let state = consensus.state();
+        state.key_file().is_some() || state.clusters().next().is_some()
+    };
+    if consensus.applied().wait_for(is_usable).await.is_err() {
         return;
     }
     loop {

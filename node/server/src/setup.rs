@@ -8,6 +8,7 @@ use quorate_pki::{Credential, JoinToken, PrivateKey, Trust};
 use quorate_proto::machine::machines_client::MachinesClient;
 use quorate_proto::machine::{InviteReply, InviteRequest};
 use quorate_raft::StartError;
+use serde_json::{Map, Value};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 
@@ -42,8 +43,12 @@ pub fn prepare_founding(config: &mut Config) -> Result<(), ServerError> {
     })?)
 }
 
-/// Makes the data directory that of a new member, and returns its id. Sets `advertise`, `region` and `account` unless they are set.
-pub async fn join_cluster(config: &mut Config, token: &JoinToken) -> Result<u64, ServerError> {
+/// Makes the data directory that of a new member, and sets `advertise`, `region` and `account` unless they are set.
+/// Returns its id, and as flags the other settings that the cluster's nodes share.
+pub async fn join_cluster(
+    config: &mut Config,
+    token: &JoinToken,
+) -> Result<(u64, Map<String, Value>), ServerError> {
     prepare(config, &token.addresses)?;
     joining::check_reach(&config.address(0), &token.addresses)?;
     let trust = Trust::Authorities(vec![token.authority.clone()]);
@@ -59,7 +64,11 @@ pub async fn join_cluster(config: &mut Config, token: &JoinToken) -> Result<u64,
     }
     let invitation: Token = reply.invitation.parse().map_err(JoinError::Refused)?;
     joining::join(config, &invitation, &config.consensus_dir(), trust).await?;
-    Ok(invitation.node)
+    let mut shared = Config::restored_settings(&reply.settings);
+    shared.retain(|key, _| {
+        !["account", "cluster-name", "region", "tls-name"].contains(&key.as_str())
+    });
+    Ok((invitation.node, shared))
 }
 
 /// Writes `first-access-key` for a node that was restored. Returns whether the backup has a key for it.

@@ -9,7 +9,7 @@ use quorate_core::{Explained, forecast};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::attention::services::describe_failure;
+use crate::attention::services::{condition, describe_failure};
 use crate::context::Context;
 use crate::ecs::render::deployment::Counts;
 use crate::ecs::render::explained::{choice, rows, rules};
@@ -160,6 +160,8 @@ fn of_service(cx: &Context<'_>, service: &Service) -> Map<String, Value> {
     let failing = primary.filter(|one| one.failed_in_row > 0);
     let failure = failing.and_then(|one| state.last_failed_task(key, one.id));
     let failure = failure.map(|task| format!("Its last task failed.{}", describe_failure(task)));
+    let crash_loop = Some(condition(cx, service)).filter(|it| it.status == "Failing");
+    let failure = failure.or_else(|| crash_loop.map(|it| it.detail));
     notes.extend(failure.as_deref());
     let counts = Counts::of(state, service, None);
     let said = service.said.iter();

@@ -2,6 +2,7 @@
 
 use quorate_aws::exception::Exception;
 use quorate_core::placement::ZONE;
+use quorate_core::state::health::is_healthy;
 use quorate_core::state::{Instance, InstanceStatus, Service, ServiceStatus, Topic};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -44,6 +45,7 @@ fn service(cx: &Context<'_>, service: &Service) -> Value {
     json!({
         "serviceName": service.key.name.as_str(), "status": service.status.as_str(),
         "desiredCount": service.spec.desired_count, "runningCount": running, "pendingCount": pending,
+        "healthyCount": cx.state.live_tasks_of(&service.key).filter(|task| is_healthy(task, cx.now)).count(),
         "taskDefinition": primary.map(|one| one.definition.to_string()),
         "rolloutState": primary.map(|one| one.rollout.as_str()), "rolloutStateReason": primary.map(|one| &one.rollout_reason),
         "failedTasks": primary.map(|one| one.failed_in_row), "deployedAt": primary.map(|one| one.created_at.as_epoch_seconds()),

@@ -208,7 +208,7 @@ fn named_copy(
         (Some(generation), _) | (None, &[generation]) => Ok((instance.id, generation)),
         (None, []) => Err(no_such_copy(name)),
         (None, several) => Err(Exception::invalid_parameter(format!(
-            "Container instance {} has the generations {several:?} of the volume {name}. Name one.",
+            "Container instance {} has the generations {several:?} of the volume {name}. Name one with --generation.",
             instance.id
         ))),
     }
@@ -218,7 +218,7 @@ pub(crate) fn no_such_copy(name: &str) -> Exception {
     Exception::new(
         Kind::ResourceNotFound,
         format!(
-            "That container instance has no such copy of the volume {name}, or is deregistered. `quorate volume ls` shows the copies."
+            "There is no such copy of a volume {name} on that container instance, or the instance is deregistered. `quorate volume ls` shows the copies."
         ),
     )
 }

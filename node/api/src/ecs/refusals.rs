@@ -109,7 +109,9 @@ pub fn rejection(rejection: &Rejection, state: &State, arn_scope: &ArnScope) -> 
         | Rejection::TooManyWaiting(_) => capacity(rejection),
         Rejection::VolumeNotTied(name) => Exception::new(
             Kind::ResourceNotFound,
-            format!("No sticky volume {name} is tied to a container instance of this cluster."),
+            format!(
+                "No sticky volume {name} is tied to a container instance of this cluster. It was released, or no task has used it."
+            ),
         ),
         Rejection::VolumeInUse { name, task } => Exception::new(
             Kind::ResourceInUse,

@@ -145,13 +145,20 @@ impl<R: Read> Decryptor<R> {
             )
         };
         let mut head = [0; 5];
-        self.from.read_exact(&mut head)?;
+        let cut_off = |error: io::Error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the encrypted backup was cut off",
+            ),
+            _ => error,
+        };
+        self.from.read_exact(&mut head).map_err(cut_off)?;
         let [flag, length @ ..] = head;
         let length = usize::try_from(u32::from_be_bytes(length))
             .ok()
             .filter(|length| *length <= FRAME_BYTES + TAG_BYTES);
         let mut sealed = vec![0; length.ok_or_else(damaged)?];
-        self.from.read_exact(&mut sealed)?;
+        self.from.read_exact(&mut sealed).map_err(cut_off)?;
         let nonce = self.frames.next_nonce();
         let plain = self.frames.cipher.decrypt(
             &nonce,

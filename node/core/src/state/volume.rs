@@ -110,7 +110,7 @@ impl fmt::Display for VolumeBlock {
         match self {
             Self::Written(name, task) => write!(
                 f,
-                "Task {task} writes to the sticky volume {name}. A second task must mount it with readOnly, or override its command."
+                "Task {task} has the sticky volume {name}, and no second writer starts until that task is known to have stopped."
             ),
             Self::NewerCopy(name, instance) => write!(
                 f,

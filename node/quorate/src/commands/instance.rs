@@ -136,6 +136,14 @@ async fn give_up(client: &Client, args: GiveUpArgs, output: Format) -> Result<()
             .complete(client, &args.cluster, &args.instances)
             .await?
     };
+    let which = InstancesArgs {
+        instances: instances.clone(),
+        cluster: args.cluster.clone(),
+    };
+    let before = match instances.is_empty() {
+        true => 0,
+        false => tasks_left(&describe(client, &which).await?),
+    };
     for instance in &instances {
         let input = json!({"cluster": args.cluster, "containerInstance": instance});
         client
@@ -151,21 +159,18 @@ async fn give_up(client: &Client, args: GiveUpArgs, output: Format) -> Result<()
         };
         return show(output, &json!({"containerInstances": []}), none);
     }
-    let which = InstancesArgs {
-        instances,
-        cluster: args.cluster,
-    };
-    show(
-        output,
-        &describe(client, &which).await?,
-        |answer| match tasks_left(answer) {
-            0 => instances_table(answer),
-            _ => {
-                instances_table(answer)
-                    + "Tasks with a sticky volume are kept. See: quorate volume ls\n"
-            }
-        },
-    )
+    show(output, &describe(client, &which).await?, |answer| {
+        let left = tasks_left(answer);
+        let kept = match left {
+            0 => "",
+            _ => " Tasks with a sticky volume are kept. See: quorate volume ls",
+        };
+        format!(
+            "{}Tasks given up: {}.{kept}\n",
+            instances_table(answer),
+            before.saturating_sub(left)
+        )
+    })
 }
 
 async fn drain(client: &Client, args: &DrainArgs, output: Format) -> Result<(), Failure> {

@@ -106,8 +106,8 @@ fn write_directory(args: &RestoreArgs, data_dir: &Path) -> Result<(Restored, Str
         ),
     };
     let next = format!(
-        "{key_file}\nNo settings were written, as they are without --data-dir. Unless its settings make the node listen at {} and {}, agents do not find it.\n\
-         next: start node {}, with the settings it had, on {}\n",
+        "{key_file}\nWith --data-dir no settings file is written. The node must listen at {} and {}, or agents do not find it.\n\
+         next: start node {} with the settings it had, and --data-dir {} --key-file {path}\n",
         node.peer_address,
         node.api_address,
         node.node,

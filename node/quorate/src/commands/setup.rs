@@ -192,6 +192,21 @@ impl Setup<Config> {
         })
     }
 
+    /// Takes the cluster's settings, except those that this node has set itself.
+    fn inherit(&mut self, shared: serde_json::Map<String, Value>) {
+        let own = Config::restored_settings(&self.config.settings_for_backups());
+        for (key, value) in shared {
+            if !own.contains_key(&key) && !self.given.contains_key(&key) {
+                self.given
+                    .extend(toml::Value::try_from(value).ok().map(|value| (key, value)));
+            } else if own.get(&key) != Some(&value) {
+                warn(&format!(
+                    "this node has its own {key}, and the node that invited it has {value}"
+                ));
+            }
+        }
+    }
+
     /// Writes the settings with what was found out, and starts the unit. Returns how it runs.
     fn install(&mut self) -> Result<String, Failure> {
         let default_backups = match self.is_packaged {
@@ -333,7 +348,7 @@ fn backup_advice(config: &Config) -> String {
     let directory = config.backup_dir.clone().unwrap_or_default();
     format!(
         "Every node writes a backup to {} every {}, and keeps {}. A restore needs one of them and the key file, {}.\n\
-         Copy the backups to another machine regularly, and the key file once, to a different place.\n",
+         Copy the backups to another machine regularly, and the key file once, to a different place. For a backup of now: quorate backup save FILE\n",
         directory.display(),
         config.backup_every,
         config.backup_keep,
@@ -388,12 +403,20 @@ async fn announce(config: Config, running: String) -> Result<(), Failure> {
 
 pub(crate) async fn join_as_node(token: JoinToken, args: ServerArgs) -> Result<(), Failure> {
     let mut setup = Setup::of_node(&args)?;
-    let id = quorate_server::join_cluster(&mut setup.config, &token)
+    let (id, shared) = quorate_server::join_cluster(&mut setup.config, &token)
         .await
         .map_err(|error| setup.refused(error))?;
+    setup.inherit(shared);
+    let running = setup.install()?;
+    let file = (setup.file.clone()).unwrap_or_else(|| Unit::SERVER.file_in(&setup.config.data_dir));
+    (setup.config, _) = load(
+        &server::ROLE,
+        Given::here(&Value::Object(serde_json::Map::new()), Some(file)),
+        |_: &Config| Ok(()),
+    )?;
     print(&format!(
-        "This machine is node {id}.\n{}\n",
-        setup.install()?
+        "This machine is node {id}.\n{running}\n\n{}",
+        backup_advice(&setup.config)
     ))?;
     if setup.is_packaged {
         Ok(())

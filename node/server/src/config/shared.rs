@@ -1,4 +1,4 @@
-//! The settings that a backup carries, so that a node can be restored without the old settings file.
+//! The settings that a backup and an invitation carry, so that a restored or a new node needs no copy of a settings file.
 
 use serde_json::{Map, Value};
 

@@ -193,6 +193,7 @@ impl MachineService {
             invitation: text("token"),
             region: text("region"),
             account: text("account"),
+            settings: self.0.consensus.backup().about().settings.clone(),
         })
     }
 

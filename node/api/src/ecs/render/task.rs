@@ -175,6 +175,10 @@ fn attributes<'a>(task: &'a Task, instance: &'a Instance) -> Vec<AttributeJson<'
     architecture
         .into_iter()
         .chain(groups)
+        .map(|(name, value)| (name, value.as_str()))
+        .chain(
+            (task.lost_at.is_some() && task.holds_resources()).then_some(("quorate.lost", "true")),
+        )
         .map(|(name, value)| AttributeJson { name, value })
         .collect()
 }

@@ -164,7 +164,13 @@ impl Plan {
         let settled = self.settled.iter();
         let settled_of = settled.clone();
         let later = self.look_at.map(|at| at.max(service_view.now.plus_ms(1)));
-        let at_once = self.is_turning_back || self.has_more || self.recovers;
+        // The stop of a lost task ends it at once, and no report follows that would bring the next look.
+        let mut stopped = self
+            .stop
+            .iter()
+            .filter_map(|stop| service_view.state.task(&stop.task));
+        let ends_lost = stopped.any(|task| task.lost_at.is_some());
+        let at_once = self.is_turning_back || self.has_more || self.recovers || ends_lost;
         ServiceStep {
             key: service.key.clone(),
             seen_steps: service.steps,

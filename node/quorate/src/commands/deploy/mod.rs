@@ -357,7 +357,7 @@ fn timed_out(
     cause: Option<&Cause>,
 ) -> Failure {
     let what = format!(
-        "not over after {} s: {} of {} tasks run{}",
+        "not over after {} s: {} of {} new tasks run{}",
         limit.as_secs(),
         progress.running,
         progress.desired,

@@ -41,7 +41,10 @@ pub(crate) async fn wait(
                 let service = list(&answer, "/services").first().cloned();
                 let service = service.unwrap_or_default();
                 match standing(&service, &deployment) {
-                    Standing::Stable => return Ok(json!({"service": service})),
+                    Standing::Stable => match lacks_health(client, &service).await {
+                        None => return Ok(json!({"service": service})),
+                        Some(how) => seen = how,
+                    },
                     Standing::Moving(how) => seen = how,
                     Standing::Failed(why) => {
                         return Err(Failure::new(Exit::Failed, format!("{name}: {why}")).next(
@@ -62,6 +65,26 @@ pub(crate) async fn wait(
         }
         sleep(LOOK_AGAIN).await;
     }
+}
+
+/// Scaling starts no deployment, and ECS's answer does not say whether the new tasks are healthy. Older nodes and some keys cannot tell either.
+async fn lacks_health(client: &Client, service: &Value) -> Option<String> {
+    let input = json!({"cluster": service["clusterArn"], "name": service["serviceName"]});
+    let answer = client
+        .call_quorate("ListServiceSummaries", input)
+        .await
+        .ok()?;
+    let summary = &answer["services"][0];
+    let (healthy, desired) = (
+        summary["healthyCount"].as_u64()?,
+        summary["desiredCount"].as_u64()?,
+    );
+    let detail = text(summary, "/health/detail");
+    (healthy < desired).then(|| {
+        format!("{healthy} of {desired} tasks are healthy. {detail}")
+            .trim_end()
+            .to_owned()
+    })
 }
 
 /// How it stands, where `deployment` is the one that is to be completed.

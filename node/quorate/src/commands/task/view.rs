@@ -43,7 +43,13 @@ pub(super) fn tasks_table(answer: &Value) -> String {
             text(task, "/desiredStatus"),
             short(&text(task, "/containerInstanceArn")).to_owned(),
             ports(task),
-            text(task, "/stoppedReason"),
+            match list(task, "/attributes")
+                .iter()
+                .any(|one| one["name"] == "quorate.lost")
+            {
+                true => "lost: its instance does not report".to_owned(),
+                false => text(task, "/stoppedReason"),
+            },
         ]
     };
     let heads = [
