@@ -35,6 +35,13 @@ pub struct Caller {
     pub context: CallContext,
 }
 
+impl Caller {
+    /// Whether it has temporary credentials.
+    pub(crate) fn is_session(&self) -> bool {
+        self.arn.starts_with("arn:aws:sts:")
+    }
+}
+
 /// Everything that a handler may read.
 pub struct Context<'a> {
     /// The replicated state.

@@ -56,6 +56,8 @@ pub struct Operation {
     pub name: &'static str,
     /// The resource part of the ARN that IAM authorizes it for, with input members in braces, or `*`.
     pub resource: &'static str,
+    /// Further resources that it is authorized for, in the same form.
+    pub other_resources: &'static [&'static str],
     /// What answers it.
     pub handler: Handler,
     /// For a write, the state version that the leader must know to execute it.
@@ -116,6 +118,7 @@ impl Operation {
             service,
             name,
             resource,
+            other_resources: &[],
             handler,
             since: StateVersion::FIRST,
             is_serialized: false,
@@ -124,6 +127,19 @@ impl Operation {
 
     pub(crate) const fn since(self, since: StateVersion) -> Self {
         Self { since, ..self }
+    }
+
+    pub(crate) const fn also(self, other_resources: &'static [&'static str]) -> Self {
+        Self {
+            other_resources,
+            ..self
+        }
+    }
+
+    pub(crate) fn resources(&self) -> impl Iterator<Item = &'static str> {
+        [self.resource]
+            .into_iter()
+            .chain(self.other_resources.iter().copied())
     }
 
     pub(crate) const fn serialized(self) -> Self {
@@ -139,7 +155,7 @@ impl Operation {
         format!("{}:{}", self.service, self.name)
     }
 
-    /// Whether the audit log records it when it is allowed: writes, and reads that hand out credentials, a session or the whole state.
+    /// Whether the audit log records it when it is allowed: writes, and reads that hand out credentials, secret values, a session or the whole state.
     #[must_use]
     pub fn is_audited(&self) -> bool {
         self.kind() == Kind::Write
@@ -150,6 +166,11 @@ impl Operation {
                     | "SaveBackup"
                     | "ExecuteCommand"
                     | "ForwardPort"
+                    | "GetSecretValue"
+                    | "GetParameter"
+                    | "GetParameters"
+                    | "GetParametersByPath"
+                    | "GetParameterHistory"
             )
     }
 

@@ -182,7 +182,9 @@ impl Operation {
     }
 
     pub(crate) fn needs(&self, cx: &Context<'_>, input: &Map<String, Value>) -> Vec<Need> {
-        (self.owner().0.needs)(cx, self, input)
+        let mut needs = (self.owner().0.needs)(cx, self, input);
+        needs.extend(crate::access::tagging::needs(cx, self, input, &needs[0]));
+        needs
     }
 
     fn owner(&self) -> Service {

@@ -29,14 +29,27 @@ pub fn resolve(
 /// The permission for what [`resolve`] reads.
 pub(crate) fn need(state: &State, arn_scope: &ArnScope, reference: &str) -> Need {
     match in_secrets_manager(state, arn_scope, reference) {
-        Some(reference) => secrets::need(
-            state,
-            arn_scope,
-            GET_SECRET.to_owned(),
-            secrets::split_reference(reference).0,
-        ),
+        Some(reference) => secret_need(state, arn_scope, reference),
         None => ssm::need(state, arn_scope, GET_PARAMETER.to_owned(), reference),
     }
+}
+
+/// With the condition keys of the `GetSecretValue` that the reference stands for.
+fn secret_need(state: &State, arn_scope: &ArnScope, reference: &str) -> Need {
+    let (id, options) = secrets::split_reference(reference);
+    let option = |place: usize| options.get(place).copied().filter(|text| !text.is_empty());
+    let stage = option(1).or_else(|| option(2).is_none().then_some("AWSCURRENT"));
+    let mut need = secrets::need(state, arn_scope, GET_SECRET.to_owned(), id);
+    for (key, value) in [
+        ("SecretId", Some(id)),
+        ("VersionStage", stage),
+        ("VersionId", option(2)),
+    ] {
+        if let Some(value) = value {
+            need.keys.add(format!("secretsmanager:{key}"), value);
+        }
+    }
+    need
 }
 
 /// The same for a launch, whose tasks may start much later. By then a bare name may have come to mean the secret and not the parameter.
@@ -45,14 +58,7 @@ pub(crate) fn needs_at_launch(state: &State, arn_scope: &ArnScope, reference: &s
     let may_change = now.action == GET_PARAMETER
         && !reference.starts_with("arn:")
         && (secrets::exists(state, reference) || !ssm::exists(state, arn_scope, reference));
-    let later = may_change.then(|| {
-        secrets::need(
-            state,
-            arn_scope,
-            GET_SECRET.to_owned(),
-            secrets::split_reference(reference).0,
-        )
-    });
+    let later = may_change.then(|| secret_need(state, arn_scope, reference));
     [now].into_iter().chain(later).collect()
 }
 

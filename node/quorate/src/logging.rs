@@ -4,7 +4,11 @@ use std::io::IsTerminal;
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
+use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::filter_fn;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::failure::{Exit, Failure};
 
@@ -61,11 +65,26 @@ impl LogSettings {
             .with_env_filter(filter)
             .with_writer(std::io::stderr);
         match self.log_format {
-            LogFormat::Text => builder.with_ansi(colour_is_wanted()).init(),
-            LogFormat::Json => builder.json().flatten_event(true).init(),
+            LogFormat::Text => builder
+                .with_ansi(colour_is_wanted())
+                .finish()
+                .with(filter_fn(is_safe))
+                .init(),
+            LogFormat::Json => builder
+                .json()
+                .flatten_event(true)
+                .finish()
+                .with(filter_fn(is_safe))
+                .init(),
         }
         Ok(())
     }
+}
+
+/// Below `info`, libraries log the requests and frames that they carry, with the secrets in them. Raft's entries hold secrets only encrypted.
+fn is_safe(metadata: &Metadata<'_>) -> bool {
+    let is_known = |name| metadata.target().starts_with(name);
+    *metadata.level() <= Level::INFO || is_known("quorate") || is_known("openraft")
 }
 
 /// Colour only for a terminal whose user has not declined it (<https://no-color.org>).

@@ -1,6 +1,7 @@
 //! The task metadata endpoint (version 4), the task protection endpoint and the container credentials endpoint.
 //!
-//! A container's URL holds its key and a MAC of it, so it cannot read another task's metadata. Port and MAC key are kept in the data directory,
+//! A container's URL holds its key and a MAC of it, so it cannot read another task's metadata. Each of its URLs has another MAC, so one that a
+//! program prints does not reveal the others. Port and MAC key are kept in the data directory,
 //! so the URL stays valid when the agent restarts.
 
 mod credentials;
@@ -41,8 +42,8 @@ struct Stored {
     key: String,
 }
 
-/// A listener, and the token that closes it.
-pub(crate) type Listening = (TcpListener, CancellationToken);
+/// A listener, where it listens, and the token that closes it.
+pub(crate) type Listening = (TcpListener, MetadataRoute, CancellationToken);
 
 /// The addresses at which containers reach the endpoint.
 pub(crate) struct Endpoint {
@@ -137,7 +138,7 @@ impl Endpoint {
     }
 
     fn url(&self, address: IpAddr, prefix: &str, key: &Key) -> String {
-        let mac = hex::encode(&self.mac(key).finalize().into_bytes()[..MAC_BYTES]);
+        let mac = hex::encode(&self.mac(prefix, key).finalize().into_bytes()[..MAC_BYTES]);
         format!(
             "http://{address}:{}/{prefix}/{}.{}.{mac}",
             self.stored.port, key.task, key.container
@@ -162,7 +163,9 @@ impl Endpoint {
                 .ok()?;
             let closed = CancellationToken::new();
             open.insert(route.clone(), closed.clone().drop_guard());
-            self.listeners.send((listener, closed)).ok()?;
+            self.listeners
+                .send((listener, route.clone(), closed))
+                .ok()?;
         }
         Some(address)
     }
@@ -176,7 +179,7 @@ impl Endpoint {
     }
 
     /// The container that a URL was made for.
-    fn verify(&self, token: &str) -> Option<Key> {
+    fn verify(&self, prefix: &str, token: &str) -> Option<Key> {
         let mut parts = token.splitn(3, '.');
         let key = Key {
             task: TaskId::parse(parts.next()?)?,
@@ -185,16 +188,15 @@ impl Endpoint {
         let mac = hex::decode(parts.next()?)
             .ok()
             .filter(|mac| mac.len() == MAC_BYTES)?;
-        self.mac(&key)
-            .verify_truncated_left(&mac)
-            .ok()
-            .map(|()| key)
+        // A container that an earlier release started has one MAC for all its URLs.
+        let is_valid = |prefix| self.mac(prefix, &key).verify_truncated_left(&mac).is_ok();
+        (is_valid(prefix) || is_valid("")).then_some(key)
     }
 
-    fn mac(&self, key: &Key) -> Hmac<Sha256> {
+    fn mac(&self, prefix: &str, key: &Key) -> Hmac<Sha256> {
         let mac = Hmac::new_from_slice(self.stored.key.as_bytes())
             .expect("HMAC takes a key of any length");
-        mac.chain_update(key.to_string())
+        mac.chain_update(prefix).chain_update(key.to_string())
     }
 }
 
@@ -229,8 +231,19 @@ mod tests {
         let (second, endpoint) = url();
         assert_eq!(first, second);
         let token = first.rsplit('/').next().unwrap();
-        assert_eq!(endpoint.verify(token).as_ref(), Some(&key));
-        assert_eq!(endpoint.verify(&token.replace(".main.", ".other.")), None);
-        assert_eq!(endpoint.verify(&token[..token.len() - 2]), None);
+        assert_eq!(endpoint.verify("v4", token).as_ref(), Some(&key));
+        assert_eq!(endpoint.verify("credentials", token), None);
+        assert_eq!(endpoint.verify("api", token), None);
+        let of_earlier_release = endpoint.url(Ipv4Addr::LOCALHOST.into(), "", &key);
+        let old_token = of_earlier_release.rsplit('/').next().unwrap();
+        assert_eq!(
+            endpoint.verify("credentials", old_token).as_ref(),
+            Some(&key)
+        );
+        assert_eq!(
+            endpoint.verify("v4", &token.replace(".main.", ".other.")),
+            None
+        );
+        assert_eq!(endpoint.verify("v4", &token[..token.len() - 2]), None);
     }
 }

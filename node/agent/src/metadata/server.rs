@@ -1,6 +1,7 @@
 //! The HTTP side of the metadata endpoint: accepting connections and routing requests.
 
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ use tokio::time::{sleep, timeout};
 use super::{Endpoint, Listening, TaskView};
 use crate::node_client::NodeClient;
 use crate::observe::ObservedContainer;
-use crate::runtime::{Key, Runtime, TaskId};
+use crate::runtime::{Key, MetadataRoute, Runtime, TaskId};
 
 /// Connections of one listener that are served at once. Others wait in the kernel's backlog.
 const CONNECTIONS_MAX: usize = 256;
@@ -42,6 +43,26 @@ pub(crate) type Query = (TaskId, oneshot::Sender<Option<TaskView>>);
 
 type Failure = (StatusCode, String);
 
+/// Where a connection comes from.
+#[derive(Clone, Copy)]
+enum Origin {
+    /// The machine itself, or a task with its network.
+    Host,
+    /// The network namespace of this task.
+    Namespace(TaskId),
+    Address(IpAddr),
+}
+
+impl Origin {
+    fn of(route: &MetadataRoute, peer: IpAddr) -> Self {
+        match route {
+            MetadataRoute::Namespace { task, .. } => Self::Namespace(*task),
+            MetadataRoute::Address(own) if own.is_loopback() => Self::Host,
+            MetadataRoute::Address(_) => Self::Address(peer),
+        }
+    }
+}
+
 /// Answers requests from what the agent's loop, the runtime and the control plane know.
 pub(crate) struct Server<R> {
     pub(crate) endpoint: Arc<Endpoint>,
@@ -54,39 +75,41 @@ impl<R: Runtime> Server<R> {
     /// Serves every listener that is opened, until dropped.
     pub(crate) async fn run(self, mut listeners: mpsc::UnboundedReceiver<Listening>) {
         let (server, mut tasks) = (Arc::new(self), JoinSet::new());
-        while let Some((listener, closed)) = listeners.recv().await {
+        while let Some((listener, route, closed)) = listeners.recv().await {
             while tasks.try_join_next().is_some() {}
             match listener
                 .set_nonblocking(true)
                 .and_then(|()| TcpListener::from_std(listener))
             {
                 Ok(listener) => {
-                    drop(tasks.spawn(
-                        closed.run_until_cancelled_owned(Arc::clone(&server).accept(listener)),
-                    ));
+                    drop(
+                        tasks.spawn(closed.run_until_cancelled_owned(
+                            Arc::clone(&server).accept(listener, route),
+                        )),
+                    );
                 }
                 Err(error) => tracing::warn!(%error, "cannot serve task metadata"),
             }
         }
     }
 
-    async fn accept(self: Arc<Self>, listener: TcpListener) {
+    async fn accept(self: Arc<Self>, listener: TcpListener, route: MetadataRoute) {
         let mut connections = JoinSet::new();
         loop {
             tokio::select! {
                 Some(_) = connections.join_next() => {}
                 accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
-                    Ok((stream, _)) => drop(connections.spawn(Arc::clone(&self).serve(stream))),
+                    Ok((stream, peer)) => drop(connections.spawn(Arc::clone(&self).serve(stream, Origin::of(&route, peer.ip())))),
                     Err(_) => sleep(ACCEPT_PAUSE).await,
                 },
             }
         }
     }
 
-    async fn serve(self: Arc<Self>, stream: TcpStream) {
+    async fn serve(self: Arc<Self>, stream: TcpStream, origin: Origin) {
         let service = service_fn(|request| async {
             let (status, body) = self
-                .route(request)
+                .route(request, origin)
                 .await
                 .unwrap_or_else(|(status, text)| (status, json!({ "error": {"Message": text} })));
             let mut response = Response::new(Full::new(Bytes::from(body.to_string())));
@@ -105,7 +128,11 @@ impl<R: Runtime> Server<R> {
         let _ = timeout(CONNECTION_WAIT, connection).await;
     }
 
-    async fn route(&self, request: Request<Incoming>) -> Result<(StatusCode, Value), Failure> {
+    async fn route(
+        &self,
+        request: Request<Incoming>,
+        origin: Origin,
+    ) -> Result<(StatusCode, Value), Failure> {
         let (parts, body) = request.into_parts();
         let not_found = || {
             (
@@ -119,7 +146,10 @@ impl<R: Runtime> Server<R> {
             path.next().unwrap_or_default(),
             path.next().unwrap_or_default(),
         );
-        let key = self.endpoint.verify(token).ok_or_else(not_found)?;
+        let key = self
+            .endpoint
+            .verify(prefix.unwrap_or_default(), token)
+            .ok_or_else(not_found)?;
         let view = self.view(key.task).await.ok_or_else(not_found)?;
         let own = view
             .observed
@@ -151,7 +181,9 @@ impl<R: Runtime> Server<R> {
                 self.ask_node(&key, Kind::Protection(protection(body).await?))
                     .await?
             }
-            (&Method::GET, Some("credentials"), "") => self.credentials(&key).await?,
+            (&Method::GET, Some("credentials"), "") if self.is_of_task(origin, &key).await => {
+                self.credentials(&key).await?
+            }
             _ => return Err(not_found()),
         };
         Ok((
@@ -178,6 +210,19 @@ impl<R: Runtime> Server<R> {
         };
         cache.put(key.task, fetched.clone());
         Ok(fetched)
+    }
+
+    /// A URL that has leaked is of no use in another container. While the runtime does not answer, the URL alone decides.
+    async fn is_of_task(&self, origin: Origin, key: &Key) -> bool {
+        match origin {
+            Origin::Host => true,
+            Origin::Namespace(task) => task == key.task,
+            Origin::Address(peer) => {
+                let details = timeout(REFRESH_WAIT, self.runtime.details(key)).await;
+                let details = details.ok().flatten();
+                details.is_none_or(|it| it.addresses.contains(&peer.to_string()))
+            }
+        }
     }
 
     async fn view(&self, task: TaskId) -> Option<TaskView> {

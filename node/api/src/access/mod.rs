@@ -1,10 +1,18 @@
 //! Authorization: what a call needs, who its caller is, and whether the caller's policies allow it.
 
 mod administrators;
+mod author;
+pub(crate) mod conditions;
+mod key_stamp;
+pub mod launch;
 mod needs;
+mod reference;
 mod rights;
+mod sharing;
+pub(crate) mod tagging;
 #[cfg(test)]
 pub(crate) mod tests;
+mod timed;
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::Input;
@@ -12,7 +20,9 @@ use quorate_aws::policy::Keys;
 use serde_json::{Map, Value};
 
 pub use self::administrators::{check_administrator_remains, may_remove_administrator};
-pub(crate) use self::needs::{Need, by_template, each_named, texts};
+pub(crate) use self::author::Author;
+pub use self::key_stamp::KeyStamp;
+pub(crate) use self::needs::{Need, by_template, each_named, texts, values_at};
 pub(crate) use self::rights::Rights;
 pub use self::rights::RightsCache;
 use self::rights::Subject;
@@ -54,14 +64,10 @@ pub fn authorize(cx: &Context<'_>, operation: &Operation, input: &Input) -> Verd
         };
     }
     let needs = operation.needs(cx, input.object());
-    let denial = first_denial(cx, &subject, &needs, input.object());
-    let denial = denial.map(|(need, why)| {
-        Exception::new(Kind::AccessDenied, denial_text(&cx.caller.arn, need, &why))
-    });
-    Verdict {
-        resources: needs.into_iter().map(|need| need.resource).collect(),
-        denial,
-    }
+    let denial = decide(cx, &subject, &needs, input.object()).err();
+    let mut resources: Vec<String> = needs.into_iter().map(|need| need.resource).collect();
+    resources.dedup();
+    Verdict { resources, denial }
 }
 
 /// Decides many calls of one operation. An input is built only if the caller's rights are limited.
@@ -78,19 +84,23 @@ pub(crate) fn checker<'a>(
     move |input| {
         subject.is_unrestricted()
             || input().as_object().is_some_and(|input| {
-                first_denial(&cx, &subject, &operation.needs(&cx, input), input).is_none()
+                decide(&cx, &subject, &operation.needs(&cx, input), input).is_ok()
             })
     }
 }
 
 /// Decides one action that is no API call.
 pub(crate) fn check(cx: &Context<'_>, need: Need) -> Result<(), Exception> {
-    first_denial(cx, &Subject::of(cx), &[need], &Map::new()).map_or(Ok(()), |(need, why)| {
-        Err(Exception::new(
-            Kind::AccessDenied,
-            denial_text(&cx.caller.arn, need, &why),
-        ))
-    })
+    check_all(cx, &[need], &Map::new())
+}
+
+/// Decides the needs of a call with this input.
+pub(crate) fn check_all(
+    cx: &Context<'_>,
+    needs: &[Need],
+    input: &Map<String, Value>,
+) -> Result<(), Exception> {
+    decide(cx, &Subject::of(cx), needs, input)
 }
 
 /// In AWS's words.
@@ -101,29 +111,49 @@ pub(crate) fn denial_text(principal: &str, need: &Need, why: &str) -> String {
     )
 }
 
-fn first_denial<'a>(
+fn decide(
     cx: &Context<'_>,
     subject: &Subject,
-    needs: &'a [Need],
+    needs: &[Need],
     input: &Map<String, Value>,
-) -> Option<(&'a Need, String)> {
+) -> Result<(), Exception> {
     if subject.is_unrestricted() && needs.iter().all(|need| need.trust.is_none()) {
-        return None;
+        return Ok(());
     }
-    let common = request_keys(cx, subject, input);
+    // The first need has the call's own action. Only that action gets the keys that come from the input.
+    let Some(action) = needs.first().map(|need| &need.action) else {
+        return Ok(());
+    };
+    let (common, own) = (
+        request_keys(cx, subject, input),
+        conditions::of_input(cx, action, input),
+    );
     // No decision depends on the events of PutLogEvents.
     let has_long_list = input
         .iter()
         .filter(|(name, _)| *name != "logEvents")
         .filter_map(|(_, value)| value.as_array())
         .any(|list| list.len() > LIST_MAX);
-    needs.iter().find_map(|need| {
+    needs.iter().try_for_each(|need| {
         let mut keys = common.clone();
         keys.extend(&need.keys);
-        if has_long_list || need.resource.len().max(keys.longest()) > TEXT_BYTES_MAX {
-            return Some((need, format!("because the request has a name or tag of more than {TEXT_BYTES_MAX} bytes, or a list of more than {LIST_MAX} items")));
+        if need.action == *action {
+            keys.extend(&own);
         }
-        Some((need, subject.check(cx, need, &keys).err()?))
+        let is_too_large = has_long_list
+            || keys.count() > LIST_MAX
+            || need.resource.len().max(keys.longest()) > TEXT_BYTES_MAX;
+        let decision = if is_too_large {
+            Err(format!("because the request has a name or tag of more than {TEXT_BYTES_MAX} bytes, or a list of more than {LIST_MAX} items"))
+        } else {
+            let mut fallbacks = std::iter::successors(need.fallback.as_deref(), |it| it.fallback.as_deref());
+            subject.check(cx, need, &keys).or_else(|why| {
+                fallbacks.any(|other| subject.check(cx, other, &keys).is_ok()).then_some(()).ok_or(why)
+            })
+        };
+        decision.map_err(|why| {
+            Exception::new(Kind::AccessDenied, denial_text(&cx.caller.arn, need, &why))
+        })
     })
 }
 
@@ -133,10 +163,19 @@ fn request_keys(cx: &Context<'_>, subject: &Subject, input: &Map<String, Value>)
     add_environment(&mut keys, cx.arn_scope, cx.now);
     keys.add("aws:userid", &cx.caller.user_id);
     keys.add("aws:SecureTransport", cx.caller.context.is_tls.to_string());
+    if cx.caller.is_session() {
+        // A token that does not say when it was issued is older than any revocation.
+        let issued_at = cx.caller.context.session.issued_at.unwrap_or_default();
+        keys.add(
+            "aws:TokenIssueTime",
+            quorate_aws::time::timestamp(issued_at).to_string(),
+        );
+        keys.add("aws:MultiFactorAuthPresent", "false");
+    }
     if let Some(address) = cx.caller.context.source_ip {
         keys.add("aws:SourceIp", address.to_string());
     }
-    for (key, value) in crate::tags::requested(input).into_iter().take(LIST_MAX) {
+    for (key, value) in tagging::requested(input).into_iter().take(LIST_MAX) {
         keys.add(format!("aws:RequestTag/{key}"), value);
         keys.add("aws:TagKeys", key);
     }

@@ -17,6 +17,10 @@ pub(crate) struct Need {
     pub(crate) keys: Keys,
     /// The resource's own policy, which has to allow the caller too.
     pub(crate) trust: Option<Policy>,
+    /// Only an explicit deny refuses it.
+    pub(crate) is_allowed_by_default: bool,
+    /// Allowing this one will do instead.
+    pub(crate) fallback: Option<Box<Need>>,
 }
 
 impl Need {
@@ -26,7 +30,34 @@ impl Need {
             resource: resource.into(),
             keys: Keys::default(),
             trust: None,
+            is_allowed_by_default: false,
+            fallback: None,
         }
+    }
+
+    /// For what policies name in several ways: an Allow on one of these actions and resources counts, and so does a Deny.
+    pub(crate) fn any_of(forms: &[(&str, &str)]) -> Vec<Self> {
+        let each = || {
+            forms
+                .iter()
+                .map(|(action, resource)| Self::new(*action, *resource))
+        };
+        let allowed = each().rev().reduce(|rest, one| Self {
+            fallback: Some(Box::new(rest)),
+            ..one
+        });
+        each()
+            .map(|one| Self {
+                is_allowed_by_default: true,
+                ..one
+            })
+            .chain(allowed)
+            .collect()
+    }
+
+    pub(crate) fn with_key(mut self, name: &str, value: impl Into<String>) -> Self {
+        self.keys.add(name, value);
+        self
     }
 
     /// Adds the resource's tags, as `aws:ResourceTag/KEY` and under the service's own prefix.
@@ -53,6 +84,24 @@ pub(crate) fn texts<'a>(
             .map_or(std::slice::from_ref(value), Vec::as_slice)
     });
     items.iter().take(super::LIST_MAX).filter_map(Value::as_str)
+}
+
+/// The strings, numbers and booleans at a path such as `Targets.Arn`, which passes through lists.
+pub(crate) fn values_at(input: &Map<String, Value>, path: &str) -> Vec<String> {
+    let (member, rest) = path.split_once('.').unwrap_or((path, ""));
+    let items = input.get(member).map_or(&[][..], |value| {
+        value
+            .as_array()
+            .map_or(std::slice::from_ref(value), Vec::as_slice)
+    });
+    let values = items.iter().flat_map(|item| match (item, rest) {
+        (Value::Object(members), _) => values_at(members, rest),
+        (Value::String(text), "") => vec![text.clone()],
+        (Value::Bool(_) | Value::Number(_), "") => vec![item.to_string()],
+        _ => Vec::new(),
+    });
+    // One more than is allowed, so that the call is denied and not decided on a part of the list.
+    values.take(super::LIST_MAX + 1).collect()
 }
 
 /// One need for each value of the template's last member. Without a value, `resolve` gets `absent`.

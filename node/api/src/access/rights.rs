@@ -12,7 +12,7 @@ use quorate_core::{ArnScope, State};
 
 use super::Need;
 use crate::context::Context;
-use crate::iam::{Entity, EntityKind, default_document};
+use crate::iam::{Entity, EntityKind, default_document, presets};
 use crate::records::Record;
 
 /// The cache is emptied when it has this many principals.
@@ -48,8 +48,14 @@ impl Rights {
             );
             policies.extend(managed(state, arn_scope, &holder.data.attached));
         }
+        policies.extend(
+            presets::supplement(&entity.data)
+                .and_then(|text| parsed("of presets".to_owned(), text)),
+        );
         let (arn, mut keys) = (entity.arn(arn_scope), Keys::default());
         keys.add("aws:PrincipalArn", &arn);
+        keys.add("aws:PrincipalIsAWSService", "false");
+        keys.add("aws:ViaAWSService", "false");
         if entity.kind() == EntityKind::User {
             keys.add("aws:username", &entity.data.name);
         }
@@ -117,6 +123,7 @@ fn request<'a>(need: &'a Need, keys: &'a Keys, principals: &'a [&'a str]) -> Req
 fn reason(decision: Decision<'_>, kind: &str, need: &Need) -> Result<(), String> {
     match decision {
         Decision::Allowed(..) => Ok(()),
+        Decision::ImplicitDeny if need.is_allowed_by_default => Ok(()),
         Decision::ExplicitDeny(policy, statement) => Err(format!(
             "with an explicit deny in {statement} of the {kind} policy {policy}"
         )),
@@ -189,6 +196,11 @@ impl Subject {
                     .map_or(Identity::Nobody, Identity::Limited)
             }
             None if caller.context.is_static => Identity::Administrator,
+            None if caller.access_key_id.is_empty() => {
+                let name = caller.arn.rsplit('/').next().unwrap_or_default();
+                let rights = cx.rights.get(cx, EntityKind::User.key(name));
+                rights.map_or(Identity::Nobody, Identity::Limited)
+            }
             None => cx
                 .state
                 .access_key(&caller.access_key_id)

@@ -4,14 +4,18 @@ mod certificates;
 mod issuance;
 mod rows;
 
+use quorate_aws::arn;
 use quorate_aws::codec::Protocol;
 use quorate_aws::exception::Kind;
 use quorate_core::StateVersion;
+use serde_json::{Map, Value};
 
 pub use self::issuance::{AcmeDirectory, Order};
 pub use self::rows::ProxyCertificate;
 pub(crate) use self::rows::in_use;
-use crate::operation::{ServiceDefinition, embedded_model};
+use crate::access::{Need, by_template};
+use crate::context::Context;
+use crate::operation::{Operation, ServiceDefinition, embedded_model};
 use crate::untyped::json_operation;
 
 const NAME: &str = "acm";
@@ -23,7 +27,7 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
     signing_name: NAME,
     protocol: Protocol::Json { target_prefix: "CertificateManager" },
     model: embedded_model!(Kind::VALIDATION),
-    needs: crate::access::by_template,
+    needs,
     operations: &[
         json_operation!(NAME, write, "ImportCertificate", "{CertificateArn}", certificates::import).since(SINCE),
         json_operation!(NAME, write, "RequestCertificate", "*", certificates::request).since(SINCE),
@@ -36,3 +40,12 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
         crate::typed::operation!(NAME, list_tags, "ListTagsForCertificate", "{CertificateArn}", rows::find_tagged),
     ],
 };
+
+/// An import without an ARN creates a certificate.
+fn needs(cx: &Context<'_>, operation: &Operation, input: &Map<String, Value>) -> Vec<Need> {
+    if operation.name == "ImportCertificate" && !input.contains_key("CertificateArn") {
+        let new = arn::regional(cx.arn_scope, NAME, "certificate/*");
+        return vec![Need::new(operation.action(), new)];
+    }
+    by_template(cx, operation, input)
+}

@@ -9,6 +9,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::access::KeyStamp;
 use crate::context::Context;
 use crate::entropy;
 use crate::keychain::Keychain;
@@ -47,6 +48,8 @@ pub struct Token {
     pub id: String,
     /// The key whose rights it has.
     pub access_key_id: String,
+    #[serde(default)]
+    key: Option<KeyStamp>,
     purpose: Purpose,
     expires_at: Millis,
 }
@@ -56,6 +59,7 @@ impl Token {
     #[must_use]
     pub fn issue(
         keychain: &Keychain,
+        state: &State,
         purpose: Purpose,
         access_key_id: &str,
         now: Millis,
@@ -63,6 +67,7 @@ impl Token {
         let token = Self {
             id: hex::encode(entropy::bytes::<16>()),
             access_key_id: access_key_id.to_owned(),
+            key: KeyStamp::of(state, access_key_id),
             purpose,
             expires_at: now.plus_ms(purpose.lifetime_ms()),
         };
@@ -91,7 +96,8 @@ impl Token {
             .table()
             .get(&RowKey::new(Revoked::KIND, &token.row_id()))
             .is_some();
-        (now < token.expires_at && !is_revoked).then_some(token)
+        let has_key = token.key.as_ref().is_none_or(|key| key.is_current(state));
+        (now < token.expires_at && has_key && !is_revoked).then_some(token)
     }
 }
 
@@ -109,7 +115,13 @@ pub(super) fn create_link(cx: &Context<'_>, _: IgnoredAny) -> Result<Value, Exce
             "The console does not accept temporary credentials. Use an access key.",
         ));
     }
-    let code = Token::issue(cx.keychain, Purpose::Link, &cx.caller.access_key_id, cx.now);
+    let code = Token::issue(
+        cx.keychain,
+        cx.state,
+        Purpose::Link,
+        &cx.caller.access_key_id,
+        cx.now,
+    );
     let expires_at = cx.now.plus_ms(Purpose::Link.lifetime_ms());
     Ok(
         json!({"path": format!("/console/enter?code={code}"), "expiresAt": expires_at.as_epoch_seconds()}),
@@ -161,7 +173,7 @@ mod tests {
     #[test]
     fn a_token_is_good_for_one_purpose_one_key_file_and_its_lifetime() {
         let (keychain, state) = (Keychain::new([1; 32]), State::default());
-        let text = Token::issue(&keychain, Purpose::Link, "AK", Millis(0));
+        let text = Token::issue(&keychain, &state, Purpose::Link, "AK", Millis(0));
         let check = |keychain, purpose, now| {
             Token::check(keychain, &state, purpose, &text, Millis(now))
                 .map(|token| token.access_key_id)

@@ -9,6 +9,7 @@ mod explain;
 mod forecast;
 mod give_up;
 mod members;
+pub(crate) mod needs;
 mod network;
 mod output;
 mod past;
@@ -51,7 +52,7 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
         target_prefix: TARGET_PREFIX,
     },
     model: None,
-    needs: crate::ecs::needs::of,
+    needs: needs::of,
     operations: OPERATIONS,
 };
 

@@ -1,10 +1,12 @@
 //! How a container instance is doing.
 
 use quorate_core::MassSilence;
+use quorate_core::balancing::INGRESS_ATTRIBUTE;
 use quorate_core::state::{Instance, InstanceStatus};
 
 use super::{Condition, Item, Kind, span};
 use crate::context::Context;
+use crate::security::INGRESS_REFUSED;
 
 pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
     let silence = MassSilence::of(cx.state, cx.policy, cx.now).map(|MassSilence { silent, total }| {
@@ -59,6 +61,15 @@ pub(crate) fn condition(cx: &Context<'_>, instance: &Instance) -> Condition {
         Condition::problem("Impaired", impairment.cause)
     } else if let Some(warning) = warning {
         Condition::problem("Degraded", warning)
+    } else if instance.attributes.contains_key(INGRESS_REFUSED)
+        && instance.attribute(INGRESS_ATTRIBUTE).is_none()
+    {
+        let detail = format!(
+            "Its agent asks for {INGRESS_ATTRIBUTE}, and its join token was made without --ingress. To allow it: \
+             aws ecs put-attributes --cluster {} --attributes name={INGRESS_ATTRIBUTE},value=true,targetId={}",
+            instance.cluster, instance.id
+        );
+        Condition::problem("Ingress refused", detail)
     } else if instance.status == InstanceStatus::Draining {
         Condition::fine("Draining")
     } else {
@@ -68,11 +79,21 @@ pub(crate) fn condition(cx: &Context<'_>, instance: &Instance) -> Condition {
 
 fn lost(cx: &Context<'_>, instance: &Instance) -> String {
     let tasks = cx.state.live_tasks_on(&instance.id);
-    match tasks.filter(|task| task.lost_at.is_some()).count() {
-        0 => String::new(),
-        count => format!(
-            " Tasks that may still run there: {count}. If the machine is gone: quorate instance give-up {}",
-            instance.id
+    let lost: Vec<_> = tasks.filter(|task| task.lost_at.is_some()).collect();
+    let volumes: Option<Vec<_>> = lost
+        .iter()
+        .map(|task| cx.state.sticky_volumes_of(task).first())
+        .collect();
+    let step = match volumes.as_deref() {
+        Some([]) => return String::new(),
+        // Giving up keeps these tasks.
+        Some([volume, ..]) => format!(
+            "switch it off, and to start with an empty volume: quorate volume release {volume} --force"
         ),
-    }
+        None => format!("quorate instance give-up {}", instance.id),
+    };
+    format!(
+        " Tasks that may still run there: {}. If the machine is gone: {step}",
+        lost.len()
+    )
 }

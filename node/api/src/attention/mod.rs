@@ -40,11 +40,13 @@ pub enum Kind {
     Certificate,
     /// The periodic backups of a node.
     Backup,
+    /// An IAM policy.
+    Policy,
 }
 
 impl Kind {
     /// Every kind.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Node,
         Self::Fleet,
         Self::Service,
@@ -54,6 +56,7 @@ impl Kind {
         Self::Alarm,
         Self::Certificate,
         Self::Backup,
+        Self::Policy,
     ];
 
     /// Its name in responses and in the metric's label.
@@ -69,6 +72,7 @@ impl Kind {
             Self::Alarm => "alarm",
             Self::Certificate => "certificate",
             Self::Backup => "backup",
+            Self::Policy => "policy",
         }
     }
 
@@ -82,6 +86,7 @@ impl Kind {
             Self::Schedule => ("quorate", "DescribeSchedules"),
             Self::Alarm => ("cloudwatch", "DescribeAlarms"),
             Self::Certificate => ("acm", "ListCertificates"),
+            Self::Policy => ("iam", "ListPolicies"),
         }
     }
 }

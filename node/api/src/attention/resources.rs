@@ -1,4 +1,4 @@
-//! Rows of the generic table that need attention: load balancers, schedules, alarms and certificates.
+//! Rows of the generic table that need attention: load balancers, schedules, alarms, certificates and policies.
 
 use quorate_core::monitoring::ALARM;
 use quorate_core::table::Row;
@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::events::rules::{self, Rule};
 use crate::records::Record;
 use crate::scheduler::schedules::{self, Schedule};
-use crate::{acm, elbv2};
+use crate::{acm, elbv2, iam};
 
 pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
     let balancers = elbv2::impaired(cx).into_iter().map(|(name, reason)| {
@@ -29,7 +29,16 @@ pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
         Some(Item::new(Kind::Certificate, one.name, condition))
     });
     let alarms = cx.state.table().resources(ALARM, "").filter_map(alarm);
+    let policies = iam::with_ineffective_deny(cx.state).into_iter();
+    let policies = policies.map(|(name, why)| {
+        Item::new(
+            Kind::Policy,
+            name,
+            Condition::problem("Deny not applied", why),
+        )
+    });
     balancers
+        .chain(policies)
         .chain(certificates)
         .chain(alarms)
         .chain(failing_schedules(cx))

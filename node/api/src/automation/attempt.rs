@@ -8,7 +8,7 @@ use quorate_core::{Command, Mint, explain};
 use super::outcome::RunningTask;
 use super::runs::{self, Run, Status};
 use super::target::{Invocation, OverlapPolicy};
-use super::{Step, calls};
+use super::{Attempt, Step, calls};
 use crate::context::{Context, Intent};
 use crate::records::Record;
 use crate::{access, ecs};
@@ -132,6 +132,7 @@ fn start(cx: &Context<'_>, run: &mut Record<Run>, invocation: &Invocation, step:
                 .time_limit_ms
                 .map(|limit_ms| cx.now.plus_ms(limit_ms));
             step.commands.push(command);
+            step.attempts.push(Attempt::of(invocation, None));
         }
         Err(Refusal::NoRoom(why)) => Run::retry(
             run,
@@ -140,7 +141,7 @@ fn start(cx: &Context<'_>, run: &mut Record<Run>, invocation: &Invocation, step:
             PAUSE_MAX_S,
             format!("no room: {why}"),
         ),
-        Err(Refusal::Error(error)) => refuse(cx, run, invocation, &error),
+        Err(Refusal::Error(error)) => refuse(cx, run, invocation, &error, step),
     }
 }
 
@@ -150,9 +151,12 @@ pub(super) fn refuse(
     run: &mut Record<Run>,
     invocation: &Invocation,
     error: &Exception,
+    step: &mut Step<'_>,
 ) {
     run.data.failures += 1;
     let retries_max = if error.kind() == Kind::AccessDenied {
+        step.attempts
+            .push(Attempt::of(invocation, Some(error.message())));
         invocation.retries_max().min(DENIALS_MAX)
     } else {
         0
@@ -182,10 +186,14 @@ fn place(cx: &Context<'_>, invocation: &Invocation, mint: &mut Mint) -> Result<C
     };
     // A missing definition is the better explanation, and a policy cannot match its revision.
     let intent = ecs::launch::run(&cx, input.clone())?;
-    access::authorize(&cx, operation, &input)
-        .denial
-        .map_or(Ok(()), Err)?;
-    let Intent::Run { ask, .. } = intent else {
+    let mut needs = operation.needs(&cx, input.object());
+    // Quorate's own policies of a schedule are tags too, and its role need not know.
+    for need in &mut needs {
+        need.is_allowed_by_default = need.action == "ecs:TagResource";
+    }
+    access::check_all(&cx, &needs, input.object())?;
+    let authorized = access::launch::authorize(&cx, operation, || Ok(input), intent)?;
+    let Intent::Run { ask, .. } = authorized.into_intent() else {
         unreachable!("RunTask without a client token places tasks")
     };
     let decision = decide(cx.state, cx.request, &ask, mint);

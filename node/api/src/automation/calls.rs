@@ -46,6 +46,7 @@ pub(super) fn begin(
                 Some(cx.now.plus_ms(LEASE_MS)),
                 run.data.started_at.or(Some(cx.now)),
             );
+            step.attempts.push(super::Attempt::of(invocation, None));
             step.call = Some(HttpCall {
                 run: run.id().to_owned(),
                 request,
@@ -53,7 +54,7 @@ pub(super) fn begin(
         }
         Err(error) => {
             run.data.attempts += 1;
-            attempt::refuse(cx, run, invocation, &error);
+            attempt::refuse(cx, run, invocation, &error, step);
         }
     }
 }
@@ -63,12 +64,12 @@ fn prepare(
     invocation: &Invocation,
 ) -> Result<(Record<Destination>, http::Request<Bytes>), Exception> {
     let (arn, caller) = (text(&invocation.target["Arn"]), invocation.assume_role(cx)?);
-    access::check(
+    check_invocation(
         &Context {
             caller: &caller,
             ..*cx
         },
-        Need::new("events:InvokeApiDestination", arn),
+        arn,
     )?;
     let destination = destinations::with_arn(cx, arn)?;
     let request =
@@ -76,6 +77,19 @@ fn prepare(
             .data
             .request(cx, &invocation.target["HttpParameters"], &invocation.input)?;
     Ok((destination, request))
+}
+
+/// Policies name a destination with its id or without.
+fn check_invocation(cx: &Context<'_>, arn: &str) -> Result<(), Exception> {
+    let (action, short) = (
+        "events:InvokeApiDestination",
+        destinations::in_policies(cx, "api-destination", arn),
+    );
+    access::check_all(
+        cx,
+        &Need::any_of(&[(action, &short), (action, arn)]),
+        &serde_json::Map::new(),
+    )
 }
 
 /// Records the status of the response, or why there was none. As in EventBridge, 401, 407, 409, 429 and 5xx are retried.

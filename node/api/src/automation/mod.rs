@@ -42,6 +42,36 @@ pub struct Decisions {
     pub commands: Vec<Command>,
     /// To be made once the commands are committed.
     pub calls: Vec<HttpCall>,
+    /// For the audit log.
+    pub attempts: Vec<Attempt>,
+}
+
+/// A run of a schedule or a rule that its role was allowed or denied.
+pub struct Attempt {
+    /// The target's role.
+    pub role: String,
+    /// What the role does.
+    pub action: &'static str,
+    /// The schedule or rule, and its target.
+    pub resources: [String; 2],
+    /// Why it was denied.
+    pub denial: Option<String>,
+}
+
+impl Attempt {
+    fn of(invocation: &Invocation, denial: Option<&str>) -> Self {
+        let member = |name: &str| crate::untyped::text(&invocation.target[name]).to_owned();
+        Self {
+            role: member("RoleArn"),
+            action: if invocation.is_task() {
+                "ecs:RunTask"
+            } else {
+                "events:InvokeApiDestination"
+            },
+            resources: [invocation.source_arn.clone(), member("Arn")],
+            denial: denial.map(str::to_owned),
+        }
+    }
 }
 
 /// The parts of one atomic command.
@@ -50,6 +80,7 @@ pub(crate) struct Step<'a> {
     /// They start and stop tasks.
     commands: Vec<Command>,
     call: Option<HttpCall>,
+    attempts: Vec<Attempt>,
     mint: &'a mut Mint,
 }
 
@@ -84,6 +115,7 @@ pub fn reconcile(cx: &Context<'_>, is_clock_trusted: bool, mint: &mut Mint) -> D
             changes: Changes::default(),
             commands: Vec::new(),
             call: None,
+            attempts: Vec::new(),
             mint,
         };
         act_on(
@@ -96,13 +128,15 @@ pub fn reconcile(cx: &Context<'_>, is_clock_trusted: bool, mint: &mut Mint) -> D
             &mut step,
         );
         let transaction = step.changes.into_command();
-        let (call, mut command) = (
+        let (call, attempts, mut command) = (
             step.call,
+            step.attempts,
             Command::Atomic([transaction].into_iter().chain(step.commands).collect()),
         );
         let row = row.clone();
         if try_on(&mut view, &command, cx.now, mint) {
             decisions.calls.extend(call);
+            decisions.attempts.extend(attempts);
         } else {
             // Otherwise this row would stay the first that is due, and hold up all others.
             let (mut postponed, mut changes) = (Record::<Value>::of(&row), Changes::default());

@@ -1,13 +1,12 @@
 //! The target of a schedule or a rule: its validation, its policies, its role, and the RunTask request that it stands for.
 
-use quorate_aws::arn;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::Input;
-use quorate_aws::sigv4::{CallContext, SessionScope};
 use quorate_core::documents::definition::privileges::role_key;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use crate::access::Author;
 use crate::context::{Caller, Context};
 use crate::iam::Entity;
 use crate::records::{Record, object};
@@ -211,24 +210,7 @@ impl Invocation {
             ));
         }
         let session = self.started_by.rsplit('/').next().unwrap_or_default();
-        Ok(Caller {
-            arn: arn::global(
-                cx.arn_scope,
-                "sts",
-                &format!("assumed-role/{}/{session}", role.data.name),
-            ),
-            account: cx.arn_scope.account.clone(),
-            user_id: format!("{}:{session}", role.data.id),
-            access_key_id: String::new(),
-            context: CallContext {
-                is_tls: true,
-                session: SessionScope {
-                    role_id: Some(role.data.id),
-                    ..SessionScope::default()
-                },
-                ..CallContext::default()
-            },
-        })
+        Ok(Author::of_role(cx, &role, session).into_caller(cx))
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod instances;
 mod namespaces;
+mod needs;
 mod operations;
 mod rows;
 mod services;
@@ -22,7 +23,7 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
     signing_name: NAME,
     protocol: Protocol::Json { target_prefix: "Route53AutoNaming_v20170314" },
     model: embedded_model!(Kind::Modeled("InvalidInput")),
-    needs: rows::needs,
+    needs: needs::of,
     operations: &[
         json_operation!(NAME, write, "CreatePrivateDnsNamespace", "*", namespaces::create_private),
         json_operation!(NAME, write, "CreateHttpNamespace", "*", namespaces::create_http),
@@ -31,7 +32,7 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
         json_operation!(NAME, write, "UpdatePrivateDnsNamespace", "namespace/{Id}", namespaces::update),
         json_operation!(NAME, write, "UpdateHttpNamespace", "namespace/{Id}", namespaces::update),
         json_operation!(NAME, write, "DeleteNamespace", "namespace/{Id}", namespaces::delete),
-        json_operation!(NAME, write, "CreateService", "namespace/{NamespaceId}", services::create),
+        json_operation!(NAME, write, "CreateService", "namespace/{NamespaceId}", services::create).also(&["service/*"]),
         json_operation!(NAME, read, "GetService", "service/{Id}", services::get),
         json_operation!(NAME, list, "ListServices", "*", services::list),
         json_operation!(NAME, write, "UpdateService", "service/{Id}", services::update),
@@ -42,8 +43,8 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
         json_operation!(NAME, list, "ListInstances", "service/{ServiceId}", instances::list),
         json_operation!(NAME, list, "GetInstancesHealthStatus", "service/{ServiceId}", instances::health),
         json_operation!(NAME, write, "UpdateInstanceCustomHealthStatus", "service/{ServiceId}", instances::set_health),
-        json_operation!(NAME, read, "DiscoverInstances", "*", instances::discover),
-        json_operation!(NAME, read, "GetOperation", "*", operations::get),
+        json_operation!(NAME, read, "DiscoverInstances", "namespace/{NamespaceName}", instances::discover).also(&["service/{ServiceName}"]),
+        json_operation!(NAME, read, "GetOperation", "namespace/{OperationId}", operations::get),
         json_operation!(NAME, list, "ListOperations", "*", operations::list),
         operation!(NAME, list_tags, "ListTagsForResource", "{ResourceARN}", rows::find_tagged),
         operation!(NAME, tag, "TagResource", "{ResourceARN}", rows::find_tagged),

@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::records::{Changes, Record};
 use crate::untyped::{Request, Response, derived_id, error, pick};
 
-const KIND: &str = "servicediscovery:operation";
+pub(super) const KIND: &str = "servicediscovery:operation";
 const KEPT_MS: u64 = 24 * 60 * 60 * 1000;
 const FILTERS: [(&str, &str); 4] = [
     ("NAMESPACE_ID", "/Targets/NAMESPACE"),

@@ -7,9 +7,7 @@ use quorate_core::network::rows::{NAMESPACE, SERVICE};
 use quorate_core::table::RowKey;
 use serde_json::{Map, Value, json};
 
-use crate::access::{Need, each_named};
 use crate::context::Context;
-use crate::operation::Operation;
 use crate::records::Record;
 use crate::untyped::{Request, Response, derived_id, error, items, text};
 
@@ -22,7 +20,7 @@ pub(super) fn invalid(message: impl Into<String>) -> Exception {
     error("InvalidInput", message)
 }
 
-fn arn_of(cx: &Context<'_>, key: &RowKey) -> String {
+pub(super) fn arn_of(cx: &Context<'_>, key: &RowKey) -> String {
     arn::regional(
         cx.arn_scope,
         super::NAME,
@@ -35,7 +33,7 @@ fn arn_of(cx: &Context<'_>, key: &RowKey) -> String {
 }
 
 /// The key that an id or an ARN names.
-fn key_of(cx: &Context<'_>, kind: &str, given: &str) -> RowKey {
+pub(super) fn key_of(cx: &Context<'_>, kind: &str, given: &str) -> RowKey {
     RowKey::new(
         kind,
         given
@@ -194,7 +192,7 @@ pub(super) fn list(
     )
 }
 
-fn kind_of(given: &str) -> &'static str {
+pub(super) fn kind_of(given: &str) -> &'static str {
     if given.starts_with("srv-") || given.contains(":service/") {
         SERVICE
     } else {
@@ -213,22 +211,5 @@ pub(super) fn find_tagged(
             Kind::ResourceNotFound,
             format!("The resource {given} does not exist."),
         )
-    })
-}
-
-pub(super) fn needs(
-    cx: &Context<'_>,
-    operation: &Operation,
-    input: &Map<String, Value>,
-) -> Vec<Need> {
-    // CreateService may name its namespace inside DnsConfig.
-    let nested = input
-        .get("DnsConfig")
-        .map_or("", |config| text(&config["NamespaceId"]));
-    each_named(operation, input, nested, |action, given| {
-        let given = if given.is_empty() { nested } else { given };
-        let key = key_of(cx, kind_of(given), given);
-        Need::new(action, arn_of(cx, &key))
-            .tagged(cx.state.table().get(&key).map(|row| &row.value.tags))
     })
 }

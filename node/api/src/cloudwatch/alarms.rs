@@ -9,7 +9,7 @@ use quorate_core::table::RowKey;
 use serde_json::{Map, Value, json};
 
 use super::metric::{self, MetricId, Statistic};
-use crate::access::{Need, each_named, texts};
+use crate::access::{Need, each_named};
 use crate::context::Context;
 use crate::operation::Operation;
 use crate::records::{Changes, Record};
@@ -70,7 +70,7 @@ pub(super) fn needs(
     input: &Map<String, Value>,
 ) -> Vec<Need> {
     let start = alarm_arn(cx, "");
-    let mut needs = each_named(operation, input, "*", |action, named| {
+    each_named(operation, input, "*", |action, named| {
         let name = named
             .strip_prefix(&start)
             .filter(|_| operation.resource == "{ResourceARN}")
@@ -81,11 +81,7 @@ pub(super) fn needs(
                 .get(&RowKey::new(ALARM, name))
                 .map(|row| &row.value.tags),
         )
-    });
-    for (need, namespace) in needs.iter_mut().zip(texts(input, "Namespace")) {
-        need.keys.add("cloudwatch:namespace", namespace);
-    }
-    needs
+    })
 }
 
 pub(super) fn find_tagged(

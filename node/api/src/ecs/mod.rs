@@ -6,6 +6,7 @@ mod capacity;
 mod cluster_settings;
 mod cluster_update;
 pub(crate) mod clusters;
+pub(crate) mod conditions;
 pub(crate) mod definitions;
 mod deletion;
 pub mod execute;
@@ -86,7 +87,7 @@ const OPERATIONS: &[Operation] = &[
     row("ListTasks", "container-instance/{cluster}/{containerInstance}", Read(tasks::list)),
     row("UpdateTaskProtection", "task/{cluster}/{tasks}", Write(protection::update, protection::updated)),
     row("GetTaskProtection", "task/{cluster}/{tasks}", Read(protection::describe)),
-    row("ExecuteCommand", "task/{cluster}/{task}", Read(execute::execute_command)),
+    row("ExecuteCommand", "task/{cluster}/{task}", Read(execute::execute_command)).also(&["cluster/{cluster}"]),
     // Services.
     row("CreateService", "service/{cluster}/{serviceName}", Write(services::create, services::changed)),
     row("UpdateService", "service/{cluster}/{service}", Write(services::update, services::changed)),
@@ -95,10 +96,10 @@ const OPERATIONS: &[Operation] = &[
     row("ListServices", "*", Read(services::list)),
     row("ListServicesByNamespace", "*", Read(services::list_by_namespace)),
     row("ListServiceDeployments", "service/{cluster}/{service}", Read(rollouts::list)),
-    row("DescribeServiceDeployments", "{serviceDeploymentArns}", Read(rollouts::describe)),
-    row("DescribeServiceRevisions", "{serviceRevisionArns}", Read(rollouts::revisions)),
-    row("StopServiceDeployment", "{serviceDeploymentArn}", Write(rollouts::stop, rollouts::stopped)),
-    row("ContinueServiceDeployment", "{serviceDeploymentArn}", Write(rollouts::go_on, rollouts::stopped)),
+    row("DescribeServiceDeployments", "{serviceDeploymentArns}", Read(rollouts::describe)).also(&["service/*"]),
+    row("DescribeServiceRevisions", "{serviceRevisionArns}", Read(rollouts::revisions)).also(&["service/*"]),
+    row("StopServiceDeployment", "{serviceDeploymentArn}", Write(rollouts::stop, rollouts::stopped)).also(&["service/*"]),
+    row("ContinueServiceDeployment", "{serviceDeploymentArn}", Write(rollouts::go_on, rollouts::stopped)).also(&["service/*"]),
     row("CreateTaskSet", "task-set/{cluster}/{service}/*", Write(task_sets::create, task_sets::changed)),
     row("UpdateTaskSet", "task-set/{cluster}/{service}/{taskSet}", Write(task_sets::update, task_sets::changed)),
     row("DeleteTaskSet", "task-set/{cluster}/{service}/{taskSet}", Write(task_sets::delete, task_sets::changed)),

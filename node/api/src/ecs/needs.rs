@@ -2,22 +2,32 @@
 //!
 //! A name is resolved as its handler resolves it. Text that names nothing stays in the ARN as it is, and the handler refuses it.
 
+use std::collections::BTreeSet;
+
 use quorate_aws::arn;
 use quorate_core::arn::DefinitionReference;
 use quorate_core::command::Tagged;
-use quorate_core::documents::definition::privileges::{self, Roles, role_key};
+use quorate_core::documents::definition::privileges::{self, Roles};
 use quorate_core::ids::{ClusterName, ServiceKey};
-use quorate_core::state::TaskDefinition;
+use quorate_core::placement::{GROUP, PROVIDER};
 use serde_json::{Map, Value};
 
 use super::{definitions, tags};
-use crate::access::{Need, each_named, texts};
+use crate::access::launch::{self, Launch};
+use crate::access::{Need, each_named, texts, values_at};
 use crate::context::Context;
-use crate::iam::task_roles::pass_role;
 use crate::operation::Operation;
-use crate::task_secrets;
 
 type Members = Map<String, Value>;
+
+/// The action that setting or deleting one of Quorate's attributes needs, and the condition key with the attributes' names.
+pub(crate) const SET_ATTRIBUTE: &str = "quorate:SetMachineAttribute";
+pub(crate) const ATTRIBUTE_KEY: &str = "quorate:AttributeName";
+
+/// Those that are known to matter only within the cluster are not.
+fn is_privileged(attribute: &str) -> bool {
+    attribute.starts_with("quorate.") && ![PROVIDER, GROUP].contains(&attribute)
+}
 
 pub(crate) fn of(cx: &Context<'_>, operation: &Operation, input: &Members) -> Vec<Need> {
     let listing = match operation.name {
@@ -60,16 +70,27 @@ pub(crate) fn of(cx: &Context<'_>, operation: &Operation, input: &Members) -> Ve
             .for_each(|need| call.add_cluster(need, call.cluster.as_ref()));
     }
     match operation.name {
-        "RegisterTaskDefinition" => call.add_privileges(
+        "RegisterTaskDefinition" => launch::add_privileges(
+            cx,
             &mut needs,
             &Roles::of(input),
             &privileges::host_access(input),
         ),
         "RunTask" | "StartTask" | "CreateService" | "UpdateService" | "CreateTaskSet" => {
             call.add_launch(&mut needs);
-            needs.extend(super::services::hooks::targets(input).flat_map(|arn| call.of_hook(arn)));
         }
         "ExecuteCommand" | "ForwardPort" => call.add_session(operation, &mut needs),
+        "PutAttributes" | "DeleteAttributes" | "RegisterContainerInstance" => {
+            call.add_attributes(&mut needs);
+        }
+        _ if operation.other_resources == ["service/*"] => {
+            let services = needs
+                .iter()
+                .filter_map(|need| call.deployment(&need.resource));
+            let services = services
+                .map(|(key, _)| call.of_resource(operation.action(), &Tagged::Service(key)));
+            needs.extend(services.collect::<Vec<_>>());
+        }
         _ => {}
     }
     needs
@@ -105,9 +126,9 @@ impl Call<'_> {
                 ),
                 key,
             ),
-            _ if kind.starts_with('{') => match self.service_of_deployment(text) {
-                Some(key) => self
-                    .in_service(Need::new(action, text), key)
+            _ if kind.starts_with('{') => match self.deployment(text) {
+                Some((key, arn)) => self
+                    .in_service(Need::new(action, arn), &key)
                     .tagged(self.cx.state.tags_of(&Tagged::Service(key.clone()))),
                 None => Need::new(action, text),
             },
@@ -182,15 +203,42 @@ impl Call<'_> {
         })
     }
 
-    fn service_of_deployment(&self, arn: &str) -> Option<&ServiceKey> {
+    /// The service and the ARN of a deployment or a revision. The state says whose it is, whatever service the given ARN names.
+    fn deployment(&self, arn: &str) -> Option<(ServiceKey, String)> {
         let (state, scope) = (self.cx.state, self.cx.arn_scope);
-        match scope.parse_service_deployment(arn) {
-            Ok(id) => Some(&state.service_deployment(id)?.service),
-            Err(_) => Some(
-                &state
-                    .revision(scope.parse_service_revision(arn).ok()?)?
-                    .service,
-            ),
+        let named = || {
+            let mut parts = arn.split('/').skip(1);
+            Some(ServiceKey {
+                cluster: parts.next()?.parse().ok()?,
+                name: parts.next()?.parse().ok()?,
+            })
+        };
+        if let Ok(id) = scope.parse_service_deployment(arn) {
+            let stored = state.service_deployment(id).map(|one| one.service.clone());
+            let key = stored.or_else(named)?;
+            return Some((key.clone(), scope.service_deployment(&key, id)));
+        }
+        let id = scope.parse_service_revision(arn).ok()?;
+        let key = state
+            .revision(id)
+            .map(|one| one.service.clone())
+            .or_else(named)?;
+        Some((key.clone(), scope.service_revision(&key, id)))
+    }
+
+    /// Attributes that concern more than their cluster need a right of their own, on the same resource.
+    fn add_attributes(&self, needs: &mut Vec<Need>) {
+        let mut names = values_at(self.input, "attributes.name");
+        // The list is cut where the call is denied anyway.
+        names.retain(|name| is_privileged(name));
+        let resources: BTreeSet<String> = needs.iter().map(|it| it.resource.clone()).collect();
+        for resource in resources.into_iter().filter(|_| !names.is_empty()) {
+            let mut need = Need::new(SET_ATTRIBUTE, resource);
+            self.add_cluster(&mut need, self.cluster.as_ref());
+            for name in &names {
+                need.keys.add(ATTRIBUTE_KEY, name);
+            }
+            needs.push(need);
         }
     }
 
@@ -273,97 +321,18 @@ impl Call<'_> {
         }
     }
 
-    /// A launch needs its roles. Without an execution role that exists, the caller also needs the task's secrets.
+    /// The call's own condition keys depend on the revision that it names. [`launch::authorize`] decides again on what the handler has resolved.
     fn add_launch(&self, needs: &mut Vec<Need>) {
-        let exec = self
-            .input
-            .get("enableExecuteCommand")
-            .and_then(Value::as_bool);
-        for need in needs.iter_mut() {
-            exec.inspect(|is_enabled| {
-                need.keys
-                    .add("ecs:enable-execute-command", is_enabled.to_string());
-            });
-        }
         let definition = texts(self.input, "taskDefinition")
             .next()
             .and_then(|text| definitions::usable(self.cx, text).ok());
-        if let Some(definition) = definition {
-            self.add_definition(needs, definition);
-        }
-    }
-
-    /// A hook's task needs what RunTask needs. A hook of the service's own family runs the deployed revision, not the newest.
-    fn of_hook(&self, arn: &str) -> Vec<Need> {
-        let state = self.cx.state;
-        let deployed = self
-            .service("service")
-            .and_then(|key| state.definition(&state.service(&key)?.primary()?.definition));
-        let requested = texts(self.input, "taskDefinition")
-            .next()
-            .and_then(|text| definitions::usable(self.cx, text).ok());
-        let own = requested
-            .or(deployed)
-            .filter(|one| arn.ends_with(&format!("/{}", one.id.family)));
-        let each = definitions::usable(self.cx, arn)
-            .ok()
-            .into_iter()
-            .chain(own)
-            .flat_map(|definition| {
-                let mut needs = vec![self.of_resource(
-                    "ecs:RunTask".to_owned(),
-                    &Tagged::Definition(definition.id.clone()),
-                )];
-                self.add_cluster(&mut needs[0], self.cluster.as_ref());
-                self.add_definition(&mut needs, definition);
-                needs
-            });
-        each.collect()
-    }
-
-    fn add_definition(&self, needs: &mut Vec<Need>, definition: &TaskDefinition) {
-        let (state, scope) = (self.cx.state, self.cx.arn_scope);
-        needs.iter_mut().for_each(|need| {
-            need.keys
-                .add("ecs:task-definition", scope.definition(&definition.id));
-        });
-        let features = definition.features();
-        let roles = features.roles.overridden(
-            self.input
-                .get("overrides")
-                .and_then(Value::as_object)
-                .unwrap_or(&Map::new()),
-        );
-        self.add_privileges(needs, &roles, &features.host_access);
-        if roles
-            .execution
-            .is_none_or(|role| state.table().get(&role_key(&role)).is_none())
+        let overrides = self.input.get("overrides").and_then(Value::as_object);
+        let of_service = self.service("service").map(|key| key.cluster);
+        if let Some((definition, cluster)) =
+            definition.zip(of_service.as_ref().or(self.cluster.as_ref()))
         {
-            let references = features
-                .containers
-                .iter()
-                .flat_map(|container| &container.secrets);
-            needs.extend(
-                references
-                    .flat_map(|reference| task_secrets::needs_at_launch(state, scope, reference)),
-            );
+            Launch::new(definition, overrides.cloned().unwrap_or_default(), cluster)
+                .add_needs(self.cx, needs);
         }
-    }
-
-    fn add_privileges(&self, needs: &mut Vec<Need>, roles: &Roles, host_access: &[&str]) {
-        for need in needs.iter_mut() {
-            need.keys.add(
-                "ecs:privileged",
-                host_access.contains(&"privileged").to_string(),
-            );
-            host_access
-                .iter()
-                .for_each(|kind| need.keys.add("quorate:HostAccess", *kind));
-        }
-        needs.extend(
-            roles
-                .all()
-                .map(|role| pass_role(self.cx.state, self.cx.arn_scope, role)),
-        );
     }
 }

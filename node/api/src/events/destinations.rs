@@ -12,7 +12,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::connections::{self, Connection};
+use crate::access::{Need, texts};
 use crate::context::Context;
+use crate::operation::Operation;
 use crate::records::{Changes, Record, Resource};
 use crate::untyped::{Request, Response, derived_id, error, items, pick, text, validation};
 
@@ -153,6 +155,45 @@ impl Destination {
 /// In `...:TYPE/NAME/ID`.
 fn name_in(arn: &str) -> &str {
     arn.split('/').nth(1).unwrap_or_default()
+}
+
+/// The ARN of a destination or a connection as policies name it, which is without its id.
+pub(crate) fn in_policies(cx: &Context<'_>, kind: &str, arn: &str) -> String {
+    arn::regional(
+        cx.arn_scope,
+        super::NAME,
+        &format!("{kind}/{}", name_in(arn)),
+    )
+}
+
+/// A destination sends its connection's credentials, so a call on it is authorized on the connection too.
+pub(super) fn connection_need(
+    cx: &Context<'_>,
+    operation: &Operation,
+    input: &serde_json::Map<String, Value>,
+) -> Option<Need> {
+    let stored = Record::<Destination>::get(cx.state, texts(input, "Name").next()?);
+    let is_kept = |member| {
+        texts(input, member).all(|given| {
+            stored
+                .as_ref()
+                .is_some_and(|it| it.data.shown[member] == given)
+        })
+    };
+    // AWS asks nothing of an update. One that sends the credentials elsewhere needs them here.
+    if operation.name == "UpdateApiDestination"
+        && is_kept("ConnectionArn")
+        && is_kept("InvocationEndpoint")
+    {
+        return None;
+    }
+    let arn = texts(input, "ConnectionArn")
+        .next()
+        .or_else(|| stored.as_ref()?.data.shown["ConnectionArn"].as_str())?;
+    Some(Need::new(
+        operation.action(),
+        in_policies(cx, "connection", arn),
+    ))
 }
 
 fn not_found(what: &str) -> Exception {

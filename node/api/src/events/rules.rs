@@ -133,6 +133,9 @@ pub(super) fn needs(
         .iter()
         .filter_map(|target| target["RoleArn"].as_str());
     let mut needs = by_template(cx, operation, input);
+    if !operation.other_resources.is_empty() {
+        needs.extend(super::destinations::connection_need(cx, operation, input));
+    }
     needs.extend(roles.map(|role| pass_role_to(cx.state, cx.arn_scope, role, PRINCIPAL)));
     needs
 }

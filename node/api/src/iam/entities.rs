@@ -136,7 +136,50 @@ pub(super) fn delete(
         )));
     }
     changes.delete(&entity);
+    withdraw_trust(cx, &entity, changes);
     Ok(json!({}))
+}
+
+/// Replaces a deleted user or role in trust policies, so that a new one of the same name is not trusted.
+fn withdraw_trust(cx: &Context<'_>, deleted: &Record<Entity>, changes: &mut Changes) {
+    let global =
+        |service, resource: String| quorate_aws::arn::global(cx.arn_scope, service, &resource);
+    let (arn, sessions, successor) = (
+        deleted.arn(cx.arn_scope),
+        global(
+            "sts",
+            format!("assumed-{}/{}/", deleted.kind().word(), deleted.data.name),
+        ),
+        global("iam", format!("deleted/{}", deleted.data.id)),
+    );
+    fn each(value: &mut Value) -> &mut [Value] {
+        match value {
+            Value::Array(items) => items,
+            one => std::slice::from_mut(one),
+        }
+    }
+    for mut role in EntityKind::Role
+        .all(cx.state)
+        .filter(|role| role.key != deleted.key)
+    {
+        let stored = role.data.trust_policy.as_deref().unwrap_or_default();
+        let mut document: Value = serde_json::from_str(stored).unwrap_or_default();
+        let statements = document.get_mut("Statement").into_iter().flat_map(each);
+        let principals = statements.filter_map(|one| one.pointer_mut("/Principal/AWS"));
+        let mut is_changed = false;
+        for principal in principals.flat_map(each) {
+            if principal
+                .as_str()
+                .is_some_and(|it| it == arn || it.starts_with(&sessions))
+            {
+                (*principal, is_changed) = (successor.as_str().into(), true);
+            }
+        }
+        if is_changed {
+            role.data.trust_policy = Some(document.to_string());
+            changes.put(&role);
+        }
+    }
 }
 
 pub(super) fn retag(

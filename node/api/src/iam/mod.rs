@@ -20,7 +20,9 @@ use quorate_aws::codec::Protocol;
 use quorate_aws::exception::Kind;
 use quorate_core::StateVersion;
 
-pub(crate) use self::rows::{Entity, EntityKind, default_document, parse_policy};
+pub(crate) use self::rows::{
+    ADMINISTRATOR, Entity, EntityKind, default_document, parse_policy, with_ineffective_deny,
+};
 use crate::operation::{Handler, Operation, ServiceDefinition, embedded_model};
 
 const NAME: &str = "iam";

@@ -11,7 +11,7 @@ use crate::operation::Operation;
 use crate::records::Record;
 
 pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Value>) -> Vec<Need> {
-    let mut needs = each_named(operation, input, calling_user(cx), |action, text| {
+    each_named(operation, input, calling_user(cx), |action, text| {
         let (kind, name) = match operation.resource.split_once('/') {
             Some((word, _)) => (word, text),
             None => (kind_in(text), last_name(text)),
@@ -32,11 +32,7 @@ pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Va
             action,
             arn::global(cx.arn_scope, "iam", &format!("{kind}{path}{name}")),
         )
-    });
-    for need in &mut needs {
-        texts(input, "PolicyArn").for_each(|arn| need.keys.add("iam:PolicyARN", arn));
-    }
-    needs
+    })
 }
 
 /// `user` in `arn:aws:iam::ACCOUNT:user/NAME`.

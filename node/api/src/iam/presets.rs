@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::entities;
-use super::rows::EntityKind;
+use super::rows::{Entity, EntityKind};
 use crate::context::Context;
 use crate::ecs::clusters;
 use crate::records::Changes;
@@ -70,6 +70,14 @@ pub(crate) fn create_user(
         }
     }
     Ok(json!({"userName": request.user_name}))
+}
+
+/// What every user with a preset may do besides. It is not in the stored policy, because those of earlier releases need it too.
+pub(crate) fn supplement(user: &Entity) -> Option<&'static str> {
+    user.inline.contains_key(POLICY_NAME).then_some(
+        r#"{"Statement": {"Sid": "TagNewDefinitions", "Effect": "Allow", "Action": "ecs:TagResource", "Resource": "*",
+            "Condition": {"StringEquals": {"ecs:CreateAction": "RegisterTaskDefinition"}}}}"#,
+    )
 }
 
 fn policy(access: Access, cluster_arn: Option<String>) -> Value {

@@ -13,12 +13,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::request::no_such_entity;
+use crate::access::conditions::{ineffective_deny, unavailable};
 use crate::admin::access_keys::{is_iam_name, user_id};
 use crate::context::Context;
 use crate::records::{Record, Resource};
 
 const AWS_POLICY: &str = "arn:aws:iam::aws:policy";
-const ADMINISTRATOR: &str = "arn:aws:iam::aws:policy/AdministratorAccess";
+pub(crate) const ADMINISTRATOR: &str = "arn:aws:iam::aws:policy/AdministratorAccess";
 
 /// The statements of each AWS managed policy, by path and name.
 static AWS_POLICIES: LazyLock<BTreeMap<String, Value>> =
@@ -255,13 +256,47 @@ pub(crate) fn default_document(state: &State, arn_scope: &ArnScope, arn: &str) -
     Some(policy.versions.remove(&policy.default_version)?.document)
 }
 
+/// Parses a document that a request gives. Stored ones were accepted by the rules of their time.
 pub(crate) fn parse_policy(document: &str, kind: PolicyKind) -> Result<Policy, Exception> {
-    Policy::parse(document, kind).map_err(|error| {
-        Exception::new(
-            Kind::Modeled("MalformedPolicyDocumentException"),
-            error.to_string(),
-        )
-    })
+    let malformed = |why| Exception::new(Kind::Modeled("MalformedPolicyDocumentException"), why);
+    let policy = Policy::parse(document, kind).map_err(|error| malformed(error.to_string()))?;
+    ineffective_deny(&policy).map_or(Ok(policy), |why| Err(malformed(why)))
+}
+
+/// The stored policies that [`parse_policy`] would refuse for a Deny: the name of each, and why.
+pub(crate) fn with_ineffective_deny(state: &State) -> Vec<(String, String)> {
+    let keys: Vec<String> = unavailable().map(str::to_ascii_lowercase).collect();
+    let suspects = |kind: &'static str| {
+        state.table().resources(kind, "").filter(|row| {
+            let text = row.value.body.text().to_ascii_lowercase();
+            keys.iter().any(|key| text.contains(key))
+        })
+    };
+    let mut documents = Vec::new();
+    for kind in EntityKind::ALL {
+        for entity in suspects(kind.row_kind()).map(|row| Record::<Entity>::of(row).data) {
+            let owner = format!("{} {}", kind.word(), entity.name);
+            let inline = entity.inline.into_iter();
+            documents
+                .extend(inline.map(|(name, text)| {
+                    (format!("{name} of {owner}"), text, PolicyKind::Identity)
+                }));
+            documents.extend(
+                entity
+                    .trust_policy
+                    .map(|text| (format!("trust policy of {owner}"), text, PolicyKind::Trust)),
+            );
+        }
+    }
+    for mut policy in suspects(ManagedPolicy::KIND).map(|row| Record::<ManagedPolicy>::of(row).data)
+    {
+        let version = policy.versions.remove(&policy.default_version);
+        documents.extend(version.map(|it| (policy.name, it.document, PolicyKind::Identity)));
+    }
+    let found = documents.into_iter().filter_map(|(name, text, kind)| {
+        Some((name, ineffective_deny(&Policy::parse(&text, kind).ok()?)?))
+    });
+    found.collect()
 }
 
 /// As IAM's quotas count it: without white space.

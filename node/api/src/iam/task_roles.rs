@@ -66,6 +66,7 @@ impl TaskRoles<'_> {
             self.now.plus_ms(CREDENTIALS_MS),
         );
         session.scope.role_id = Some(role.data.id.clone());
+        session.scope.issued_at = Some(self.now);
         let (token, secret) = session.seal(keychain);
         Ok(json!({
             "RoleArn": role.arn(self.arn_scope),
@@ -107,6 +108,7 @@ impl TaskRoles<'_> {
             let mut keys = rights.keys.clone();
             add_environment(&mut keys, self.arn_scope, self.now);
             keys.add("aws:SecureTransport", "true");
+            keys.add("aws:TokenIssueTime", time::timestamp(self.now).to_string());
             keys.extend(&need.keys);
             let session = || {
                 arn::global(

@@ -15,6 +15,8 @@ use crate::context::Context;
 use crate::entropy;
 use crate::records::{Changes, Record, Resource};
 
+/// What an instance has in place of the attribute `quorate.ingress` if its token did not allow that.
+pub const INGRESS_REFUSED: &str = "quorate.ingress.refused";
 /// A row for each instance that has a key, by the instance's id.
 const BOUND: &str = "quorate:bound-instance";
 /// A node may repeat its request this long. The state remembers the invitation's request id for longer, so the node gets one id.
@@ -29,6 +31,9 @@ pub struct Machine {
     pub cluster: ClusterName,
     /// The id of the token that it joined with.
     token: String,
+    /// Its token did not allow the attribute `quorate.ingress`.
+    #[serde(default)]
+    pub is_ingress_denied: bool,
 }
 
 impl Resource for Machine {
@@ -105,7 +110,7 @@ pub(crate) fn use_token(
             if token.data.is_revoked
                 || used_at.is_none_or(|at| cx.now.since_ms(*at) > REPEATABLE_MS)
             {
-                token.data.consume(cx.now)?;
+                token.data.consume(cx)?;
                 token.data.node_keys.insert(request.key.clone(), cx.now);
                 changes.put(&token);
             }
@@ -143,7 +148,7 @@ fn enroll_agent(
         }
         _ => {}
     }
-    token.data.consume(cx.now)?;
+    token.data.consume(cx)?;
     let instance =
         adopted(cx, request, &cluster)?.unwrap_or_else(|| Mint::new(entropy::bytes()).instance());
     token.data.instance = Some(instance);
@@ -151,6 +156,7 @@ fn enroll_agent(
         instance,
         cluster,
         token: token.id().to_owned(),
+        is_ingress_denied: token.data.is_ingress_denied,
     };
     changes.put(&match known {
         Some(known) => known.replaced(machine),

@@ -13,7 +13,7 @@ use quorate_core::{Command, State};
 use quorate_pki::{Authorities, Seed};
 use serde::{Deserialize, Serialize};
 
-pub use self::machines::{Machine, has_key};
+pub use self::machines::{INGRESS_REFUSED, Machine, has_key};
 pub use self::tokens::is_authentic;
 use crate::keychain::Keychain;
 use crate::records::{Changes, Encrypted, Record, Resource};

@@ -14,6 +14,8 @@ use serde_json::{Value, json};
 use subtle::ConstantTimeEq as _;
 
 use super::Settings;
+use crate::access::{self, KeyStamp};
+use crate::admin::needs::to_mark_ingress;
 use crate::context::{Context, Outcome, json_body};
 use crate::ecs::clusters;
 use crate::keychain::Keychain;
@@ -46,6 +48,12 @@ pub(super) struct Token {
     /// The instance of the agent that used it last.
     #[serde(default)]
     pub(super) instance: Option<InstanceId>,
+    /// The access key that it was made with. It ends with that key.
+    #[serde(default)]
+    author: Option<KeyStamp>,
+    /// Its agents cannot make themselves ingress instances.
+    #[serde(default)]
+    pub(super) is_ingress_denied: bool,
 }
 
 impl Resource for Token {
@@ -60,6 +68,7 @@ pub(crate) struct CreateRequest {
     replaces: Option<u64>,
     ttl_seconds: Option<u64>,
     uses: Option<u32>,
+    ingress: Option<bool>,
 }
 
 pub(crate) fn create(
@@ -96,7 +105,7 @@ pub(crate) fn create(
         )));
     }
     if Record::<Token>::list(cx.state, "")
-        .filter(|token| token.data.status(cx.now) == "active")
+        .filter(|token| token.data.status(cx) == "active")
         .count()
         >= TOKENS_MAX
     {
@@ -105,7 +114,21 @@ pub(crate) fn create(
             format!("A cluster can have at most {TOKENS_MAX} active tokens. Revoke one."),
         ));
     }
+    let may_mark_ingress = match (&cluster, request.ingress) {
+        (None, Some(true)) => {
+            return Err(Exception::invalid_parameter(
+                "ingress is for the tokens of agents.",
+            ));
+        }
+        (_, Some(asked)) => asked,
+        (Some(name), None) if *name == ClusterName::default_cluster() => {
+            access::check(cx, to_mark_ingress(cx, name)).is_ok()
+        }
+        (_, None) => false,
+    };
     let mut token = new(cx, cluster, cx.caller.arn.clone(), ttl_s * 1000);
+    token.data.author = KeyStamp::of(cx.state, &cx.caller.access_key_id);
+    token.data.is_ingress_denied = !may_mark_ingress;
     (token.data.replaces, token.data.uses) = (request.replaces, uses);
     changes.put(&token);
     Ok(shown(cx, &token))
@@ -129,6 +152,8 @@ fn new(
         is_revoked: false,
         created_by,
         instance: None,
+        author: None,
+        is_ingress_denied: false,
     };
     let mut token = Record::new(&hex::encode(entropy::bytes::<8>()), data);
     token.expires_at = Some(expires_at.plus_ms(KEPT_MS));
@@ -143,7 +168,8 @@ pub(crate) fn issue_for_machine(
     ttl_ms: u64,
     changes: &mut Changes,
 ) -> String {
-    let token = new(cx, Some(cluster.clone()), created_by, ttl_ms);
+    let mut token = new(cx, Some(cluster.clone()), created_by, ttl_ms);
+    token.data.is_ingress_denied = *cluster != ClusterName::default_cluster();
     changes.put(&token);
     token.key.id
 }
@@ -251,24 +277,32 @@ pub(super) fn find(state: &State, id: &str) -> Result<Record<Token>, Exception> 
 }
 
 impl Token {
-    fn status(&self, now: Millis) -> &'static str {
+    fn status(&self, cx: &Context<'_>) -> &'static str {
+        let is_orphaned = self
+            .author
+            .as_ref()
+            .is_some_and(|key| !key.is_current(cx.state));
         match () {
             () if self.is_revoked => "revoked",
             () if self.used >= self.uses => "used",
-            () if self.expires_at <= now => "expired",
+            () if self.expires_at <= cx.now => "expired",
+            () if is_orphaned => "revoked",
             () => "active",
         }
     }
 
     /// Counts one use, or says why there is none left.
-    pub(super) fn consume(&mut self, now: Millis) -> Result<(), Exception> {
-        let why = match self.status(now) {
-            "revoked" => "was revoked".to_owned(),
+    pub(super) fn consume(&mut self, cx: &Context<'_>) -> Result<(), Exception> {
+        let why = match self.status(cx) {
+            "revoked" if self.is_revoked => "was revoked".to_owned(),
+            "revoked" => {
+                "was made with an access key that has since been disabled or deleted".to_owned()
+            }
             "used" => format!("has been used as often as it allows ({})", self.uses),
             "expired" => format!(
                 "expired at {:.0}, and the cluster's clock shows {:.0}",
                 timestamp(self.expires_at),
-                timestamp(now)
+                timestamp(cx.now)
             ),
             _ => {
                 self.used += 1;
@@ -286,7 +320,8 @@ fn shown(cx: &Context<'_>, token: &Record<Token>) -> Value {
         "role": if data.cluster.is_some() { "agent" } else { "node" },
         "cluster": data.cluster,
         "replaces": data.replaces,
-        "status": data.status(cx.now),
+        "ingress": data.cluster.is_some() && !data.is_ingress_denied,
+        "status": data.status(cx),
         "uses": data.uses,
         "used": data.used,
         "expiresAt": data.expires_at.as_epoch_seconds(),

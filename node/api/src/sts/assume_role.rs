@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 
 use super::session::Session;
 use super::types::{AssumeRoleRequest, AssumeRoleResponse, AssumedRoleUser, Credentials};
-use crate::access::{Need, each_named, texts};
+use crate::access::{KeyStamp, Need, each_named};
 use crate::admin::access_keys;
 use crate::context::Context;
 use crate::iam::{EntityKind, default_document, parse_policy};
@@ -18,6 +18,8 @@ use crate::security::Settings;
 
 /// The default length of a session. The model has its limits.
 const SECONDS_DEFAULT: u64 = 3_600;
+/// Of a session that another session begins.
+const CHAINED_SECONDS_MAX: u64 = 3_600;
 /// Session policies travel in the token, and the token in a header.
 const SESSION_POLICY_BYTES_MAX: usize = 2048;
 
@@ -27,7 +29,7 @@ pub(super) fn needs(
     input: &Map<String, Value>,
 ) -> Vec<Need> {
     each_named(operation, input, "*", |action, arn| {
-        let mut need = match role_name(cx, arn)
+        match role_name(cx, arn)
             .ok()
             .and_then(|name| EntityKind::Role.get(cx.state, name))
         {
@@ -36,11 +38,7 @@ pub(super) fn needs(
                 ..Need::new(action, role.arn(cx.arn_scope)).tagged(Some(&role.tags))
             },
             None => Need::new(action, arn),
-        };
-        for member in ["ExternalId", "RoleSessionName"] {
-            texts(input, member).for_each(|value| need.keys.add(format!("sts:{member}"), value));
         }
-        need
     })
 }
 
@@ -57,6 +55,11 @@ pub(super) fn assume_role(
     let seconds = request
         .duration_seconds
         .map_or(SECONDS_DEFAULT, i64::unsigned_abs);
+    if cx.caller.is_session() && seconds > CHAINED_SECONDS_MAX {
+        return Err(Exception::invalid_parameter(
+            "The requested DurationSeconds exceeds the 1 hour session limit for roles assumed by role chaining.",
+        ));
+    }
     let mut scope = session_policies(cx, &request)?;
     let (name, id) = match EntityKind::Role.get(cx.state, name).map(|role| role.data) {
         Some(role) if role.max_session_s.is_some_and(|max| seconds > max) => {
@@ -81,6 +84,7 @@ pub(super) fn assume_role(
     };
     let session = Session {
         scope,
+        key: KeyStamp::of(cx.state, &cx.caller.access_key_id),
         ..Session::new(
             cx.arn_scope,
             (&name, &id),
@@ -107,7 +111,8 @@ pub(super) fn assume_role(
 /// Unless the cluster requires roles, a role that does not exist gives a session with the rights of the caller's key.
 /// A caller that has less than those rights cannot get one.
 fn id_of_missing_role(cx: &Context<'_>, arn: &str, name: &str) -> Result<String, Exception> {
-    if Settings::of(cx.state).requires_roles || cx.caller.context.session != SessionScope::default()
+    let session = &cx.caller.context.session;
+    if Settings::of(cx.state).requires_roles || session.role_id.is_some() || session.has_policies()
     {
         let text = format!(
             "User: {} is not authorized to perform: sts:AssumeRole on resource: {arn} because the role does not exist",
@@ -131,6 +136,7 @@ fn session_policies(
         role_id: None,
         policy: request.policy.clone(),
         policy_arns,
+        issued_at: Some(cx.now),
     };
     if scope.has_policies() {
         version::admit(cx.state, StateVersion::SECURITY)

@@ -10,6 +10,7 @@ use quorate_core::{ArnScope, Millis};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 
+use crate::access::KeyStamp;
 use crate::admin::access_keys;
 use crate::keychain::Keychain;
 
@@ -32,6 +33,9 @@ pub struct Session {
     /// The access key whose holder began it, be it by way of other sessions: with that it ends.
     #[serde(rename = "b")]
     pub begun_by: String,
+    /// That key as it was then; `None` if it is not in the state.
+    #[serde(rename = "c", default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<KeyStamp>,
     /// It is good before this.
     #[serde(rename = "e")]
     pub expires_at: Millis,
@@ -54,6 +58,7 @@ impl Session {
             arn: arn::global(arn_scope, "sts", &format!("assumed-role/{role}/{name}")),
             user_id: format!("{role_id}:{name}"),
             begun_by,
+            key: None,
             expires_at,
             scope: SessionScope::default(),
         }

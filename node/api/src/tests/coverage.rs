@@ -41,11 +41,14 @@ fn page() -> String {
         rows.len() - works,
     );
     for (name, (what, more)) in rows {
-        let resource =
-            find("ecs", name).map_or_else(|_| String::new(), |row| format!("`{}`", row.resource));
+        let resource = find("ecs", name).map_or_else(|_| String::new(), resources);
         writeln!(page, "| {name} | {what} | {more} | {resource} |").unwrap();
     }
     page + &not_run() + &other_services()
+}
+
+fn resources(row: &Operation) -> String {
+    format!("`{}`", row.resources().collect::<Vec<_>>().join("`, `"))
 }
 
 /// The members of task definitions that are refused where tasks are to be started.
@@ -70,7 +73,7 @@ fn other_services() -> String {
         .flat_map(Service::operations);
     // The upgrade tests' build has one more.
     for row in rows.filter(|row| row.name != "RehearseUpgrade") {
-        writeln!(text, "| {} | `{}` |", row.action(), row.resource).unwrap();
+        writeln!(text, "| {} | {} |", row.action(), resources(row)).unwrap();
     }
     text
 }

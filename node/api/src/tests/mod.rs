@@ -20,13 +20,16 @@ mod explain;
 mod fleet;
 mod forecast;
 mod instances;
+mod isolation;
 mod launch;
+mod launch_rights;
 mod local_node;
 mod logs;
 mod members;
 mod network;
 mod other_services;
 mod placement;
+mod policies;
 mod protection;
 mod registry;
 mod rollouts;
@@ -242,11 +245,13 @@ impl TestApi {
         let answer = match row.handler {
             Read(read) | ExpensiveRead(read) | Local(read) => read(&self.context(row), input),
             Write(ask, show) => {
-                let intent = ask(&self.context(row), input)?;
+                let intent = ask(&self.context(row), input.clone())?;
                 if access::may_remove_administrator(&self.context(row), row) {
                     access::check_administrator_remains(&self.context(row), &intent)?;
                 }
-                let outcome = self.execute(intent)?;
+                let authorized =
+                    access::launch::authorize(&self.context(row), row, || Ok(input), intent)?;
+                let outcome = self.execute(authorized.into_intent())?;
                 show(&self.context(row), &outcome)
             }
             Membership(ask, show) => {

@@ -17,7 +17,9 @@ pub fn decode(mut body: &[u8]) -> Result<Value, Exception> {
     if body.is_empty() {
         return Ok(Map::new().into());
     }
-    let value = ciborium::de::from_reader_with_recursion_limit(&mut body, DEPTH).ok();
+    let value = super::size::check_cbor(body)
+        .transpose()?
+        .and_then(|()| ciborium::de::from_reader_with_recursion_limit(&mut body, DEPTH).ok());
     value
         .filter(|_| body.is_empty())
         .and_then(to_json)

@@ -7,6 +7,7 @@ pub mod error;
 pub mod query;
 pub mod rest_json;
 mod scalar;
+pub mod size;
 #[cfg(test)]
 mod tests;
 pub mod xml;

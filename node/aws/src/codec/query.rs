@@ -28,6 +28,7 @@ impl Form {
                 ));
             }
         }
+        super::size::check_form(form.keys().map(String::as_str), body.len())?;
         Ok(Self(form))
     }
 

@@ -21,6 +21,7 @@ pub fn decode<'m>(
     let body = if body.is_empty() {
         Map::new().into()
     } else {
+        super::size::check_json(body)?;
         model::parse(body)?
     };
     let mut input =

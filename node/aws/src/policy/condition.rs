@@ -84,6 +84,10 @@ impl Condition {
         })
     }
 
+    pub(super) fn key(&self) -> &str {
+        &self.key
+    }
+
     pub(super) fn holds(&self, keys: &Keys) -> bool {
         let mut values = keys.get(&self.key).peekable();
         let is_missing = values.peek().is_none();

@@ -81,6 +81,12 @@ impl Keys {
             .map(|(_, value)| value.as_str())
     }
 
+    /// How many values all keys have together.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.0.len()
+    }
+
     /// The length of the longest value.
     #[must_use]
     pub fn longest(&self) -> usize {
@@ -155,9 +161,23 @@ impl Policy {
     pub fn denies_anything(&self) -> bool {
         self.statements.iter().any(|one| !one.allows)
     }
+
+    /// The condition keys of the statements that deny.
+    pub fn keys_of_denials(&self) -> impl Iterator<Item = (&Statement, &str)> {
+        let denials = self.statements.iter().filter(|one| !one.allows);
+        denials.flat_map(|one| one.conditions.iter().map(move |it| (one, it.key())))
+    }
 }
 
 impl Statement {
+    /// Whether its `Action` or `NotAction` selects this action.
+    #[must_use]
+    pub fn has_action(&self, action: &str) -> bool {
+        let (action, keys) = (action.to_ascii_lowercase(), Keys::default());
+        self.actions
+            .selects(|pattern| pattern.matches(&action, &keys))
+    }
+
     fn applies(&self, action: &str, request: &Request<'_>) -> bool {
         let keys = request.keys;
         self.actions

@@ -85,7 +85,7 @@ impl CallContext {
     }
 }
 
-/// The rights of a session. When empty, they are those of the key that began it.
+/// The rights of a session. Without a role and policies, they are those of the key that began it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SessionScope {
@@ -98,6 +98,9 @@ pub struct SessionScope {
     /// Managed policies that narrow it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub policy_arns: Vec<String>,
+    /// When it began. Tokens of earlier releases do not say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub issued_at: Option<Millis>,
 }
 
 impl SessionScope {

@@ -21,6 +21,8 @@ impl Command {
             Command::StepService(step) if step.healthy_after_ms.is_some() => {
                 StateVersion::WORKLOADS
             }
+            Command::CreateService(new) if has_author(&new.spec) => StateVersion::RESILIENCE,
+            Command::UpdateService(new) if has_author(&new.spec) => StateVersion::RESILIENCE,
             Command::CreateService(new) if needs_monitoring(&new.spec) => StateVersion::MONITORING,
             Command::UpdateService(new) if needs_monitoring(&new.spec) => StateVersion::MONITORING,
             Command::CreateService(new) if needs_balancing(&new.spec, new.deploy.as_ref()) => {
@@ -113,6 +115,11 @@ fn needs_balancing(spec: &ServiceSpec, deploy: Option<&NewDeployment>) -> bool {
                 .any(|stage| Stage::OF_TRAFFIC.contains(stage))
     };
     spec.hooks.iter().any(is_new) || deploy.is_some_and(|one| !one.spec.balancing.is_empty())
+}
+
+fn has_author(spec: &ServiceSpec) -> bool {
+    let mut tasks = spec.hooks.iter().filter_map(|hook| hook.runs.as_ref());
+    tasks.any(|task| task.author.is_some())
 }
 
 /// An older leader would refuse every update of a service with either.

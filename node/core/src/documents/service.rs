@@ -209,6 +209,9 @@ pub struct HookTask {
     pub definition: Option<DefinitionId>,
     /// As RunTask takes them.
     pub overrides: Document,
+    /// Whoever set it, if their rights are limited. The API authorizes each later deployment for them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author: Option<Document>,
 }
 
 /// One of `placementConstraints`.

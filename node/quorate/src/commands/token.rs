@@ -28,6 +28,9 @@ pub(crate) enum TokenCommand {
         /// How many machines can join with it
         #[arg(long, value_name = "N", default_value_t = 1)]
         uses: u32,
+        /// Let its agents make themselves ingress instances [default: only in the cluster default]
+        #[arg(long)]
+        ingress: bool,
     },
     /// List the tokens, without their secrets
     Ls,
@@ -53,9 +56,10 @@ pub(crate) async fn run(command: TokenCommand, asking: &Asking) -> Result<(), Fa
             replaces,
             ttl,
             uses,
+            ingress,
         } => (
             "CreateJoinToken",
-            json!({"role": role, "cluster": cluster, "replaces": replaces, "ttlSeconds": ttl.duration().as_secs(), "uses": uses}),
+            json!({"role": role, "cluster": cluster, "replaces": replaces, "ttlSeconds": ttl.duration().as_secs(), "uses": uses, "ingress": ingress.then_some(true)}),
             join_line,
         ),
         TokenCommand::Ls => ("ListJoinTokens", json!({}), |answer| {

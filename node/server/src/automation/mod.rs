@@ -17,6 +17,7 @@ use crate::clock_trust::{ClockCheck, Trust};
 use crate::entropy;
 use crate::executor::Executor;
 use crate::proposals::propose_all;
+use crate::security::AuditRecord;
 
 const POLL: Duration = Duration::from_millis(200);
 
@@ -59,9 +60,25 @@ async fn act(consensus: &Consensus, executor: &Executor, trust: Trust, calls: &m
     // Otherwise a call whose attempt was recorded is made when that attempt expires.
     if is_committed {
         decisions
+            .attempts
+            .iter()
+            .for_each(|attempt| audit(executor, attempt));
+        decisions
             .calls
             .into_iter()
             .for_each(|call| calls.start(consensus, call));
     }
     is_committed
+}
+
+fn audit(executor: &Executor, attempt: &automation::Attempt) {
+    if let Some(security) = executor.security() {
+        security.audit.record(AuditRecord {
+            principal: Some(&attempt.role),
+            action: attempt.action,
+            resources: attempt.resources.iter().map(String::as_str).collect(),
+            reason: attempt.denial.as_deref(),
+            ..AuditRecord::default()
+        });
+    }
 }

@@ -1,7 +1,8 @@
 //! Binds a registration to the agent's key, and handles the proofs that a cluster was replaced by a recovery.
 
 use quorate_api::keychain::Keychain;
-use quorate_api::security::{Machine, has_key};
+use quorate_api::security::{INGRESS_REFUSED, Machine, has_key};
+use quorate_core::balancing::INGRESS_ATTRIBUTE;
 use quorate_core::command::NewInstance;
 use quorate_core::documents::definition::features::SECRET_CAPABILITIES;
 use quorate_core::documents::definition::privileges::TASK_ROLE_CAPABILITY;
@@ -57,6 +58,15 @@ pub(super) fn bind(new: &mut NewInstance, key: Option<&str>, state: &State) -> R
                 machine.cluster, new.cluster
             ),
         ));
+    }
+    let claims_ingress = new
+        .attributes
+        .get(INGRESS_ATTRIBUTE)
+        .is_some_and(|it| it != "false");
+    if claims_ingress && machine.is_ingress_denied {
+        new.attributes.remove(INGRESS_ATTRIBUTE);
+        new.attributes
+            .insert(INGRESS_REFUSED.to_owned(), String::new());
     }
     (new.id, new.returning) = (
         machine.instance,

@@ -34,6 +34,27 @@ impl Executor {
         Ok(())
     }
 
+    /// For a call that was allowed, and whose launch is not.
+    pub(super) fn record_denial(
+        &self,
+        cx: &Context<'_>,
+        operation: &Operation,
+        denial: &Exception,
+    ) {
+        metrics::counter!("quorate_access_denied_total").increment(1);
+        if let Some(security) = self.security() {
+            security.audit.record(AuditRecord {
+                request_id: &uuid::Uuid::from_u128(cx.request.as_u128()).to_string(),
+                principal: Some(&cx.caller.arn),
+                access_key_id: Some(&cx.caller.access_key_id),
+                source: cx.caller.context.source_ip,
+                action: &operation.action(),
+                reason: Some(denial.message()),
+                ..AuditRecord::default()
+            });
+        }
+    }
+
     /// An allowed call is recorded only on its first try.
     pub(super) fn authorize(
         &self,

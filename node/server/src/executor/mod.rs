@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use quorate_api::access::launch::Authorized;
 use quorate_api::access::{self, RightsCache};
 use quorate_api::keychain::Keychain;
 use quorate_api::{Caller, Context, Handler, Intent, MonitoringFn, Operation, Outcome, admin, ecs};
@@ -452,7 +453,7 @@ impl Executor {
         request: &Request,
         tries: usize,
         ask: impl FnOnce(&Context<'_>, Input) -> Result<Intent, Exception>,
-    ) -> Result<Intent, Exception> {
+    ) -> Result<Authorized, Exception> {
         let state = self.consensus.state();
         let input = operation.input(&request.body)?;
         let cx = self.context(&state, operation, request);
@@ -463,22 +464,24 @@ impl Executor {
                 "RunTask" | "StartTask" => ecs::failures_again(&cx, input)?,
                 _ => Vec::new(),
             };
-            return Ok(Intent::Already(Outcome { reply, failures }));
+            return Ok(Authorized::already(Outcome { reply, failures }));
         }
         self.authorize(&cx, operation, &input, tries == 1)?;
         let intent = ask(&cx, input)?;
         if access::may_remove_administrator(&cx, operation) {
             access::check_administrator_remains(&cx, &intent)?;
         }
-        Ok(intent)
+        let input = || operation.input(&request.body);
+        access::launch::authorize(&cx, operation, input, intent)
+            .inspect_err(|denial| self.record_denial(&cx, operation, denial))
     }
 
     async fn execute(
         &self,
-        intent: Intent,
+        intent: Authorized,
         request: &Request,
     ) -> Result<(Outcome, Arc<State>), PlanError> {
-        match intent {
+        match intent.into_intent() {
             Intent::Already(outcome) => Ok((outcome, self.consensus.state())),
             Intent::HandOver(to) => {
                 let is_done = self.consensus.hand_over(to, request.deadline).await;

@@ -132,7 +132,9 @@ impl Gateway {
                     .is_some_and(Task::holds_resources)
             })
         };
-        (session.access_key_id == id && task.is_none_or(is_live)).then(|| KnownKey {
+        let has_key =
+            (session.key.as_ref()).is_none_or(|key| key.is_current(&self.consensus.state()));
+        (session.access_key_id == id && has_key && task.is_none_or(is_live)).then(|| KnownKey {
             secret: quorate_api::sts::session_secret(keychain, token),
             begun_by: session.begun_by,
             arn: session.arn,

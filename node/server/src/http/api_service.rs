@@ -11,7 +11,7 @@ use http::request::Parts;
 use http::{HeaderName, Method, Request, Response};
 use hyper::body::Incoming;
 use jiff::Timestamp;
-use quorate_aws::exception::Exception;
+use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::sigv4::{Head, Verified, Verifier, canonical_path, single};
 use quorate_core::history::At;
 use serde_json::json;
@@ -33,7 +33,7 @@ use super::protocol::{
 use super::tally::Tally;
 use super::{Handler, HttpConfig, KeyFinder, targets};
 use crate::gateway::{Answer, Call, Service};
-use crate::security::{AuditRecord, Security};
+use crate::security::{AuditRecord, Limiter, Security};
 use crate::{clock, entropy};
 
 /// Calls at once. Far above what the log can take in a call's time; the rest is told to come back.
@@ -44,6 +44,10 @@ pub(super) const CALL_TIME: Duration = Duration::from_secs(30);
 const AT: HeaderName = HeaderName::from_static("x-quorate-at");
 /// A request with this header gets the API addresses of all nodes in the same header of a successful response.
 const NODES: HeaderName = HeaderName::from_static("x-quorate-nodes");
+/// From one address.
+const FAILED_SIGN_INS_PER_MINUTE: u32 = 20;
+/// Of a refusal, which may quote the request.
+const LOGGED_BYTES_MAX: usize = 1024;
 /// What a handler may take beyond the deadline that it was told, before it is given up.
 const GRACE: Duration = Duration::from_secs(1);
 
@@ -59,6 +63,7 @@ pub(super) struct ApiService {
     pub(super) bodies: Bodies,
     console: Option<Console>,
     tally: Tally,
+    failed_sign_ins: Limiter<std::net::IpAddr>,
     pub(super) security: Option<Arc<Security>>,
     consensus: Option<quorate_raft::Consensus>,
 }
@@ -97,6 +102,7 @@ impl ApiService {
             bodies: Bodies::default(),
             console: config.console.map(Console::new),
             tally: Tally::default(),
+            failed_sign_ins: Limiter::new(FAILED_SIGN_INS_PER_MINUTE, 60_000),
             security: config.security,
             consensus: config.consensus,
         }
@@ -317,6 +323,25 @@ impl ApiService {
         plain.map_or(Ok(()), |security| security.check_plain_http())
     }
 
+    /// Checks a key's id and secret, unless too many attempts from the client's address have failed.
+    pub(super) fn sign_in(
+        &self,
+        parts: &Parts,
+        id: &str,
+        secret: &str,
+    ) -> Result<Verified, Exception> {
+        let (address, now) = (origin(parts).address, clock::wall());
+        if self.failed_sign_ins.is_exhausted(&address, now) {
+            return Err(Exception::new(
+                Kind::Throttling,
+                "Too many sign-ins from this address have failed. Try again in a minute.",
+            ));
+        }
+        self.verifier
+            .verify_secret(id, secret, Service::Quorate.signing_name())
+            .inspect_err(|_| _ = self.failed_sign_ins.admits(address, now))
+    }
+
     /// Checks the transport and the signature. A refusal goes into the audit log.
     fn authenticate(
         &self,
@@ -331,10 +356,7 @@ impl ApiService {
                 .then(|| targets::basic_credentials(parts))
                 .flatten()
             {
-                Some((id, secret)) => {
-                    self.verifier
-                        .verify_secret(&id, &secret, Service::Quorate.signing_name())
-                }
+                Some((id, secret)) => self.sign_in(parts, &id, &secret),
                 None => self.verifier.verify(&Head::of(parts), body, now()),
             }
         });
@@ -406,7 +428,9 @@ impl ApiService {
         match status {
             200 => debug!(request_id, operation, elapsed_ms, "call answered"),
             _ => {
-                let answer = String::from_utf8_lossy(&answer.body);
+                let answer = String::from_utf8_lossy(
+                    &answer.body[..answer.body.len().min(LOGGED_BYTES_MAX)],
+                );
                 info!(request_id, operation, status, elapsed_ms, %answer, "call refused");
             }
         }

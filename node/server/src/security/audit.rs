@@ -1,5 +1,6 @@
-//! The audit log: one JSON line for each write and each denial. Lines are buffered, so a slow disk delays no call.
+//! The audit log: one JSON line for each write, each read of a secret and each denial. Lines are buffered, so a slow disk delays no call.
 
+use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::net::IpAddr;
@@ -8,22 +9,29 @@ use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 use quorate_aws::model::Model;
+use quorate_core::Millis;
 use quorate_raft::Consensus;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::listener;
+use super::{Limiter, listener};
 use crate::clock;
 
-const FILE: &str = "audit.log";
-/// `audit.log`, and `audit.log.1` to `audit.log.3`.
+/// Each stream has its file, and three older ones that end in `.1` to `.3`.
 const FILES: u64 = 4;
-/// Lines that wait for the disk. Beyond this they are dropped and counted.
+/// Lines of one stream that wait for the disk. Beyond this they are dropped and counted.
 const BUFFER_BYTES_MAX: usize = 16 << 20;
-/// Unsigned requests cost their sender nothing, so only this many a second are logged.
-const UNAUTHENTICATED_PER_SECOND: u32 = 10;
-const RESOURCES_MAX: usize = 100;
-const TEXT_CHARS_MAX: usize = 1024;
+/// For each access key, and for all unsigned requests together.
+const DENIALS_PER_SECOND: u32 = 10;
+/// Access keys whose denials that were left out are counted.
+const COUNTED_MAX: usize = 10_000;
+const LINE_BYTES_MAX: usize = 8 << 10;
+/// Resources, and parameters.
+const ITEMS_MAX: usize = 100;
+/// JSON can make a text six times as long. With these limits, a line without its lists always fits.
+const REASON_BYTES_MAX: usize = 768;
+const NAME_BYTES_MAX: usize = 128;
+const VALUE_BYTES_MAX: usize = 1024;
 const MASK: &str = "****";
 /// Members of Quorate's own operations, which have no model, and members that a model does not mark.
 const SECRET_MEMBERS: [&str; 5] = [
@@ -33,6 +41,44 @@ const SECRET_MEMBERS: [&str; 5] = [
     "instanceIdentityDocument",
     "instanceIdentityDocumentSignature",
 ];
+
+/// Streams rotate apart, so that calls that need no permission, or come in great numbers, cannot push out the record of a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stream {
+    Writes,
+    /// Reads of secret values, and the console's links and sessions.
+    Reads,
+    Denials,
+}
+
+impl Stream {
+    const ALL: [Self; 3] = [Self::Writes, Self::Reads, Self::Denials];
+
+    fn of(record: &AuditRecord<'_>) -> Self {
+        match record.action.split_once(':') {
+            _ if record.reason.is_some() => Self::Denials,
+            Some(("quorate", name)) if name.contains("Console") => Self::Reads,
+            Some((_, name)) if name.starts_with("Get") => Self::Reads,
+            _ => Self::Writes,
+        }
+    }
+
+    const fn file(self) -> &'static str {
+        match self {
+            Self::Writes => "audit.log",
+            Self::Reads => "audit-reads.log",
+            Self::Denials => "audit-denials.log",
+        }
+    }
+
+    /// Its part of the space of all streams.
+    const fn share(self, bytes: u64) -> u64 {
+        match self {
+            Self::Writes => bytes / 4 * 3,
+            Self::Reads | Self::Denials => bytes / 8,
+        }
+    }
+}
 
 /// One line.
 #[derive(Default, Serialize)]
@@ -56,6 +102,46 @@ struct Line<'a> {
     decision: &'static str,
     #[serde(flatten)]
     record: AuditRecord<'a>,
+    /// Denials of the same key that were left out since its last line.
+    #[serde(rename = "deniedBefore", skip_serializing_if = "Option::is_none")]
+    denied_before: Option<u64>,
+    /// Resources or parameters were left out.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    truncated: bool,
+}
+
+impl Line<'_> {
+    /// At most [`LINE_BYTES_MAX`].
+    fn into_bytes(mut self) -> Vec<u8> {
+        let record = &mut self.record;
+        record.action = shortened(record.action, NAME_BYTES_MAX);
+        record.access_key_id = record.access_key_id.map(|id| shortened(id, NAME_BYTES_MAX));
+        record.reason = record.reason.map(|why| shortened(why, REASON_BYTES_MAX));
+        self.truncated = record.resources.len() > ITEMS_MAX;
+        record.resources.truncate(ITEMS_MAX);
+        for resource in &mut record.resources {
+            *resource = shortened(resource, VALUE_BYTES_MAX);
+        }
+        loop {
+            let bytes = serde_json::to_vec(&self).expect("a line has only string keys");
+            let AuditRecord {
+                resources,
+                parameters,
+                ..
+            } = &mut self.record;
+            if bytes.len() <= LINE_BYTES_MAX || resources.is_empty() && parameters.is_empty() {
+                return bytes;
+            }
+            // The first resource says most, so it goes last.
+            if resources.len() > parameters.len().max(1) || parameters.is_empty() {
+                resources.truncate(resources.len() / 2);
+            } else {
+                let kept = parameters.len() / 2;
+                *parameters = std::mem::take(parameters).into_iter().take(kept).collect();
+            }
+            self.truncated = true;
+        }
+    }
 }
 
 impl AuditRecord<'_> {
@@ -69,61 +155,83 @@ impl AuditRecord<'_> {
             let is_secret = SECRET_MEMBERS.contains(&name.as_str())
                 || model.is_some_and(|model| model.is_sensitive(operation, name));
             let value = match value {
-                Value::String(text) if !is_secret => shortened(text).into(),
+                Value::String(text) if !is_secret => shortened(text, VALUE_BYTES_MAX).into(),
                 Value::Bool(_) | Value::Number(_) if !is_secret => value.clone(),
                 _ => MASK.into(),
             };
-            (shortened(name).to_owned(), value)
+            (shortened(name, NAME_BYTES_MAX).to_owned(), value)
         };
-        input.iter().take(RESOURCES_MAX).map(shown).collect()
+        input.iter().take(ITEMS_MAX).map(shown).collect()
     }
 }
 
-fn shortened(text: &str) -> &str {
-    &text[..text.floor_char_boundary(TEXT_CHARS_MAX)]
+fn shortened(text: &str, bytes_max: usize) -> &str {
+    &text[..text.floor_char_boundary(bytes_max)]
 }
 
 pub(crate) struct AuditLog {
-    path: PathBuf,
-    file_bytes_max: u64,
-    buffer: Mutex<Vec<u8>>,
-    /// A second, and the unauthenticated requests that were logged in it.
-    unauthenticated: Mutex<(u64, u32)>,
+    directory: PathBuf,
+    bytes_max: u64,
+    /// By stream.
+    buffers: [Mutex<Vec<u8>>; Stream::ALL.len()],
+    /// By access key; the empty one stands for unsigned requests.
+    denials: Limiter<String>,
+    left_out: Mutex<BTreeMap<String, u64>>,
 }
 
 impl AuditLog {
     /// All its files together take about `mib`.
     pub(crate) fn new(data_dir: &Path, mib: u64) -> Self {
         Self {
-            path: data_dir.join(FILE),
-            file_bytes_max: mib.saturating_mul(1 << 20) / FILES,
-            buffer: Mutex::default(),
-            unauthenticated: Mutex::default(),
+            directory: data_dir.to_owned(),
+            bytes_max: mib.saturating_mul(1 << 20),
+            buffers: Default::default(),
+            denials: Limiter::new(DENIALS_PER_SECOND, 1000),
+            left_out: Mutex::default(),
         }
     }
 
-    pub(crate) fn record(&self, mut record: AuditRecord<'_>) {
-        let now = clock::wall();
-        if record.principal.is_none() && !self.admits_unauthenticated(now.0 / 1000) {
-            return dropped("unauthenticated", 1);
+    pub(crate) fn record(&self, record: AuditRecord<'_>) {
+        self.record_at(record, clock::wall());
+    }
+
+    fn record_at(&self, record: AuditRecord<'_>, now: Millis) {
+        let (stream, mut denied_before) = (Stream::of(&record), None);
+        if stream == Stream::Denials {
+            // Not by principal: one key can begin any number of sessions.
+            let key = record
+                .principal
+                .map_or("", |arn| record.access_key_id.unwrap_or(arn));
+            let mut left_out = self.left_out.lock();
+            if !self.denials.admits(key.to_owned(), now) {
+                if left_out.len() >= COUNTED_MAX {
+                    left_out.pop_first();
+                }
+                *left_out.entry(key.to_owned()).or_default() += 1;
+                return dropped(
+                    if key.is_empty() {
+                        "unauthenticated"
+                    } else {
+                        "denials"
+                    },
+                    1,
+                );
+            }
+            denied_before = left_out.remove(key);
         }
-        record.resources.truncate(RESOURCES_MAX);
-        record
-            .resources
-            .iter_mut()
-            .for_each(|resource| *resource = shortened(resource));
-        (record.action, record.reason) = (shortened(record.action), record.reason.map(shortened));
         let line = Line {
             time: format!("{:.3}", clock::timestamp(now)),
-            decision: if record.reason.is_some() {
+            decision: if stream == Stream::Denials {
                 "deny"
             } else {
                 "allow"
             },
             record,
+            denied_before,
+            truncated: false,
         };
-        let line = serde_json::to_vec(&line).expect("a line has only string keys");
-        let mut buffer = self.buffer.lock();
+        let line = line.into_bytes();
+        let mut buffer = self.buffers[stream as usize].lock();
         if buffer.len() > BUFFER_BYTES_MAX {
             return dropped("disk", 1);
         }
@@ -131,39 +239,29 @@ impl AuditLog {
         buffer.push(b'\n');
     }
 
-    fn admits_unauthenticated(&self, second: u64) -> bool {
-        let mut seen = self.unauthenticated.lock();
-        *seen = (
-            second,
-            if seen.0 == second {
-                seen.1.saturating_add(1)
-            } else {
-                1
-            },
-        );
-        seen.1 <= UNAUTHENTICATED_PER_SECOND
-    }
-
     /// Writes what is buffered.
     pub(crate) async fn flush(&self, consensus: &Consensus) {
-        let lines = std::mem::take(&mut *self.buffer.lock());
-        if lines.is_empty() {
-            return;
-        }
-        let (path, max) = (self.path.clone(), self.file_bytes_max);
-        let written = consensus.spawn_blocking(move || {
-            append(&path, &lines, max).inspect_err(|_| {
-                dropped(
-                    "disk",
-                    lines.split(|byte| *byte == b'\n').count() as u64 - 1,
-                );
-            })
-        });
-        if let Err(error) = written.await.flatten() {
-            listener::warn_rarely(&format!(
-                "{} cannot be written: {error}",
-                self.path.display()
-            ));
+        for stream in Stream::ALL {
+            let lines = std::mem::take(&mut *self.buffers[stream as usize].lock());
+            if lines.is_empty() {
+                continue;
+            }
+            let (path, max) = (
+                self.directory.join(stream.file()),
+                stream.share(self.bytes_max) / FILES,
+            );
+            let written = consensus.spawn_blocking(move || {
+                append(&path, &lines, max).inspect_err(|_| {
+                    dropped(
+                        "disk",
+                        lines.split(|byte| *byte == b'\n').count() as u64 - 1,
+                    );
+                })
+            });
+            if let Err(error) = written.await.flatten() {
+                let path = self.directory.join(stream.file());
+                listener::warn_rarely(&format!("{} cannot be written: {error}", path.display()));
+            }
         }
     }
 }
@@ -196,6 +294,54 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    const FILE: &str = Stream::Writes.file();
+
+    fn lines(log: &AuditLog, stream: Stream) -> Vec<String> {
+        let text = String::from_utf8(log.buffers[stream as usize].lock().clone()).unwrap();
+        text.lines().map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn a_line_is_bounded_whatever_the_caller_sends() {
+        let (log, text) = (AuditLog::new(Path::new(""), 1), "\u{1}".repeat(5000));
+        let input = (0..200)
+            .map(|n| (format!("{n}{text}"), text.as_str().into()))
+            .collect();
+        log.record(AuditRecord {
+            access_key_id: Some(&text),
+            action: &text,
+            resources: vec![&text; 500],
+            reason: Some(&text),
+            parameters: AuditRecord::masked(None, "", &input),
+            ..AuditRecord::default()
+        });
+        let line = lines(&log, Stream::Denials).remove(0);
+        assert!(line.len() <= LINE_BYTES_MAX && line.ends_with(r#""truncated":true}"#));
+    }
+
+    #[test]
+    fn a_flood_of_denials_is_counted_and_hides_no_other_line() {
+        let log = AuditLog::new(Path::new(""), 1);
+        let record = |key, action, reason, at| {
+            let record = AuditRecord {
+                principal: Some("user"),
+                access_key_id: Some(key),
+                action,
+                reason,
+                ..AuditRecord::default()
+            };
+            log.record_at(record, Millis(at));
+        };
+        (0..100).for_each(|at| record("flood", "ecs:RunTask", Some("no"), at));
+        record("other", "ecs:RunTask", Some("no"), 100);
+        record("flood", "quorate:CreateConsoleLink", None, 100);
+        record("other", "ssm:GetParameter", None, 100);
+        record("other", "ecs:RunTask", None, 100);
+        record("flood", "ecs:RunTask", Some("no"), 1000);
+        assert_eq!(Stream::ALL.map(|it| lines(&log, it).len()), [1, 2, 12]);
+        assert!(lines(&log, Stream::Denials)[11].contains(r#""deniedBefore":90"#));
+    }
 
     #[test]
     fn rotation_keeps_the_newest_four_files() {

@@ -5,6 +5,7 @@
 
 mod api;
 mod audit;
+mod limiter;
 mod listener;
 mod monitor;
 mod peers;
@@ -32,6 +33,7 @@ use tokio_util::either::Either;
 
 pub(crate) use self::api::{ApiCertificate, ApiIdentity};
 pub(crate) use self::audit::{AuditLog, AuditRecord};
+pub(crate) use self::limiter::Limiter;
 pub(crate) use self::listener::{Connection, TLS_HANDSHAKE, serve_peers, warn_rarely};
 use self::store::Stored;
 use crate::clock;

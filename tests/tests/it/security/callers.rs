@@ -307,7 +307,11 @@ second-admin: all
         || async {
             let all = nodes
                 .iter()
-                .map(|node| fs::read_to_string(site.file(node, "audit.log")).unwrap_or_default())
+                .flat_map(|node| {
+                    ["audit.log", "audit-reads.log", "audit-denials.log"]
+                        .map(|name| site.file(node, name))
+                })
+                .map(|file| fs::read_to_string(file).unwrap_or_default())
                 .collect::<String>();
             (all.matches("quorate:CreateJoinToken").count() >= 10 && all.ends_with('\n'))
                 .then_some(all)

@@ -189,7 +189,7 @@ async fn a_token_that_is_refused_names_the_cause() {
     let said = attempt(&["env", "ECS_CLUSTER=prod"], &["join", &good]);
     assert!(said.contains("ECS_CLUSTER names prod"), "{said}");
     eventually("the audit log has the refusal", TASK_LIMIT, || async {
-        let audit = fs::read_to_string(site.file("n1", "audit.log")).ok()?;
+        let audit = fs::read_to_string(site.file("n1", "audit-denials.log")).ok()?;
         audit
             .lines()
             .any(|line| {
@@ -226,7 +226,10 @@ async fn a_token_that_is_refused_names_the_cause() {
 
 #[tokio::test]
 async fn the_first_access_key_reaches_any_node_and_every_node_writes_backups() {
-    let mut site = Site::start(3, 0).await;
+    let mut site = Site::init(3, 0, &["--lost-after", "90s"]).await;
+    site.join_all().await;
+    let settings = fs::read_to_string(site.file("n3", "node.toml")).unwrap();
+    assert!(settings.contains("lost-after = \"90s\""), "{settings}");
     assert!(
         site.log("n1")
             .contains("Copy the backups to another machine")

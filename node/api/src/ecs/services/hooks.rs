@@ -1,6 +1,7 @@
 //! `lifecycleHooks`: a PAUSE, or in place of a Lambda function a task definition, whose task's exit code decides.
 
 use quorate_aws::exception::Exception;
+use quorate_core::StateVersion;
 use quorate_core::documents::{Document, HookTask, PauseHook, Stage};
 use quorate_core::state::TaskDefinition;
 use serde::Deserialize;
@@ -8,9 +9,9 @@ use serde_json::{Map, Value};
 
 use super::create::runnable;
 use super::spec::number;
+use crate::access::Author;
 use crate::context::Context;
 use crate::ecs::overrides::TaskOverrides;
-use crate::untyped::items;
 
 /// ECS's default and limit for a hook's timeout.
 const TIMEOUT_MINUTES: i64 = 1440;
@@ -46,18 +47,6 @@ pub(super) fn parse(
         )));
     }
     hooks.iter().map(|hook| hook.parse(cx, deployed)).collect()
-}
-
-/// The task definitions that a request's hooks name, as it spells them.
-pub(crate) fn targets(input: &Map<String, Value>) -> impl Iterator<Item = &str> {
-    let hooks = input
-        .get("deploymentConfiguration")
-        .map(|given| items(&given["lifecycleHooks"]))
-        .unwrap_or_default();
-    hooks
-        .iter()
-        .take(HOOKS_MAX)
-        .filter_map(|hook| hook["hookTargetArn"].as_str())
 }
 
 impl Hook {
@@ -140,7 +129,13 @@ impl Hook {
             .cloned()
             .unwrap_or_default();
         TaskOverrides::parse(&overrides, &definition.spec)?;
+        let needs_author = own.is_some() && cx.state.version() >= StateVersion::RESILIENCE;
         Ok(HookTask {
+            author: needs_author
+                .then(|| Author::of(cx))
+                .flatten()
+                .as_ref()
+                .map(Author::document),
             definition: own.is_none().then(|| definition.id.clone()),
             overrides: Document::new(&overrides),
         })

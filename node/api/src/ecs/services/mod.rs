@@ -3,7 +3,7 @@
 mod connect;
 mod create;
 mod external;
-pub(super) mod hooks;
+mod hooks;
 mod load_balancers;
 mod read;
 mod registries;

@@ -73,7 +73,10 @@ pub(super) fn is_confined(document: &Map<String, Value>) -> bool {
         .and_then(Value::as_array)
         .into_iter()
         .flatten();
-    host_access(document).is_empty()
+    // Services that were stored with the other kinds keep their place. The API authorizes new launches for them.
+    let is_of_later_release =
+        |kind: &&str| ["log-options", "unknown-member", "volume-driver"].contains(kind);
+    host_access(document).iter().all(is_of_later_release)
         && !volumes.any(|volume| is_set(&volume["dockerVolumeConfiguration"]))
 }
 
@@ -112,14 +115,125 @@ pub fn host_access(document: &Map<String, Value>) -> Vec<&'static str> {
                 || any("volumes", "/dockerVolumeConfiguration/driverOpts", is_set),
         ),
         ("host-pid", is_host("pidMode")),
+        (
+            "log-options",
+            any("containerDefinitions", "/logConfiguration", is_unsafe_log),
+        ),
         ("privileged", container("/privileged")),
         (
             "security-options",
             any("containerDefinitions", "/dockerSecurityOptions", weakens),
+        ),
+        ("unknown-member", has_unknown_member(document)),
+        (
+            "volume-driver",
+            any("volumes", "/dockerVolumeConfiguration/driver", |driver| {
+                is_set(driver) && driver != "local"
+            }),
         ),
     ];
     kinds
         .into_iter()
         .filter_map(|(kind, is_asked)| is_asked.then_some(kind))
         .collect()
+}
+
+/// The engine runs a log driver on the host, where an option can name a file, a socket or a port. Quorate and FireLens read their own options.
+fn is_unsafe_log(log: &Value) -> bool {
+    const SAFE: [&str; 10] = [
+        "compress",
+        "env",
+        "env-regex",
+        "labels",
+        "labels-regex",
+        "max-buffer-size",
+        "max-file",
+        "max-size",
+        "mode",
+        "tag",
+    ];
+    let options = log["options"].as_object().into_iter().flat_map(Map::keys);
+    let secret = log["secretOptions"].as_array().into_iter().flatten();
+    let mut names =
+        (options.map(String::as_str)).chain(secret.filter_map(|one| one["name"].as_str()));
+    !matches!(log["logDriver"].as_str(), Some("awslogs" | "awsfirelens"))
+        && names.any(|name| !SAFE.contains(&name))
+}
+
+/// The members that are known to stay within the task, or that [`host_access`] looks at, by where they are.
+#[rustfmt::skip]
+const KNOWN_MEMBERS: [(&str, &str, &[&str]); 5] = [
+    ("", "", &[
+        "compatibilities", "containerDefinitions", "cpu", "enableFaultInjection", "ephemeralStorage", "executionRoleArn", "family", "inferenceAccelerators", "ipcMode",
+        "memory", "networkMode", "pidMode", "placementConstraints", "proxyConfiguration", "requiresCompatibilities", "runtimePlatform", "tags",
+        "taskRoleArn", "trustedExecutionConfiguration", "volumes",
+    ]),
+    ("containerDefinitions", "", &[
+        "command", "cpu", "credentialSpecs", "dependsOn", "disableNetworking", "dnsSearchDomains", "dnsServers", "dockerLabels",
+        "dockerSecurityOptions", "entryPoint", "environment", "environmentFiles", "essential", "extraHosts", "firelensConfiguration", "healthCheck",
+        "hostname", "image", "interactive", "links", "linuxParameters", "logConfiguration", "memory", "memoryReservation", "mountPoints", "name",
+        "portMappings", "privileged", "pseudoTerminal", "readonlyRootFilesystem", "repositoryCredentials", "resourceRequirements", "restartPolicy",
+        "secrets", "startTimeout", "stopTimeout", "systemControls", "ulimits", "user", "versionConsistency", "volumesFrom", "workingDirectory",
+    ]),
+    ("containerDefinitions", "/linuxParameters", &["capabilities", "devices", "initProcessEnabled", "maxSwap", "sharedMemorySize", "swappiness", "tmpfs"]),
+    ("volumes", "", &[
+        "configuredAtLaunch", "dockerVolumeConfiguration", "efsVolumeConfiguration", "fsxWindowsFileServerVolumeConfiguration", "host", "name",
+        "s3filesVolumeConfiguration",
+    ]),
+    ("volumes", "/dockerVolumeConfiguration", &["autoprovision", "driver", "driverOpts", "labels", "scope"]),
+];
+
+/// A member that a newer model brings counts as host access until it is listed.
+fn has_unknown_member(document: &Map<String, Value>) -> bool {
+    KNOWN_MEMBERS.iter().any(|(list, pointer, known)| {
+        let items = document
+            .get(*list)
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten();
+        let objects = items.filter_map(|item| item.pointer(pointer)?.as_object());
+        objects
+            .chain(list.is_empty().then_some(document))
+            .flatten()
+            .any(|(name, value)| !known.contains(&name.as_str()) && is_set(value))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn what_is_not_known_to_be_safe_is_host_access() {
+        let log = |driver: &str, option: &str| json!({"logConfiguration": {"logDriver": driver, "options": {option: "x"}}});
+        let cases = [
+            (log("json-file", "max-size"), vec![]),
+            (log("awsfirelens", "Host"), vec![]),
+            (log("syslog", "syslog-address"), vec!["log-options"]),
+            (
+                json!({"logConfiguration": {"logDriver": "gelf", "secretOptions": [{"name": "gelf-address"}]}}),
+                vec!["log-options"],
+            ),
+            (
+                json!({"linuxParameters": {"cgroupNamespace": "host"}}),
+                vec!["unknown-member"],
+            ),
+            (
+                json!({"runtime": "other", "privileged": true}),
+                vec!["privileged", "unknown-member"],
+            ),
+        ];
+        for (container, kinds) in cases {
+            let document = json!({"containerDefinitions": [container]});
+            assert_eq!(
+                host_access(document.as_object().unwrap()),
+                kinds,
+                "{document}"
+            );
+        }
+    }
 }

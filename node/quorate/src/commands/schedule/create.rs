@@ -179,7 +179,7 @@ async fn role_arn(name: &str, client: &Client) -> Result<Value, Failure> {
             .await?;
             // A task without an execution role gets its secrets by the rights of whoever starts it.
             let rights = policy(json!([
-                {"Effect": "Allow", "Action": ["ecs:RunTask", "ssm:GetParameters", "secretsmanager:GetSecretValue"], "Resource": "*"},
+                {"Effect": "Allow", "Action": ["ecs:RunTask", "s3:GetObject", "ssm:GetParameters", "secretsmanager:GetSecretValue"], "Resource": "*"},
                 {"Effect": "Allow", "Action": "iam:PassRole", "Resource": "*", "Condition": {"StringEquals": {"iam:PassedToService": "ecs-tasks.amazonaws.com"}}},
             ]));
             iam(

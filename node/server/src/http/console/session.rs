@@ -10,7 +10,7 @@ use serde_json::json;
 use super::response::{self, Response, redirect};
 use super::{Console, execute};
 use crate::clock;
-use crate::gateway::{Principal, Service};
+use crate::gateway::Principal;
 use crate::http::api_service::{ApiService, origin, request_id};
 use crate::security::AuditRecord;
 
@@ -143,6 +143,7 @@ impl Console {
         audit(api, parts, &principal.access_key_id, Ok(principal));
         let token = Token::issue(
             self.gateway.keychain(),
+            &self.gateway.consensus().state(),
             Purpose::Session,
             &principal.access_key_id,
             clock::wall(),
@@ -157,11 +158,7 @@ impl Console {
 
     pub(super) fn sign_in(&self, api: &ApiService, parts: &Parts, form: &Params) -> Response {
         let (key_id, next) = (form.get("key").trim(), form.get("next"));
-        match api.verifier.verify_secret(
-            key_id,
-            form.get("secret").trim(),
-            Service::Quorate.signing_name(),
-        ) {
+        match api.sign_in(parts, key_id, form.get("secret").trim()) {
             Ok(verified) => self.start(api, parts, &verified.principal, next),
             Err(error) => {
                 // An unknown id is not logged: it may be a secret in the wrong field.

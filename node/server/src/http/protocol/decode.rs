@@ -9,7 +9,7 @@ use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::request::Parts;
 use quorate_api::{Service, find};
 use quorate_aws::codec::query::Form;
-use quorate_aws::codec::{Protocol, cbor, rest_json};
+use quorate_aws::codec::{Protocol, cbor, rest_json, size};
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::model;
 use quorate_aws::sigv4::single;
@@ -140,6 +140,7 @@ fn json(signed_for: Service, headers: &HeaderMap, body: Bytes) -> Result<Decoded
 /// Validates the JSON input of the operation `name`.
 pub(crate) fn checked(service: Service, name: &str, body: Bytes) -> Result<Decoded, Exception> {
     let operation = find(service.name(), name)?.name;
+    size::check_json(&body)?;
     match service.model() {
         Some(model) => model.check_input(operation, &body)?,
         None => drop(model::parse_object(&body)?),

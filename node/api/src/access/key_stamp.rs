@@ -1,0 +1,29 @@
+//! Ties a session or a token to an access key, so that it ends for good when the key is disabled or deleted.
+
+use quorate_core::state::{AccessKey, KeyStatus};
+use quorate_core::{Millis, State};
+use serde::{Deserialize, Serialize};
+
+/// An access key, and when its status had last changed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyStamp(String, Millis);
+
+impl KeyStamp {
+    /// `None` for a key that is not in the state, such as one in a node's settings.
+    #[must_use]
+    pub fn of(state: &State, id: &str) -> Option<Self> {
+        Some(Self(id.to_owned(), changed_at(state.access_key(id)?)))
+    }
+
+    /// Whether the key has been active ever since. A node that is behind may not know the stamp's change yet.
+    #[must_use]
+    pub fn is_current(&self, state: &State) -> bool {
+        state
+            .access_key(&self.0)
+            .is_some_and(|key| key.status == KeyStatus::Active && changed_at(key) <= self.1)
+    }
+}
+
+fn changed_at(key: &AccessKey) -> Millis {
+    key.changed.as_ref().map_or(key.created_at, |(at, _)| *at)
+}

@@ -1,0 +1,157 @@
+//! The launches that a write causes later, through a schedule or a rule. Each run is authorized for the target's role. That role did not choose
+//! the target's security groups, or the next revision of a family that the target names, so whoever chooses them is checked here.
+
+use quorate_aws::exception::Exception;
+use quorate_aws::input::Input;
+use quorate_core::Command;
+use quorate_core::arn::DefinitionReference;
+use quorate_core::ids::{DefinitionId, Family, ProviderName};
+use quorate_core::state::{DefinitionStatus, TaskDefinition};
+use serde_json::Value;
+
+use super::launch::{Launch, explained};
+use super::rights::Subject;
+use super::{sharing, values_at};
+use crate::context::Context;
+use crate::events::rules::Rule;
+use crate::operation::Operation;
+use crate::records::{Record, Resource as _};
+use crate::scheduler::schedules::Schedule;
+use crate::untyped::{items, text};
+
+pub(super) fn check(
+    cx: &Context<'_>,
+    operation: &Operation,
+    input: impl FnOnce() -> Result<Input, Exception>,
+    command: &Command,
+) -> Result<(), Exception> {
+    let sets_targets = matches!(
+        operation.name,
+        "CreateSchedule" | "UpdateSchedule" | "PutTargets"
+    );
+    let registers = matches!(command, Command::RegisterDefinition { .. });
+    if !(sets_targets || registers) || Subject::of(cx).is_unrestricted() {
+        return Ok(());
+    }
+    let input = input()?;
+    if let Some(definition) = registered(cx, command) {
+        return targets_of(cx, &definition.id.family).try_for_each(|target| {
+            check_revision(cx, operation, &input, &definition, &target).map_err(|denial| {
+                let why = format!("A schedule or a rule runs the newest revision of {}, so registering one launches it.", definition.id.family);
+                explained(&why, &denial)
+            })
+        });
+    }
+    let members = input.object();
+    let targets = members
+        .get("Targets")
+        .map_or(&[][..], items)
+        .iter()
+        .chain(members.get("Target"));
+    for target in targets.filter_map(Value::as_object) {
+        let Ok(cluster) = cx
+            .arn_scope
+            .parse_cluster(target.get("Arn").map_or("", text))
+        else {
+            continue;
+        };
+        for group in values_at(
+            target,
+            "EcsParameters.NetworkConfiguration.awsvpcConfiguration.SecurityGroups",
+        ) {
+            sharing::check(cx, &cluster, &group)?;
+        }
+    }
+    Ok(())
+}
+
+/// The revision that the command would make.
+fn registered(cx: &Context<'_>, command: &Command) -> Option<TaskDefinition> {
+    let Command::RegisterDefinition {
+        family,
+        document,
+        spec,
+        tags,
+        registered_by,
+    } = command
+    else {
+        return None;
+    };
+    let last = cx
+        .state
+        .definitions_of(family)
+        .map(|one| one.id.revision)
+        .max();
+    Some(TaskDefinition {
+        id: DefinitionId {
+            family: family.clone(),
+            revision: last.unwrap_or(0) + 1,
+        },
+        status: DefinitionStatus::Active,
+        document: document.clone(),
+        spec: spec.clone(),
+        tags: tags.clone(),
+        registered_at: cx.now,
+        registered_by: registered_by.clone(),
+        deregistered_at: None,
+        delete_requested_at: None,
+        purge_at: None,
+        feature_cache: Default::default(),
+    })
+}
+
+/// The targets that name the family without a revision, enabled or not.
+fn targets_of<'a>(cx: &'a Context<'_>, family: &'a Family) -> impl Iterator<Item = Value> + 'a {
+    // Few rows have to be parsed.
+    let ending = format!("{family}\"");
+    let rows = [Schedule::KIND, Rule::KIND]
+        .into_iter()
+        .flat_map(|kind| cx.state.table().resources(kind, ""));
+    let targets = rows
+        .filter(move |row| row.value.body.text().contains(&ending))
+        .flat_map(|row| {
+            if row.key.kind == Rule::KIND {
+                Record::<Rule>::of(row).data.targets
+            } else {
+                vec![Record::<Schedule>::of(row).data.shown["Target"].take()]
+            }
+        });
+    targets.filter(move |target| {
+        let named = cx
+            .arn_scope
+            .parse_definition(text(&target["EcsParameters"]["TaskDefinitionArn"]));
+        matches!(named, Ok(DefinitionReference::Newest(named)) if named == *family)
+    })
+}
+
+/// In AWS a pipeline needs no right to run what it registers. So only a caller that may run tasks in some cluster has to be allowed this one.
+fn check_revision(
+    cx: &Context<'_>,
+    operation: &Operation,
+    input: &Input,
+    definition: &TaskDefinition,
+    target: &Value,
+) -> Result<(), Exception> {
+    let Ok(cluster) = cx.arn_scope.parse_cluster(text(&target["Arn"])) else {
+        return Ok(());
+    };
+    // A template is JSON too, if its placeholders are in strings.
+    let overrides = [
+        &target["Input"],
+        &target["InputTransformer"]["InputTemplate"],
+    ]
+    .into_iter()
+    .find_map(|given| serde_json::from_str(text(given)).ok());
+    let mut launch = Launch::new(definition, overrides.unwrap_or_default(), &cluster);
+    // Without a launch type, the cluster's strategy may choose Fargate.
+    let launch_type = text(&target["EcsParameters"]["LaunchType"]);
+    launch.is_fargate = ["", ProviderName::FARGATE].contains(&launch_type);
+    launch.check_call(cx, operation, input)?;
+    launch.check_files(cx)?;
+    let may_run_in = |cluster| super::check(cx, launch.run_task(cx, cluster));
+    if cx.state.clusters().any(|any| may_run_in(&any.name).is_ok()) {
+        may_run_in(&cluster)?;
+        launch.check_host(cx)?;
+    }
+    Ok(())
+}

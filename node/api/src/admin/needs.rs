@@ -1,0 +1,81 @@
+//! What Quorate's own operations need. Those that make a credential or a member also need the AWS actions that would do the same.
+
+use quorate_aws::arn;
+use quorate_core::balancing::INGRESS_ATTRIBUTE;
+use quorate_core::ids::ClusterName;
+use serde_json::{Map, Value};
+
+use crate::access::{Need, texts};
+use crate::context::Context;
+use crate::ecs::needs::{ATTRIBUTE_KEY, SET_ATTRIBUTE};
+use crate::iam::task_roles::pass_role;
+use crate::iam::{ADMINISTRATOR, EntityKind};
+use crate::operation::Operation;
+
+pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Value>) -> Vec<Need> {
+    let member = |name| texts(input, name).next().unwrap_or_default();
+    let user = member("userName");
+    let mut needs = crate::ecs::needs::of(cx, operation, input);
+    match operation.name {
+        "CreateAccessKey" if EntityKind::User.get(cx.state, user).is_some() => {
+            needs.push(on_user(cx, "CreateAccessKey", user));
+        }
+        "CreateAccessKey" => needs.extend(new_administrator(cx, user)),
+        "UpdateAccessKey" | "DeleteAccessKey" => {
+            let key = cx.state.access_key(member("accessKeyId"));
+            needs.push(on_user(
+                cx,
+                operation.name,
+                key.map_or("*", |key| &key.user),
+            ));
+        }
+        "CreateLimitedUser" => {
+            needs.extend(["CreateUser", "PutUserPolicy"].map(|action| on_user(cx, action, user)));
+        }
+        "CreateJoinToken" if member("role") == "agent" => {
+            let cluster = cx.arn_scope.parse_cluster(member("cluster")).ok();
+            let cluster = cluster.unwrap_or_else(ClusterName::default_cluster);
+            needs.push(on_cluster(cx, "ecs:RegisterContainerInstance", &cluster));
+            // An agent gets the credentials of whichever roles its tasks have.
+            needs.push(pass_role(cx.state, cx.arn_scope, "*"));
+            if input.get("ingress") == Some(&Value::Bool(true)) {
+                needs.push(to_mark_ingress(cx, &cluster));
+            }
+        }
+        // A node has the key file, and so every right.
+        "CreateJoinToken" | "InviteNode" | "JoinNode" => needs.extend(new_administrator(cx, "*")),
+        _ => {}
+    }
+    needs
+}
+
+pub(crate) fn to_mark_ingress(cx: &Context<'_>, cluster: &ClusterName) -> Need {
+    on_cluster(cx, SET_ATTRIBUTE, cluster).with_key(ATTRIBUTE_KEY, INGRESS_ATTRIBUTE)
+}
+
+fn on_cluster(cx: &Context<'_>, action: &str, cluster: &ClusterName) -> Need {
+    let arn = cx.arn_scope.cluster(cluster);
+    let tags = cx.state.cluster(cluster).map(|it| &it.tags);
+    Need::new(action, &arn)
+        .tagged(tags)
+        .with_key("ecs:cluster", arn)
+}
+
+fn new_administrator(cx: &Context<'_>, user: &str) -> [Need; 3] {
+    [
+        on_user(cx, "CreateUser", user),
+        on_user(cx, "AttachUserPolicy", user).with_key("iam:PolicyARN", ADMINISTRATOR),
+        on_user(cx, "CreateAccessKey", user),
+    ]
+}
+
+fn on_user(cx: &Context<'_>, action: &str, name: &str) -> Need {
+    let action = format!("iam:{action}");
+    match EntityKind::User.get(cx.state, name) {
+        Some(user) => Need::new(action, user.arn(cx.arn_scope)).tagged(Some(&user.tags)),
+        None => Need::new(
+            action,
+            arn::global(cx.arn_scope, "iam", &format!("user/{name}")),
+        ),
+    }
+}

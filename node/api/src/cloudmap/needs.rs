@@ -1,0 +1,74 @@
+//! The resources and condition keys of Cloud Map's operations.
+
+use quorate_core::network::rows::{NAMESPACE, SERVICE};
+use quorate_core::table::RowKey;
+use serde_json::{Map, Value};
+
+use super::{operations, rows};
+use crate::access::{Need, each_named, texts, values_at};
+use crate::context::Context;
+use crate::operation::Operation;
+use crate::records::Record;
+use crate::untyped::text;
+
+pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Value>) -> Vec<Need> {
+    let need = |kind: &str, given: &str| {
+        let key = rows::key_of(cx, kind, given);
+        let tags = cx.state.table().get(&key).map(|row| &row.value.tags);
+        Need::new(operation.action(), rows::arn_of(cx, &key)).tagged(tags)
+    };
+    let member = |name| texts(input, name).next().unwrap_or_default();
+    let (mut needs, keys) = match operation.name {
+        "CreateService" => {
+            let given = ["NamespaceId", "DnsConfig.NamespaceId"].map(|path| values_at(input, path));
+            let given = given.iter().flatten().find(|id| !id.is_empty());
+            let namespace = need(NAMESPACE, given.map_or("", String::as_str));
+            let keys = vec![("NamespaceArn", namespace.resource.clone())];
+            (vec![namespace, need(SERVICE, "*")], keys)
+        }
+        // The handler takes names in any case, and a namespace's id or ARN.
+        "DiscoverInstances" => {
+            let given = (member("NamespaceName"), member("ServiceName"));
+            let namespace = rows::find_namespace(cx, given.0).ok();
+            let service = (namespace.iter().flat_map(|it| rows::services_of(cx, it)))
+                .find(|one| text(&one.data["Name"]).eq_ignore_ascii_case(given.1));
+            let each = [
+                (NAMESPACE, "NamespaceName", &namespace, given.0),
+                (SERVICE, "ServiceName", &service, given.1),
+            ];
+            each.into_iter()
+                .map(|(kind, key, found, given)| {
+                    let (id, name) = found
+                        .as_ref()
+                        .map_or(("*", given), |it| (it.id(), text(&it.data["Name"])));
+                    (need(kind, id), (key, name.to_owned()))
+                })
+                .unzip()
+        }
+        "GetOperation" => {
+            let key = RowKey::new(operations::KIND, member("OperationId"));
+            let found = Record::<Value>::at(cx.state, &key)
+                .map(|it| it.data)
+                .unwrap_or_default();
+            let service = rows::find_service(cx, text(&found["Targets"]["SERVICE"])).ok();
+            let namespace = (found["Targets"]["NAMESPACE"].as_str())
+                .or_else(|| service.as_ref()?.data["NamespaceId"].as_str());
+            (vec![need(NAMESPACE, namespace.unwrap_or("*"))], Vec::new())
+        }
+        _ => {
+            let needs = each_named(operation, input, "", |_, given| {
+                need(rows::kind_of(given), given)
+            });
+            let key = input
+                .contains_key("ServiceId")
+                .then(|| ("ServiceArn", needs[0].resource.clone()));
+            (needs, key.into_iter().collect())
+        }
+    };
+    for need in &mut needs {
+        for (key, value) in &keys {
+            need.keys.add(format!("servicediscovery:{key}"), value);
+        }
+    }
+    needs
+}
