@@ -221,7 +221,7 @@ async function listsAndHistory(page, beforeDeployment) {
 
 /** The actions that the audit logs show as denied to the viewer. A line that is still being written is left out. */
 function deniedActions() {
-  const files = readdirSync(data).map((node) => `${data}/${node}/audit.log`).filter(existsSync);
+  const files = readdirSync(data).map((node) => `${data}/${node}/audit-denials.log`).filter(existsSync);
   const lines = files.flatMap((path) => readFileSync(path, "utf8").split("\n").slice(0, -1)).map((line) => JSON.parse(line));
   return lines.filter((line) => line.decision === "deny" && line.principal?.endsWith("/viewer")).map((line) => line.action);
 }
