@@ -16,6 +16,7 @@ pub mod fleet;
 pub mod keychain;
 pub mod logs;
 pub mod monitoring;
+pub mod quotas;
 pub mod security;
 pub mod sts;
 

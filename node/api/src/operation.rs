@@ -158,12 +158,13 @@ impl Operation {
     /// Whether the audit log records it when it is allowed: writes, and reads that hand out credentials, secret values, a session or the whole state.
     #[must_use]
     pub fn is_audited(&self) -> bool {
-        self.kind() == Kind::Write
+        self.kind() == Kind::Write && self.name != "RecordAccessKeyUse"
             || matches!(
                 self.name,
                 "AssumeRole"
                     | "CreateConsoleLink"
                     | "SaveBackup"
+                    | "DistributeKeyFile"
                     | "ExecuteCommand"
                     | "ForwardPort"
                     | "GetSecretValue"

@@ -78,10 +78,31 @@ enum Command {
         #[command(flatten)]
         asking: Asking,
     },
+    /// Search the audit logs of all nodes
+    Audit {
+        #[command(flatten)]
+        args: commands::audit::AuditArgs,
+        #[command(flatten)]
+        asking: Asking,
+    },
+    /// List and change the limits on what can be stored
+    Quota {
+        #[command(subcommand)]
+        command: commands::quota::QuotaCommand,
+        #[command(flatten)]
+        asking: Asking,
+    },
     /// Show or rotate the cluster's certificate authority
     Ca {
         #[command(subcommand)]
         command: security::CaCommand,
+        #[command(flatten)]
+        asking: Asking,
+    },
+    /// Rotate the key file, which encrypts secrets and access keys
+    KeyFile {
+        #[command(subcommand)]
+        command: security::KeyFileCommand,
         #[command(flatten)]
         asking: Asking,
     },
@@ -381,7 +402,10 @@ async fn run_small(command: Command) -> Result<(), Failure> {
         Command::Instance { command, asking } => instance::run(command, &asking).await,
         Command::Key { command, asking } => key::run(command, &asking).await,
         Command::Token { command, asking } => token::run(command, &asking).await,
+        Command::Audit { args, asking } => commands::audit::run(args, &asking).await,
+        Command::Quota { command, asking } => commands::quota::run(command, &asking).await,
         Command::Ca { command, asking } => security::run_ca(command, &asking).await,
+        Command::KeyFile { command, asking } => security::run_key_file(command, &asking).await,
         Command::Secure { args, asking } => security::run_secure(&args, &asking).await,
         Command::Schedule { command, asking } => commands::schedule::run(command, &asking).await,
         Command::Secret { command, asking } => secret::run(command, &asking).await,

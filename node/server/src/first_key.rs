@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::admin::fresh_access_key;
+use quorate_api::admin::key_times::expires_at;
 use quorate_api::keychain::{Keychain, write_secret};
 use quorate_api::security::Settings;
 use quorate_core::command::{AccessKeyRejection, NewAccessKey};
@@ -113,16 +114,16 @@ fn standing(state: &State, ours: &str) -> Standing {
     }
 }
 
-/// Writes the file again after a restore, with the oldest key of an administrator that the backup has. Returns whether there is one.
+/// Writes the file again after a restore, with the oldest key of an administrator in the backup that does not expire. Returns whether there is one.
 pub(crate) fn write_restored(
     config: &Config,
     address: &str,
     state: &State,
     keychain: &Keychain,
 ) -> io::Result<bool> {
-    let usable = state
-        .access_keys()
-        .filter(|key| key.status == KeyStatus::Active && !key.is_limited);
+    let usable = state.access_keys().filter(|key| {
+        key.status == KeyStatus::Active && !key.is_limited && expires_at(state, &key.id).is_none()
+    });
     let Some(key) = usable.min_by_key(|key| (key.user != USER, key.created_at)) else {
         return Ok(false);
     };

@@ -185,7 +185,10 @@ pub(crate) fn check_reach(here: &NodeAddress, hosts: &[String]) -> Result<(), Jo
 /// Puts the deployment's secret where this node reads it.
 fn keep_key(path: &Path, key: &str) -> Result<(), JoinError> {
     match Keychain::load(path) {
-        Ok(found) if found.holds(key) => Ok(()),
+        Ok(found) if found.holds(key) => found.add_keys(key, path).map_err(|source| {
+            let path = path.to_owned();
+            KeyFileError::Io { path, source }.into()
+        }),
         Ok(_) => Err(JoinError::OtherKeyFile(path.display().to_string())),
         Err(KeyFileError::Missing { .. }) => {
             let written = keychain::write_secret(path, &format!("{key}\n"));

@@ -306,6 +306,8 @@ impl Node {
         let settings = monitoring::Settings {
             directory,
             limit_bytes: config.logs_mib << 20,
+            data_dir: config.data_dir.clone(),
+            key_file: config.key_file(),
             arn_scope: config.realm(),
             keychain: Arc::clone(keychain),
             connect: security.connect(),
@@ -384,6 +386,7 @@ impl Node {
         self.spawn(Box::pin(Arc::clone(&self.monitor).run()));
         let executor = self.services.gateway().executor().clone();
         self.spawn(executor.clone().count_attention());
+        self.spawn(self.services.gateway().record_key_use());
         self.spawn(first_key::keep_endpoints(
             consensus.clone(),
             data_dir.join(first_key::FILE),
@@ -546,9 +549,9 @@ fn checks(consensus: Consensus, data_dir: PathBuf, keychain: Arc<Keychain>) -> C
             ),
             Check::new(
                 "key-file",
-                wanted == ours,
+                keychain.has(wanted),
                 format!(
-                    "the key file is {ours}, and access keys are sealed with {wanted}: copy that of another node"
+                    "the key file is {ours}, and secrets are sealed with {wanted}: copy that of another node"
                 ),
             ),
             Check::new(

@@ -15,7 +15,7 @@ pub fn may_remove_administrator(cx: &Context<'_>, operation: &Operation) -> bool
     let changes_rights = operation.service == "iam"
         || matches!(
             operation.name,
-            "UpdateAccessKey" | "DeleteAccessKey" | "CreateLimitedUser"
+            "UpdateAccessKey" | "DeleteAccessKey" | "ExpireAccessKey" | "CreateLimitedUser"
         );
     changes_rights
         && operation.kind() == operation::Kind::Write
@@ -50,13 +50,14 @@ pub fn check_administrator_remains(cx: &Context<'_>, intent: &Intent) -> Result<
     }
     Err(Exception::new(
         Kind::ResourceInUse,
-        "This would remove the last administrator that has an active access key; make another one first: quorate key create NAME",
+        "This would remove the last administrator that has an active access key without an expiry; make another one first: quorate key create NAME",
     ))
 }
 
 fn has_administrator(cx: &Context<'_>) -> bool {
     cx.state
         .access_keys()
+        .filter(|key| crate::admin::key_times::expires_at(cx.state, &key.id).is_none())
         .any(|key| match Identity::of_key(cx, key) {
             Identity::Administrator => true,
             Identity::Limited(rights) => may_do_everything(&rights),

@@ -1,8 +1,10 @@
-//! Ties a session or a token to an access key, so that it ends for good when the key is disabled or deleted.
+//! Ties a session or a token to an access key, so that it ends for good when the key is disabled or deleted, or expires.
 
 use quorate_core::state::{AccessKey, KeyStatus};
 use quorate_core::{Millis, State};
 use serde::{Deserialize, Serialize};
+
+use crate::admin::key_times::is_expired;
 
 /// An access key, and when its status had last changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,10 +19,11 @@ impl KeyStamp {
 
     /// Whether the key has been active ever since. A node that is behind may not know the stamp's change yet.
     #[must_use]
-    pub fn is_current(&self, state: &State) -> bool {
-        state
+    pub fn is_current(&self, state: &State, now: Millis) -> bool {
+        let key = state
             .access_key(&self.0)
-            .is_some_and(|key| key.status == KeyStatus::Active && changed_at(key) <= self.1)
+            .filter(|_| !is_expired(state, &self.0, now));
+        key.is_some_and(|key| key.status == KeyStatus::Active && changed_at(key) <= self.1)
     }
 }
 

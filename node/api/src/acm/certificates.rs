@@ -16,7 +16,6 @@ use crate::context::Context;
 use crate::records::{Changes, Record};
 use crate::untyped::{Request, Response, error, items, pick, text};
 
-const CERTIFICATES_MAX: usize = 2500;
 /// How long an `IdempotencyToken` holds.
 const TOKEN_KEPT_S: f64 = 3600.0;
 
@@ -25,10 +24,13 @@ fn create(
     request: &Request,
     source: Source,
 ) -> Result<Record<Certificate>, Exception> {
-    if cx.state.table().count(CERTIFICATE) >= CERTIFICATES_MAX {
+    if cx.state.table().count(CERTIFICATE) >= crate::quotas::limit(cx.state, CERTIFICATE) {
         return Err(error(
             "LimitExceededException",
-            format!("There can be at most {CERTIFICATES_MAX} certificates."),
+            format!(
+                "There can be at most {} certificates.",
+                crate::quotas::limit(cx.state, CERTIFICATE)
+            ),
         ));
     }
     let id = uuid::Uuid::from_u128(cx.request.as_u128()).to_string();

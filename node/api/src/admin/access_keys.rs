@@ -13,6 +13,7 @@ use quorate_core::{Command, Millis, Reply};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use super::key_times;
 use crate::context::{Context, Intent, Outcome};
 use crate::ecs::render;
 use crate::entropy;
@@ -54,7 +55,7 @@ struct All<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct AccessKeyJson<'a> {
+pub(super) struct AccessKeyJson<'a> {
     access_key_id: &'a str,
     user_name: &'a str,
     status: &'static str,
@@ -67,6 +68,10 @@ struct AccessKeyJson<'a> {
     changed_by: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     secret_access_key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expiry_date: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_used_date: Option<f64>,
 }
 
 /// An id and a secret that nobody can guess.
@@ -160,8 +165,18 @@ pub(crate) fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     };
     let keys = cx.state.access_keys().filter(wanted);
     Ok(render::body(&All {
-        access_keys: keys.map(shown).collect(),
+        access_keys: keys.map(|key| shown_with_times(cx, key)).collect(),
     }))
+}
+
+pub(super) fn shown_with_times<'a>(cx: &Context<'_>, key: &'a AccessKey) -> AccessKeyJson<'a> {
+    let mut shown = shown(key);
+    shown.expiry_date = key_times::expires_at(cx.state, &key.id).map(Millis::as_epoch_seconds);
+    shown.last_used_date = key_times::last_used_at(cx.state, &key.id).map(Millis::as_epoch_seconds);
+    if key_times::is_expired(cx.state, &key.id, cx.now) {
+        shown.status = "Expired";
+    }
+    shown
 }
 
 /// UpdateAccessKey `{"accessKeyId": ..., "status": "Active" | "Inactive"}`.
@@ -225,6 +240,8 @@ fn shown(key: &AccessKey) -> AccessKeyJson<'_> {
         changed_date: changed.map(|(at, _)| seconds(*at)),
         changed_by: changed.map(|(_, by)| by.as_str()),
         secret_access_key: None,
+        expiry_date: None,
+        last_used_date: None,
     }
 }
 

@@ -96,7 +96,10 @@ impl Token {
             .table()
             .get(&RowKey::new(Revoked::KIND, &token.row_id()))
             .is_some();
-        let has_key = token.key.as_ref().is_none_or(|key| key.is_current(state));
+        let has_key = token
+            .key
+            .as_ref()
+            .is_none_or(|key| key.is_current(state, now));
         (now < token.expires_at && has_key && !is_revoked).then_some(token)
     }
 }

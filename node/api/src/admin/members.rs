@@ -114,15 +114,18 @@ pub(crate) fn invited(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exce
 }
 
 /// JoinNode, which a new node has a member call for it.
-pub(crate) fn join(_: &Context<'_>, input: Input) -> Result<Intent, Exception> {
+pub(crate) fn join(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let come: Come = input.read()?;
     let store: StoreId = come
         .store_id
         .parse()
         .map_err(|_| Exception::invalid_parameter("storeId is no store id."))?;
+    // A token from before a rotation of the key file counts as a wrong one: it could not open the reply.
+    let due = TokenSecret::hash_of(&cx.keychain.token_secret(come.node_id).proof());
+    let token_hash = Some(TokenSecret::hash_of(&come.proof)).filter(|shown| *shown == due);
     Ok(change(NodeChange::Join(Joining {
         node: NodeId(come.node_id),
-        token_hash: TokenSecret::hash_of(&come.proof),
+        token_hash: token_hash.unwrap_or_default(),
         store,
         peer_address: come.peer_address,
         api_address: come.api_address,

@@ -2,12 +2,14 @@
 
 mod access;
 pub(crate) mod access_keys;
+mod audit;
 mod causes;
 mod changes;
 pub mod console;
 mod explain;
 mod forecast;
 mod give_up;
+pub mod key_times;
 mod members;
 pub(crate) mod needs;
 mod network;
@@ -39,7 +41,7 @@ use crate::operation::Handler::{
     self, Attention, ExpensiveRead, Local, Membership, Monitoring, Nodes, Read, Upgrade, Write,
 };
 use crate::operation::{Operation, ServiceDefinition};
-use crate::security::{machines, operations, tokens};
+use crate::security::{key_file, machines, operations, tokens};
 use crate::typed::{self, handler};
 
 const NAME: &str = "quorate";
@@ -72,6 +74,8 @@ const OPERATIONS: &[Operation] = &[
     row("ListAccessKeys", "*", Read(access_keys::list)),
     row("UpdateAccessKey", "*", Write(access_keys::update, access_keys::changed)),
     row("DeleteAccessKey", "*", Write(access_keys::delete, access_keys::changed)),
+    row("ExpireAccessKey", "*", handler!(write, key_times::expire)).since(StateVersion::RESILIENCE),
+    row("RecordAccessKeyUse", "*", handler!(write, key_times::record_use)).since(StateVersion::RESILIENCE).serialized(),
     row("CreateLimitedUser", "*", handler!(write, presets::create_user)).since(StateVersion::SECURITY),
     row("CreateJoinToken", "*", Write(|cx, input| typed::write(cx, input, tokens::create), tokens::created)).since(StateVersion::SECURITY),
     row("ListJoinTokens", "*", handler!(read, tokens::list)),
@@ -82,6 +86,11 @@ const OPERATIONS: &[Operation] = &[
     row("DescribeSecurity", "*", handler!(read, operations::describe)),
     row("SecureCluster", "*", handler!(write, operations::secure)).since(StateVersion::SECURITY),
     row("RotateCertificateAuthority", "*", Membership(operations::rotate, typed::respond)).since(StateVersion::SECURITY),
+    row("DistributeKeyFile", "*", Monitoring(key_file::distribute)),
+    row("UseKey", "*", Membership(key_file::use_key, typed::respond)).since(StateVersion::RESILIENCE),
+    row("ReadAuditLog", "*", Monitoring(audit::read)),
+    row("DescribeQuotas", "*", handler!(read, crate::quotas::describe)),
+    row("SetQuota", "*", handler!(write, crate::quotas::set)).since(StateVersion::RESILIENCE),
     row("WatchEvents", "cluster/{cluster}", Local(permission_only)),
     row("SaveBackup", "*", Read(permission_only)),
     row("ReadPastState", "*", Local(permission_only)),

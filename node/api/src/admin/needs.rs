@@ -21,11 +21,11 @@ pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Va
             needs.push(on_user(cx, "CreateAccessKey", user));
         }
         "CreateAccessKey" => needs.extend(new_administrator(cx, user)),
-        "UpdateAccessKey" | "DeleteAccessKey" => {
+        "UpdateAccessKey" | "DeleteAccessKey" | "ExpireAccessKey" => {
             let key = cx.state.access_key(member("accessKeyId"));
             needs.push(on_user(
                 cx,
-                operation.name,
+                &operation.name.replace("Expire", "Update"),
                 key.map_or("*", |key| &key.user),
             ));
         }

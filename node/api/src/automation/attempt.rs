@@ -192,6 +192,7 @@ fn place(cx: &Context<'_>, invocation: &Invocation, mint: &mut Mint) -> Result<C
         need.is_allowed_by_default = need.action == "ecs:TagResource";
     }
     access::check_all(&cx, &needs, input.object())?;
+    crate::quotas::check(cx.state, &intent)?;
     let authorized = access::launch::authorize(&cx, operation, || Ok(input), intent)?;
     let Intent::Run { ask, .. } = authorized.into_intent() else {
         unreachable!("RunTask without a client token places tasks")

@@ -62,7 +62,7 @@ pub(super) fn put(cx: &Context<'_>, request: &Request, changes: &mut Changes) ->
             "A scheduled action needs a Schedule, and a minimum or a maximum capacity",
         ));
     }
-    targets::check_bounds(bounds)?;
+    targets::check_bounds(cx, bounds, 0)?;
     check_size("A scheduled action", &shown, ACTION_BYTES_MAX)?;
     let timing = Timing {
         expression: text(&shown["Schedule"]).to_owned(),

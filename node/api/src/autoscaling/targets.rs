@@ -21,12 +21,11 @@ use crate::access::{Need, each_named, texts};
 use crate::context::Context;
 use crate::ecs::services::DESIRED_MAX;
 use crate::operation::Operation;
+use crate::quotas;
 use crate::records::{Changes, Record, Resource};
 use crate::untyped::{Request, Response, derived_id, error, pick, text, validation};
 
 const DIMENSION: &str = "ecs:service:DesiredCount";
-/// The leader reads the metrics of all of them every few seconds.
-const TARGETS_MAX: usize = 1000;
 const PAGE_DEFAULT: usize = 50;
 const SUSPENSIONS: [&str; 3] = [
     "DynamicScalingInSuspended",
@@ -228,8 +227,12 @@ pub(super) fn page(
     )
 }
 
-/// Refuses bounds that no service can have. Either may be absent.
-pub(super) fn check_bounds(bounds: &Value) -> Result<(), Exception> {
+/// Refuses bounds that no service can have. Either may be absent. Up to `stored_max` they may exceed the quota.
+pub(super) fn check_bounds(
+    cx: &Context<'_>,
+    bounds: &Value,
+    stored_max: u64,
+) -> Result<(), Exception> {
     let (min, max) = (
         bounds["MinCapacity"].as_i64(),
         bounds["MaxCapacity"].as_i64(),
@@ -242,6 +245,11 @@ pub(super) fn check_bounds(bounds: &Value) -> Result<(), Exception> {
         return Err(validation(format!(
             "Capacity must be between 0 and {DESIRED_MAX}"
         )));
+    }
+    let largest = min.max(max).unwrap_or(0).unsigned_abs();
+    if largest > stored_max {
+        quotas::check_desired(cx.state, largest)
+            .map_err(|refusal| validation(refusal.message()))?;
     }
     if min.zip(max).is_some_and(|(min, max)| min > max) {
         return Err(validation(
@@ -285,7 +293,7 @@ pub(super) fn register(cx: &Context<'_>, request: &Request, changes: &mut Change
             "Minimum and maximum capacity are required for a new scalable target",
         ));
     }
-    check_bounds(shown)?;
+    check_bounds(cx, shown, before.1)?;
     if target.data.bounds().1 > tasks_max(cx.state, service) {
         return Err(validation(
             "A service with a sticky volume can have at most one task",
@@ -301,10 +309,13 @@ pub(super) fn register(cx: &Context<'_>, request: &Request, changes: &mut Change
 }
 
 fn new(cx: &Context<'_>, request: &Request) -> Result<Record<Target>, Exception> {
-    if cx.state.table().count(Target::KIND) >= TARGETS_MAX {
+    if cx.state.table().count(Target::KIND) >= quotas::limit(cx.state, Target::KIND) {
         return Err(error(
             "LimitExceededException",
-            format!("An account can have at most {TARGETS_MAX} scalable targets"),
+            format!(
+                "An account can have at most {} scalable targets",
+                quotas::limit(cx.state, Target::KIND)
+            ),
         ));
     }
     let id = text(request.get("ResourceId"));

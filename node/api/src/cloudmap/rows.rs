@@ -11,8 +11,8 @@ use crate::context::Context;
 use crate::records::Record;
 use crate::untyped::{Request, Response, derived_id, error, items, text};
 
-/// Namespaces, services, or registered instances of one service.
-const RESOURCES_MAX: usize = 5000;
+/// Registered instances of one service.
+const INSTANCES_MAX: usize = 5000;
 
 pub(super) type Stored = Record<Value>;
 
@@ -82,10 +82,15 @@ pub(super) fn services_of<'a>(
 }
 
 pub(super) fn check_quota(cx: &Context<'_>, kind: &str, prefix: &str) -> Result<(), Exception> {
-    if cx.state.table().resources(kind, prefix).count() >= RESOURCES_MAX {
+    let max = if prefix.is_empty() {
+        crate::quotas::limit(cx.state, kind)
+    } else {
+        INSTANCES_MAX
+    };
+    if cx.state.table().resources(kind, prefix).count() >= max {
         return Err(error(
             "ResourceLimitExceeded",
-            format!("There can be at most {RESOURCES_MAX} of these resources."),
+            format!("There can be at most {max} of these resources."),
         ));
     }
     Ok(())

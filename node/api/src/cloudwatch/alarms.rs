@@ -15,7 +15,6 @@ use crate::operation::Operation;
 use crate::records::{Changes, Record};
 use crate::untyped::{Request, Response, error, items, items_mut, text, validation};
 
-const ALARMS_MAX: usize = 5_000;
 const HISTORY_MAX: usize = 20;
 const PAGE_DEFAULT: usize = 50;
 /// The list of actions for each state.
@@ -119,10 +118,13 @@ pub(super) fn put(cx: &Context<'_>, request: &Request, changes: &mut Changes) ->
             .for_each(|member| data[member] = old.data[member].clone());
         old.replaced(data)
     } else {
-        if cx.state.table().count(ALARM) >= ALARMS_MAX {
+        if cx.state.table().count(ALARM) >= crate::quotas::limit(cx.state, ALARM) {
             return Err(error(
                 "LimitExceededFault",
-                format!("An account can have at most {ALARMS_MAX} alarms."),
+                format!(
+                    "An account can have at most {} alarms.",
+                    crate::quotas::limit(cx.state, ALARM)
+                ),
             ));
         }
         set(

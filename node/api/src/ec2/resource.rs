@@ -16,9 +16,6 @@ use crate::context::Context;
 use crate::records::{Changes, Record};
 use crate::untyped::{Request, Response, derived_id, error, items, text};
 
-/// Resources of one type. A Describe call reads them all.
-const RESOURCES_MAX: usize = 20_000;
-
 pub(super) type Stored = Record<Value>;
 
 /// A type of resource.
@@ -215,11 +212,12 @@ impl ResourceType {
     }
 
     pub(super) fn check_quota(&self, cx: &Context<'_>) -> Result<(), Exception> {
-        if cx.state.table().count(self.kind) >= RESOURCES_MAX {
+        if cx.state.table().count(self.kind) >= crate::quotas::limit(cx.state, self.kind) {
             return Err(error(
                 "ResourceLimitExceeded",
                 format!(
-                    "There can be at most {RESOURCES_MAX} resources of the type {}",
+                    "There can be at most {} resources of the type {}",
+                    crate::quotas::limit(cx.state, self.kind),
                     self.name()
                 ),
             ));

@@ -15,7 +15,6 @@ use crate::context::Context;
 use crate::records::Changes;
 use crate::untyped::{Request, Response, error, text};
 
-const BALANCERS_MAX: usize = 200;
 const SUBNETS_MAX: usize = 16;
 const GROUPS_MAX: usize = 5;
 const ID_MAX_BYTES: usize = 255;
@@ -83,7 +82,7 @@ pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes)
         }
         None => rows::check_limit(
             others.len() + 1,
-            BALANCERS_MAX,
+            crate::quotas::limit(cx.state, BALANCER),
             "TooManyLoadBalancersException",
             "load balancers",
         )?,

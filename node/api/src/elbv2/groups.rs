@@ -11,7 +11,6 @@ use crate::context::Context;
 use crate::records::Changes;
 use crate::untyped::{Request, Response, error, text};
 
-const GROUPS_MAX: usize = 3000;
 const CHECK_MEMBERS: [&str; 9] = [
     "HealthCheckProtocol",
     "HealthCheckPort",
@@ -85,7 +84,7 @@ pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes)
         None => {
             rows::check_limit(
                 cx.state.table().count(GROUP) + 1,
-                GROUPS_MAX,
+                crate::quotas::limit(cx.state, GROUP),
                 "TooManyTargetGroupsException",
                 "target groups",
             )?;

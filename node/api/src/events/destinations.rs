@@ -18,8 +18,6 @@ use crate::operation::Operation;
 use crate::records::{Changes, Record, Resource};
 use crate::untyped::{Request, Response, derived_id, error, items, pick, text, validation};
 
-/// Of destinations, and of connections. AWS's quota.
-const RECORDS_MAX: usize = 3000;
 const RATE_DEFAULT: u64 = 300;
 pub(super) const TIMES: [&str; 2] = ["CreationTime", "LastModifiedTime"];
 
@@ -227,10 +225,13 @@ pub(super) fn new_record<T: Resource>(
             format!("The {kind} {name} already exists."),
         ));
     }
-    if cx.state.table().count(T::KIND) >= RECORDS_MAX {
+    if cx.state.table().count(T::KIND) >= crate::quotas::limit(cx.state, T::KIND) {
         return Err(error(
             "LimitExceededException",
-            format!("An account can have at most {RECORDS_MAX} of the type {kind}."),
+            format!(
+                "An account can have at most {} of the type {kind}.",
+                crate::quotas::limit(cx.state, T::KIND)
+            ),
         ));
     }
     let arn = arn::regional(

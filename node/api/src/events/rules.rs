@@ -24,8 +24,6 @@ use crate::untyped::{Request, Response, derived_id, error, items, text, validati
 
 const PRINCIPAL: &str = "events.amazonaws.com";
 const BUS: &str = "default";
-/// AWS's quota.
-const RULES_MAX: usize = 300;
 
 /// Its id is its name.
 #[derive(Default, Serialize, Deserialize)]
@@ -215,10 +213,15 @@ pub(super) fn put(cx: &Context<'_>, request: &Request, changes: &mut Changes) ->
     // As in EventBridge, an update keeps the tags.
     let mut rule = match named(cx, name) {
         Ok(rule) => rule,
-        Err(_) if cx.state.table().count(Rule::KIND) >= RULES_MAX => {
+        Err(_)
+            if cx.state.table().count(Rule::KIND) >= crate::quotas::limit(cx.state, Rule::KIND) =>
+        {
             return Err(error(
                 "LimitExceededException",
-                format!("An account can have at most {RULES_MAX} rules."),
+                format!(
+                    "An account can have at most {} rules.",
+                    crate::quotas::limit(cx.state, Rule::KIND)
+                ),
             ));
         }
         Err(_) => {

@@ -13,8 +13,6 @@ use super::rows::{Entity, EntityKind, parse_policy, policy_size};
 use crate::context::Context;
 use crate::records::{Changes, Record, refuse_members};
 
-/// Of each kind.
-const ENTITIES_MAX: usize = 5000;
 const GROUPS_OF_A_USER_MAX: usize = 10;
 const TRUST_POLICY_MAX: usize = 4096;
 const SESSION_DEFAULT_S: u64 = 3600;
@@ -55,7 +53,7 @@ pub(super) fn new(
     check_quota(
         &format!("{}sPerAccount", kind.title()),
         kind.ids(cx.state).len() + 1,
-        ENTITIES_MAX,
+        crate::quotas::limit(cx.state, &kind.key(name).kind),
     )?;
     kind.create(cx, name, path)
 }

@@ -18,7 +18,6 @@ use super::rows::{
 use crate::context::Context;
 use crate::records::{Changes, Record};
 
-const POLICIES_MAX: usize = 1500;
 const VERSIONS_MAX: usize = 5;
 const POLICY_SIZE_MAX: usize = 6144;
 
@@ -52,7 +51,7 @@ pub(super) fn create(
     check_quota(
         "PoliciesPerAccount",
         cx.state.table().count(&policy.key.kind) + 1,
-        POLICIES_MAX,
+        crate::quotas::limit(cx.state, &policy.key.kind),
     )?;
     add_version(cx, &mut policy.data, &request)?;
     request.retag(&mut policy)?;

@@ -20,6 +20,8 @@ use crate::task_secrets;
 const SERVICE_PRINCIPAL: &str = "ecs-tasks.amazonaws.com";
 /// As in ECS. A task keeps its credentials this long without a control plane, at most.
 const CREDENTIALS_MS: u64 = 6 * 3_600_000;
+/// How far the clock of the node that issued credentials may have been ahead.
+const CLOCK_SKEW_MS: u64 = 5 * 60_000;
 
 /// What decisions about a task's roles depend on.
 #[derive(Clone, Copy)]
@@ -48,8 +50,8 @@ impl TaskRoles<'_> {
             .is_some_and(|role| state.table().get(&role_key(&role)).is_some())
     }
 
-    /// New credentials of a task's role, as the container credentials endpoint returns them. They end with the task.
-    pub fn credentials(&self, keychain: &Keychain, task: &Task) -> Result<Value, Exception> {
+    /// A new session of a task's role, and that role.
+    fn session(&self, task: &Task) -> Result<(Session, Record<Entity>), Exception> {
         let role = roles_of(self.state, task)
             .task
             .map(|reference| self.assume(&reference))
@@ -67,6 +69,29 @@ impl TaskRoles<'_> {
         );
         session.scope.role_id = Some(role.data.id.clone());
         session.scope.issued_at = Some(self.now);
+        Ok((session, role))
+    }
+
+    /// Whether a task can have been given this session by now.
+    pub(crate) fn may_have_issued(&self, shown: &Session) -> bool {
+        let id = shown
+            .begun_by
+            .strip_prefix(TASK_PREFIX)
+            .and_then(|id| id.parse().ok());
+        let task = id
+            .and_then(|id| self.state.task(&id))
+            .filter(|task| task.created_at <= self.now);
+        task.and_then(|task| self.session(task).ok())
+            .is_some_and(|(due, _)| {
+                (&shown.arn, &shown.user_id, &shown.scope.role_id)
+                    == (&due.arn, &due.user_id, &due.scope.role_id)
+                    && shown.expires_at <= due.expires_at.plus_ms(CLOCK_SKEW_MS)
+            })
+    }
+
+    /// New credentials of a task's role, as the container credentials endpoint returns them. They end with the task.
+    pub fn credentials(&self, keychain: &Keychain, task: &Task) -> Result<Value, Exception> {
+        let (session, role) = self.session(task)?;
         let (token, secret) = session.seal(keychain);
         Ok(json!({
             "RoleArn": role.arn(self.arn_scope),

@@ -1,16 +1,19 @@
-//! Secrets in files: 64 hexadecimal digits of a key file, and what only its reader may read.
+//! Secrets in files: a key file has 64 hexadecimal digits on each line, and what only its reader may read.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use super::{KEY_BYTES, Keychain};
+use super::{KEY_BYTES, Key, Keychain};
 use crate::entropy;
 
 /// For whoever runs the node, and nobody else.
 const MODE: u32 = 0o600;
 const OTHERS: u32 = 0o077;
+/// A token that no key made is tried with each.
+const KEYS_MAX: usize = 100;
 
 /// Why there is no keychain.
 #[derive(Debug, thiserror::Error)]
@@ -30,7 +33,7 @@ pub enum KeyFileError {
         mode: u32,
     },
     /// It holds something else.
-    #[error("key-file: {} is not a key file: it should hold 64 hexadecimal digits", path.display())]
+    #[error("key-file: {} is not a key file: it should hold 64 hexadecimal digits on each line", path.display())]
     Malformed {
         /// Which.
         path: PathBuf,
@@ -67,9 +70,51 @@ impl Keychain {
             });
         }
         let text = fs::read(path).map_err(failed)?;
-        let root = std::str::from_utf8(&text).ok().and_then(parse);
-        root.map(Self::new)
-            .ok_or_else(|| KeyFileError::Malformed { path: path.into() })
+        let roots = std::str::from_utf8(&text).ok().and_then(parse_all);
+        let roots = roots.ok_or_else(|| KeyFileError::Malformed { path: path.into() })?;
+        let keychain = Self::new(roots[0]);
+        let keys: Vec<_> = roots.into_iter().map(Key::new).collect();
+        // A node selects the key in use. For others, the newest is the best guess.
+        let mut ring = keychain.ring.write();
+        (ring.current, ring.keys) = (keys[keys.len() - 1].clone(), keys);
+        drop(ring);
+        Ok(keychain)
+    }
+
+    /// What its key file holds, without the last line's end.
+    pub(crate) fn text(&self) -> String {
+        text_of(&self.ring.read().keys)
+    }
+
+    /// The text of a key file with one more key, and that key's fingerprint. `None` if the file is full.
+    pub(crate) fn text_with_new_key(&self) -> Option<(String, String)> {
+        let (new, mut keys) = (Key::new(entropy::bytes()), self.ring.read().keys.clone());
+        keys.push(new.clone());
+        (keys.len() <= KEYS_MAX).then(|| (text_of(&keys), new.fingerprint.clone()))
+    }
+
+    /// Takes the keys of another node's file that it lacks. They are in the file at `path` before they can be used.
+    ///
+    /// # Errors
+    /// If the text is of another deployment, or the file cannot be written.
+    pub fn add_keys(&self, text: &str, path: &Path) -> io::Result<()> {
+        let roots = parse_all(text).filter(|_| self.holds(text));
+        let roots =
+            roots.ok_or_else(|| io::Error::other("these are the keys of another deployment"))?;
+        // Calls go on meanwhile, and other additions wait.
+        let ring = self.ring.upgradable_read();
+        let new = roots
+            .into_iter()
+            .filter(|root| ring.keys.iter().all(|key| key.root != *root));
+        let keys: Vec<_> = ring.keys.iter().cloned().chain(new.map(Key::new)).collect();
+        if keys.len() > KEYS_MAX {
+            return Err(io::Error::other("the key file is full"));
+        }
+        if keys.len() > ring.keys.len() {
+            write_secret(path, &format!("{}\n", text_of(&keys)))?;
+            parking_lot::RwLockUpgradableReadGuard::upgrade(ring).keys = keys;
+        }
+        Ok(())
     }
 
     /// Reads a key file, or makes it where there is none.
@@ -89,6 +134,17 @@ impl Keychain {
             loaded => loaded,
         }
     }
+}
+
+fn text_of(keys: &[Arc<Key>]) -> String {
+    let lines: Vec<_> = keys.iter().map(|key| hex::encode(key.root)).collect();
+    lines.join("\n")
+}
+
+/// At least one key.
+pub(super) fn parse_all(text: &str) -> Option<Vec<[u8; KEY_BYTES]>> {
+    let roots: Vec<_> = text.trim_end().lines().map(parse).collect::<Option<_>>()?;
+    (1..=KEYS_MAX).contains(&roots.len()).then_some(roots)
 }
 
 pub(super) fn parse(text: &str) -> Option<[u8; KEY_BYTES]> {

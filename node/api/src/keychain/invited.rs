@@ -17,13 +17,16 @@ impl Keychain {
     /// The secret of the token of `node`. Every node of the deployment comes to the same; a node id is given once.
     #[must_use]
     pub fn token_secret(&self, node: u64) -> TokenSecret {
-        TokenSecret(self.derive(&format!("join as node {node}")))
+        TokenSecret(derived(
+            &self.current().root,
+            &format!("join as node {node}"),
+        ))
     }
 
     /// What the key file holds, for the node with this token only.
     #[must_use]
     pub fn sealed_for(&self, token: &TokenSecret, nonce: [u8; NONCE_BYTES]) -> Vec<u8> {
-        let text = hex::encode(self.root);
+        let text = self.text();
         Self::new(token.0).seal(NAME, &text, nonce).bytes
     }
 }

@@ -1,6 +1,6 @@
 //! Encrypts a backup with a key file: XChaCha20-Poly1305 in the STREAM construction, so that cutting or reordering is detected.
 //!
-//! The file is `qrenc001`, the key file's fingerprint, a random nonce prefix, and frames. A frame is a flag for the last one, its length, and
+//! The file is `qrenc001`, the fingerprint of the key, a random nonce prefix, and frames. A frame is a flag for the last one, its length, and
 //! its ciphertext.
 
 use std::io::{self, BufRead, Read, Write};
@@ -8,7 +8,7 @@ use std::io::{self, BufRead, Read, Write};
 use chacha20poly1305::aead::{Aead as _, Payload};
 use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, XNonce};
 
-use super::{FINGERPRINT_DIGITS, Keychain, NONCE_BYTES};
+use super::{FINGERPRINT_DIGITS, Key, Keychain, NONCE_BYTES, derived};
 use crate::entropy;
 
 const MAGIC: &[u8; 8] = b"qrenc001";
@@ -23,9 +23,9 @@ struct Frames {
 }
 
 impl Frames {
-    fn new(keychain: &Keychain, prefix: [u8; PREFIX_BYTES]) -> Self {
+    fn new(key: &Key, prefix: [u8; PREFIX_BYTES]) -> Self {
         Self {
-            cipher: XChaCha20Poly1305::new(&keychain.derive("backups").into()),
+            cipher: XChaCha20Poly1305::new(&derived(&key.root, "backups").into()),
             prefix,
             count: 0,
         }
@@ -50,11 +50,11 @@ pub struct Encryptor<W> {
 impl<W: Write> Encryptor<W> {
     /// Writes the header.
     pub fn new(keychain: &Keychain, mut to: W) -> io::Result<Self> {
-        let prefix = entropy::bytes();
-        to.write_all(&[MAGIC, keychain.fingerprint().as_bytes(), &prefix].concat())?;
+        let (key, prefix) = (keychain.current(), entropy::bytes());
+        to.write_all(&[MAGIC, key.fingerprint.as_bytes(), &prefix].concat())?;
         Ok(Self {
             to,
-            frames: Frames::new(keychain, prefix),
+            frames: Frames::new(&key, prefix),
             pending: Vec::new(),
         })
     }
@@ -122,15 +122,16 @@ pub fn decrypted<'a>(
         io::Error::other(format!("it is encrypted with the key file {wanted}: {why}"))
     };
     let keychain = keychain().map_err(wrong)?;
-    if keychain.fingerprint() != wanted {
-        return Err(wrong(format!(
+    let key = keychain.key(&wanted);
+    let key = key.ok_or_else(|| {
+        wrong(format!(
             "the given one is {}",
-            keychain.fingerprint()
-        )));
-    }
+            keychain.current_fingerprint()
+        ))
+    })?;
     Ok(Box::new(Decryptor {
         from,
-        frames: Frames::new(&keychain, prefix),
+        frames: Frames::new(&key, prefix),
         plain: io::Cursor::default(),
         has_ended: false,
     }))

@@ -14,7 +14,6 @@ use crate::monitoring::Monitoring;
 use crate::records::{Changes, Record};
 use crate::untyped::{Request, Response, error, text};
 
-const GROUPS_MAX: usize = 10_000;
 const RETENTION_DAYS: [i64; 22] = [
     1, 3, 5, 7, 14, 30, 60, 90, 120, 150, 180, 365, 400, 545, 731, 1096, 1827, 2192, 2557, 2922,
     3288, 3653,
@@ -23,10 +22,13 @@ pub(super) const PAGE_DEFAULT: usize = 50;
 
 /// The default group of a cluster is exempt, so that output always has a place.
 pub(super) fn check_room(state: &State) -> Result<(), Exception> {
-    if state.table().count(LOG_GROUP) >= GROUPS_MAX {
+    if state.table().count(LOG_GROUP) >= crate::quotas::limit(state, LOG_GROUP) {
         return Err(Exception::new(
             Kind::LimitExceeded,
-            format!("An account can have at most {GROUPS_MAX} log groups."),
+            format!(
+                "An account can have at most {} log groups.",
+                crate::quotas::limit(state, LOG_GROUP)
+            ),
         ));
     }
     Ok(())

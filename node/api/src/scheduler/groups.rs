@@ -13,8 +13,6 @@ use crate::records::{Changes, Record, Resource};
 use crate::untyped::{Request, Response, text};
 
 pub(super) const DEFAULT: &str = "default";
-/// AWS's quota.
-const GROUPS_MAX: usize = 500;
 
 #[derive(Default, Serialize, Deserialize)]
 struct Group {
@@ -43,10 +41,13 @@ pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes)
             format!("Schedule group {name} already exists."),
         ));
     }
-    if Record::<Group>::list(cx.state, "").count() >= GROUPS_MAX {
+    if Record::<Group>::list(cx.state, "").count() >= crate::quotas::limit(cx.state, Group::KIND) {
         return Err(Exception::new(
             Kind::Modeled("ServiceQuotaExceededException"),
-            format!("An account can have at most {GROUPS_MAX} schedule groups."),
+            format!(
+                "An account can have at most {} schedule groups.",
+                crate::quotas::limit(cx.state, Group::KIND)
+            ),
         ));
     }
     let mut group = Record::new(

@@ -21,7 +21,6 @@ use crate::records::{Changes, Record, Resource};
 use crate::untyped::{Request, Response, derived_id, error, pick, refuse_others, text, validation};
 
 const PRINCIPAL: &str = "scheduler.amazonaws.com";
-const SCHEDULES_MAX: usize = 50_000;
 /// A group is deleted with its schedules in one log entry.
 const DELETED_WITH_GROUP_MAX: usize = 1000;
 const MEMBERS: [&str; 10] = [
@@ -171,10 +170,16 @@ pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes)
                 format!("Schedule {} already exists.", text(request.get("Name"))),
             ));
         }
-        Err(_) if cx.state.table().count(Schedule::KIND) >= SCHEDULES_MAX => {
+        Err(_)
+            if cx.state.table().count(Schedule::KIND)
+                >= crate::quotas::limit(cx.state, Schedule::KIND) =>
+        {
             return Err(error(
                 "ServiceQuotaExceededException",
-                format!("An account can have at most {SCHEDULES_MAX} schedules."),
+                format!(
+                    "An account can have at most {} schedules.",
+                    crate::quotas::limit(cx.state, Schedule::KIND)
+                ),
             ));
         }
         Err(_) => {

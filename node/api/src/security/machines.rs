@@ -103,6 +103,9 @@ pub(crate) fn use_token(
         return Ok(json!({}));
     }
     let mut token = tokens::find(cx.state, &text.id)?;
+    if !tokens::is_of_row(cx.keychain, &text, &token) {
+        return Err(Exception::client("The token is not one of this cluster."));
+    }
     match (request.role.as_str(), token.data.cluster.clone()) {
         ("agent", Some(cluster)) => enroll_agent(cx, &request, cluster, token, changes),
         ("node", None) => {

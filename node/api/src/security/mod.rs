@@ -1,5 +1,6 @@
 //! The cluster's security settings, its CA, join tokens and the keys of agents, as rows of the generic table.
 
+pub(crate) mod key_file;
 pub(crate) mod machines;
 pub(crate) mod operations;
 #[cfg(test)]
@@ -9,7 +10,7 @@ pub(crate) mod tokens;
 use quorate_aws::exception::Exception;
 use quorate_core::documents::Document;
 use quorate_core::table::RowKey;
-use quorate_core::{Command, State};
+use quorate_core::{Command, Millis, State};
 use quorate_pki::{Authorities, Seed};
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +35,9 @@ pub struct Settings {
     pub first_trusted: usize,
     /// The seed of each generation after the first, which derives from the key file.
     rotated: Vec<Encrypted>,
+    /// Each key of the key file that was put into use by a rotation, and when; the oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    keys: Vec<(String, Millis)>,
 }
 
 impl Resource for Settings {

@@ -23,6 +23,7 @@ pub(crate) fn describe(cx: &Context<'_>, _: IgnoredAny) -> Result<Value, Excepti
     Ok(json!({
         "revision": settings.revision,
         "isClosed": settings.is_closed,
+        "keyFile": {"fingerprint": cx.keychain.current_fingerprint(), "rotations": settings.keys.len()},
         "requiresRoles": settings.requires_roles,
         "certificateAuthority": {"fingerprint": authorities.fingerprint(), "bundle": authorities.bundle(), "isRotating": settings.is_rotating()},
         "instancesWithoutToken": without_token(cx).map(instance).collect::<Value>(),
@@ -83,14 +84,7 @@ pub(crate) fn rotate(
     input: Input,
 ) -> Result<Intent, Exception> {
     typed::write(cx, input, |cx, request: RotateRequest, changes| {
-        let mut all = members.voters.iter().chain(&members.learners);
-        if let Some(node) =
-            all.find(|node| !members.reachable.contains(node) || !members.caught_up.contains(node))
-        {
-            return Err(Exception::invalid_parameter(format!(
-                "Node {node} is down or behind, and a rotation needs every node. Bring it back or remove it."
-            )));
-        }
+        check_all_up(members)?;
         if Settings::of(cx.state).rotated.len() >= ROTATIONS_MAX
             && matches!(request.step, Step::Begin)
         {
@@ -110,8 +104,22 @@ pub(crate) fn rotate(
     })
 }
 
+pub(super) fn check_all_up(members: &Members) -> Result<(), Exception> {
+    let mut all = members.voters.iter().chain(&members.learners);
+    match all.find(|node| !members.reachable.contains(node) || !members.caught_up.contains(node)) {
+        Some(node) => Err(Exception::invalid_parameter(format!(
+            "Node {node} is down or behind, and a rotation needs every node. Bring it back or remove it."
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// Returns the revision that nodes report once they have stored the change.
-fn change(cx: &Context<'_>, changes: &mut Changes, change: impl FnOnce(&mut Settings)) -> Value {
+pub(super) fn change(
+    cx: &Context<'_>,
+    changes: &mut Changes,
+    change: impl FnOnce(&mut Settings),
+) -> Value {
     let mut record = Settings::record(cx.state);
     change(&mut record.data);
     record.data.revision += 1;

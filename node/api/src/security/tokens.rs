@@ -54,6 +54,9 @@ pub(super) struct Token {
     /// Its agents cannot make themselves ingress instances.
     #[serde(default)]
     pub(super) is_ingress_denied: bool,
+    /// The fingerprint of the key that its secret derives from; `None` for the first key.
+    #[serde(default)]
+    key: Option<String>,
 }
 
 impl Resource for Token {
@@ -154,6 +157,7 @@ fn new(
         instance: None,
         author: None,
         is_ingress_denied: false,
+        key: Some(cx.keychain.current_fingerprint()),
     };
     let mut token = Record::new(&hex::encode(entropy::bytes::<8>()), data);
     token.expires_at = Some(expires_at.plus_ms(KEPT_MS));
@@ -218,7 +222,7 @@ pub(crate) fn text(cx: &Context<'_>, id: &str) -> Result<String, Exception> {
                 MachineRole::Agent(name.to_string())
             }),
         id: token.id().to_owned(),
-        secret: secret(cx.keychain, token.id()),
+        secret: secret(cx.keychain, &token),
         authority: Settings::of(cx.state)
             .authorities(cx.keychain)?
             .fingerprint()
@@ -254,17 +258,32 @@ pub(crate) fn revoke(
     Ok(shown(cx, &token))
 }
 
-/// Whether this cluster made the token. It needs no state, so any node can turn strangers away.
+/// Whether a key of this cluster made the token. It needs no state, so any node can turn strangers away.
 #[must_use]
 pub fn is_authentic(keychain: &Keychain, token: &JoinToken) -> bool {
-    secret(keychain, &token.id)
-        .as_bytes()
-        .ct_eq(token.secret.as_bytes())
-        .into()
+    secrets(keychain, &token.id).any(|(_, secret)| is_same(&secret, &token.secret))
 }
 
-fn secret(keychain: &Keychain, id: &str) -> String {
-    hex::encode(&keychain.derive(&format!("join token {id}"))[..16])
+/// Whether the token's own key made it. Whoever has an older key could make one that is authentic.
+pub(super) fn is_of_row(keychain: &Keychain, token: &JoinToken, row: &Record<Token>) -> bool {
+    is_same(&secret(keychain, row), &token.secret)
+}
+
+fn is_same(one: &str, other: &str) -> bool {
+    one.as_bytes().ct_eq(other.as_bytes()).into()
+}
+
+fn secrets(keychain: &Keychain, id: &str) -> impl Iterator<Item = (String, String)> + use<> {
+    let derived = keychain.derive_from_each(&format!("join token {id}"));
+    derived
+        .into_iter()
+        .map(|(key, bytes)| (key, hex::encode(&bytes[..16])))
+}
+
+fn secret(keychain: &Keychain, token: &Record<Token>) -> String {
+    let mut secrets = secrets(keychain, token.id());
+    let own = secrets.find(|(key, _)| token.data.key.as_ref().is_none_or(|own| own == key));
+    own.unwrap_or_default().1
 }
 
 pub(super) fn find(state: &State, id: &str) -> Result<Record<Token>, Exception> {
@@ -281,22 +300,29 @@ impl Token {
         let is_orphaned = self
             .author
             .as_ref()
-            .is_some_and(|key| !key.is_current(cx.state));
+            .is_some_and(|key| !key.is_current(cx.state, cx.now));
         match () {
             () if self.is_revoked => "revoked",
             () if self.used >= self.uses => "used",
             () if self.expires_at <= cx.now => "expired",
-            () if is_orphaned => "revoked",
+            () if is_orphaned || !self.is_of_current_key(cx) => "revoked",
             () => "active",
         }
+    }
+
+    /// Whoever had the key file before a rotation can compute the tokens of that time.
+    fn is_of_current_key(&self, cx: &Context<'_>) -> bool {
+        self.key.as_deref().unwrap_or(cx.keychain.fingerprint())
+            == cx.keychain.current_fingerprint()
     }
 
     /// Counts one use, or says why there is none left.
     pub(super) fn consume(&mut self, cx: &Context<'_>) -> Result<(), Exception> {
         let why = match self.status(cx) {
             "revoked" if self.is_revoked => "was revoked".to_owned(),
+            "revoked" if !self.is_of_current_key(cx) => "is from before the key file was rotated".to_owned(),
             "revoked" => {
-                "was made with an access key that has since been disabled or deleted".to_owned()
+                "was made with an access key that has since been disabled or deleted, or has expired".to_owned()
             }
             "used" => format!("has been used as often as it allows ({})", self.uses),
             "expired" => format!(

@@ -6,13 +6,15 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use quorate_aws::arn;
 use quorate_aws::sigv4::SessionScope;
-use quorate_core::{ArnScope, Millis};
+use quorate_core::{ArnScope, Millis, State};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 
+use crate::TaskRoles;
 use crate::access::KeyStamp;
 use crate::admin::access_keys;
 use crate::keychain::Keychain;
+use crate::security::Settings;
 
 /// What a token is sealed for.
 const NAME: &str = "session";
@@ -75,11 +77,30 @@ impl Session {
     pub fn open(keychain: &Keychain, token: &str) -> Option<Self> {
         keychain.open_token(NAME, token)
     }
+
+    /// The same for a caller. Tasks cannot ask for new credentials early, so those outlast a rotation of the key file; no others do.
+    pub fn accept(
+        keychain: &Keychain,
+        state: &State,
+        arn_scope: &ArnScope,
+        token: &str,
+    ) -> Option<Self> {
+        Self::open(keychain, token).or_else(|| {
+            let (key, session) = keychain.open_token_with_any_key(NAME, token)?;
+            let now = Settings::of(state).replaced_at(keychain, &key)?;
+            let roles = TaskRoles {
+                state,
+                arn_scope,
+                now,
+            };
+            roles.may_have_issued(&session).then_some(session)
+        })
+    }
 }
 
 /// The secret that belongs to a token.
 pub fn secret(keychain: &Keychain, token: &str) -> String {
-    let key = keychain.derive(PURPOSE);
+    let key = keychain.derive_for_token(NAME, token, PURPOSE);
     let mut mac: Hmac<Sha256> = Hmac::new_from_slice(&key).expect("HMAC takes a key of any length");
     mac.update(token.as_bytes());
     let mut secret = STANDARD_NO_PAD.encode(mac.finalize().into_bytes());

@@ -249,6 +249,7 @@ impl TestApi {
                 if access::may_remove_administrator(&self.context(row), row) {
                     access::check_administrator_remains(&self.context(row), &intent)?;
                 }
+                quotas::check(&self.state, &intent)?;
                 let authorized =
                     access::launch::authorize(&self.context(row), row, || Ok(input), intent)?;
                 let outcome = self.execute(authorized.into_intent())?;

@@ -230,6 +230,7 @@ fn without_iam_nobody_makes_a_credential_or_a_member() {
         ("CreateAccessKey", json!({"userName": "root"})),
         ("UpdateAccessKey", json!({"accessKeyId": key})),
         ("DeleteAccessKey", json!({"accessKeyId": key})),
+        ("ExpireAccessKey", json!({"accessKeyId": key})),
         ("CreateLimitedUser", json!({"userName": "new"})),
         ("CreateJoinToken", json!({"role": "agent"})),
         ("CreateJoinToken", json!({"role": "node"})),
@@ -356,14 +357,17 @@ fn what_was_issued_with_a_key_does_not_return_when_the_key_does() {
             json!({"token": token, "role": "agent", "key": machine.repeat(64)}),
         );
         assert_eq!(
-            (stamp.is_current(&api.state), joined.is_ok()),
+            (
+                stamp.is_current(&api.state, api.state.now()),
+                joined.is_ok()
+            ),
             (works, works)
         );
     }
     assert!(
         KeyStamp::of(&api.state, &key)
             .unwrap()
-            .is_current(&api.state)
+            .is_current(&api.state, api.state.now())
     );
 }
 

@@ -65,6 +65,9 @@ pub struct AccessKey {
 }
 
 impl State {
+    /// The kind of the one row whose id is the fingerprint of the key in use, once the key file has been rotated.
+    pub const ROTATED_KEY: &str = "quorate:rotated-key";
+
     /// The key with this id.
     #[must_use]
     pub fn access_key(&self, id: &str) -> Option<&AccessKey> {
@@ -76,11 +79,14 @@ impl State {
         self.access_keys.values().map(AsRef::as_ref)
     }
 
-    /// Fingerprint of the key file that secrets are sealed with; nothing as long as there is none.
+    /// Fingerprint of the newest key that secrets are sealed with; nothing as long as there is none.
     #[must_use]
     pub fn key_file(&self) -> Option<&str> {
-        self.access_keys()
-            .next()
-            .map(|key| key.secret.with.as_str())
+        let rotated = self
+            .table()
+            .resources(Self::ROTATED_KEY, "")
+            .map(|row| row.key.id.as_str());
+        let first = self.access_keys().map(|key| key.secret.with.as_str());
+        rotated.chain(first).next()
     }
 }

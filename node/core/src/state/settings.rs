@@ -9,4 +9,10 @@ impl State {
         let key = (principal.unwrap_or_default().to_owned(), name.to_owned());
         self.settings.get(&key).map(String::as_str)
     }
+
+    /// How many settings are stored, of all principals.
+    #[must_use]
+    pub fn settings_count(&self) -> usize {
+        self.settings.len()
+    }
 }

@@ -70,7 +70,20 @@ async fn save(path: PathBuf, key_file: Option<&Path>, asking: &Asking) -> Result
         .map(Keychain::load)
         .transpose()
         .map_err(|error| Failure::new(Exit::Config, "nothing was saved").because(error))?;
-    let mut download = asking.access.client()?.backup().await?;
+    let client = asking.access.client()?;
+    // The newest of several keys may be of a rotation that failed, and missing from other copies of the file.
+    if let Some(keychain) = keychain
+        .as_ref()
+        .filter(|it| it.current_fingerprint() != it.fingerprint())
+    {
+        let security = client.call_quorate("DescribeSecurity", json!({})).await?;
+        keychain.select(
+            security["keyFile"]["fingerprint"]
+                .as_str()
+                .unwrap_or_default(),
+        );
+    }
+    let mut download = client.backup().await?;
     let unfinished = path.with_added_extension("unfinished");
     let doing = |what: &str| format!("{what} {}", unfinished.display());
     let failed = |what: &str| {
@@ -111,9 +124,8 @@ async fn save(path: PathBuf, key_file: Option<&Path>, asking: &Asking) -> Result
             .next("run the command again; another node is asked if that one is gone")
     })?;
     // A restore takes one key file, for both the file and the secrets in it.
-    if keychain.is_some_and(|keychain| {
-        !about.key_file.is_empty() && keychain.fingerprint() != about.key_file
-    }) {
+    if keychain.is_some_and(|keychain| !about.key_file.is_empty() && !keychain.has(&about.key_file))
+    {
         remove_secret(&unfinished).map_err(failed("remove"))?;
         return Err(Failure::new(
             Exit::Config,

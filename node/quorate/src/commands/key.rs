@@ -24,7 +24,7 @@ pub(crate) enum KeyCommand {
         #[arg(long, value_name = "NAME")]
         cluster: Option<String>,
     },
-    /// List the keys: status, user, when and by whom they were made
+    /// List the keys: status, user, when and by whom they were made, last use and expiry
     Ls {
         /// Of this user only
         #[arg(long)]
@@ -39,6 +39,17 @@ pub(crate) enum KeyCommand {
     Enable {
         /// AKIA...
         key: String,
+    },
+    /// Let a key stop working after a time, for good
+    Expire {
+        /// AKIA...
+        key: String,
+        /// From now, such as 12h or 90d
+        #[arg(long = "in", value_name = "SPAN", value_parser = seconds, required_unless_present = "never")]
+        ttl_s: Option<u64>,
+        /// Remove the expiry
+        #[arg(long, conflicts_with = "ttl_s")]
+        never: bool,
     },
     /// Delete a key for good
     Delete {
@@ -84,10 +95,24 @@ pub(crate) async fn run(command: KeyCommand, asking: &Asking) -> Result<(), Fail
         KeyCommand::Ls { user } => ("ListAccessKeys", json!({ "userName": user })),
         KeyCommand::Disable { key } => ("UpdateAccessKey", status(key, "Inactive")),
         KeyCommand::Enable { key } => ("UpdateAccessKey", status(key, "Active")),
+        KeyCommand::Expire { key, ttl_s, .. } => (
+            "ExpireAccessKey",
+            json!({"accessKeyId": key, "ttlSeconds": ttl_s}),
+        ),
         KeyCommand::Delete { key } => ("DeleteAccessKey", json!({ "accessKeyId": key })),
     };
     let answer = client.call_quorate(operation, input).await?;
     show(asking.output, &answer, keys_table)
+}
+
+fn seconds(text: &str) -> Result<u64, String> {
+    let span = text.parse::<jiff::Span>().ok();
+    let span = span.and_then(|span| {
+        span.to_duration(jiff::SpanRelativeTo::days_are_24_hours())
+            .ok()
+    });
+    span.and_then(|span| u64::try_from(span.as_secs()).ok())
+        .ok_or_else(|| "expected a span such as 12h or 90d".to_owned())
 }
 
 /// What a shell takes over: `eval "$(quorate key create USER)"`.
@@ -108,10 +133,14 @@ fn keys_table(answer: &Value) -> String {
         let texts = ["/accessKeyId", "/userName", "/status"];
         let texts = texts.iter().map(|pointer| text(key, pointer));
         let created = time(&key["createDate"]);
-        texts.chain([created, text(key, "/createdBy")]).collect()
+        let times = ["lastUsedDate", "expiryDate"].map(|member| time(&key[member]));
+        texts
+            .chain([created, text(key, "/createdBy")])
+            .chain(times)
+            .collect()
     };
     table(
-        &["KEY", "USER", "STATUS", "CREATED", "BY"],
+        &["KEY", "USER", "STATUS", "CREATED", "BY", "USED", "EXPIRES"],
         list(answer, "/accessKeys").iter().chain(one).map(row),
     )
 }
@@ -131,7 +160,8 @@ mod tests {
         let rows = keys_table(&json!({ "accessKeys": [key] }));
         assert_eq!(
             rows,
-            "KEY    USER  STATUS  CREATED               BY\nAKIA1  ci    Active  2026-11-22T12:00:00Z  arn:aws:iam::000000000000:user/root\n"
+            "KEY    USER  STATUS  CREATED               BY                                   USED  EXPIRES\n\
+             AKIA1  ci    Active  2026-11-22T12:00:00Z  arn:aws:iam::000000000000:user/root  -     -\n"
         );
         assert_eq!(keys_table(&json!({ "accessKey": key })), rows);
     }

@@ -42,7 +42,7 @@ pub(crate) struct LogsArgs {
 }
 
 /// Unix milliseconds.
-fn since(text: &str) -> Result<i64, String> {
+pub(super) fn since(text: &str) -> Result<i64, String> {
     let ago = || {
         Timestamp::now()
             .checked_sub(

@@ -1,6 +1,7 @@
 //! One file per noun of the command line. Each parses its words, calls the cluster, and prints what came.
 
 pub(crate) mod agent;
+pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod capacity;
 pub(crate) mod cluster;
@@ -23,6 +24,7 @@ pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod plan;
 pub(crate) mod port_forward;
+pub(crate) mod quota;
 pub(crate) mod recover;
 pub(crate) mod restore;
 pub(crate) mod roll;

@@ -1,5 +1,6 @@
 //! `quorate backup restore`: a backup becomes the first node of a new cluster. Without `--data-dir` it also sets this machine up, as `init` does.
 
+use std::io::{self, Write as _};
 use std::net::{TcpListener, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 
@@ -63,7 +64,7 @@ fn not_restored(exit: Exit) -> Failure {
 }
 
 fn restore_to(file: &Path, target: &Target) -> Result<Restored, Failure> {
-    restore(file, target).map_err(|error| {
+    let restored = restore(file, target).map_err(|error| {
         let exit = match &error {
             RestoreError::Open { .. } => Exit::NotFound,
             RestoreError::NoAddress { .. } => Exit::Usage,
@@ -71,7 +72,17 @@ fn restore_to(file: &Path, target: &Target) -> Result<Restored, Failure> {
             RestoreError::Backup { .. } | RestoreError::Write(_) => Exit::Failed,
         };
         not_restored(exit).because(error)
-    })
+    })?;
+    let used = &restored.about.key_file;
+    if Keychain::load(&target.key_file)
+        .is_ok_and(|keys| keys.has(used) && keys.current_fingerprint() != *used)
+    {
+        writeln!(
+            io::stderr(),
+            "warning: the key file was rotated after this backup, so the new cluster uses the older key and CA. Rotate again: quorate key-file rotate"
+        )?;
+    }
+    Ok(restored)
 }
 
 /// Writes only the data directory. Returns what is left to do.
@@ -136,7 +147,7 @@ fn set_up(args: &RestoreArgs) -> Result<(Restored, String), Failure> {
     })?;
     let (about, _) =
         check_backup(file).map_err(|error| not_restored(Exit::Failed).because(error))?;
-    if !about.key_file.is_empty() && about.key_file != keychain.fingerprint() {
+    if !about.key_file.is_empty() && !keychain.has(&about.key_file) {
         let why = format!(
             "{} is not the key file of this backup, {}",
             key_file.display(),
@@ -149,7 +160,9 @@ fn set_up(args: &RestoreArgs) -> Result<(Restored, String), Failure> {
     let config = setup.config().clone();
     let kept = Keychain::load(&config.key_file()).ok();
     if config.key_file().exists()
-        && kept.is_none_or(|kept| kept.fingerprint() != keychain.fingerprint())
+        && kept
+            .as_ref()
+            .is_none_or(|kept| kept.fingerprint() != keychain.fingerprint())
     {
         let why = format!(
             "{} is another key file; move it away",
@@ -174,7 +187,11 @@ fn set_up(args: &RestoreArgs) -> Result<(Restored, String), Failure> {
         .because(error)
     };
     std::fs::read_to_string(&key_file)
-        .and_then(|key| write_secret(&config.key_file(), &key))
+        .and_then(|keys| match &kept {
+            // It may have newer keys, which later backups need.
+            Some(kept) => kept.add_keys(&keys, &config.key_file()),
+            None => write_secret(&config.key_file(), &keys),
+        })
         .map_err(failed)?;
     let has_key =
         quorate_server::write_restored_access_key(&config, &restored, &keychain).map_err(failed)?;

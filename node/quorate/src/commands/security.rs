@@ -1,4 +1,4 @@
-//! `quorate ca` and `quorate secure`.
+//! `quorate ca`, `quorate key-file` and `quorate secure`.
 
 use std::time::Duration;
 
@@ -22,6 +22,12 @@ pub(crate) enum CaCommand {
     Rotate,
 }
 
+#[derive(Debug, Subcommand)]
+pub(crate) enum KeyFileCommand {
+    /// Add a new key to every node's key file, encrypt with it from now on, and replace the CA. Every node has to be up; calls and tasks go on
+    Rotate,
+}
+
 #[derive(Args, Debug)]
 pub(crate) struct SecureArgs {
     /// Do it; without this, only show who would be locked out
@@ -41,9 +47,7 @@ pub(crate) async fn run_ca(command: CaCommand, asking: &Asking) -> Result<(), Fa
             |ca| ca["bundle"].as_str().unwrap_or_default().to_owned(),
         );
     }
-    for step in ["begin", "finish"] {
-        change(&client, "RotateCertificateAuthority", json!({"step": step})).await?;
-    }
+    rotate_ca(&client).await?;
     show(
         asking.output,
         &describe(&client).await?["certificateAuthority"],
@@ -55,6 +59,37 @@ pub(crate) async fn run_ca(command: CaCommand, asking: &Asking) -> Result<(), Fa
             )
         },
     )
+}
+
+async fn rotate_ca(client: &Client) -> Result<(), Failure> {
+    for step in ["begin", "finish"] {
+        change(client, "RotateCertificateAuthority", json!({"step": step})).await?;
+    }
+    Ok(())
+}
+
+pub(crate) async fn run_key_file(_: KeyFileCommand, asking: &Asking) -> Result<(), Failure> {
+    let client = asking.access.client()?;
+    let distribute =
+        |adds_key| client.call_quorate("DistributeKeyFile", json!({"addsKey": adds_key}));
+    // An interrupted rotation of the CA has a key that the old key file opens, so it is not the one that stays.
+    if describe(&client).await?["certificateAuthority"]["isRotating"] == true {
+        rotate_ca(&client).await?;
+    }
+    let new = distribute(true).await?;
+    // For a node that has joined meanwhile.
+    distribute(false).await?;
+    change(&client, "UseKey", new).await?;
+    rotate_ca(&client).await?;
+    show(asking.output, &describe(&client).await?, |security| {
+        format!(
+            "Secrets, access keys and encrypted backups are now written with the key {}, and the CA is {}. Sessions and unused join tokens have ended.\n\
+             next: copy the key file of a node to where you keep it, give clients the new certificate (quorate ca show), and save a backup.\n\
+             Whoever has the old file can still read the access keys and secrets of before: replace those, check `quorate node ls`, and rotate once more.\n",
+            text(security, "/keyFile/fingerprint"),
+            text(security, "/certificateAuthority/fingerprint")
+        )
+    })
 }
 
 pub(crate) async fn run_secure(args: &SecureArgs, asking: &Asking) -> Result<(), Failure> {

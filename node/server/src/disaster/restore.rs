@@ -209,7 +209,7 @@ fn key_file(about: &About, path: &Path) -> KeyFile {
         );
     }
     match Keychain::load(path) {
-        Ok(keychain) if keychain.fingerprint() == about.key_file => KeyFile::Fits,
+        Ok(keychain) if keychain.has(&about.key_file) => KeyFile::Fits,
         Ok(keychain) => KeyFile::Other(keychain.fingerprint().to_owned()),
         Err(error) => KeyFile::Missing(error.to_string()),
     }

@@ -82,7 +82,9 @@ pub(super) fn proofs(dispatcher: &Dispatcher) -> Vec<Superseded> {
     superseded::clusters(&state)
         .map(|id| Superseded {
             cluster_id: id.to_owned(),
-            proof: proof(&dispatcher.keychain, id),
+            proof: valid_proofs(&dispatcher.keychain, id)
+                .pop()
+                .unwrap_or_default(),
         })
         .collect()
 }
@@ -95,10 +97,10 @@ pub(super) fn check_not_superseded(
     let id = dispatcher.consensus.cluster_id();
     let mut ours = shown.iter().filter(|one| one.cluster_id == id);
     if ours.any(|one| {
-        one.proof
-            .as_bytes()
-            .ct_eq(proof(&dispatcher.keychain, id).as_bytes())
-            .into()
+        let valid = valid_proofs(&dispatcher.keychain, id);
+        valid
+            .iter()
+            .any(|proof| one.proof.as_bytes().ct_eq(proof.as_bytes()).into())
     }) {
         dispatcher.consensus.stop_superseded();
         return Err(refused(
@@ -127,7 +129,8 @@ pub(super) fn check_not_founded_again(
     Err(refused(Code::Retry, why))
 }
 
-/// Only a node with the same key file can make it, so an agent cannot stop a cluster by itself.
-fn proof(keychain: &Keychain, cluster_id: &str) -> String {
-    hex::encode(keychain.derive(&format!("superseded cluster {cluster_id}")))
+/// Only a node with the same key file can make one, so an agent cannot stop a cluster by itself, nor with a key that was replaced.
+fn valid_proofs(keychain: &Keychain, cluster_id: &str) -> Vec<String> {
+    let proofs = keychain.derive_from_unreplaced(&format!("superseded cluster {cluster_id}"));
+    proofs.iter().map(hex::encode).collect()
 }

@@ -471,6 +471,7 @@ impl Executor {
         if access::may_remove_administrator(&cx, operation) {
             access::check_administrator_remains(&cx, &intent)?;
         }
+        quorate_api::quotas::check(&state, &intent)?;
         let input = || operation.input(&request.body);
         access::launch::authorize(&cx, operation, input, intent)
             .inspect_err(|denial| self.record_denial(&cx, operation, denial))

@@ -9,6 +9,7 @@ mod call;
 mod events;
 mod forward;
 mod join;
+mod key_use;
 mod machines;
 mod relay;
 mod route;
@@ -18,6 +19,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_api::admin::key_times::is_expired;
 use quorate_api::keychain::Keychain;
 use quorate_api::sts::Session;
 use quorate_api::{Caller, Kind, Operation};
@@ -63,6 +65,7 @@ pub struct Gateway {
     admission: AdmissionLimit,
     /// Where calls are carried out, also those that come from other nodes: not where Raft runs, which serves these.
     runtime: Handle,
+    used_keys: key_use::UsedKeys,
 }
 
 impl Gateway {
@@ -84,6 +87,7 @@ impl Gateway {
             writes: Arc::new(Semaphore::new(WRITES)),
             admission: AdmissionLimit::default(),
             runtime: Handle::current(),
+            used_keys: key_use::UsedKeys::default(),
         }
     }
 
@@ -122,7 +126,12 @@ impl Gateway {
 
     fn session(&self, id: &str, token: &str) -> Option<KnownKey> {
         let keychain = self.executor.keychain();
-        let session = Session::open(keychain, token)?;
+        let session = Session::accept(
+            keychain,
+            &self.consensus.state(),
+            self.executor.arn_scope(),
+            token,
+        )?;
         let task = session.begun_by.strip_prefix(TASK_PREFIX);
         let is_live = |task: &str| {
             task.parse().is_ok_and(|id| {
@@ -132,8 +141,9 @@ impl Gateway {
                     .is_some_and(Task::holds_resources)
             })
         };
-        let has_key =
-            (session.key.as_ref()).is_none_or(|key| key.is_current(&self.consensus.state()));
+        let has_key = (session.key.as_ref()).is_none_or(|key| {
+            key.is_current(&self.consensus.state(), self.consensus.clock().wall())
+        });
         (session.access_key_id == id && has_key && task.is_none_or(is_live)).then(|| KnownKey {
             secret: quorate_api::sts::session_secret(keychain, token),
             begun_by: session.begun_by,
@@ -147,7 +157,8 @@ impl Gateway {
     fn user(&self, id: &str) -> Option<KnownKey> {
         let state = self.consensus.state();
         let key = state.access_key(id)?;
-        if key.status != KeyStatus::Active {
+        if key.status != KeyStatus::Active || is_expired(&state, id, self.consensus.clock().wall())
+        {
             return None;
         }
         let secret = self.executor.keychain().open(&key.id, &key.secret);
@@ -171,6 +182,7 @@ impl Gateway {
 
     /// Answers a call, by its deadline at the latest.
     pub async fn call(&self, call: Call) -> Answer {
+        self.used_keys.note(&call.principal.access_key_id);
         let answer = match quorate_api::find(call.service.name(), &call.operation) {
             Ok(operation) => tokio::select! {
                 biased;

@@ -83,6 +83,35 @@ impl Monitor {
                     .cloned()
                     .collect();
             }
+            Kind::Audit(query) => {
+                let turn = Arc::clone(&self.scans)
+                    .acquire_owned()
+                    .await
+                    .map_err(unavailable)?;
+                let (directory, node) = (self.settings.data_dir.clone(), self.consensus.node());
+                let found = self.consensus.spawn_blocking(move || {
+                    let _turn = turn;
+                    crate::security::search_audit_log(&directory, node, &query)
+                });
+                reply.audit_lines = found.await.flatten().map_err(unavailable)?;
+            }
+            // Only in a closed cluster is the caller known to be a node.
+            Kind::AddKeys(_)
+                if !quorate_api::security::Settings::of(&self.consensus.state()).is_closed =>
+            {
+                return Err(Status::permission_denied("the cluster is not closed"));
+            }
+            Kind::AddKeys(text) => {
+                let (keychain, path) = (
+                    Arc::clone(&self.settings.keychain),
+                    self.settings.key_file.clone(),
+                );
+                let added = self
+                    .consensus
+                    .spawn_blocking(move || keychain.add_keys(&text, &path));
+                let added = added.await.flatten();
+                added.inspect_err(|error| tracing::error!(%error, "a new key cannot be added to the key file")).map_err(unavailable)?;
+            }
             Kind::Session(request) => reply.has_agent = self.sessions.pass_to_agent(request),
         }
         Ok(reply)

@@ -48,8 +48,11 @@ const API_CALLS_AT_ONCE: usize = 64;
 pub(crate) struct Settings {
     pub(crate) directory: PathBuf,
     pub(crate) limit_bytes: u64,
+    /// Where the audit log is.
+    pub(crate) data_dir: PathBuf,
     pub(crate) arn_scope: ArnScope,
     pub(crate) keychain: Arc<Keychain>,
+    pub(crate) key_file: PathBuf,
     pub(crate) connect: Connect,
 }
 

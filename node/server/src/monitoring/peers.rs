@@ -63,7 +63,12 @@ impl Monitor {
     ) -> Result<NodeReply, Status> {
         let uses_store = matches!(
             kind,
-            Kind::Append(_) | Kind::Scan(_) | Kind::Streams(_) | Kind::Holds(_)
+            Kind::AddKeys(_)
+                | Kind::Append(_)
+                | Kind::Audit(_)
+                | Kind::Scan(_)
+                | Kind::Streams(_)
+                | Kind::Holds(_)
         );
         let request = NodeRequest {
             applied_index: self.consensus.state().applied_index(),

@@ -1,5 +1,7 @@
 //! The audit log: one JSON line for each write, each read of a secret and each denial. Lines are buffered, so a slow disk delays no call.
 
+mod search;
+
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
@@ -14,6 +16,7 @@ use quorate_raft::Consensus;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
+pub(crate) use self::search::search;
 use super::{Limiter, listener};
 use crate::clock;
 

@@ -32,7 +32,7 @@ use tokio::sync::watch;
 use tokio_util::either::Either;
 
 pub(crate) use self::api::{ApiCertificate, ApiIdentity};
-pub(crate) use self::audit::{AuditLog, AuditRecord};
+pub(crate) use self::audit::{AuditLog, AuditRecord, search as search_audit_log};
 pub(crate) use self::limiter::Limiter;
 pub(crate) use self::listener::{Connection, TLS_HANDSHAKE, serve_peers, warn_rarely};
 use self::store::Stored;
@@ -79,6 +79,7 @@ impl Current {
         key: &PrivateKey,
         node: u64,
     ) -> Result<Self, Exception> {
+        stored.settings.select_key(keychain)?;
         let (authorities, issued_at) = (
             Arc::new(stored.settings.authorities(keychain)?),
             clock::wall(),

@@ -324,6 +324,26 @@ second-admin: all
                 .iter()
                 .all(|caller| !audit.contains(caller.rsplit(':').next().unwrap()))
     );
+    let searched = site.json(&[
+        "audit",
+        "--principal",
+        "user/reader",
+        "--action",
+        "ecs:TagResource",
+        "--decision",
+        "deny",
+    ]);
+    assert_eq!(searched["lines"].as_array().unwrap().len(), nodes.len());
+    eventually(
+        "the keys' use is recorded",
+        Duration::from_secs(30),
+        || async {
+            site.json(&["key", "ls", "--user", "reader"])["accessKeys"][0]
+                .get("lastUsedDate")
+                .map(drop)
+        },
+    )
+    .await;
     let lines: Vec<Value> = audit
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())

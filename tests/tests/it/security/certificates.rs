@@ -54,6 +54,51 @@ async fn the_ca_is_rotated_under_load_and_an_agent_that_was_off_gets_back_in() {
 }
 
 #[tokio::test]
+async fn the_key_file_is_rotated_under_load_and_the_old_one_opens_only_old_backups() {
+    let mut site = Site::start(3, 1).await;
+    let ecs = site.ecs();
+    let definition = ecs.register_sleeper("steady").await;
+    ecs.running(&ecs.run(&definition, 1).await).await;
+    let path = |name: &str| site.cluster.directory().join(name).display().to_string();
+    let [old_key, old_backup, new_backup] = ["old.key", "old.backup", "new.backup"].map(path);
+    let new_key = site.file("n2", "secret.key").display().to_string();
+    fs::copy(&new_key, &old_key).unwrap();
+    let _ = site
+        .operator
+        .ok(&["backup", "save", &old_backup, "--key-file", &old_key]);
+
+    let (processes, load) = (site.cluster.task_processes(), Load::of(|| site.ecs()));
+    let mut rotate = tokio::process::Command::from(site.operator.command(&["key-file", "rotate"]));
+    let rotated = rotate.output().await.unwrap();
+    assert!(rotated.status.success(), "{rotated:?}");
+    load.end().await;
+    let keys =
+        ["n1", "n2", "n3"].map(|node| fs::read_to_string(site.file(node, "secret.key")).unwrap());
+    assert!(
+        keys.iter()
+            .all(|text| *text == keys[0] && text.lines().count() == 2)
+    );
+
+    let works = |verb, backup: &str, key: &str| {
+        site.operator
+            .run(&["backup", verb, backup, "--key-file", key])
+            .0
+            == 0
+    };
+    assert!(!works("save", &new_backup, &old_key) && works("save", &new_backup, &new_key));
+    assert!(!works("inspect", &new_backup, &old_key) && works("inspect", &new_backup, &new_key));
+    assert!(works("inspect", &old_backup, &old_key) && works("inspect", &old_backup, &new_key));
+
+    for name in ["n1", "a1"] {
+        site.cluster.kill(name).unwrap();
+        site.start_again(name).await;
+    }
+    site.serving(4).await;
+    ecs.stop(&ecs.run(&definition, 1).await).await;
+    assert_eq!(site.cluster.task_processes(), processes);
+}
+
+#[tokio::test]
 async fn the_operators_certificate_is_reloaded_and_a_profile_names_its_ca() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();

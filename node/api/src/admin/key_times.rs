@@ -1,0 +1,202 @@
+//! When an access key expires, and when it was last used. Both are rows of the generic table, by the key's id.
+
+use std::collections::BTreeSet;
+
+use quorate_aws::exception::{Exception, Kind};
+use quorate_core::table::RowKey;
+use quorate_core::{Millis, State};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::access_keys;
+use crate::context::Context;
+use crate::records::{Changes, Record};
+
+const EXPIRY: &str = "quorate:key-expiry";
+const LAST_USE: &str = "quorate:key-use";
+/// Each record of a use is an entry in the log.
+const USE_PRECISION_MS: u64 = 15 * 60_000;
+const TTL_MAX_S: u64 = 10 * 366 * 86_400;
+/// In one call of `RecordAccessKeyUse`.
+pub const KEYS_MAX: usize = 1000;
+
+#[derive(Serialize, Deserialize)]
+struct Time {
+    at: Millis,
+}
+
+fn time(state: &State, kind: &str, id: &str) -> Option<Millis> {
+    Some(Record::<Time>::at(state, &RowKey::new(kind, id))?.data.at)
+}
+
+fn put(state: &State, key: RowKey, at: Millis, changes: &mut Changes) {
+    changes.put(&match Record::at(state, &key) {
+        Some(stored) => stored.replaced(Time { at }),
+        None => Record::with_key(key, Time { at }),
+    });
+}
+
+/// When a key expires, if it does.
+#[must_use]
+pub fn expires_at(state: &State, id: &str) -> Option<Millis> {
+    time(state, EXPIRY, id)
+}
+
+pub(crate) fn last_used_at(state: &State, id: &str) -> Option<Millis> {
+    time(state, LAST_USE, id)
+}
+
+/// Whether the key has an expiry that has passed.
+#[must_use]
+pub fn is_expired(state: &State, id: &str, now: Millis) -> bool {
+    expires_at(state, id).is_some_and(|at| at <= now)
+}
+
+/// Whether a use of the key at this time is worth recording.
+#[must_use]
+pub fn is_use_news(state: &State, id: &str, now: Millis) -> bool {
+    state.access_key(id).is_some()
+        && last_used_at(state, id).is_none_or(|at| now.since_ms(at) >= USE_PRECISION_MS)
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(super) struct ExpireRequest {
+    access_key_id: String,
+    /// `None` removes the expiry.
+    ttl_seconds: Option<u64>,
+}
+
+/// ExpireAccessKey. A key that has expired stays so, with all that was issued with it.
+pub(super) fn expire(
+    cx: &Context<'_>,
+    request: ExpireRequest,
+    changes: &mut Changes,
+) -> Result<Value, Exception> {
+    let id = &request.access_key_id;
+    let key = cx.state.access_key(id).ok_or_else(|| {
+        Exception::new(
+            Kind::ResourceNotFound,
+            format!("There is no access key {id:.128}. Keys in a node's settings cannot expire."),
+        )
+    })?;
+    if is_expired(cx.state, id, cx.now) {
+        return Err(Exception::invalid_parameter(format!(
+            "The access key {id} has expired. Delete it, and make a new one."
+        )));
+    }
+    if request
+        .ttl_seconds
+        .is_some_and(|ttl| !(1..=TTL_MAX_S).contains(&ttl))
+    {
+        return Err(Exception::invalid_parameter(
+            "A key can expire in one second to ten years.",
+        ));
+    }
+    let (row, at) = (
+        RowKey::new(EXPIRY, id),
+        request.ttl_seconds.map(|ttl| cx.now.plus_ms(ttl * 1000)),
+    );
+    match at {
+        Some(at) => put(cx.state, row, at, changes),
+        None => changes.delete_key(row),
+    }
+    let mut shown = json!(access_keys::shown_with_times(cx, key));
+    shown["expiryDate"] = at.map(Millis::as_epoch_seconds).into();
+    Ok(json!({"accessKey": shown}))
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(super) struct UseRequest {
+    access_key_ids: BTreeSet<String>,
+}
+
+/// RecordAccessKeyUse, which nodes call. It also removes the rows of deleted keys.
+pub(super) fn record_use(
+    cx: &Context<'_>,
+    request: UseRequest,
+    changes: &mut Changes,
+) -> Result<Value, Exception> {
+    if request.access_key_ids.len() > KEYS_MAX {
+        return Err(Exception::invalid_parameter(format!(
+            "A call can name at most {KEYS_MAX} keys."
+        )));
+    }
+    for id in request
+        .access_key_ids
+        .iter()
+        .filter(|id| is_use_news(cx.state, id, cx.now))
+    {
+        put(cx.state, RowKey::new(LAST_USE, id), cx.now, changes);
+    }
+    let rows = [EXPIRY, LAST_USE]
+        .into_iter()
+        .flat_map(|kind| cx.state.table().resources(kind, ""));
+    for row in rows
+        .filter(|row| cx.state.access_key(&row.key.id).is_none())
+        .take(KEYS_MAX)
+    {
+        changes.delete_key(row.key.clone());
+    }
+    Ok(json!({}))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+    use crate::tests::TestApi;
+
+    #[test]
+    fn a_key_expires_for_good_with_its_tokens_but_not_the_last_administrator_s() {
+        let mut api = TestApi::new();
+        let key = api.sign_in("ada");
+        let expire = json!({"accessKeyId": key, "ttlSeconds": 60});
+        assert_eq!(
+            api.own("ExpireAccessKey", expire.clone())
+                .unwrap_err()
+                .kind(),
+            Kind::ResourceInUse
+        );
+        api.own_ok("CreateJoinToken", json!({"role": "agent"}));
+        api.sign_in("bob");
+        api.own_ok("ExpireAccessKey", expire.clone());
+        for (wait_ms, key_status, token_status) in
+            [(0, "Active", "active"), (60_000, "Expired", "revoked")]
+        {
+            api.skip_ms(wait_ms);
+            let listed = api.own_ok("ListAccessKeys", json!({"userName": "ada"}));
+            assert_eq!(listed["accessKeys"][0]["status"], key_status);
+            assert_eq!(
+                api.own_ok("ListJoinTokens", json!({}))["tokens"][0]["status"],
+                token_status
+            );
+        }
+        assert!(api.own("ExpireAccessKey", expire).is_err());
+    }
+
+    #[test]
+    fn a_use_is_recorded_once_in_a_while_and_goes_with_its_key() {
+        let mut api = TestApi::new();
+        let key = api.sign_in("ada");
+        api.sign_in("bob");
+        let record = |api: &mut TestApi| {
+            api.own_ok(
+                "RecordAccessKeyUse",
+                json!({"accessKeyIds": [key, "task/1"]}),
+            );
+            last_used_at(&api.state, &key)
+        };
+        let first = record(&mut api);
+        assert!(first.is_some() && record(&mut api) == first);
+        api.skip_ms(USE_PRECISION_MS);
+        assert!(record(&mut api) > first);
+        api.own_ok("DeleteAccessKey", json!({"accessKeyId": key}));
+        assert_eq!(
+            (record(&mut api), api.state.table().count(LAST_USE)),
+            (None, 0)
+        );
+    }
+}

@@ -1,0 +1,50 @@
+//! `quorate quota`: the limits on what can be stored.
+
+use clap::Subcommand;
+use serde_json::{Value, json};
+
+use super::Asking;
+use crate::failure::Failure;
+use crate::render::{list, show, table, text};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum QuotaCommand {
+    /// List the quotas, and how much of each is used
+    Ls,
+    /// Change a quota. What exceeds it already stays
+    Set {
+        /// As `ls` shows it
+        name: String,
+        /// The new limit
+        value: u64,
+    },
+    /// Give a quota its default again
+    Reset {
+        /// As `ls` shows it
+        name: String,
+    },
+}
+
+pub(crate) async fn run(command: QuotaCommand, asking: &Asking) -> Result<(), Failure> {
+    let (operation, input) = match command {
+        QuotaCommand::Ls => ("DescribeQuotas", json!({})),
+        QuotaCommand::Set { name, value } => ("SetQuota", json!({"name": name, "value": value})),
+        QuotaCommand::Reset { name } => ("SetQuota", json!({"name": name})),
+    };
+    let answer = asking
+        .access
+        .client()?
+        .call_quorate(operation, input)
+        .await?;
+    show(asking.output, &answer, |answer| {
+        let row = |quota: &Value| {
+            ["/name", "/used", "/value", "/default", "/counts"]
+                .map(|it| text(quota, it))
+                .to_vec()
+        };
+        table(
+            &["QUOTA", "USED", "LIMIT", "DEFAULT", "COUNTS"],
+            list(answer, "/quotas").iter().map(row),
+        )
+    })
+}
