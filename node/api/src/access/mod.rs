@@ -103,10 +103,15 @@ pub(crate) fn check_all(
     decide(cx, &Subject::of(cx), needs, input)
 }
 
-/// In AWS's words.
+/// In AWS's words, and with the kinds of host access, which a definition does not show at a glance.
 pub(crate) fn denial_text(principal: &str, need: &Need, why: &str) -> String {
+    let kinds: Vec<_> = need.keys.get("quorate:HostAccess").collect();
+    let host_access = match kinds.is_empty() {
+        true => String::new(),
+        false => format!(". The task has host access: {}", kinds.join(", ")),
+    };
     format!(
-        "User: {principal} is not authorized to perform: {} on resource: {:.TEXT_BYTES_MAX$} {why}",
+        "User: {principal} is not authorized to perform: {} on resource: {:.TEXT_BYTES_MAX$} {why}{host_access}",
         need.action, need.resource
     )
 }

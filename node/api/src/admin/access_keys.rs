@@ -194,6 +194,9 @@ pub(crate) fn status_change(
         .into_iter()
         .find(|status| status.as_str() == wanted)
         .ok_or_else(|| Exception::invalid_parameter("status must be Active or Inactive."))?;
+    if status == KeyStatus::Active {
+        key_times::check_not_expired(cx, &id)?;
+    }
     Ok(Intent::Change(Command::UpdateAccessKey(AccessKeyUpdate {
         id,
         status,
@@ -216,8 +219,8 @@ pub(crate) fn deletion(cx: &Context<'_>, id: String) -> Intent {
 }
 
 /// The key as it is, or was.
-pub(crate) fn changed(_: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
-    let access_key = shown(of(outcome)?);
+pub(crate) fn changed(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
+    let access_key = shown_with_times(cx, of(outcome)?);
     Ok(render::body(&One { access_key }))
 }
 

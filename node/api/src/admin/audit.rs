@@ -46,11 +46,16 @@ pub(super) fn read(
             "limit must be 1 to {LIMIT_MAX}, and decision allow or deny."
         )));
     }
+    if request.end_time.is_some_and(|end| end < request.start_time) {
+        return Err(Exception::invalid_parameter(
+            "The search would end before it starts.",
+        ));
+    }
     let asked = nodes.ask_all(Ask::Audit(AuditQuery {
         from_ms: request.start_time,
         until_ms: request.end_time.unwrap_or(u64::MAX),
         principal: request.principal,
-        action: request.action,
+        action: request.action.trim_matches('*').to_ascii_lowercase(),
         resource: request.resource,
         decision: request.decision,
         // One more tells whether there are older ones.

@@ -52,6 +52,15 @@ pub fn is_expired(state: &State, id: &str, now: Millis) -> bool {
     expires_at(state, id).is_some_and(|at| at <= now)
 }
 
+pub(super) fn check_not_expired(cx: &Context<'_>, id: &str) -> Result<(), Exception> {
+    if is_expired(cx.state, id, cx.now) {
+        return Err(Exception::invalid_parameter(format!(
+            "The access key {id} has expired. Delete it, and make a new one."
+        )));
+    }
+    Ok(())
+}
+
 /// Whether a use of the key at this time is worth recording.
 #[must_use]
 pub fn is_use_news(state: &State, id: &str, now: Millis) -> bool {
@@ -80,11 +89,7 @@ pub(super) fn expire(
             format!("There is no access key {id:.128}. Keys in a node's settings cannot expire."),
         )
     })?;
-    if is_expired(cx.state, id, cx.now) {
-        return Err(Exception::invalid_parameter(format!(
-            "The access key {id} has expired. Delete it, and make a new one."
-        )));
-    }
+    check_not_expired(cx, id)?;
     if request
         .ttl_seconds
         .is_some_and(|ttl| !(1..=TTL_MAX_S).contains(&ttl))
@@ -175,6 +180,17 @@ mod tests {
             );
         }
         assert!(api.own("ExpireAccessKey", expire).is_err());
+        assert!(
+            api.own(
+                "UpdateAccessKey",
+                json!({"accessKeyId": key, "status": "Active"})
+            )
+            .is_err()
+        );
+        let listed = api
+            .call_service("iam", "ListAccessKeys", json!({"UserName": "ada"}))
+            .unwrap();
+        assert_eq!(listed["AccessKeyMetadata"][0]["Status"], "Inactive");
     }
 
     #[test]

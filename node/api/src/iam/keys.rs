@@ -4,12 +4,12 @@ use bytes::Bytes;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_aws::paging::Paging;
-use quorate_core::state::AccessKey;
+use quorate_core::state::{AccessKey, KeyStatus};
 use serde_json::{Value, json};
 
 use super::request::{Request, no_such_entity, page};
 use super::rows::Entity;
-use crate::admin::access_keys;
+use crate::admin::{access_keys, key_times};
 use crate::context::{Context, Intent, Outcome, json_body};
 use crate::records::Record;
 
@@ -20,7 +20,7 @@ pub(super) fn create(cx: &Context<'_>, input: Input) -> Result<Intent, Exception
 
 pub(super) fn created(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let (key, secret) = access_keys::with_secret(cx, outcome)?;
-    let mut key = shown(key);
+    let mut key = shown(cx, key);
     key["SecretAccessKey"] = secret.into();
     Ok(json_body(&json!({"AccessKey": key})))
 }
@@ -35,7 +35,7 @@ pub(super) fn list(
         "AccessKeyMetadata",
         of_user(cx, &request.entity(cx)?),
         |key| key.id.clone(),
-        shown,
+        |key| shown(cx, key),
     )
 }
 
@@ -76,6 +76,10 @@ pub(super) fn of_user<'a>(
         .filter(|key| key.user.eq_ignore_ascii_case(user.id()))
 }
 
-fn shown(key: &AccessKey) -> Value {
-    json!({"UserName": key.user, "AccessKeyId": key.id, "Status": key.status.as_str(), "CreateDate": key.created_at.as_epoch_seconds()})
+fn shown(cx: &Context<'_>, key: &AccessKey) -> Value {
+    let status = match key_times::is_expired(cx.state, &key.id, cx.now) {
+        true => KeyStatus::Inactive,
+        false => key.status,
+    };
+    json!({"UserName": key.user, "AccessKeyId": key.id, "Status": status.as_str(), "CreateDate": key.created_at.as_epoch_seconds()})
 }

@@ -66,25 +66,29 @@ pub(crate) fn distribute(
             "Only a closed cluster can rotate its key file. See: quorate secure",
         ));
     }
-    let (text, fingerprint) = match request.adds_key {
-        true => cx.keychain.text_with_new_key().ok_or_else(|| {
+    // First without the new key, so that a node that is down does not leave an unused one with the others.
+    send_to_all(nodes, cx.keychain.text())?;
+    let mut fingerprint = cx.keychain.current_fingerprint();
+    if request.adds_key {
+        let (text, new) = cx.keychain.text_with_new_key().ok_or_else(|| {
             Exception::invalid_parameter("The key file has as many keys as it can.")
-        })?,
-        false => (cx.keychain.text(), cx.keychain.current_fingerprint()),
-    };
-    let missing: Vec<_> = nodes
-        .ask_all(Ask::AddKeys(text))
-        .missing
-        .iter()
-        .map(ToString::to_string)
-        .collect();
-    if !missing.is_empty() {
-        return Err(Exception::invalid_parameter(format!(
-            "These nodes are down, or cannot write their key file: {}. A rotation needs every node.",
-            missing.join(", ")
-        )));
+        })?;
+        send_to_all(nodes, text)?;
+        fingerprint = new;
     }
     Ok(json_body(&json!({"fingerprint": fingerprint})))
+}
+
+fn send_to_all(nodes: &dyn Monitoring, keys: String) -> Result<(), Exception> {
+    let asked = nodes.ask_all(Ask::AddKeys(keys));
+    let missing: Vec<_> = asked.missing.iter().map(ToString::to_string).collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    Err(Exception::invalid_parameter(format!(
+        "These nodes are down, or cannot write their key file: {}. A rotation needs every node.",
+        missing.join(", ")
+    )))
 }
 
 #[derive(Deserialize)]

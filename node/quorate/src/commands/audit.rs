@@ -21,7 +21,7 @@ pub(crate) struct AuditArgs {
     /// A part of the caller's ARN, or of its access key's id
     #[arg(long, value_name = "TEXT")]
     principal: Option<String>,
-    /// A part of the action, such as ecs:Update
+    /// A part of the action, in any case, such as ecs:Update
     #[arg(long, value_name = "TEXT")]
     action: Option<String>,
     /// A part of a resource's ARN
@@ -68,21 +68,21 @@ pub(crate) async fn run(args: AuditArgs, asking: &Asking) -> Result<(), Failure>
 
 fn lines_table(answer: &Value) -> String {
     let row = |line: &Value| {
-        let last_part = |pointer| {
-            text(line, pointer)
-                .splitn(6, ':')
-                .last()
-                .unwrap_or_default()
+        let last_part = |arn: &Value| {
+            arn.as_str()
+                .and_then(|arn| arn.splitn(6, ':').last())
+                .unwrap_or("-")
                 .to_owned()
         };
+        let resources: Vec<_> = list(line, "/resources").iter().map(last_part).collect();
         let mut row = ["/time", "/node", "/decision"]
             .map(|pointer| text(line, pointer))
             .to_vec();
         row.extend([
-            last_part("/principal"),
+            last_part(&line["principal"]),
             text(line, "/source"),
             text(line, "/action"),
-            last_part("/resources/0"),
+            resources.join(","),
         ]);
         row
     };
@@ -94,7 +94,7 @@ fn lines_table(answer: &Value) -> String {
             "PRINCIPAL",
             "SOURCE",
             "ACTION",
-            "RESOURCE",
+            "RESOURCES",
         ],
         list(answer, "/lines").iter().map(row),
     )

@@ -43,7 +43,7 @@ pub(crate) async fn run(command: ClusterCommand, asking: &Asking) -> Result<(), 
     show(asking.output, &answer, clusters_table)
 }
 
-/// Every cluster, described.
+/// Every cluster that the caller may describe.
 pub(crate) async fn describe_all(client: &Client) -> Result<Value, Failure> {
     let arns = client
         .paginate("ListClusters", json!({}), "clusterArns")
@@ -52,9 +52,21 @@ pub(crate) async fn describe_all(client: &Client) -> Result<Value, Failure> {
         .iter()
         .filter_map(|arn| arn.as_str().map(str::to_owned))
         .collect();
-    Ok(client
-        .describe("DescribeClusters", json!({}), "clusters", &arns)
-        .await?)
+    let describe = async |arns: &[String]| match client
+        .describe("DescribeClusters", json!({}), "clusters", arns)
+        .await
+    {
+        Err(error) if error.code() == Some("AccessDeniedException") => Ok(None),
+        described => described.map(Some),
+    };
+    if let Some(all) = describe(&arns).await? {
+        return Ok(all);
+    }
+    let mut clusters = Vec::new();
+    for arn in arns.chunks(1) {
+        clusters.extend_from_slice(list(&describe(arn).await?.unwrap_or_default(), "/clusters"));
+    }
+    Ok(json!({"clusters": clusters, "failures": []}))
 }
 
 /// The clusters of a list, or the one of an answer, as rows.

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_api::keychain::{Keychain, decrypted};
+use quorate_api::security::Settings;
 use quorate_core::State;
 use quorate_core::ids::{NodeId, StoreId};
 use quorate_core::snapshot::Digest;
@@ -16,6 +17,7 @@ use quorate_raft::{
 
 use super::directory;
 use crate::files::{Files, Fs, Open, Sequential};
+use crate::security::store::{self, Stored};
 use crate::{clock, entropy};
 
 /// A read from the disk; large, because all is read in order.
@@ -152,8 +154,17 @@ pub fn restore(backup: &Path, target: &Target) -> Result<Restored, RestoreError>
     };
     let cluster_id = force_new_cluster(&made, &beginning)?;
     directory::put_in_place(data_dir).map_err(unusable)?;
+    // So the node is closed from its first moment, and does not start with a key file that lacks the key in use.
+    let settings = Settings::of(&state);
+    if settings.is_closed {
+        let stored = Stored {
+            settings,
+            has_verified_nodes: true,
+        };
+        store::save(data_dir, &stored).map_err(unusable)?;
+    }
     Ok(Restored {
-        key_file: key_file(&about, &target.key_file),
+        key_file: key_file(&about, &state, &target.key_file),
         about,
         digest,
         state,
@@ -199,7 +210,7 @@ fn node(about: &About, target: &Target) -> Result<Member, RestoreError> {
 }
 
 /// Whether the access keys in a backup can be opened with the key file at `path`.
-fn key_file(about: &About, path: &Path) -> KeyFile {
+fn key_file(about: &About, state: &State, path: &Path) -> KeyFile {
     if about.key_file.is_empty() {
         // The new deployment begins with one of its own.
         let made = Keychain::load_or_make(path);
@@ -208,8 +219,12 @@ fn key_file(about: &About, path: &Path) -> KeyFile {
             |_| KeyFile::Unneeded,
         );
     }
+    let mut needed = state
+        .access_keys()
+        .map(|key| &key.secret.with)
+        .chain([&about.key_file]);
     match Keychain::load(path) {
-        Ok(keychain) if keychain.has(&about.key_file) => KeyFile::Fits,
+        Ok(keychain) if needed.all(|key| keychain.has(key)) => KeyFile::Fits,
         Ok(keychain) => KeyFile::Other(keychain.fingerprint().to_owned()),
         Err(error) => KeyFile::Missing(error.to_string()),
     }

@@ -58,9 +58,17 @@ impl Security {
             next.stored.settings = settings;
         }
         if is_reissued {
+            let is_closed = next.stored.settings.is_closed;
             next = match Current::new(next.stored, &self.keychain, &self.key, self.node) {
                 Ok(next) => next,
-                Err(error) => return listener::warn_rarely(error.message()),
+                Err(error) => {
+                    // A wrong key file must not leave a closed cluster open.
+                    if is_closed && !self.current().stored.settings.is_closed {
+                        self.current
+                            .send_modify(|it| Arc::make_mut(it).stored.settings.is_closed = true);
+                    }
+                    return listener::warn_rarely(error.message());
+                }
             };
             self.api.reissue(&next.authorities);
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_core::State;
+use quorate_core::documents::Scheduling;
 use quorate_core::ids::NodeId;
 use quorate_core::state::{DesiredStatus, Instance, InstanceStatus, Task, TaskStatus};
 
@@ -91,6 +92,17 @@ fn voters(state: &State, views: &BTreeMap<NodeId, NodeView>) -> Option<String> {
     left_over.or(odd)
 }
 
+/// Nothing replaces such a task, so it stays lost if its machine is gone for good, as that of a cloned agent is.
+fn waits_for_its_machine(state: &State, task: &Task) -> bool {
+    let service = task.service_key().and_then(|key| state.service(&key));
+    let is_replaced = service.is_some_and(|one| one.spec.scheduling != Scheduling::Daemon)
+        && state.sticky_volumes_of(task).is_empty();
+    !is_replaced
+        && state
+            .instance(&task.instance)
+            .is_some_and(|one| !one.connected)
+}
+
 fn restless(state: &State, task: &Task) -> Option<String> {
     if task.last == TaskStatus::Stopped || comes_and_goes(state, task) {
         return None;
@@ -109,6 +121,7 @@ fn restless(state: &State, task: &Task) -> Option<String> {
         }
         DesiredStatus::Running => task
             .lost_at
+            .filter(|_| !waits_for_its_machine(state, task))
             .map(|_| format!("task {} is still lost", task.id)),
         DesiredStatus::Stopped => Some(format!(
             "task {} was told to stop and is still {last}",

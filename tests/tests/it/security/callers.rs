@@ -281,6 +281,14 @@ async fn routes(site: &Site, nodes: &[&str], task: &str) {
         key("team", &["--cluster", "own"]),
         key("second-admin", &[]),
     ];
+    let team: Vec<_> = callers[2].rsplit([':', '=']).collect();
+    let team = site.operator.with(vec![
+        ("AWS_ACCESS_KEY_ID", team[1].to_owned()),
+        ("AWS_SECRET_ACCESS_KEY", team[0].to_owned()),
+    ]);
+    let seen = team.ok(&["cluster", "ls"]);
+    assert!(seen.contains("own") && !seen.contains("default"), "{seen}");
+    assert_eq!(team.run(&["status"]).0, 0);
     let expected = "none:
 reader: identity read read-own past output events events-own ec2 rest
 team: identity read-own write-own events-own

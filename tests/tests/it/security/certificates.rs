@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::time::Duration;
 
 use quorate_tests::ecs::TASK_LIMIT;
 use quorate_tests::harness::eventually;
@@ -60,7 +61,14 @@ async fn the_key_file_is_rotated_under_load_and_the_old_one_opens_only_old_backu
     let definition = ecs.register_sleeper("steady").await;
     ecs.running(&ecs.run(&definition, 1).await).await;
     let path = |name: &str| site.cluster.directory().join(name).display().to_string();
-    let [old_key, old_backup, new_backup] = ["old.key", "old.backup", "new.backup"].map(path);
+    let [old_key, old_backup, new_backup, plain_backup, restored] = [
+        "old.key",
+        "old.backup",
+        "new.backup",
+        "plain.backup",
+        "restored",
+    ]
+    .map(path);
     let new_key = site.file("n2", "secret.key").display().to_string();
     fs::copy(&new_key, &old_key).unwrap();
     let _ = site
@@ -89,8 +97,45 @@ async fn the_key_file_is_rotated_under_load_and_the_old_one_opens_only_old_backu
     assert!(!works("inspect", &new_backup, &old_key) && works("inspect", &new_backup, &new_key));
     assert!(works("inspect", &old_backup, &old_key) && works("inspect", &old_backup, &new_key));
 
+    // Restored with the old file, the node must not start, let alone open.
+    let _ = site.operator.ok(&["backup", "save", &plain_backup]);
+    let _ = site.operator.ok(&[
+        "backup",
+        "restore",
+        &plain_backup,
+        "--data-dir",
+        &restored,
+        "--key-file",
+        &old_key,
+    ]);
+    let any = "127.0.0.1:0";
+    let server = [
+        "server",
+        "--data-dir",
+        &restored,
+        "--key-file",
+        &old_key,
+        "--api",
+        any,
+        "--peer",
+        any,
+        "--health",
+        any,
+    ];
+    let mut server = tokio::process::Command::from(site.operator.command(&server));
+    let ended = tokio::time::timeout(Duration::from_secs(30), server.kill_on_drop(true).output());
+    let ended = ended.await.unwrap().unwrap();
+    assert!(
+        String::from_utf8_lossy(&ended.stderr).contains("lacks the key"),
+        "{ended:?}"
+    );
+
     for name in ["n1", "a1"] {
         site.cluster.kill(name).unwrap();
+        if name == "n1" {
+            assert_ne!(site.operator.run(&["key-file", "rotate"]).0, 0);
+            assert_eq!(fs::read_to_string(&new_key).unwrap(), keys[0]);
+        }
         site.start_again(name).await;
     }
     site.serving(4).await;

@@ -11,24 +11,20 @@ use serde_json::Value;
 use super::{FILES, Stream};
 use crate::files::{Files as _, Fs};
 
-/// The newest lines that match, the newest first.
+/// The newest lines that match, the newest first. The query's action is in lower case.
 pub(crate) fn search(
     directory: &Path,
     node: NodeId,
     query: &AuditQuery,
 ) -> io::Result<Vec<String>> {
     // Most lines need not be parsed.
-    let filters = [
-        &query.principal,
-        &query.action,
-        &query.resource,
-        &query.decision,
-    ];
+    let filters = [&query.principal, &query.resource, &query.decision];
     let quoted = filters.map(|filter| Value::from(filter.as_str()).to_string());
     let may_match = |line: &&str| {
         quoted
             .iter()
             .all(|text| line.contains(&text[1..text.len() - 1]))
+            && (query.action.is_empty() || line.to_ascii_lowercase().contains(&query.action))
     };
     let (limit, mut found) = (query.limit as usize, Vec::new());
     for stream in Stream::ALL {
@@ -80,9 +76,13 @@ fn time_of(line: &str) -> Option<u64> {
 
 fn matches(line: &Value, query: &AuditQuery) -> bool {
     let has = |value: &Value, part: &str| value.as_str().unwrap_or_default().contains(part);
+    let action = line["action"]
+        .as_str()
+        .unwrap_or_default()
+        .to_ascii_lowercase();
     let mut resources = line["resources"].as_array().into_iter().flatten();
     (has(&line["principal"], &query.principal) || has(&line["accessKeyId"], &query.principal))
-        && has(&line["action"], &query.action)
+        && action.contains(&query.action)
         && has(&line["decision"], &query.decision)
         && (query.resource.is_empty() || resources.any(|resource| has(resource, &query.resource)))
 }
@@ -133,7 +133,7 @@ mod tests {
         assert_eq!(seconds(|it| it.limit = 2), "43");
         assert_eq!(seconds(|it| (it.from_ms, it.until_ms) = (2000, 4000)), "32");
         assert_eq!(seconds(|it| it.principal = "ada".into()), "31");
-        assert_eq!(seconds(|it| it.action = "ecs:Run".into()), "21");
+        assert_eq!(seconds(|it| it.action = "ecs:run".into()), "21");
         assert_eq!(seconds(|it| it.resource = "ada".into()), "2");
         assert_eq!(seconds(|it| it.decision = "deny".into()), "2");
     }
