@@ -100,6 +100,8 @@ fn firewall_flush(site: &mut Site, _: &Load) -> io::Result<Unavoidable> {
         site.runs_exactly(&[flushed], (BRIDGED, 1))
     })?;
     Ok(Unavoidable {
+        // A write looks the database's name up, which needs the agent's rules.
+        failed_writes: true,
         restarts: [(BRIDGED.to_owned(), 2 * ended.len())].into(),
         ..Unavoidable::default()
     })

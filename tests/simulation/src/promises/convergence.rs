@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use quorate_core::State;
-use quorate_core::documents::Scheduling;
 use quorate_core::ids::NodeId;
+use quorate_core::state::health::is_healthy;
 use quorate_core::state::{DesiredStatus, Instance, InstanceStatus, Task, TaskStatus};
 
-use super::supply::{comes_and_goes, lacking};
+use super::supply::{comes_and_goes, is_replaced_when_lost, lacking};
 use super::truth::Truth;
 use super::{NodeView, Promise, Scene, Seen, Timeline};
 
@@ -36,10 +36,21 @@ pub(super) fn unrest(
     views: &BTreeMap<NodeId, NodeView>,
 ) -> Option<String> {
     let state = timeline.newest()?;
+    let can_move = !is_mass_silence(state);
     disagreement(timeline, views)
         .or_else(|| voters(state, views))
-        .or_else(|| state.tasks().find_map(|task| restless(state, task)))
-        .or_else(|| state.services().find_map(|one| lacking(state, one)))
+        .or_else(|| {
+            state
+                .tasks()
+                .find_map(|task| restless(state, task))
+                .filter(|_| can_move)
+        })
+        .or_else(|| {
+            state
+                .services()
+                .find_map(|one| lacking(state, one))
+                .filter(|_| can_move)
+        })
         .or_else(|| truth.hosts().find_map(|host| unconnected(state, host)))
         .or_else(|| unreported(state, truth))
 }
@@ -92,15 +103,30 @@ fn voters(state: &State, views: &BTreeMap<NodeId, NodeView>) -> Option<String> {
     left_over.or(odd)
 }
 
-/// Nothing replaces such a task, so it stays lost if its machine is gone for good, as that of a cloned agent is.
-fn waits_for_its_machine(state: &State, task: &Task) -> bool {
+/// The machines of cloned agents are gone for good. If they are most, nothing moves until an operator gives them up.
+fn is_mass_silence(state: &State) -> bool {
+    let registered = state
+        .instances()
+        .filter(|one| one.status != InstanceStatus::Inactive);
+    let (heard, silent): (Vec<_>, Vec<_>) = registered.partition(|one| one.connected);
+    silent.len() > heard.len().max(1)
+}
+
+/// A task stays lost on a machine that is gone for good, unless its service has all its tasks elsewhere.
+fn stays_lost(state: &State, task: &Task) -> bool {
     let service = task.service_key().and_then(|key| state.service(&key));
-    let is_replaced = service.is_some_and(|one| one.spec.scheduling != Scheduling::Daemon)
-        && state.sticky_volumes_of(task).is_empty();
-    !is_replaced
-        && state
-            .instance(&task.instance)
-            .is_some_and(|one| !one.connected)
+    let is_surplus = service
+        .filter(|_| is_replaced_when_lost(state, task))
+        .is_some_and(|service| {
+            let healthy = state
+                .live_tasks_of(&service.key)
+                .filter(|one| is_healthy(one, state.now()));
+            healthy.count() as u64 >= service.spec.desired_count
+        });
+    let is_silent = state
+        .instance(&task.instance)
+        .is_some_and(|one| !one.connected);
+    task.lost_at.is_some() && is_silent && !is_surplus
 }
 
 fn restless(state: &State, task: &Task) -> Option<String> {
@@ -116,12 +142,12 @@ fn restless(state: &State, task: &Task) -> Option<String> {
             "task {} is {last} on {}, which is INACTIVE",
             task.id, task.instance
         )),
+        DesiredStatus::Running if stays_lost(state, task) => None,
         DesiredStatus::Running if task.last < TaskStatus::Running => {
             Some(format!("task {} is still {last}", task.id))
         }
         DesiredStatus::Running => task
             .lost_at
-            .filter(|_| !waits_for_its_machine(state, task))
             .map(|_| format!("task {} is still lost", task.id)),
         DesiredStatus::Stopped => Some(format!(
             "task {} was told to stop and is still {last}",

@@ -38,6 +38,13 @@ pub(super) fn comes_and_goes(state: &State, task: &Task) -> bool {
     is_short && primary.is_some_and(|(service, one)| is_failing(state, service, one))
 }
 
+/// A standalone task, a daemon's and one with a sticky volume are not.
+pub(super) fn is_replaced_when_lost(state: &State, task: &Task) -> bool {
+    let service = task.service_key().and_then(|key| state.service(&key));
+    service.is_some_and(|one| one.spec.scheduling == Scheduling::Replica)
+        && state.sticky_volumes_of(task).is_empty()
+}
+
 /// Whether tasks of the deployment ended by themselves lately.
 fn is_failing(state: &State, service: &Service, deployment: &Deployment) -> bool {
     let mut tasks = state.tasks_of(&service.key);
@@ -69,7 +76,10 @@ impl<'a> Supply<'a> {
             state,
             service,
             primary: service.primary()?,
-            live: state.live_tasks_of(&service.key).collect(),
+            live: state
+                .live_tasks_of(&service.key)
+                .filter(|task| task.lost_at.is_none() || !is_replaced_when_lost(state, task))
+                .collect(),
         })
     }
 
