@@ -38,7 +38,8 @@ fn expected(state: &State, task: &Task) -> Option<Ipv4Addr> {
         .filter_map(|one| one.health);
     let is_serving = task.service.is_some()
         && task.last == TaskStatus::Running
-        && task.desired == DesiredStatus::Running;
+        && task.desired == DesiredStatus::Running
+        && (task.lost_at.is_none() || !state.sticky_volumes_of(task).is_empty());
     let of_machine = || {
         state
             .instance(&task.instance)?
