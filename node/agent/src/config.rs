@@ -54,6 +54,8 @@ pub struct Config {
     pub image_cleanup_age: Span,
     /// While the engine's disk is fuller than this, unused images that this agent pulled are removed, oldest first.
     pub image_cleanup_disk_percent: u8,
+    /// The limit of open files of a container whose definition has none. 0 leaves it to the engine.
+    pub task_open_files: u32,
     /// The directory in which each EFS file system or access point is mounted, by its id.
     pub efs: BTreeMap<String, PathBuf>,
     /// URL of the S3-compatible endpoint that holds `environmentFiles`.
@@ -103,6 +105,7 @@ impl Default for Config {
             image_pull_behavior: PullBehavior::Default,
             image_cleanup_age: Span(Duration::from_secs(24 * 60 * 60)),
             image_cleanup_disk_percent: 85,
+            task_open_files: 65_535,
             efs: BTreeMap::new(),
             s3_endpoint: None,
             s3_region: "us-east-1".to_owned(),

@@ -109,9 +109,14 @@ pub(super) async fn used_ranges(netlink: &Netlink, config: &Config) -> io::Resul
         .filter_map(|node| node.to_socket_addrs().ok())
         .flatten()
         .map(|node| node.ip());
-    let resolvers = quorate_dataplane::name_servers(
-        &std::fs::read_to_string(&config.resolv_conf).unwrap_or_default(),
-    );
+    // With systemd-resolved the first names only its stub.
+    let files = [
+        config.resolv_conf.as_path(),
+        "/run/systemd/resolve/resolv.conf".as_ref(),
+    ];
+    let resolvers = files.into_iter().flat_map(|file| {
+        quorate_dataplane::name_servers(&std::fs::read_to_string(file).unwrap_or_default())
+    });
     let hosts = nodes.chain(resolvers).filter_map(|address| {
         if let IpAddr::V4(address) = address {
             Some(address.into())

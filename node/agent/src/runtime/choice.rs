@@ -35,6 +35,8 @@ pub async fn detect(config: &Config) -> Result<Detected, AgentError> {
 /// What `doctor` and `join` report of a Docker engine that answers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EngineHealth {
+    /// Where it keeps images and containers.
+    pub directories: Vec<String>,
     /// Whether containers keep running while it restarts.
     pub has_live_restore: bool,
     /// A fault that keeps tasks from starting, followed by its fix; empty if there is none.
@@ -48,6 +50,7 @@ pub async fn check_engine(config: &Config) -> Result<EngineHealth, AgentError> {
     let docker = Docker::connect(config).await.map_err(docker_failed)?;
     let health = docker.check_machine().await;
     Ok(EngineHealth {
+        directories: docker.directories(),
         has_live_restore: docker.has_live_restore(),
         problem: health.problem,
         warning: health.warning,

@@ -24,6 +24,7 @@ pub(crate) const ROLE: Role = Role {
         Key::new("log-buffer-mib", Shape::Number),
         Key::new("metadata-port", Shape::Number),
         Key::new("task-mtu", Shape::Number),
+        Key::new("task-open-files", Shape::Number),
         Key::new("proxy-threads", Shape::Number),
         Key::with_flag("gpus", "--gpu", Shape::Texts),
         Key::with_flag("reserved-ports", "--reserved-port", Shape::Numbers),
@@ -107,6 +108,10 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "PERCENT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     image_cleanup_disk_percent: Option<String>,
+    /// Limit of open files of a container whose definition has none; 0 leaves it to Docker [default: 65535]
+    #[arg(long, value_name = "N")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    task_open_files: Option<String>,
     /// Disk space for container output that the nodes do not have yet, in MiB [default: 512]
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -196,7 +196,7 @@ fn assert_no_secret_is_stored_or_shown(cluster: &TestCluster, task: &Value) {
         operator.ok(&["events", "--output", "json"]),
     ];
     assert!(!shown.concat().contains(DB_PASSWORD) && !shown.concat().contains(PASSWORD));
-    let search = format!("grep -rlF -e {DB_PASSWORD} -e {PASSWORD} \"$0\"; [ $? = 1 ]");
+    let search = format!("grep -rlF -e {DB_PASSWORD} -e '{PASSWORD}' \"$0\"; [ $? = 1 ]");
     assert_eq!(
         run(
             "sh",

@@ -51,6 +51,14 @@ async fn each_source_of_credentials_opens_a_private_registry() {
         "{refused}"
     );
 
+    let local =
+        json!({"family": "test", "containerDefinitions": [container("app", "exit 7", json!({}))]});
+    let local = stopped(&ecs, local).await;
+    assert_eq!(
+        local["containers"][0]["exitCode"], 7,
+        "a local image is never pulled: {local}"
+    );
+
     let helper = cluster.directory().join("helper");
     fs::create_dir(&helper).expect("a directory can be made");
     let answer = json!({"Username": USER, "Secret": PASSWORD});
@@ -114,6 +122,18 @@ async fn a_deployment_keeps_its_digest_and_the_next_one_follows_the_tag() {
     registry.signal(Signal::KILL);
     let cached = running(&ecs, definition(&registry, IDLE)).await;
     assert_eq!(exec(&cached, "app", "echo $VERSION"), "2");
+    // As a rollback asks for it.
+    let mut earlier = definition(&registry, IDLE);
+    earlier["containerDefinitions"][0]["image"] = format!(
+        "{}/app@{}",
+        registry.address(),
+        text(&first["containers"][0]["imageDigest"])
+    )
+    .into();
+    assert_eq!(
+        exec(&running(&ecs, earlier).await, "app", "echo $VERSION"),
+        "1"
+    );
 }
 
 #[tokio::test]

@@ -22,7 +22,10 @@ fn after(name: &str, condition: &str) -> Value {
 
 #[tokio::test]
 async fn linux_members_reach_the_container() {
-    let cluster = docker_cluster(|_| {}).await;
+    let cluster = docker_cluster(|options| {
+        options.agent_arguments = words(&["--task-open-files", "3000"]);
+    })
+    .await;
     let members = json!({
         "hostname": "named", "links": ["peer:alias"], "dnsServers": ["127.0.0.53"], "dnsSearchDomains": ["example.test"],
         "extraHosts": [{"hostname": "db", "ipAddress": "192.0.2.1"}], "ulimits": [{"name": "nofile", "softLimit": 111, "hardLimit": 222}],
@@ -45,6 +48,14 @@ async fn linux_members_reach_the_container() {
         json!({ "containerDefinitions": containers }),
     )
     .await;
+    assert_eq!(
+        exec(
+            &task,
+            "peer",
+            "awk '/open files/ {print $4, $5}' /proc/1/limits"
+        ),
+        "3000 3000"
+    );
     for (script, expected) in [
         ("hostname", "named"),
         ("grep -cw -e alias -e '192.0.2.1.db' /etc/hosts", "2"),

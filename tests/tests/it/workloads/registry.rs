@@ -13,9 +13,10 @@ use serde_json::json;
 use tempfile::TempDir;
 
 pub(super) const USER: &str = "team";
-pub(super) const PASSWORD: &str = "registry-password";
+/// In base64 it has `+` and `/`, wherever it stands.
+pub(super) const PASSWORD: &str = "registry~~~???password";
 /// `USER:PASSWORD` in base64.
-const AUTH: &str = "dGVhbTpyZWdpc3RyeS1wYXNzd29yZA==";
+const AUTH: &str = "dGVhbTpyZWdpc3RyeX5+fj8/P3Bhc3N3b3Jk";
 
 pub(super) struct Registry {
     address: String,

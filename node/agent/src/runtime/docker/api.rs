@@ -8,10 +8,11 @@ pub(super) use bollard::exec::{
 };
 pub(super) use bollard::models::{
     ContainerCreateBody, ContainerCreateResponse, ContainerInspectResponse, ContainerState,
-    ContainerStateStatusEnum, ContainerSummary, ContainerSummaryStateEnum, DeviceMapping,
-    DeviceRequest, HealthConfig, HealthStatusEnum, HostConfig, HostConfigLogConfig, ImageInspect,
-    Mount, MountType, PortBinding, ResourcesUlimits, SystemInfo, SystemInfoCgroupDriverEnum,
-    SystemInfoCgroupVersionEnum, Volume as EngineVolume, VolumeCreateRequest,
+    ContainerStateStatusEnum, ContainerSummary, ContainerSummaryStateEnum, CreateImageInfo,
+    DeviceMapping, DeviceRequest, HealthConfig, HealthStatusEnum, HostConfig, HostConfigLogConfig,
+    ImageInspect, Mount, MountType, PortBinding, ResourcesUlimits, SystemInfo,
+    SystemInfoCgroupDriverEnum, SystemInfoCgroupVersionEnum, Volume as EngineVolume,
+    VolumeCreateRequest,
 };
 pub(super) use bollard::query_parameters::{
     CreateContainerOptionsBuilder, CreateImageOptionsBuilder, EventsOptionsBuilder,
@@ -22,6 +23,19 @@ pub(super) use bollard::query_parameters::{
 pub(super) use bollard::{Docker as Engine, body_full};
 
 use crate::runtime::{RuntimeError, with_causes};
+
+/// The client encodes credentials as standard base64. The engine reads base64url, and pulls anonymously if that fails.
+pub(super) fn with_url_safe_credentials(engine: Engine) -> Engine {
+    engine.with_request_modifier(|mut request| {
+        if let Some(value) = request.headers_mut().get_mut("x-registry-auth") {
+            let text = value.to_str().unwrap_or_default();
+            if let Ok(url_safe) = text.replace('+', "-").replace('/', "_").parse() {
+                *value = url_safe;
+            }
+        }
+        request
+    })
+}
 
 pub(super) fn failed(doing: &'static str) -> impl FnOnce(EngineError) -> RuntimeError {
     move |error| RuntimeError::Docker {

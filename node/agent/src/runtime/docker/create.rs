@@ -30,6 +30,8 @@ pub(super) struct Prepared {
     pub(super) shares_none_network: bool,
     /// The instance's DNS server.
     pub(super) resolver: Option<Ipv4Addr>,
+    /// The limit of open files, unless the definition has one.
+    pub(super) open_files: Option<i64>,
 }
 
 pub(super) fn non_empty<T: Clone>(values: &[T]) -> Option<Vec<T>> {
@@ -153,6 +155,15 @@ fn host_config(spec: &ContainerSpec, prepared: Prepared) -> HostConfig {
         soft: Some(one.soft_limit),
         hard: Some(one.hard_limit),
     });
+    let has_own = options.ulimits.iter().any(|one| one.name == "nofile");
+    let open_files = prepared
+        .open_files
+        .filter(|_| !has_own)
+        .map(|limit| ResourcesUlimits {
+            name: Some("nofile".to_owned()),
+            soft: Some(limit),
+            hard: Some(limit),
+        });
     let memory = bytes(spec.memory_mib);
     HostConfig {
         memory,
@@ -168,7 +179,7 @@ fn host_config(spec: &ContainerSpec, prepared: Prepared) -> HostConfig {
         pid_mode: namespace(&task.pid_mode),
         links: Some(links.collect()),
         volumes_from: Some(volumes_from.collect()),
-        ulimits: Some(ulimits.collect()),
+        ulimits: Some(ulimits.chain(open_files).collect()),
         log_config: Some(log_config(spec, &prepared)),
         mounts: Some(prepared.mounts),
         cgroup_parent: prepared.cgroup_parent,

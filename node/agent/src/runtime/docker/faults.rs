@@ -2,8 +2,9 @@
 
 use quorate_proto::agent::MachineHealth;
 use rustix::fs::StatVfsMountFlags;
+use rustix::process::{Resource, getrlimit};
 
-use super::Docker;
+use super::{Docker, image_store};
 use crate::network::has_docker_chains;
 
 /// With less than this, hardly an image can be pulled or a container created.
@@ -71,21 +72,37 @@ impl Docker {
         host.is_none_or(|host| host.is_empty() || host.starts_with("unix://"))
     }
 
+    /// `task-open-files`, if this machine allows as many. An engine that does not would start no container.
+    pub(super) fn open_files(&self) -> Option<i64> {
+        let (wanted, allowed) = (
+            self.config.task_open_files,
+            getrlimit(Resource::Nofile).maximum,
+        );
+        (wanted > 0 && allowed.is_none_or(|allowed| u64::from(wanted) <= allowed))
+            .then_some(wanted.into())
+    }
+
     /// Whether containers keep running while the engine restarts.
     pub(crate) fn has_live_restore(&self) -> bool {
         self.info.live_restore_enabled == Some(true)
     }
 
+    /// Where the engine keeps images and containers.
+    pub(crate) fn directories(&self) -> Vec<String> {
+        image_store::directories(&self.info)
+    }
+
     pub(super) async fn faults(&self) -> MachineHealth {
-        let Some(directory) = self
-            .info
-            .docker_root_dir
-            .clone()
-            .filter(|_| self.is_local())
-        else {
+        if !self.is_local() {
             return MachineHealth::default();
+        }
+        let directories = self.directories();
+        let judge = move || {
+            let each = directories
+                .iter()
+                .filter_map(|path| Some(Disk::of(path)?.judge(path)));
+            each.min_by_key(|health| (health.problem.is_empty(), health.warning.is_empty()))
         };
-        let judge = move || Some(Disk::of(&directory)?.judge(&directory));
         let judged = tokio::task::spawn_blocking(judge).await;
         let mut health = judged.ok().flatten().unwrap_or_default();
         if health.problem.is_empty()

@@ -54,6 +54,14 @@ impl PulledImages {
         self.records.lock().contains_key(id)
     }
 
+    /// Whether it pulled the image under such a name.
+    pub(super) fn has_as(&self, id: &str, is_name: impl Fn(&str) -> bool) -> bool {
+        let records = self.records.lock();
+        records
+            .get(id)
+            .is_some_and(|record| record.references.iter().any(|name| is_name(name)))
+    }
+
     /// A container is about to use the image. `pull` is the reference that was pulled, and whether that brought the image.
     pub(super) fn note_use(&self, id: &str, pull: Option<(&str, bool)>) {
         let mut records = self.records.lock();
@@ -180,12 +188,11 @@ impl Docker {
     }
 
     fn is_disk_full(&self) -> bool {
-        let disk = self
-            .info
-            .docker_root_dir
-            .as_deref()
-            .and_then(|path| rustix::fs::statvfs(path).ok());
-        disk.is_some_and(|disk| {
+        let directories = self.directories();
+        let mut disks = directories
+            .iter()
+            .filter_map(|path| rustix::fs::statvfs(path).ok());
+        disks.any(|disk| {
             let used = disk.f_blocks.saturating_sub(disk.f_bfree);
             used * 100 > (used + disk.f_bavail) * u64::from(self.config.image_cleanup_disk_percent)
         })

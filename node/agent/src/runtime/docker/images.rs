@@ -7,13 +7,14 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, WeakShared};
 use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 use tracing::warn;
 
 use super::api::{
-    CreateImageOptionsBuilder, DockerCredentials, Engine, ImageInspect, RemoveImageOptions,
-    absent_is_fine, body_full, failed, is_status, text,
+    CreateImageInfo, CreateImageOptionsBuilder, DockerCredentials, Engine, ImageInspect,
+    RemoveImageOptions, absent_is_fine, body_full, failed, is_status, text,
 };
+use super::image_store::ImageStore;
 use super::{Docker, auth, reference};
 use crate::clock;
 use crate::config::PullBehavior;
@@ -21,6 +22,8 @@ use crate::runtime::{ContainerSpec, Pulled, RegistryLogin, RuntimeError, StartEr
 
 /// A pull that shows no progress for this long is abandoned, as by Amazon's agent.
 const INACTIVITY: Duration = Duration::from_secs(60);
+/// For the manifest of an image that is cached. A task does not wait longer for a registry that it does not need.
+const KEEP_DIGEST_WAIT: Duration = Duration::from_secs(5);
 /// The pauses before further attempts.
 const BACKOFF: [Duration; 3] = [
     Duration::from_secs(1),
@@ -47,7 +50,7 @@ pub(super) type Pulls = Mutex<BTreeMap<(String, Option<RegistryLogin>), WeakShar
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cached {
     Absent,
-    /// It has no repository digest and its name has no registry: it was built or loaded here.
+    /// It was not pulled and its name has no registry: it was built or loaded here.
     Local,
     /// This agent pulled it.
     Pulled,
@@ -67,12 +70,15 @@ fn must_pull(behavior: PullBehavior, cached: Cached, has_digest: bool) -> bool {
 impl Docker {
     pub(super) async fn provide(&self, spec: &ContainerSpec) -> Result<Pulled, StartError> {
         let (image, behavior) = (spec.image.as_str(), self.config.image_pull_behavior);
-        let before = self.inspect(image).await?;
+        let (before, store) = (self.inspect(image).await?, ImageStore::of(&self.info));
+        let is_from_registry = |found: &ImageInspect| {
+            let same =
+                |pulled: &str| reference::familiar_name(pulled) == reference::familiar_name(image);
+            store.is_from_registry(found, image, self.pulled_images.has_as(id(found), same))
+        };
         let cached = match &before {
             None => Cached::Absent,
-            Some(found)
-                if digests(found).next().is_none() && reference::registry(image).is_none() =>
-            {
+            Some(found) if !is_from_registry(found) && reference::registry(image).is_none() => {
                 Cached::Local
             }
             Some(found) if self.pulled_images.has(id(found)) => Cached::Pulled,
@@ -83,7 +89,7 @@ impl Docker {
             let has_fallback = before.is_some() && behavior != PullBehavior::Always;
             let began_ms = clock::wall_ms();
             match self
-                .pull_with_retries(spec, if has_fallback { &[] } else { &BACKOFF })
+                .pull_with_retries(image, spec, if has_fallback { &[] } else { &BACKOFF })
                 .await
             {
                 Ok(()) => pull_ms = Some((began_ms, clock::wall_ms())),
@@ -104,17 +110,42 @@ impl Docker {
         let is_new = before.is_none_or(|before| before.id != found.id);
         self.pulled_images
             .note_use(id(&found), pull_ms.map(|_| (image, is_new)));
-        let own = digests(&found)
+        let known = || digests(&found).filter(|_| is_from_registry(&found));
+        let own = known()
             .find(|(name, _)| reference::familiar_name(name) == reference::familiar_name(image));
         let named = image.split_once('@').map(|(_, digest)| digest);
+        let pinned = named.or(own.filter(|_| spec.pins_digest).map(|(_, digest)| digest));
+        if let Some(digest) = pinned.filter(|_| store == ImageStore::Containerd && own.is_some()) {
+            self.keep_digest(id(&found), &reference::with_digest(image, digest), spec)
+                .await;
+        }
         Ok(Pulled {
             digest: named
-                .or(own.or(digests(&found).next()).map(|(_, digest)| digest))
+                .or(own.or(known().next()).map(|(_, digest)| digest))
                 .unwrap_or_default()
                 .to_owned(),
             is_of_repository: own.is_some(),
             pull_ms,
         })
+    }
+
+    /// The containerd store finds an image by its digest only while the tag points to it, unless it was pulled by that digest.
+    async fn keep_digest(&self, id: &str, pinned: &str, spec: &ContainerSpec) {
+        if self.pulled_images.has_as(id, |pulled| pulled == pinned) {
+            return;
+        }
+        match timeout_at(
+            Instant::now() + KEEP_DIGEST_WAIT,
+            self.shared_attempt(pinned, spec),
+        )
+        .await
+        {
+            Ok(Ok(())) => self.pulled_images.note_use(id, Some((pinned, false))),
+            _ => warn!(
+                image = pinned,
+                "the pull by digest failed; the cached image is lost when its tag moves"
+            ),
+        }
     }
 
     async fn inspect(&self, image: &str) -> Result<Option<ImageInspect>, StartError> {
@@ -137,12 +168,13 @@ impl Docker {
 
     async fn pull_with_retries(
         &self,
+        image: &str,
         spec: &ContainerSpec,
         pauses: &[Duration],
     ) -> Result<(), String> {
         let mut pauses = pauses.iter();
         loop {
-            let Err(error) = self.shared_attempt(spec).await else {
+            let Err(error) = self.shared_attempt(image, spec).await else {
                 return Ok(());
             };
             let is_permanent = PERMANENT
@@ -151,19 +183,17 @@ impl Docker {
             let Some(pause) = pauses.next().filter(|_| !is_permanent) else {
                 return Err(error);
             };
-            warn!(
-                image = spec.image,
-                error, "the pull failed; retrying in {pause:?}"
-            );
+            warn!(image, error, "the pull failed; retrying in {pause:?}");
             sleep(*pause).await;
         }
     }
 
     fn shared_attempt(
         &self,
+        image: &str,
         spec: &ContainerSpec,
     ) -> impl Future<Output = Result<(), String>> + use<> {
-        let key = (spec.image.clone(), spec.resolved.login.clone());
+        let key = (image.to_owned(), spec.resolved.login.clone());
         let mut pulls = self.pulls.lock();
         pulls.retain(|_, attempt| {
             attempt
@@ -243,13 +273,29 @@ async fn attempt(
         .build();
     let mut progress = Box::pin(engine.create_image(Some(options), None, credentials));
     let stalled = |_| format!("the pull of {image} made no progress for {INACTIVITY:?}");
-    while let Some(step) = timeout(INACTIVITY, progress.next())
+    let (mut layers, mut deadline) = (Layers::default(), Instant::now() + INACTIVITY);
+    while let Some(step) = timeout_at(deadline, progress.next())
         .await
         .map_err(stalled)?
     {
-        step.map_err(|error| text(&error))?;
+        if layers.is_progress(step.map_err(|error| text(&error))?) {
+            deadline = Instant::now() + INACTIVITY;
+        }
     }
     Ok(())
+}
+
+/// The last status and offset of each layer of a pull.
+#[derive(Default)]
+struct Layers(BTreeMap<Option<String>, (Option<String>, Option<i64>)>);
+
+impl Layers {
+    /// The containerd store repeats itself ten times a second while a download hangs. Unpacking shows no offset, and needs no network.
+    fn is_progress(&mut self, step: CreateImageInfo) -> bool {
+        let is_unpacking = step.status.as_deref() == Some("Extracting");
+        let now = (step.status, step.progress_detail.and_then(|it| it.current));
+        self.0.insert(step.id, now.clone()) != Some(now) || is_unpacking
+    }
 }
 
 fn id(image: &ImageInspect) -> &str {
@@ -268,6 +314,27 @@ fn digests(image: &ImageInspect) -> impl Iterator<Item = (&str, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_repeated_offset_is_no_progress() {
+        let mut layers = Layers::default();
+        for (layer, status, offset, expected) in [
+            ("a", "Downloading", 1, true),
+            ("b", "Downloading", 1, true),
+            ("a", "Downloading", 1, false),
+            ("b", "Downloading", 1, false),
+            ("a", "Downloading", 2, true),
+            ("b", "Extracting", 0, true),
+            ("b", "Extracting", 0, true),
+        ] {
+            let step = serde_json::json!({"id": layer, "status": status, "progressDetail": {"current": offset}});
+            assert_eq!(
+                layers.is_progress(serde_json::from_value(step).unwrap()),
+                expected,
+                "{layer} {status} {offset}"
+            );
+        }
+    }
 
     #[test]
     fn each_behavior_pulls_what_ecs_says() {

@@ -9,6 +9,7 @@ mod faults;
 mod gpus;
 mod health;
 mod image_cleanup;
+mod image_store;
 mod images;
 mod labels;
 mod listing;
@@ -99,13 +100,14 @@ pub(crate) struct Docker {
 }
 
 impl Docker {
-    /// Connects to `docker-host`, or to where `DOCKER_HOST` or else custom says, and agrees on a version of the API.
+    /// Connects to `docker-host`, or to where `DOCKER_HOST` or else custom says. The engine answers in its newest version of the API.
     pub(crate) async fn connect(config: &Config) -> Result<Self, RuntimeError> {
         let engine = match &config.docker_host {
             Some(host) => Engine::connect_with_host(host),
             None => Engine::connect_with_defaults(),
         };
-        let engine = engine.map_err(failed("find the Docker engine"))?;
+        let engine =
+            api::with_url_safe_credentials(engine.map_err(failed("find the Docker engine"))?);
         let engine = timeout(ANSWER_WAIT, engine.negotiate_version())
             .await
             .map_err(|late| RuntimeError::Docker {
@@ -153,6 +155,7 @@ impl Docker {
             mounts: self.mounts(spec).await?,
             shares_none_network: self.shares_none_network(spec),
             resolver: self.resolver().await,
+            open_files: self.open_files(),
             ..Prepared::default()
         };
         prepared

@@ -12,8 +12,8 @@ use tracing::warn;
 
 use super::api::{
     ContainerCreateBody, ContainerSummary, ContainerSummaryStateEnum,
-    CreateContainerOptionsBuilder, HostConfig, PortBinding, RemoveContainerOptionsBuilder,
-    absent_is_fine, failed, is_status, text,
+    CreateContainerOptionsBuilder, HostConfig, HostConfigLogConfig, PortBinding,
+    RemoveContainerOptionsBuilder, absent_is_fine, failed, is_status, text,
 };
 use super::create::{extra_hosts, name_servers, non_blank, non_empty, sysctls};
 use super::{Docker, STARTS_AT_ONCE, labels, pause};
@@ -193,6 +193,11 @@ fn body(
                     .iter()
                     .filter(|one| one.is_of_network()),
             ),
+            // The engine's default driver may need a collector to be up.
+            log_config: Some(HostConfigLogConfig {
+                typ: Some("none".to_owned()),
+                config: None,
+            }),
             ipc_mode: (options.ipc_mode == "task").then(|| "shareable".to_owned()),
             // Process 1 of a shared namespace has to reap orphans.
             init: (options.pid_mode == "task").then_some(true),

@@ -141,7 +141,7 @@ fn engine(facts: &Facts) -> Vec<Problem> {
         .engine
         .as_ref()
         .and_then(|engine| engine.as_ref().err());
-    let mut problems = Vec::from_iter(error.map(|error| fail(error, "apt install docker.io && systemctl enable --now docker; a machine that is only a node needs none")));
+    let mut problems = Vec::from_iter(error.map(|error| fail(error, "install Docker, or start it: systemctl enable --now docker; a machine that is only a node needs none")));
     let Some(health) = &facts.engine_health else {
         return problems;
     };
@@ -400,6 +400,7 @@ mod tests {
                 facts.engine_health = Some(quorate_agent::EngineHealth {
                     has_live_restore: true,
                     problem: "It is full. Free space".to_owned(),
+                    directories: Vec::new(),
                     warning: String::new(),
                 });
             }),

@@ -159,8 +159,10 @@ pub(super) async fn read(agent_file: Option<PathBuf>, node_file: Option<PathBuf>
     if has_valid_node_settings {
         facts.latency = latency::measure(&node, &agent).await;
     }
-    facts.disks = [node.data_dir, agent.data_dir, "/var/lib/docker".into()]
+    let engines = facts.engine_health.iter().flat_map(|it| &it.directories);
+    facts.disks = [node.data_dir, agent.data_dir]
         .into_iter()
+        .chain(engines.map(Into::into))
         .filter_map(disk)
         .collect();
     facts
