@@ -62,7 +62,7 @@ pub struct Config {
     pub s3_endpoint: Option<String>,
     /// The region that requests to it are signed for.
     pub s3_region: String,
-    /// Port of the task metadata endpoint; a free one, chosen once, if not given.
+    /// Port of the task metadata endpoint; if not given, 6577, or a free one for further agents of a machine.
     pub metadata_port: Option<NonZeroU16>,
     /// Whether the instance joins the task network.
     pub task_network: TaskNetworkChoice,

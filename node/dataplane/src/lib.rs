@@ -22,7 +22,7 @@ pub use dns::{Names, name_servers};
 pub use floating::FloatingAddress;
 pub use journal::JournalWriter;
 pub use process::{DNS_PORT, pid_file, run};
-pub use proxy::{CONNECT_PORT, PROXY_MARK, VIRTUAL_RANGE};
+pub use proxy::{CONNECT_PORT, ListenerPort, PROXY_MARK, VIRTUAL_RANGE, listener_ports};
 pub use security::real_range;
 pub use status::read_status;
 pub use table::{Change, LOCAL_KEY, OwnNetwork, Table, gateway};

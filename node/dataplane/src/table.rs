@@ -101,7 +101,17 @@ impl Table {
     /// The changes that lead from an empty table to this one.
     #[must_use]
     pub fn as_changes(&self) -> Vec<Change> {
-        Self::default().apply(self.snapshot())
+        self.changes_of(|_| true).collect()
+    }
+
+    /// Those of [`Self::as_changes`] that add a wanted value.
+    pub(crate) fn changes_of(&self, is_wanted: fn(&Value) -> bool) -> impl Iterator<Item = Change> {
+        let wanted = self.0.iter().filter(move |(_, value)| is_wanted(value));
+        wanted.map(|(key, value)| Change {
+            key: key.clone(),
+            old: None,
+            new: Some(value.clone()),
+        })
     }
 
     /// What the agent said of its machine.

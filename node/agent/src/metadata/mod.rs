@@ -6,6 +6,7 @@
 
 mod credentials;
 mod documents;
+mod port;
 mod server;
 
 use std::collections::BTreeMap;
@@ -25,14 +26,12 @@ use tracing::warn;
 pub(crate) use documents::TaskView;
 pub(crate) use server::{Query, Server};
 
-use crate::config::AgentError;
+use crate::config::{AgentError, Config};
 use crate::network::namespace;
 use crate::runtime::{Key, MetadataRoute, TaskId};
 use crate::{clock, durable};
 
-/// Without a setting the port is drawn once from this many, starting at the port of Amazon's agent. Several agents can share a host.
-const PORT_FIRST: u16 = 51679;
-const PORT_COUNT: usize = 2000;
+const FILE: &str = "metadata.json";
 /// 128 bits of HMAC-SHA256.
 const MAC_BYTES: usize = 16;
 
@@ -40,6 +39,12 @@ const MAC_BYTES: usize = 16;
 struct Stored {
     port: u16,
     key: String,
+}
+
+impl Stored {
+    fn read(data_dir: &Path) -> Option<Self> {
+        serde_json::from_slice(&fs::read(data_dir.join(FILE)).ok()?).ok()
+    }
 }
 
 /// A listener, where it listens, and the token that closes it.
@@ -62,15 +67,15 @@ impl Endpoint {
         port: Option<u16>,
         has_key: bool,
     ) -> Result<(Self, mpsc::UnboundedReceiver<Listening>), AgentError> {
-        let path = data_dir.join("metadata.json");
-        let known: Option<Stored> = fs::read(&path)
-            .ok()
-            .and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let (path, known) = (data_dir.join(FILE), Stored::read(data_dir));
         let mut stored = known.clone().unwrap_or_else(|| Stored {
-            port: free_port(),
+            port: port.unwrap_or_else(|| port::choose(data_dir)),
             key: clock::unique(),
         });
         stored.port = port.unwrap_or(stored.port);
+        if stored.port == port::DEFAULT {
+            port::reserve_default(data_dir);
+        }
         if known.as_ref() != Some(&stored) {
             let bytes = serde_json::to_vec(&stored).expect("a number and a string are JSON");
             durable::write(&path, &bytes).map_err(|source| AgentError::DataDir {
@@ -200,12 +205,14 @@ impl Endpoint {
     }
 }
 
-fn free_port() -> u16 {
-    let draw = || PORT_FIRST + u16::try_from(clock::index_below(PORT_COUNT)).unwrap_or(0);
-    let mut candidates = std::iter::repeat_with(draw).take(PORT_COUNT);
-    candidates
-        .find(|port| TcpListener::bind((Ipv4Addr::UNSPECIFIED, *port)).is_ok())
-        .unwrap_or(PORT_FIRST)
+/// The port of the agent that `config` describes, or the one that it would take as the machine's only agent.
+pub(crate) fn expected_port(config: &Config) -> u16 {
+    let stored = || Some(Stored::read(&config.data_dir)?.port);
+    config
+        .metadata_port
+        .map(u16::from)
+        .or_else(stored)
+        .unwrap_or(port::DEFAULT)
 }
 
 fn bind_in_namespace(pid: i64, port: u16) -> io::Result<TcpListener> {

@@ -14,6 +14,7 @@ use quorate_proto::agent::table_entry::Value;
 use quorate_proto::agent::{Interface, Rule};
 
 use super::names::{VETH_PREFIX, VXLAN, table_name};
+use super::probe::probe_address;
 
 const ICMP: u32 = 1;
 const TCP: u32 = 6;
@@ -219,6 +220,7 @@ impl Firewall {
                     self.metadata_port
                 ),
                 format!("ip daddr {VIRTUAL_RANGE} accept"),
+                format!("ip saddr {} accept", probe_address(subnet)),
                 format!("ip saddr {subnet} jump egress"),
                 format!("ip saddr {subnet} drop"),
             ],
@@ -232,6 +234,7 @@ impl Firewall {
                 "ct state established,related accept".to_owned(),
                 // A proxy has applied the security groups of whom it connects for.
                 "ip saddr @proxies accept".to_owned(),
+                format!("ip daddr {} accept", probe_address(subnet)),
                 format!("{to_tasks} jump ingress"),
                 format!("{to_tasks} drop"),
             ],

@@ -149,11 +149,7 @@ impl Links<'_> {
             Ipv4Addr::from(task.address),
             if is_exclusive { "eth0" } else { "eth1" },
         );
-        let (name, runtime) = (veth_name(address), tokio::runtime::Handle::current());
-        let inside = namespace::enter(namespace, || {
-            let _context = runtime.enter();
-            Netlink::connect()
-        })?;
+        let (name, inside) = (veth_name(address), netlink_in(namespace)?);
         match self.netlink.link(&name).await? {
             Some(link)
                 if link.alias == task.task_id && inside.link(inner_name).await?.is_some() =>
@@ -163,44 +159,20 @@ impl Links<'_> {
             Some(link) => self.netlink.delete_link(&link).await?,
             None => {}
         }
-        self.netlink
-            .add_veth(&name, (inner_name, task_mac(address)), namespace)
-            .await?;
-        disable_ipv6(&name)?;
-        let (outer, inner) = (
-            existing(self.netlink, &name).await?,
-            existing(&inside, inner_name).await?,
-        );
-        self.connect(&outer, address).await?;
-        inside.set_up(inner.index, self.mtu).await?;
-        inside.add_address(inner.index, address).await?;
-        let destination = if is_exclusive {
-            Ipv4Net::default()
-        } else {
-            self.own.range
+        let veth = Veth {
+            name: &name,
+            inner_name,
+            gateway: gateway(self.own.subnet),
+            address,
+            destination: if is_exclusive {
+                Ipv4Net::default()
+            } else {
+                self.own.range
+            },
+            mtu: self.mtu,
         };
-        inside
-            .add_route(
-                Route {
-                    destination,
-                    link: Some(inner.index),
-                    via: Some(gateway(self.own.subnet)),
-                },
-                address,
-            )
-            .await?;
+        let outer = add_veth(self.netlink, namespace, &veth).await?;
         self.netlink.set_alias(outer.index, &task.task_id).await
-    }
-
-    /// The host's side of a task's link.
-    async fn connect(&self, link: &Link, address: Ipv4Addr) -> io::Result<()> {
-        self.netlink.set_up(link.index, self.mtu).await?;
-        self.netlink
-            .add_address(link.index, gateway(self.own.subnet))
-            .await?;
-        self.netlink
-            .add_route(task_route(link, address), gateway(self.own.subnet))
-            .await
     }
 
     /// Deletes the links that belong to no task, repairs the others, and returns the addresses that have none.
@@ -226,7 +198,13 @@ impl Links<'_> {
                 && addresses.contains(&(link.index, gateway(self.own.subnet)));
             // The task may end at this very moment.
             if !is_whole
-                && let Err(error) = self.connect(&link, address).await
+                && let Err(error) = connect(
+                    self.netlink,
+                    &link,
+                    (gateway(self.own.subnet), address),
+                    self.mtu,
+                )
+                .await
                 && self.netlink.link(&link.name).await?.is_some()
             {
                 return Err(error);
@@ -234,6 +212,68 @@ impl Links<'_> {
         }
         Ok(missing)
     }
+}
+
+/// A routed link between this machine and a namespace.
+pub(super) struct Veth<'a> {
+    pub(super) name: &'a str,
+    pub(super) inner_name: &'a str,
+    /// The address of the machine's end.
+    pub(super) gateway: Ipv4Addr,
+    pub(super) address: Ipv4Addr,
+    /// What the namespace routes over it.
+    pub(super) destination: Ipv4Net,
+    pub(super) mtu: u32,
+}
+
+/// Returns the machine's end.
+pub(super) async fn add_veth(
+    netlink: &Netlink,
+    namespace: &File,
+    veth: &Veth<'_>,
+) -> io::Result<Link> {
+    let inside = netlink_in(namespace)?;
+    netlink
+        .add_veth(
+            veth.name,
+            (veth.inner_name, task_mac(veth.address)),
+            namespace,
+        )
+        .await?;
+    disable_ipv6(veth.name)?;
+    let (outer, inner) = (
+        existing(netlink, veth.name).await?,
+        existing(&inside, veth.inner_name).await?,
+    );
+    connect(netlink, &outer, (veth.gateway, veth.address), veth.mtu).await?;
+    inside.set_up(inner.index, veth.mtu).await?;
+    inside.add_address(inner.index, veth.address).await?;
+    let route = Route {
+        destination: veth.destination,
+        link: Some(inner.index),
+        via: Some(veth.gateway),
+    };
+    inside.add_route(route, veth.address).await.map(|()| outer)
+}
+
+/// The machine's side of a task's link.
+async fn connect(
+    netlink: &Netlink,
+    link: &Link,
+    (gateway, address): (Ipv4Addr, Ipv4Addr),
+    mtu: u32,
+) -> io::Result<()> {
+    netlink.set_up(link.index, mtu).await?;
+    netlink.add_address(link.index, gateway).await?;
+    netlink.add_route(task_route(link, address), gateway).await
+}
+
+fn netlink_in(namespace: &File) -> io::Result<Netlink> {
+    let runtime = tokio::runtime::Handle::current();
+    namespace::enter(namespace, || {
+        let _context = runtime.enter();
+        Netlink::connect()
+    })
 }
 
 /// Removes a subnet's links and gateway. With `is_last`, also what agents on a machine share.

@@ -12,7 +12,7 @@ mod names;
 pub(crate) mod namespace;
 mod netfilter;
 mod netlink;
-mod probe;
+pub(crate) mod probe;
 mod proxy_only;
 mod subnet;
 mod support;
@@ -24,7 +24,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
-use parking_lot::Mutex;
 use quorate_dataplane::{JournalWriter, Table, gateway};
 use quorate_proto::agent::table_entry::Value;
 use quorate_proto::agent::{NetworkCheck, NetworkOffer, ProxyStatus, TableUpdate};
@@ -37,10 +36,11 @@ use self::dataplane::{DIRECTORY, Dataplane};
 pub use self::member::NetworkMember;
 pub(crate) use self::netfilter::has_docker_chains;
 use self::netlink::Netlink;
+use self::probe::Checks;
 pub(crate) use self::proxy_only::ProxyOnly;
 use self::subnet::Subnet;
 use crate::config::Config;
-use crate::runtime::TaskId;
+use crate::runtime::{Docker, TaskId};
 
 /// The outer IP, UDP and vxlan headers, and the inner Ethernet header.
 const VXLAN_OVERHEAD: u32 = 50;
@@ -49,10 +49,6 @@ const REPAIR_EVERY: Duration = Duration::from_secs(5);
 const THOROUGH_EVERY: u32 = 60;
 /// How long a start waits for the network. The table usually arrives before the assignment.
 const READY_LIMIT: Duration = Duration::from_secs(30);
-/// A check probes this many instances: those whose subnets follow this one's.
-const PROBES_MAX: usize = 64;
-/// How long heartbeats repeat the result of a check.
-const CHECK_REPEATED: Duration = Duration::from_secs(20);
 
 pub(crate) struct TaskNetwork {
     config: Config,
@@ -64,9 +60,7 @@ pub(crate) struct TaskNetwork {
     installed: tokio::sync::Mutex<Installed>,
     /// Sent after every change of `installed`.
     status: watch::Sender<Status>,
-    /// The round that the table asks for.
-    round: watch::Sender<u64>,
-    checked: Mutex<Option<(NetworkCheck, Instant)>>,
+    checks: Checks,
     /// Tasks that the last repair found without a link.
     detached: watch::Sender<Vec<TaskId>>,
 }
@@ -118,17 +112,16 @@ impl TaskNetwork {
             }
             .into(),
             status: watch::Sender::default(),
-            round: watch::Sender::default(),
-            checked: Mutex::default(),
+            checks: Checks::default(),
             detached: watch::Sender::default(),
         })
     }
 
     /// Follows the table, repairs, and runs checks. It starts with the table on disk, so it needs no node.
-    pub(crate) async fn run(&self) -> Infallible {
+    pub(crate) async fn run(&self, docker: &Docker) -> Infallible {
         tokio::select! {
             never = self.reconcile() => never,
-            never = self.run_checks() => never,
+            never = self.checks.run(self, docker) => never,
         }
     }
 
@@ -197,7 +190,7 @@ impl TaskNetwork {
         };
         for change in &changes {
             if let Some(Value::CheckRound(round)) = change.new {
-                self.round.send_replace(round);
+                self.checks.request(round);
             }
         }
         if before != own {
@@ -294,55 +287,14 @@ impl TaskNetwork {
         }
     }
 
-    async fn run_checks(&self) -> Infallible {
-        let mut rounds = self.round.subscribe();
-        loop {
-            let _ = rounds.changed().await;
-            let round = *rounds.borrow_and_update();
-            let (peers_probed, mut problems) = self
-                .examine()
-                .await
-                .unwrap_or_else(|error| (0, vec![format!("the check failed: {error}")]));
-            problems.extend(self.status.borrow().error.clone());
-            *self.checked.lock() = Some((
-                NetworkCheck {
-                    round,
-                    peers_probed,
-                    problems,
-                },
-                Instant::now(),
-            ));
-        }
+    /// Whether the rules are in place and the data plane runs.
+    fn is_serving(&self) -> bool {
+        self.status.borrow().resolver.is_some()
     }
 
-    /// How many peers were probed, and what is wrong.
-    async fn examine(&self) -> io::Result<(u32, Vec<String>)> {
-        let installed = self.installed.lock().await;
-        let Some(subnet) = &installed.subnet else {
-            return Ok((0, Vec::new()));
-        };
-        let (own, hosts) = (subnet.own, &subnet.firewall.hosts);
-        let is_isolated =
-            own.host.is_loopback() && hosts.values().any(|peer| !peer.host.is_loopback());
-        let mut peers: Vec<_> = subnet.links(&self.netlink).remote(hosts).cloned().collect();
-        drop(installed);
-        peers.sort_by_key(|peer| (peer.subnet < own.subnet, peer.subnet));
-        peers.truncate(PROBES_MAX);
-        let mut problems = probe::problems(own, self.mtu, &peers).await?;
-        if is_isolated {
-            problems.push("other machines cannot reach this one at its loopback address; set the agent's attribute quorate.address".to_owned());
-        }
-        let used = support::used_ranges(&self.netlink, &self.config).await?;
-        let overlaps = used
-            .iter()
-            .filter(|route| route.contains(&own.range) || own.range.contains(*route));
-        problems.extend(overlaps.map(|route| {
-            format!(
-                "task-network-range {} overlaps {route}, which this machine uses",
-                own.range
-            )
-        }));
-        Ok((peers.len() as u32, problems))
+    /// What keeps failing when the agent probes this machine.
+    pub(crate) fn warning(&self) -> Option<String> {
+        self.checks.warning()
     }
 }
 
@@ -366,19 +318,19 @@ impl NetworkMember for TaskNetwork {
     }
 
     fn check(&self) -> Option<NetworkCheck> {
-        self.checked
-            .lock()
-            .as_ref()
-            .filter(|(_, at)| at.elapsed() < CHECK_REPEATED)
-            .map(|(check, _)| check.clone())
+        self.checks.recent()
     }
+}
+
+/// The endpoint table that the agent of this data directory received last.
+pub(crate) fn stored_table(data_dir: &Path) -> Table {
+    JournalWriter::open(&data_dir.join(DIRECTORY)).1
 }
 
 /// Removes what the agent of this data directory has put on the machine. Tasks that still run lose their addresses.
 pub(crate) async fn remove(data_dir: &Path) -> io::Result<()> {
     let directory = data_dir.join(DIRECTORY);
-    if let Some(own) = JournalWriter::open(&directory)
-        .1
+    if let Some(own) = stored_table(data_dir)
         .own()
         .filter(|own| !subnet::claimed().contains(&own.subnet))
     {

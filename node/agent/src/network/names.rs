@@ -7,6 +7,8 @@ use ipnet::Ipv4Net;
 /// The vxlan device. Agents on one machine share it.
 pub(super) const VXLAN: &str = "quorate0";
 pub(super) const VETH_PREFIX: &str = "qtask";
+/// The link by which a probe stands in for another machine.
+pub(super) const OUTSIDE_PROBE_PREFIX: &str = "qprobe";
 const TABLE_PREFIX: &str = "quorate_";
 
 /// The host's end of a task's veth pair.

@@ -135,6 +135,10 @@ pub(super) async fn set_docker_exceptions(are_wanted: bool) -> io::Result<()> {
     Ok(())
 }
 
+pub(super) async fn is_firewalld_running() -> bool {
+    run("firewall-cmd", &["--state"], "").await.is_ok()
+}
+
 /// Whether Docker's NAT rules exist, in iptables or in a table of its own in nftables; `None` if the rules cannot be read.
 pub(crate) async fn has_docker_chains() -> Option<bool> {
     let has_chain = async |program| {

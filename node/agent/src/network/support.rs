@@ -16,7 +16,7 @@ use crate::config::{Config, TaskNetworkChoice};
 const ROUTES_MAX: usize = 4096;
 /// Shorter prefixes are default routes, or the halves of one.
 const ROUTE_PREFIX_MIN: u8 = 8;
-const ETHERNET_MTU: u32 = 1500;
+pub(super) const ETHERNET_MTU: u32 = 1500;
 
 /// The offer and the MTU of tasks, or why there can be none. `bridge` is this machine's address on Docker's default bridge.
 pub(super) async fn examine(

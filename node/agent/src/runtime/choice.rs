@@ -43,6 +43,8 @@ pub struct EngineHealth {
     pub problem: String,
     /// What will become one; empty if there is nothing.
     pub warning: String,
+    /// What tasks lack in the engine's modes, each with what to do about it.
+    pub limits: Vec<(&'static str, &'static str)>,
 }
 
 /// Makes the checks that an agent repeats while it runs.
@@ -52,6 +54,7 @@ pub async fn check_engine(config: &Config) -> Result<EngineHealth, AgentError> {
     Ok(EngineHealth {
         directories: docker.directories(),
         has_live_restore: docker.has_live_restore(),
+        limits: docker.limits(),
         problem: health.problem,
         warning: health.warning,
     })

@@ -1,7 +1,7 @@
 //! The UDP and TCP listeners. They serve only this instance's tasks and containers.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -103,7 +103,9 @@ impl Server {
     fn decide(&self, query: &[u8], peer: SocketAddr, transport: Transport) -> Decision {
         decide(
             (&self.view.read().names, &|name| {
-                self.proxied.read().for_task(name, peer.ip())
+                // As RFC 6761 asks. Probes rely on it, because it needs no other server.
+                let own = || (name == "localhost").then(|| vec![Ipv4Addr::LOCALHOST]);
+                self.proxied.read().for_task(name, peer.ip()).or_else(own)
             }),
             query,
             transport,

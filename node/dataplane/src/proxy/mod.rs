@@ -47,6 +47,7 @@ use self::frontend::Compiler;
 use self::group::Settings;
 pub(crate) use self::names::ProxiedNames;
 use self::records::{Balancer, Records};
+pub use self::records::{ListenerPort, listener_ports};
 use self::sockets::{Port, Purpose, Sockets};
 use self::targets::Targets;
 use self::telemetry::AccessLog;
@@ -243,9 +244,7 @@ impl Proxy {
         {
             let (frontend, mut problem) = compiler.listener(balancer, listener);
             let purpose = Purpose::Listener(balancer.load_balancer_arn.clone(), Arc::new(frontend));
-            for is_udp in [false, true].into_iter().filter(|is_udp| {
-                listener.protocol == "TCP_UDP" || (listener.protocol == "UDP") == *is_udp
-            }) {
+            for is_udp in listener.transports() {
                 for address in addresses.of_listener(balancer, is_udp) {
                     match wanted
                         .entry(Port {

@@ -1,6 +1,6 @@
 //! Balancers, listeners, rules and target groups, as the table carries them: ELBv2's JSON, which the API has checked and normalized.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::str::FromStr;
 
@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::tls::Certificate;
-use crate::table::Change;
+use crate::table::{Change, Table};
 
 #[derive(Clone, Default, Deserialize)]
 pub(super) struct Attributes(BTreeMap<String, String>);
@@ -62,6 +62,15 @@ pub(super) struct Listener {
     pub(super) ssl_policy: String,
     pub(super) alpn_policy: Vec<String>,
     pub(super) attributes: Attributes,
+}
+
+impl Listener {
+    /// For each of its sockets, whether that is UDP.
+    pub(super) fn transports(&self) -> impl Iterator<Item = bool> {
+        [false, true]
+            .into_iter()
+            .filter(|is_udp| self.protocol == "TCP_UDP" || (self.protocol == "UDP") == *is_udp)
+    }
 }
 
 #[derive(Deserialize)]
@@ -210,4 +219,38 @@ impl Records {
         rules.sort_by_key(|rule| rule.priority.parse().unwrap_or(u32::MAX));
         rules
     }
+}
+
+/// A port on which ingress instances serve a load balancer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ListenerPort {
+    /// Its number.
+    pub number: u16,
+    /// Otherwise TCP.
+    pub is_udp: bool,
+    /// Set if it is open only on this address.
+    pub floating_address: Option<Ipv4Addr>,
+}
+
+/// The ports of all listeners in the table.
+#[must_use]
+pub fn listener_ports(table: &Table) -> BTreeSet<ListenerPort> {
+    let mut records = Records::default();
+    let is_needed =
+        |value: &Value| matches!(value, Value::BalancerJson(_) | Value::ListenerJson(_));
+    for change in table.changes_of(is_needed) {
+        records.apply(&change);
+    }
+    let listeners = records
+        .listeners
+        .values()
+        .filter_map(|one| Some((records.balancer_of(one)?, one)));
+    let ports = listeners.flat_map(|(balancer, listener)| {
+        listener.transports().map(|is_udp| ListenerPort {
+            number: listener.port,
+            is_udp,
+            floating_address: balancer.floating_address,
+        })
+    });
+    ports.collect()
 }

@@ -128,7 +128,7 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "REGION")]
     #[serde(skip_serializing_if = "Option::is_none")]
     s3_region: Option<String>,
-    /// Port of the task metadata endpoint [default: a free one, chosen once]
+    /// Port of the task metadata endpoint [default: 6577; further agents of a machine choose a free one once]
     #[arg(long, value_name = "PORT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     metadata_port: Option<String>,

@@ -12,14 +12,14 @@ use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::render::{list, rows, show, table, text};
 
-/// Probes take at most four seconds, and their result waits for a heartbeat.
-const CHECK_LIMIT: Duration = Duration::from_secs(20);
+/// Probes that get no answer take 15 seconds and the start of a container, and their result waits for a heartbeat.
+const CHECK_LIMIT: Duration = Duration::from_secs(45);
 const POLL: Duration = Duration::from_millis(250);
 
 /// What can be done with the task network.
 #[derive(Debug, Subcommand)]
 pub(crate) enum NetworkCommand {
-    /// Have every instance probe the others, and report blocked ports, MTU problems and security groups that are not enforced. Exits with 1 on a problem
+    /// Start probe containers on every instance, and report blocked hops, MTU problems and security groups that are not enforced. Exits with 1 on a problem
     Check,
     /// List the running tasks with the addresses and ports at which they can be reached
     Endpoints {

@@ -337,6 +337,13 @@ async fn warn_about_engine(config: &quorate_agent::Config) {
         .iter()
         .filter(|text| !text.is_empty())
         .for_each(|text| warn(text));
+    let limits = engine
+        .limits
+        .iter()
+        .map(|(what, fix)| ((*what).to_owned(), (*fix).to_owned()));
+    for (what, fix) in limits.chain(Box::pin(doctor::probe_before_joining(config)).await) {
+        warn(&format!("{what}\n  fix: {fix}"));
+    }
 }
 
 fn warn(text: &str) {

@@ -59,6 +59,21 @@ pub(super) fn machine_health(
     })
 }
 
+/// The probes that a network check should have reached. An older agent starts none, nor does one that is disconnected.
+pub(super) fn unreached_probes(state: &State, check: &wire::NetworkCheck) -> BTreeSet<String> {
+    let runs_probes = |id: &str| {
+        let instance = id.parse().ok().and_then(|id| state.instance(&id));
+        instance.is_some_and(|one| {
+            one.connected && one.attributes.contains_key("quorate.capability.probes")
+        })
+    };
+    let expected = check
+        .unreached_probes
+        .iter()
+        .filter(|(id, _)| runs_probes(id));
+    expected.map(|(_, problem)| problem.clone()).collect()
+}
+
 pub(super) fn volumes(
     state: &State,
     (instance, session): Reporter,

@@ -310,6 +310,9 @@ impl Session {
         if let Some(mut check) = heartbeat.check {
             let problem = health.map(|it| it.problem.clone());
             check.problems.extend(problem.filter(|it| !it.is_empty()));
+            check
+                .problems
+                .extend(machine::unreached_probes(&state, &check));
             let (round, probed) = (check.round, check.peers_probed);
             self.record(record_network_check(
                 &state,

@@ -40,7 +40,10 @@ async fn until_more_traffic(Shop { hosts, app, .. }: &Shop) {
 async fn slow_traffic_goes_on_without_nodes_and_agents_and_nothing_is_left_over() {
     let hosts = Hosts::start(|options| options.nodes = 3).await;
     assert_eq!(Operator::of(&hosts.cluster).run(&["network", "check"]).0, 0);
-    let before = listings(&hosts);
+    let before = eventually("the probes are removed", TASK_LIMIT, || async {
+        Some(listings(&hosts)).filter(|all| !all.iter().any(|line| line.contains("qtaskp")))
+    })
+    .await;
     let mut shop = Shop::open(hosts).await;
     shop.hosts.exec(&shop.app, TRAFFIC).unwrap();
     for member in ["n1", "n2", "n3", "a1", "a2"] {
@@ -126,7 +129,7 @@ async fn repairs_without_a_node(
         .expect("an address")
         .to_bits()
         + 100;
-    let damage = "ip link del quorate0; iptables -F DOCKER-USER; iptables -A DOCKER-USER -j RETURN; ip link del $(ip -brief link | grep -o 'qtask[0-9a-f]*')";
+    let damage = "ip link del quorate0; iptables -F DOCKER-USER; iptables -A DOCKER-USER -j RETURN; ip link del $(ip -brief link | grep -o -E 'qtask[0-9a-f]{8}')";
     hosts.on("a1", &format!("{damage}; nft delete $(nft list tables | grep quorate); ip link add qtask{unused:08x} type veth peer name leftover")).unwrap();
     hosts
         .on(
@@ -143,7 +146,7 @@ async fn repairs_without_a_node(
 }
 
 #[tokio::test]
-async fn slow_the_check_finds_a_blocked_port_a_small_mtu_and_an_overlapping_range() {
+async fn slow_the_check_finds_blocked_hops_a_small_mtu_and_an_overlapping_range() {
     let mut hosts = Hosts::start(|_| {}).await;
     let operator = Operator::of(&hosts.cluster);
     let check = |expected: &str| {
@@ -159,7 +162,20 @@ async fn slow_the_check_finds_a_blocked_port_a_small_mtu_and_an_overlapping_rang
         .unwrap();
     check("allow UDP port 6573");
     hosts
-        .on("a2", "iptables -F INPUT; ip link set eth0 mtu 1400")
+        .on("a2", "iptables -F INPUT; iptables -I INPUT -i qtask+ -p udp --dport 6574 -j DROP; iptables -t mangle -I FORWARD -i quorate0 -j DROP")
+        .unwrap();
+    let (_, printed, _) = operator.run(&["network", "check"]);
+    for hop in [
+        r#"an awsvpc task cannot reach this machine's 6574/udp (DNS); fix: in the firewall's input chain: iifname "qtask*" udp dport { 6574 } accept"#,
+        "neither a task nor the load balancer here reaches a task on",
+    ] {
+        assert!(printed.contains(hop), "{printed}");
+    }
+    hosts
+        .on(
+            "a2",
+            "iptables -F INPUT; iptables -t mangle -F FORWARD; ip link set eth0 mtu 1400",
+        )
         .unwrap();
     check("packets of 1450 bytes do not reach");
     hosts

@@ -18,6 +18,7 @@ use super::image_store::ImageStore;
 use super::{Docker, auth, reference};
 use crate::clock;
 use crate::config::PullBehavior;
+use crate::runtime::process::is_sample_app;
 use crate::runtime::{ContainerSpec, Pulled, RegistryLogin, RuntimeError, StartError};
 
 /// A pull that shows no progress for this long is abandoned, as by Amazon's agent.
@@ -77,6 +78,13 @@ impl Docker {
             store.is_from_registry(found, image, self.pulled_images.has_as(id(found), same))
         };
         let cached = match &before {
+            // The name is not ours on Docker Hub.
+            None if is_sample_app(image) => {
+                return Err(StartError::CannotPull(format!(
+                    "{image} is in no registry; only `quorate dev` provides it"
+                )));
+            }
+            Some(_) if is_sample_app(image) => Cached::Local,
             None => Cached::Absent,
             Some(found) if !is_from_registry(found) && reference::registry(image).is_none() => {
                 Cached::Local

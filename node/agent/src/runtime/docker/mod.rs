@@ -14,8 +14,10 @@ mod images;
 mod labels;
 mod listing;
 mod metadata;
+mod modes;
 mod network;
 mod pause;
+mod probe_container;
 mod reference;
 mod sticky;
 mod task_cgroup;
@@ -53,6 +55,7 @@ use api::{
 use create::Prepared;
 use image_cleanup::PulledImages;
 use listing::Looked;
+use modes::Mode;
 use task_files::TaskFiles;
 
 /// An engine that needs longer than this for its version is no engine to start tasks on.
@@ -68,10 +71,11 @@ const PREPARE_WAIT: Duration = Duration::from_secs(180);
 /// Pause before events are asked for again after the engine went away.
 const EVENTS_AGAIN: Duration = Duration::from_secs(1);
 /// What every engine applies.
-const CAPABILITIES: [&str; 7] = [
+const CAPABILITIES: [&str; 8] = [
     "ecs.capability.pid-ipc-namespace-sharing",
     "quorate.capability.docker-options",
     "quorate.capability.log-drivers",
+    "quorate.capability.probes",
     "quorate.capability.registry-credentials",
     "quorate.capability.ulimits",
     "quorate.capability.volume-copies",
@@ -125,10 +129,13 @@ impl Docker {
             bridge: metadata::bridge(&engine).await,
             task_network: None,
             cgroups: task_cgroup::Driver::of(&info),
+            task_files: TaskFiles::new(
+                &config.data_dir,
+                Mode::all_of(&info).contains(&Mode::SeLinux),
+            ),
             engine,
             info,
             config: config.clone(),
-            task_files: TaskFiles::new(&config.data_dir),
             pulls: images::Pulls::default(),
             registry_auth: config.registry_auth.clone(),
             pulled_images: PulledImages::load(config.data_dir.join("images.json")),
@@ -373,7 +380,12 @@ impl Runtime for Docker {
     }
 
     async fn check_machine(&self) -> MachineHealth {
-        Box::pin(self.faults()).await
+        let mut health = Box::pin(self.faults()).await;
+        if health.warning.is_empty() {
+            let of_probes = self.task_network.as_ref().and_then(|it| it.warning());
+            health.warning = of_probes.unwrap_or_default();
+        }
+        health
     }
 
     async fn volume_copies(&self, names: &[String]) -> Result<Vec<VolumeCopy>, RuntimeError> {

@@ -56,17 +56,23 @@ impl Docker {
     ) -> Result<String, StartError> {
         let turn = self.networks.acquire().await;
         let _turn = turn.expect("nobody closes the networks");
-        let image = self.engine.inspect_image(pause::IMAGE).await;
-        if image.is_err_and(|error| is_status(&error, 404)) {
-            let changes = pause::changes();
-            let imported = self.import(pause::IMAGE, &changes, pause::tar()).await;
-            imported.map_err(|error| StartError::CannotCreate(error.to_string()))?;
-        }
+        let provided = self.provide_pause_image().await;
+        provided.map_err(|error| StartError::CannotCreate(error.to_string()))?;
         let name = name(&spec.tag.key.task);
         let options = CreateContainerOptionsBuilder::default().name(&name).build();
         let made = self.engine.create_container(Some(options), body).await;
         let found = self.made_or_found(made, &name, &spec.tag.instance_id).await;
         found.map(|(id, _)| id)
+    }
+
+    /// The caller holds `networks`.
+    pub(super) async fn provide_pause_image(&self) -> Result<(), RuntimeError> {
+        let image = self.engine.inspect_image(pause::IMAGE).await;
+        if image.is_err_and(|error| is_status(&error, 404)) {
+            self.import(pause::IMAGE, &pause::changes(), pause::tar())
+                .await?;
+        }
+        Ok(())
     }
 
     /// Removes the holders of these instances that nobody uses. Starts have to wait: one may have made a holder just now that it is about to use.
@@ -132,6 +138,14 @@ fn has_ended(one: &ContainerSummary) -> bool {
     )
 }
 
+/// The engine's default driver may need a collector to be up.
+pub(super) fn no_logs() -> HostConfigLogConfig {
+    HostConfigLogConfig {
+        typ: Some("none".to_owned()),
+        config: None,
+    }
+}
+
 /// What publishes these ports.
 pub(super) fn bindings(ports: &[Port]) -> HashMap<String, Option<Vec<PortBinding>>> {
     let mut bindings: HashMap<String, Option<Vec<PortBinding>>> = HashMap::new();
@@ -193,11 +207,7 @@ fn body(
                     .iter()
                     .filter(|one| one.is_of_network()),
             ),
-            // The engine's default driver may need a collector to be up.
-            log_config: Some(HostConfigLogConfig {
-                typ: Some("none".to_owned()),
-                config: None,
-            }),
+            log_config: Some(no_logs()),
             ipc_mode: (options.ipc_mode == "task").then(|| "shareable".to_owned()),
             // Process 1 of a shared namespace has to reap orphans.
             init: (options.pid_mode == "task").then_some(true),

@@ -15,15 +15,20 @@ use crate::runtime::{ContainerSpec, TaskId};
 const SHARED_MEMORY: &str = "/dev/shm";
 /// `f_type` of tmpfs (`linux/magic.h`).
 const TMPFS_MAGIC: i128 = 0x0102_1994;
+/// Any container may use such a file, and only those that mount it see it.
+const CONTAINER_LABEL: &[u8] = b"system_u:object_r:container_file_t:s0";
 
 pub(super) struct TaskFiles {
     tasks: PathBuf,
     secrets: PathBuf,
+    /// The engine enforces SELinux, and does not label what it mounts by path.
+    needs_labels: bool,
 }
 
 impl TaskFiles {
-    pub(super) fn new(data_dir: &Path) -> Self {
+    pub(super) fn new(data_dir: &Path, needs_labels: bool) -> Self {
         Self {
+            needs_labels,
             tasks: data_dir.join("tasks"),
             secrets: Path::new(SHARED_MEMORY).join(format!(
                 "quorate-secrets-{}",
@@ -63,6 +68,7 @@ impl TaskFiles {
         let directory = self.create_directory(task)?.join("socket");
         fs::create_dir_all(&directory)?;
         fs::set_permissions(&directory, Permissions::from_mode(0o777))?;
+        self.label(&directory)?;
         Ok(directory)
     }
 
@@ -99,9 +105,18 @@ impl TaskFiles {
                 let path = directory.join(number.to_string());
                 fs::write(&path, content)?;
                 fs::set_permissions(&path, Permissions::from_mode(0o644))?;
+                self.label(&path)?;
                 Ok(bind(&path, target, true))
             });
         files.collect()
+    }
+
+    fn label(&self, path: &Path) -> io::Result<()> {
+        if self.needs_labels {
+            let flags = rustix::fs::XattrFlags::empty();
+            rustix::fs::setxattr(path, "security.selinux", CONTAINER_LABEL, flags)?;
+        }
+        Ok(())
     }
 
     pub(super) fn remove_secrets(&self, task: TaskId) -> io::Result<()> {
@@ -110,5 +125,22 @@ impl TaskFiles {
 
     pub(super) fn remove_directory(&self, task: TaskId) -> io::Result<()> {
         durable::remove_dir(&self.tasks.join(task.to_string()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn under_selinux_a_mounted_directory_is_labelled_for_containers() {
+        let directory = tempfile::tempdir().unwrap();
+        let task = crate::gpus::tests::asking("a", 0).tag.key.task;
+        let path = TaskFiles::new(directory.path(), true)
+            .socket_directory(task)
+            .unwrap();
+        let mut label = [0; 64];
+        let length = rustix::fs::getxattr(&path, "security.selinux", &mut label[..]).unwrap();
+        assert!(label[..length].starts_with(CONTAINER_LABEL));
     }
 }

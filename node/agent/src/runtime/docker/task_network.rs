@@ -86,7 +86,7 @@ impl Docker {
             }
         };
         tokio::select! {
-            never = network.run() => never,
+            never = network.run(self) => never,
             never = reattach => never,
         }
     }

@@ -181,7 +181,7 @@ impl Launch {
     }
 }
 
-fn is_sample_app(image: &str) -> bool {
+pub(crate) fn is_sample_app(image: &str) -> bool {
     image == SAMPLE_APP
         || image
             .strip_prefix(SAMPLE_APP)

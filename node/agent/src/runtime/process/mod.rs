@@ -32,6 +32,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use launch::is_sample_app;
 pub use shim::{PROCESS_SHIM, shim_main};
 
 use super::{

@@ -24,13 +24,13 @@ pub(super) struct Finding {
 }
 
 /// The level, what is wrong, and the fix.
-type Problem = (&'static str, String, String);
+pub(super) type Problem = (&'static str, String, String);
 
-fn fail(detail: impl Into<String>, fix: impl Into<String>) -> Problem {
+pub(super) fn fail(detail: impl Into<String>, fix: impl Into<String>) -> Problem {
     ("FAIL", detail.into(), fix.into())
 }
 
-fn warn(detail: impl Into<String>, fix: impl Into<String>) -> Problem {
+pub(super) fn warn(detail: impl Into<String>, fix: impl Into<String>) -> Problem {
     ("WARN", detail.into(), fix.into())
 }
 
@@ -63,10 +63,19 @@ pub(super) fn all(facts: &Facts) -> Vec<Finding> {
         (
             "firewall",
             firewall(facts),
-            if facts.wants_task_network {
-                "no default policy drops Quorate's ports"
-            } else {
-                "the task network is off"
+            match facts.firewall.closed {
+                Some(_) => "other machines can reach Quorate's ports, or a rule names them",
+                None => "not probed without root",
+            }
+            .to_owned(),
+        ),
+        (
+            "tasks",
+            facts.firewall.task_problems(),
+            match facts.firewall.tasks {
+                Some(_) if facts.wants_task_network => "probe containers start, and reach DNS, metadata, Service Connect and another task",
+                Some(_) => "a probe container starts, and reaches metadata",
+                None => "tasks run as processes",
             }
             .to_owned(),
         ),
@@ -157,6 +166,7 @@ fn engine(facts: &Facts) -> Vec<Problem> {
             "grow the disk or free space; `docker system df` shows what Docker uses",
         ));
     }
+    problems.extend(health.limits.iter().map(|(what, fix)| warn(*what, *fix)));
     problems.extend((!health.has_live_restore).then(|| warn(NO_LIVE_RESTORE, LIVE_RESTORE_FIX)));
     problems
 }
@@ -185,7 +195,7 @@ fn clock(facts: &Facts) -> Vec<Problem> {
     };
     vec![warn(
         detail,
-        "apt install systemd-timesyncd && timedatectl set-ntp true",
+        "install systemd-timesyncd or chrony, then: timedatectl set-ntp true",
     )]
 }
 
@@ -217,63 +227,18 @@ fn ports(facts: &Facts) -> Vec<Problem> {
     taken.chain(unreachable).collect()
 }
 
-/// Looks only at default policies and at whether a rule names a port. `quorate network check` sends real packets.
 fn firewall(facts: &Facts) -> Vec<Problem> {
-    let Some(ruleset) = &facts.ruleset else {
-        let problem = fail(
+    let lacks_nft = facts.firewall.ruleset.is_none() && facts.wants_task_network && facts.is_root;
+    let missing = lacks_nft.then(|| {
+        fail(
             "nft does not work, so tasks get no addresses, names or security groups",
-            "apt install nftables",
-        );
-        return Vec::from_iter((facts.wants_task_network && facts.is_root).then_some(problem));
-    };
-    let tables = || {
-        ruleset
-            .split("\ntable ")
-            .filter(|table| !table.contains("quorate_"))
-    };
-    let drops = |table: &str, hook: &str| {
-        table
-            .lines()
-            .any(|line| line.contains(hook) && line.contains("policy drop"))
-    };
-    let names = |table: &str, port: u16| {
-        let words = table
-            .lines()
-            .filter(|line| line.contains("dport") && line.contains("accept"))
-            .flat_map(|line| line.split([' ', ',']));
-        words
-            .map(|word| word.split_once('-').unwrap_or((word, word)))
-            .any(|(first, last)| {
-                first.parse().is_ok_and(|first: u16| first <= port)
-                    && last.parse().is_ok_and(|last: u16| port <= last)
-            })
-    };
-    let blocked = facts.ports.iter().filter(|port| {
-        port.is_public
-            && tables().any(|table| drops(table, "hook input") && !names(table, port.number))
-    });
-    let mut problems = Vec::from_iter(blocked.map(|port| {
-        let (number, protocol) = (port.number, port.protocol);
-        warn(
-            format!(
-                "input is dropped by default, and no rule accepts {number}/{protocol}, for {}",
-                port.purpose
-            ),
-            format!(
-                "ufw allow {number}/{protocol}, or in nftables: {protocol} dport {number} accept"
-            ),
+            "install the package nftables",
         )
-    }));
-    if facts.wants_task_network
-        && tables().any(|table| {
-            drops(table, "hook forward")
-                && !table.contains("DOCKER-USER")
-                && !table.contains("qtask")
-        })
-    {
-        problems.push(warn("a table other than Docker's drops forwarded packets by default", r#"in its forward chain: iifname { "qtask*", "quorate0" } accept; ct state established accept"#));
-    }
-    problems
+    });
+    missing
+        .into_iter()
+        .chain(facts.firewall.port_problems())
+        .collect()
 }
 
 fn mtu(facts: &Facts) -> Vec<Problem> {
@@ -369,7 +334,10 @@ fn measured(latency: &Latency) -> String {
 
 #[cfg(test)]
 mod tests {
+    use quorate_agent::{BlockedHop, TaskProbes};
+
     use super::super::facts::Port;
+    use super::super::firewall::Firewall;
     use super::*;
 
     fn healthy() -> Facts {
@@ -378,9 +346,17 @@ mod tests {
             engine: Some(Ok("Docker answers".to_owned())),
             controllers: ["cpu", "memory"].map(str::to_owned).into(),
             is_clock_synchronized: Some(true),
-            ports: vec![Port { number: 6573, protocol: "udp", purpose: "the task network", is_public: true, holder: None }],
+            ports: vec![Port {
+                number: 6573,
+                protocol: "udp",
+                purpose: "the task network",
+                holder: None,
+            }],
             wants_task_network: true,
-            ruleset: Some("table inet filter {\n type filter hook input priority filter; policy drop;\n udp dport { 53, 6570-6579 } accept\n}".to_owned()),
+            firewall: Firewall {
+                ruleset: Some(String::new()),
+                ..Firewall::default()
+            },
             uplink: Some(("eth0".to_owned(), 1500)),
             docker_mtu: Some(1500),
             disks: vec![("/".into(), 50 * GIB, 100 * GIB)],
@@ -400,8 +376,7 @@ mod tests {
                 facts.engine_health = Some(quorate_agent::EngineHealth {
                     has_live_restore: true,
                     problem: "It is full. Free space".to_owned(),
-                    directories: Vec::new(),
-                    warning: String::new(),
+                    ..quorate_agent::EngineHealth::default()
                 });
             }),
             ("latency", "WARN", |facts| {
@@ -427,8 +402,10 @@ mod tests {
             ("ports", "FAIL", |facts| {
                 facts.nodes = vec![("a:1".to_owned(), Some("no answer".to_owned()))];
             }),
-            ("firewall", "FAIL", |facts| facts.ruleset = None),
-            ("firewall", "WARN", |facts| facts.ports[0].number = 4789),
+            ("firewall", "FAIL", |facts| facts.firewall.ruleset = None),
+            ("tasks", "FAIL", |facts| {
+                facts.firewall.tasks = Some(TaskProbes::Ran(vec![BlockedHop::BetweenTasks]));
+            }),
             ("mtu", "WARN", |facts| {
                 facts.uplink = Some(("eth0".to_owned(), 1450));
             }),

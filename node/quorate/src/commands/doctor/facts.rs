@@ -1,4 +1,4 @@
-//! Reads what the checks need. It changes nothing, and connects only to the engine and to this cluster's nodes.
+//! Reads what the checks need. It removes the probes that it creates, and connects only to them, the engine and this cluster's nodes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,6 +11,7 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 use tokio::time::timeout;
 
+use super::firewall::{Firewall, Ports};
 use super::latency::{self, Latency};
 use crate::commands::{agent, server};
 use crate::failure::{Exit, Failure};
@@ -36,8 +37,7 @@ pub(super) struct Facts {
     /// Each node with the error of connecting to it.
     pub(super) nodes: Vec<(String, Option<String>)>,
     pub(super) wants_task_network: bool,
-    /// What `nft list ruleset` prints.
-    pub(super) ruleset: Option<String>,
+    pub(super) firewall: Firewall,
     /// The interface of the default route.
     pub(super) uplink: Option<(String, u64)>,
     pub(super) docker_mtu: Option<u64>,
@@ -52,8 +52,6 @@ pub(super) struct Port {
     pub(super) number: u16,
     pub(super) protocol: &'static str,
     pub(super) purpose: &'static str,
-    /// Whether other machines or containers connect to it.
-    pub(super) is_public: bool,
     /// The program that has it, if that is not Quorate.
     pub(super) holder: Option<String>,
 }
@@ -117,7 +115,6 @@ pub(super) async fn read(agent_file: Option<PathBuf>, node_file: Option<PathBuf>
     )
     .await
     .map(|text| text.trim() == "yes");
-    facts.ruleset = output("nft", &["list", "ruleset"]).await;
     for address in quorate_agent::first_nodes(&agent) {
         let error = timeout(WAIT, TcpStream::connect(&address))
             .await
@@ -136,26 +133,26 @@ pub(super) async fn read(agent_file: Option<PathBuf>, node_file: Option<PathBuf>
     let uplink = text(&routes, "/0/dev");
     (facts.docker_mtu, facts.uplink) = (mtu("docker0"), mtu(&uplink).map(|mtu| (uplink, mtu)));
     let mut ports = vec![
-        (node.api.port(), "tcp", "a node's API", true),
-        (node.peer.port(), "tcp", "a node's peers", true),
-        (node.health.port(), "tcp", "a node's metrics", false),
+        (node.api.port(), "tcp", "a node's API"),
+        (node.peer.port(), "tcp", "a node's peers"),
+        (node.health.port(), "tcp", "a node's metrics"),
     ];
     if facts.wants_task_network {
         ports.extend([
-            (node.vxlan_port, "udp", "the task network", true),
-            (DNS_PORT, "udp", "the tasks' DNS", true),
+            (node.vxlan_port, "udp", "the task network"),
+            (DNS_PORT, "udp", "the tasks' DNS"),
         ]);
     }
-    for (number, protocol, purpose, is_public) in ports {
+    for (number, protocol, purpose) in ports {
         let holder = holder(number, protocol, mtu("quorate0").is_some()).await;
         facts.ports.push(Port {
             number,
             protocol,
             purpose,
-            is_public,
             holder,
         });
     }
+    facts.firewall = Firewall::probe(&agent, Ports::of(Some(&node), &agent), true).await;
     if has_valid_node_settings {
         facts.latency = latency::measure(&node, &agent).await;
     }

@@ -1,7 +1,8 @@
-//! `quorate doctor`: checks this machine. `facts` reads it, `latency` measures it, and `checks` judges without I/O.
+//! `quorate doctor`: checks this machine. `facts` reads it, `firewall` probes it, `latency` measures it, and `checks` judges without I/O.
 
 mod checks;
 mod facts;
+mod firewall;
 mod latency;
 
 use std::path::{Path, PathBuf};
@@ -57,6 +58,21 @@ pub(crate) async fn report(args: &DoctorArgs) -> Value {
     )
     .await;
     json!({"findings": checks::all(&facts)})
+}
+
+/// For `join`: what the probes find on this machine before its agent starts, each with its fix.
+pub(crate) async fn probe_before_joining(agent: &quorate_agent::Config) -> Vec<(String, String)> {
+    let mut ports = firewall::Ports::of(None, agent);
+    ports.likely.clear();
+    let mut probed = firewall::Firewall::probe(agent, ports, false).await;
+    probed
+        .tasks
+        .take_if(|tasks| matches!(tasks, quorate_agent::TaskProbes::NotRun(_)));
+    let problems = [probed.task_problems(), probed.port_problems()].concat();
+    problems
+        .into_iter()
+        .map(|(_, what, fix)| (what, fix))
+        .collect()
 }
 
 fn lines(finding: &Value) -> String {

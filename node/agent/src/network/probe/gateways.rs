@@ -1,6 +1,6 @@
 //! Finds out whether small and full-size packets cross the task network, by ICMP echo to the gateways of other instances.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -10,8 +10,9 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout_at};
 
-use super::VXLAN_OVERHEAD;
-use super::firewall::Peer;
+use super::hop::{HostPort, allow_elsewhere};
+use crate::network::VXLAN_OVERHEAD;
+use crate::network::firewall::Peer;
 
 const ECHO_REQUEST: u8 = 8;
 const ECHO_REPLY: u8 = 0;
@@ -20,8 +21,12 @@ const SMALL_BYTES: usize = 64;
 const TRIES: usize = 4;
 const TRY_WAIT: Duration = Duration::from_millis(500);
 
-/// One sentence for each peer that does not answer as it should.
-pub(super) async fn problems(own: OwnNetwork, mtu: u32, peers: &[Peer]) -> io::Result<Vec<String>> {
+/// By instance, one sentence for each peer that does not answer as it should.
+pub(super) async fn problems(
+    own: OwnNetwork,
+    mtu: u32,
+    peers: &[Peer],
+) -> io::Result<BTreeMap<String, String>> {
     let gateways = peers.iter().map(|peer| gateway(peer.subnet)).collect();
     let silent = unanswered(&gateways, SMALL_BYTES).await?;
     let too_large = unanswered(&(&gateways - &silent), mtu as usize).await?;
@@ -32,15 +37,19 @@ pub(super) async fn problems(own: OwnNetwork, mtu: u32, peers: &[Peer]) -> io::R
                    }: &Peer| {
         if silent.contains(&gateway(*subnet)) {
             return Some(format!(
-                "no answer from {instance} at {host} over vxlan; allow UDP port {} between the machines, and ICMP on the task network",
-                own.vxlan_port
+                "no answer from {instance} at {host} over vxlan; allow UDP port {} between the machines, and ICMP on the task network: {}",
+                own.vxlan_port,
+                allow_elsewhere(HostPort::udp(own.vxlan_port, "the task network"))
             ));
         }
         too_large.contains(&gateway(*subnet)).then(|| {
             format!("packets of {mtu} bytes do not reach {instance} at {host}, and small ones do; raise the path's MTU to {}, or lower task-mtu on every agent", mtu + VXLAN_OVERHEAD)
         })
     };
-    Ok(peers.iter().filter_map(problem).collect())
+    Ok(peers
+        .iter()
+        .filter_map(|peer| Some((peer.instance.clone(), problem(peer)?)))
+        .collect())
 }
 
 /// The targets that answer no echo request of `bytes`, IP header included.

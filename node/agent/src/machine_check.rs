@@ -1,0 +1,63 @@
+//! The probes of `quorate doctor` and `quorate join`, which run beside the agent or before it.
+
+use quorate_dataplane::listener_ports;
+
+use crate::config::{Config, TaskNetworkChoice};
+use crate::network::probe::{self, BlockedHop, HostPort, Site};
+use crate::runtime::{Docker, with_causes};
+use crate::{metadata, network};
+
+/// What probe containers found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TaskProbes {
+    /// None can run here, for this reason.
+    NotRun(String),
+    /// A container or its link could not be created.
+    Failed(String),
+    /// They ran, and got no answer on these hops.
+    Ran(Vec<BlockedHop>),
+}
+
+/// Starts probe containers and removes them. With `expects_agent`, an agent that has joined the task network has to answer them.
+pub async fn probe_tasks(config: &Config, expects_agent: bool) -> TaskProbes {
+    let docker = match Docker::connect(config).await {
+        Ok(docker) => docker,
+        Err(error) => return TaskProbes::NotRun(with_causes(&error)),
+    };
+    if let Some(obstacle) = docker.probe_obstacle() {
+        return TaskProbes::NotRun(obstacle.to_owned());
+    }
+    let wants_task_network = config.task_network != TaskNetworkChoice::Off;
+    let site = Site {
+        wants_task_network,
+        own: network::stored_table(&config.data_dir)
+            .own()
+            .filter(|_| expects_agent && wants_task_network),
+        metadata_port: metadata::expected_port(config),
+    };
+    match Box::pin(probe::probe_tasks(&docker, site)).await {
+        Ok(blocked) => TaskProbes::Ran(blocked),
+        Err(error) => TaskProbes::Failed(error.to_string()),
+    }
+}
+
+/// The ports that the agent was last told to serve to other machines; `None` before it has joined.
+#[must_use]
+pub fn served_ports(config: &Config) -> Option<Vec<HostPort>> {
+    let table = network::stored_table(&config.data_dir);
+    table.local()?;
+    let vxlan = table
+        .own()
+        .filter(|own| !own.host.is_loopback())
+        .map(|own| HostPort::udp(own.vxlan_port, "the task network"));
+    let listeners = listener_ports(&table)
+        .into_iter()
+        .filter(|_| table.ingress().is_some());
+    let mut ports = Vec::from_iter(vxlan.into_iter().chain(listeners.map(|port| HostPort {
+        is_udp: port.is_udp,
+        number: port.number,
+        purpose: "a load balancer",
+    })));
+    ports.dedup();
+    Some(ports)
+}

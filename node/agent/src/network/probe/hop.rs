@@ -1,0 +1,240 @@
+//! The hops that a probe tries, and for each firewall the command that opens one.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use crate::network::names::{VETH_PREFIX, VXLAN};
+use crate::network::netfilter;
+
+/// A port of a machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HostPort {
+    /// Otherwise TCP.
+    pub is_udp: bool,
+    /// Its number.
+    pub number: u16,
+    /// What it is for, such as "DNS".
+    pub purpose: &'static str,
+}
+
+impl HostPort {
+    /// A TCP port.
+    #[must_use]
+    pub fn tcp(number: u16, purpose: &'static str) -> Self {
+        Self {
+            is_udp: false,
+            number,
+            purpose,
+        }
+    }
+
+    /// A UDP port.
+    #[must_use]
+    pub fn udp(number: u16, purpose: &'static str) -> Self {
+        Self {
+            is_udp: true,
+            number,
+            purpose,
+        }
+    }
+
+    /// `tcp` or `udp`.
+    #[must_use]
+    pub fn protocol(self) -> &'static str {
+        if self.is_udp { "udp" } else { "tcp" }
+    }
+}
+
+impl fmt::Display for HostPort {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.number, self.protocol())
+    }
+}
+
+/// What manages the firewall of a machine.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum HostFirewall {
+    /// ufw is enabled.
+    Ufw,
+    /// firewalld runs.
+    Firewalld,
+    /// Neither: rules of the operator's own, or none.
+    #[default]
+    Other,
+}
+
+impl HostFirewall {
+    /// That of this machine.
+    pub async fn detect() -> Self {
+        let ufw = tokio::fs::read_to_string("/etc/ufw/ufw.conf").await;
+        if netfilter::is_firewalld_running().await {
+            Self::Firewalld
+        } else if ufw.is_ok_and(|text| text.lines().any(|line| line == "ENABLED=yes")) {
+            Self::Ufw
+        } else {
+            Self::Other
+        }
+    }
+
+    /// Opens ports for the packets of one link, or of all.
+    fn allow(self, link: Option<&str>, ports: &[HostPort]) -> String {
+        let by_protocol = ["tcp", "udp"].into_iter().filter_map(|protocol| {
+            let ports = ports.iter().filter(|port| port.protocol() == protocol);
+            let numbers = BTreeSet::from_iter(ports.map(|port| port.number));
+            (!numbers.is_empty())
+                .then(|| (protocol, Vec::from_iter(numbers.iter().map(u16::to_string))))
+        });
+        match self {
+            Self::Ufw => {
+                // One rule of ufw holds 15 ports.
+                let rules = by_protocol.flat_map(|(protocol, numbers)| {
+                    Vec::from_iter(numbers.chunks(15).map(|numbers| match link {
+                        Some(link) => format!(
+                            "ufw allow in on {link} to any port {} proto {protocol}",
+                            numbers.join(",")
+                        ),
+                        None => format!("ufw allow {}/{protocol}", numbers.join(",")),
+                    }))
+                });
+                Vec::from_iter(rules).join(" && ")
+            }
+            Self::Firewalld => firewall_cmd(ports.iter().map(|port| format!("--add-port={port}"))),
+            Self::Other => {
+                let link = link
+                    .map(|link| format!("iifname \"{}\" ", link.replace('+', "*")))
+                    .unwrap_or_default();
+                let rules = by_protocol.map(|(protocol, numbers)| {
+                    format!("{link}{protocol} dport {{ {} }} accept", numbers.join(", "))
+                });
+                format!(
+                    "in the firewall's input chain: {}",
+                    Vec::from_iter(rules).join("; ")
+                )
+            }
+        }
+    }
+}
+
+fn firewall_cmd(options: impl IntoIterator<Item = String>) -> String {
+    format!(
+        "firewall-cmd --permanent {} && firewall-cmd --reload",
+        Vec::from_iter(options).join(" ")
+    )
+}
+
+/// For a machine whose firewall is not known here.
+pub(super) fn allow_elsewhere(port: HostPort) -> String {
+    let [ufw, firewalld] =
+        [HostFirewall::Ufw, HostFirewall::Firewalld].map(|it| it.allow(None, &[port]));
+    format!("`{ufw}` or `{firewalld}`")
+}
+
+/// A path on which a probe got no answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BlockedHop {
+    /// From an `awsvpc` task to these ports of its machine.
+    FromTask(Vec<HostPort>),
+    /// From a container on Docker's bridge to these ports of its machine.
+    FromBridge(Vec<HostPort>),
+    /// From another machine to these ports.
+    FromOtherMachine(Vec<HostPort>),
+    /// From one task of the machine to another.
+    BetweenTasks,
+    /// From the machine's proxy to a task.
+    FromProxy,
+    /// Packets reach these ports, and Quorate does not answer on them.
+    NotServed(Vec<HostPort>),
+}
+
+impl BlockedHop {
+    /// A command if the firewall is ufw or firewalld.
+    #[must_use]
+    pub fn fix(&self, firewall: HostFirewall) -> String {
+        use HostFirewall::{Firewalld, Other, Ufw};
+        let veths = format!("{VETH_PREFIX}+");
+        let links = format!("{{ \"{VETH_PREFIX}*\", \"{VXLAN}\" }}");
+        let on_both =
+            |rule: &dyn Fn(&str) -> String| format!("{} && {}", rule(&veths), rule(VXLAN));
+        match (self, firewall) {
+            (Self::NotServed(_), _) => "systemctl restart quorate-agent".to_owned(),
+            (Self::FromOtherMachine(ports), _) => firewall.allow(None, ports),
+            (Self::FromTask(_) | Self::BetweenTasks | Self::FromProxy, Firewalld) => {
+                let links = [&veths, VXLAN].map(|link| format!("--add-interface={link}"));
+                firewall_cmd(["--zone=trusted".to_owned()].into_iter().chain(links))
+            }
+            // Docker puts its bridge into a zone of its own only if firewalld runs when it starts.
+            (Self::FromBridge(_), Firewalld) => "systemctl restart docker".to_owned(),
+            (Self::FromTask(ports), _) => firewall.allow(Some(&veths), ports),
+            (Self::FromBridge(ports), _) => firewall.allow(Some("docker0"), ports),
+            (Self::BetweenTasks, Ufw) => on_both(&|link| format!("ufw route allow in on {link}")),
+            (Self::FromProxy, Ufw) => on_both(&|link| format!("ufw allow out on {link}")),
+            (Self::BetweenTasks, Other) => format!(
+                "in the firewall's forward chain: iifname {links} accept; ct state established accept"
+            ),
+            (Self::FromProxy, Other) => {
+                format!("in the firewall's output chain: oifname {links} accept")
+            }
+        }
+    }
+}
+
+impl fmt::Display for BlockedHop {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (subject, ports) = match self {
+            Self::FromTask(ports) => ("an awsvpc task cannot reach this machine's", ports),
+            Self::FromBridge(ports) => (
+                "a task on Docker's bridge cannot reach this machine's",
+                ports,
+            ),
+            Self::FromOtherMachine(ports) => ("other machines cannot reach this machine's", ports),
+            Self::NotServed(ports) => ("the agent does not answer tasks on", ports),
+            Self::BetweenTasks => {
+                return f
+                    .write_str("this machine does not forward a packet from one task to another");
+            }
+            Self::FromProxy => {
+                return f.write_str("this machine's load balancer cannot reach a task");
+            }
+        };
+        let ports = Vec::from_iter(
+            ports
+                .iter()
+                .map(|port| format!("{port} ({})", port.purpose)),
+        );
+        write!(f, "{subject} {}", ports.join(", "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fix_opens_only_the_blocked_ports_on_the_blocked_link() {
+        let ports = vec![
+            HostPort::udp(6574, "DNS"),
+            HostPort::tcp(6577, "metadata"),
+            HostPort::tcp(6574, "DNS"),
+        ];
+        let hop = BlockedHop::FromTask(ports.clone());
+        assert_eq!(
+            hop.fix(HostFirewall::Ufw),
+            "ufw allow in on qtask+ to any port 6574,6577 proto tcp && ufw allow in on qtask+ to any port 6574 proto udp"
+        );
+        assert_eq!(
+            hop.fix(HostFirewall::Other),
+            r#"in the firewall's input chain: iifname "qtask*" tcp dport { 6574, 6577 } accept; iifname "qtask*" udp dport { 6574 } accept"#
+        );
+        assert_eq!(
+            BlockedHop::FromOtherMachine(ports[..2].to_vec()).fix(HostFirewall::Firewalld),
+            "firewall-cmd --permanent --add-port=6574/udp --add-port=6577/tcp && firewall-cmd --reload"
+        );
+        let many = BlockedHop::FromOtherMachine(
+            (1..=16).map(|number| HostPort::tcp(number, "")).collect(),
+        );
+        assert!(
+            many.fix(HostFirewall::Ufw)
+                .ends_with(",15/tcp && ufw allow 16/tcp")
+        );
+    }
+}

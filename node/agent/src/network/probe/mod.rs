@@ -1,0 +1,24 @@
+//! Proves with real packets that a machine gives tasks what they need. `doctor`, `join`, `network check` and the agent use it.
+//!
+//! ```text
+//! container with a task's link --> DNS, metadata, Service Connect <-- container on Docker's bridge
+//!   |      ^
+//!   v      '-- the proxy's marked packets
+//! a second task's link                      a link of no known kind --> the ports that other machines use
+//! ```
+//!
+//! The containers only hold network namespaces, in which this process opens the sockets. All of it is removed afterwards.
+
+mod checks;
+mod gateways;
+mod hop;
+mod local;
+mod peers;
+mod sockets;
+mod wiring;
+
+pub(super) use self::checks::Checks;
+pub use self::hop::{BlockedHop, HostFirewall, HostPort};
+pub use self::local::closed_to_other_machines;
+pub(crate) use self::local::{Site, probe_tasks};
+pub(super) use self::wiring::probe_address;

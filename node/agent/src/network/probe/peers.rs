@@ -1,0 +1,106 @@
+//! The probes between instances, which run on all of them at once in a round of `quorate network check`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use quorate_dataplane::{Table, listener_ports};
+use quorate_proto::agent::table_entry::Value;
+
+use super::hop::{HostPort, allow_elsewhere};
+use super::sockets::{ECHO_PORT, IP_AND_UDP_HEADER_BYTES, Origin, SMALL_BYTES};
+use super::wiring::{Probe, probe_address};
+use crate::network::firewall::Peer;
+
+/// The other instance may still be starting its container.
+const PEER_LIMIT: Duration = Duration::from_secs(10);
+const LISTENERS_MAX: usize = 16;
+
+/// By instance, why its probe is not reached from this instance's probe or proxy.
+pub(super) async fn unreached(
+    task: &Probe,
+    mtu: u32,
+    peers: &[Peer],
+) -> io::Result<BTreeMap<String, String>> {
+    let echo = |peer: &Peer| SocketAddrV4::new(probe_address(peer.subnet), ECHO_PORT);
+    let (targets, full_size) = (
+        BTreeSet::from_iter(peers.iter().map(echo)),
+        mtu as usize - IP_AND_UDP_HEADER_BYTES,
+    );
+    let (from_task, from_proxy) = tokio::try_join!(
+        Origin::Namespace(&task.namespace).unechoed(targets.clone(), full_size, PEER_LIMIT),
+        Origin::Proxy.unechoed(targets, SMALL_BYTES, PEER_LIMIT),
+    )?;
+    let problem = |peer: &Peer| {
+        let from = match (
+            from_task.contains(&echo(peer)),
+            from_proxy.contains(&echo(peer)),
+        ) {
+            (true, true) => "neither a task nor the load balancer here reaches",
+            (true, false) => "a task here does not reach",
+            (false, true) => "the load balancer here does not reach",
+            (false, false) => return None,
+        };
+        let Peer { instance, host, .. } = peer;
+        let text = format!(
+            "{from} a task on {instance} at {host}, although that machine answers over vxlan; both firewalls must forward on qtask+ and quorate0, and `quorate doctor` on each machine prints the command"
+        );
+        Some((instance.clone(), text))
+    };
+    Ok(peers.iter().filter_map(problem).collect())
+}
+
+/// An instance that serves load balancers, with their TCP ports.
+pub(super) struct Listeners {
+    instance: String,
+    addresses: Vec<SocketAddrV4>,
+}
+
+impl Listeners {
+    /// Those of the next such machine, so that each is tested by another one and not by all.
+    pub(super) fn after(table: &Table, own: Ipv4Addr) -> Option<Self> {
+        let serving = table.values().filter_map(|value| match value {
+            Value::Ingress(one) if one.is_available && one.failed_balancers.is_empty() => {
+                Some((Ipv4Addr::from(one.address), one))
+            }
+            _ => None,
+        });
+        let others = serving.filter(|(host, _)| *host != own && !host.is_loopback());
+        let (host, ingress) = others.min_by_key(|(host, _)| (*host < own, *host))?;
+        let tcp = listener_ports(table)
+            .into_iter()
+            .filter(|port| !port.is_udp && port.floating_address.is_none());
+        Some(Self {
+            instance: ingress.instance_id.clone(),
+            addresses: tcp
+                .take(LISTENERS_MAX)
+                .map(|port| SocketAddrV4::new(host, port.number))
+                .collect(),
+        })
+    }
+
+    /// One sentence for each port that takes no connection from this machine.
+    pub(super) async fn problems(&self) -> io::Result<Vec<String>> {
+        let connected = try_join_all(
+            self.addresses
+                .iter()
+                .map(|to| Origin::Machine.connects(*to)),
+        )
+        .await?;
+        let closed = self
+            .addresses
+            .iter()
+            .zip(connected)
+            .filter(|(_, is_open)| !is_open);
+        let problem = |(address, _): (&SocketAddrV4, bool)| {
+            let fix = allow_elsewhere(HostPort::tcp(address.port(), "a load balancer"));
+            format!(
+                "this machine cannot reach the load balancer of {} at {address}; there, run {fix}",
+                self.instance
+            )
+        };
+        Ok(closed.map(problem).collect())
+    }
+}

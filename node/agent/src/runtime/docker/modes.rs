@@ -1,0 +1,84 @@
+//! The modes of an engine that change what tasks can do.
+
+use super::Docker;
+use super::api::SystemInfo;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    SeLinux,
+    Rootless,
+    UsernsRemap,
+}
+
+impl Mode {
+    pub(super) fn all_of(info: &SystemInfo) -> Vec<Self> {
+        let options = info.security_options.iter().flatten();
+        let names = options.filter_map(|option| option.split(',').next()?.strip_prefix("name="));
+        let modes = names.filter_map(|name| match name {
+            "selinux" => Some(Self::SeLinux),
+            "rootless" => Some(Self::Rootless),
+            "userns" => Some(Self::UsernsRemap),
+            _ => None,
+        });
+        modes.collect()
+    }
+
+    /// What tasks lack in it, and what to do about that.
+    fn limit(self) -> (&'static str, &'static str) {
+        match self {
+            Self::SeLinux => (
+                "Docker enforces SELinux, so containers cannot use a host path that has no label for them",
+                "for each host path and EFS directory: chcon -R -t container_file_t PATH",
+            ),
+            Self::Rootless => (
+                "Docker is rootless, so tasks get no addresses, names, metadata or role credentials",
+                "run the agent as root with the system's Docker",
+            ),
+            Self::UsernsRemap => (
+                "Docker remaps user ids, so it refuses tasks with the host's network or process ids, and privileged ones",
+                r#"remove "userns-remap" from /etc/docker/daemon.json, or keep such tasks off this machine with a placement constraint"#,
+            ),
+        }
+    }
+}
+
+impl Docker {
+    pub(super) fn modes(&self) -> Vec<Mode> {
+        Mode::all_of(&self.info)
+    }
+
+    pub(crate) fn limits(&self) -> Vec<(&'static str, &'static str)> {
+        self.modes().into_iter().map(Mode::limit).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn modes_are_read_from_the_security_options() {
+        let of = |options: &[&str]| {
+            Mode::all_of(&SystemInfo {
+                security_options: Some(options.iter().map(|it| (*it).to_owned()).collect()),
+                ..SystemInfo::default()
+            })
+        };
+        assert_eq!(
+            of(&[
+                "name=apparmor",
+                "name=seccomp,profile=builtin",
+                "name=cgroupns"
+            ]),
+            []
+        );
+        assert_eq!(
+            of(&["name=seccomp,profile=builtin", "name=selinux"]),
+            [Mode::SeLinux]
+        );
+        assert_eq!(
+            of(&["name=rootless", "name=userns"]),
+            [Mode::Rootless, Mode::UsernsRemap]
+        );
+    }
+}

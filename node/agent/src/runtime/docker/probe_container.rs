@@ -1,0 +1,119 @@
+//! The containers of probes. They do nothing, have no label of an instance, and exist for a few seconds.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io;
+use std::net::UdpSocket;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::api::{ContainerCreateBody, HostConfig, ListContainersOptionsBuilder, text};
+use super::modes::Mode;
+use super::{Docker, labels, network, pause, task_network};
+use crate::clock;
+use crate::network::namespace;
+
+const LABEL: &str = "org.quorate.probe";
+/// An older one was left by a process that was killed.
+const LEFT_OVER_AFTER_S: i64 = 120;
+const START_LIMIT: Duration = Duration::from_secs(20);
+
+impl Docker {
+    /// Why no probe can run here.
+    pub(crate) fn probe_obstacle(&self) -> Option<&'static str> {
+        let has_bridge = self
+            .bridge
+            .is_some_and(|bridge| UdpSocket::bind((bridge.addr(), 0)).is_ok());
+        if !rustix::process::geteuid().is_root() {
+            Some("it needs root")
+        } else if !self.is_local() || !has_bridge || self.modes().contains(&Mode::Rootless) {
+            Some("Docker's default bridge is not in this network namespace")
+        } else {
+            None
+        }
+    }
+
+    /// Starts a container in a network mode, gives its network namespace to `work`, and removes it.
+    pub(crate) async fn with_probe_container<T>(
+        &self,
+        network_mode: &str,
+        work: impl AsyncFnOnce(File) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let cannot =
+            |why: String| io::Error::other(format!("a probe container does not start: {why}"));
+        let late = || format!("no answer from Docker in {START_LIMIT:?}");
+        let id = timeout(START_LIMIT, Box::pin(self.create_probe(network_mode))).await;
+        let id = id.unwrap_or_else(|_| Err(late())).map_err(cannot)?;
+        let done = match timeout(START_LIMIT, Box::pin(self.start_probe(&id))).await {
+            Ok(Ok(namespace)) => work(namespace).await,
+            Ok(Err(why)) => Err(cannot(why)),
+            Err(_) => Err(cannot(late())),
+        };
+        // What cannot be removed now is removed by a later probe.
+        let _ = timeout(START_LIMIT, self.remove_holder(&id)).await;
+        done
+    }
+
+    async fn create_probe(&self, network_mode: &str) -> Result<String, String> {
+        self.remove_left_over_probes().await;
+        {
+            let _turn = self.networks.acquire().await;
+            self.provide_pause_image()
+                .await
+                .map_err(|error| error.to_string())?;
+        }
+        let body = ContainerCreateBody {
+            image: Some(pause::IMAGE.to_owned()),
+            labels: Some([(LABEL.to_owned(), "true".to_owned())].into()),
+            host_config: Some(HostConfig {
+                network_mode: Some(network_mode.to_owned()),
+                log_config: Some(network::no_logs()),
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        let created = self.engine.create_container(None, body).await;
+        created.map(|it| it.id).map_err(|error| text(&error))
+    }
+
+    async fn start_probe(&self, id: &str) -> Result<File, String> {
+        self.engine
+            .start_container(id, None)
+            .await
+            .map_err(|error| text(&error))?;
+        let found = self
+            .engine
+            .inspect_container(id, None)
+            .await
+            .map_err(|error| text(&error))?;
+        let pid = task_network::pid(&found).ok_or("it ended at once")?;
+        namespace::of_process(pid).map_err(|error| format!("open its network namespace: {error}"))
+    }
+
+    async fn remove_left_over_probes(&self) {
+        let filters = HashMap::from([("label", vec![LABEL])]);
+        let options = ListContainersOptionsBuilder::default()
+            .all(true)
+            .filters(&filters)
+            .build();
+        let before_s = clock::wall_ms() / 1000 - LEFT_OVER_AFTER_S;
+        for one in self
+            .engine
+            .list_containers(Some(options))
+            .await
+            .unwrap_or_default()
+        {
+            // A task definition can set the label too.
+            let is_task = one
+                .labels
+                .is_some_and(|all| all.contains_key(labels::INSTANCE));
+            if let Some(id) = one
+                .id
+                .filter(|_| !is_task && one.created.is_some_and(|at| at < before_s))
+            {
+                let _ = self.remove_holder(&id).await;
+            }
+        }
+    }
+}
