@@ -176,6 +176,15 @@ need_session_manager() {
     export QUORATE_SESSION_MANAGER="$home/bin/session-manager-plugin"
 }
 
+# ufw and firewalld, with the packages that they need beyond this machine's. Only the machines of tests/machines install them.
+need_firewalls() {
+    export QUORATE_FIREWALL_PACKAGES="$cache/firewalls"
+    mkdir -p "$QUORATE_FIREWALL_PACKAGES/partial"
+    local apt=(apt-get install -y -qq --download-only --reinstall --no-install-recommends -o "Dir::Cache::Archives=$QUORATE_FIREWALL_PACKAGES"
+        -o APT::Sandbox::User=root -o APT::Keep-Downloaded-Packages=true ufw firewalld)
+    { "${apt[@]}" || { apt-get update -qq && "${apt[@]}"; }; } </dev/null >&2 || fail "ufw and firewalld could not be fetched"
+}
+
 need_nextest() {
     cargo nextest --version >/dev/null 2>&1 && return
     echo "installing cargo-nextest" >&2

@@ -56,12 +56,26 @@ impl Engine {
     /// # Panics
     /// If it does not answer in time.
     pub async fn start(&mut self) {
-        let script = "PATH=$PATH:/usr/sbin:/sbin; echo {} >daemon.json
+        let script = "PATH=$PATH:/usr/sbin:/sbin; echo $3 >daemon.json
             exec $1 dockerd --host $0 --config-file $PWD/daemon.json --data-root $PWD/data --exec-root $PWD/run \
-            --pidfile $PWD/pid --storage-driver vfs $2 --containerd-namespace quorate-test";
+            --pidfile $PWD/pid $2 --containerd-namespace quorate-test";
         let log = File::create(self.folder.path().join("log")).expect("a file can be written");
         let mut command = Command::new("sh");
-        command.args(["-c", script, &self.host(), &self.words.0, &self.words.1]);
+        // `tests/newer-docker` sets it.
+        let config = match std::env::var_os("QUORATE_TEST_CONTAINERD_STORE") {
+            Some(_) => {
+                r#"{"storage-driver": "native", "features": {"containerd-snapshotter": true}}"#
+            }
+            None => r#"{"storage-driver": "vfs"}"#,
+        };
+        command.args([
+            "-c",
+            script,
+            &self.host(),
+            &self.words.0,
+            &self.words.1,
+            config,
+        ]);
         self.process = Some(
             command
                 .current_dir(self.folder.path())

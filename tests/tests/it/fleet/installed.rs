@@ -3,17 +3,20 @@
 use std::fs;
 use std::path::Path;
 
-use crate::machines::{Machines, steps};
+use crate::machines::{Machines, Shell, Step, steps};
 
-const ADDRESSES: [&str; 3] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"];
-/// Builds two versions of the package. There is no registry, so the example's images are made of Debian's programs.
-const PREPARE: &str = r#"
+pub(super) const ADDRESSES: [&str; 3] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"];
+/// There is no registry, so the example's images are made of Debian's programs.
+pub(super) const IMAGES: &str = r#"
 mkdir -p busybox/bin redis/data
 cp /bin/busybox busybox/bin && for name in $(busybox --list | grep -vx busybox); do ln -s busybox busybox/bin/$name; done
 for file in /usr/bin/redis-{server,cli} $(ldd /usr/bin/redis-{server,cli} | grep -o '/[^ ]*\.so[^ ]*'); do install -D $file redis$file; done
 for image in busybox redis; do for machine in 1 2 3; do tar -C $image -c . | ssh root@10.0.0.$machine docker import - $image; done; done
+"#;
+/// Builds two versions of the package.
+const PREPARE: &str = r#"
 $REPOSITORY/deploy/package --binary quorate --out dist --version 1
-$REPOSITORY/deploy/package --binary quorate --out newer --version 2
+$REPOSITORY/deploy/package --binary quorate --out newer --version 2 --only deb
 (cd dist && sha256sum --check SHA256SUMS)
 mkdir unpacked && tar -C unpacked -xf dist/*.tar.gz && unpacked/*/quorate --version
 rm quorate
@@ -46,14 +49,43 @@ for page in $(find . -name '*.md'); do
     for link in $(grep -oP '\]\(\K[^):#]+(?=[#)])' $page); do [ -e $(dirname $page)/$link ] || echo $page $link; done
 done"#;
 
+/// The steps of the page after the package is built.
+pub(super) fn getting_started() -> Vec<Step> {
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/getting-started.md");
+    let page = fs::read_to_string(page).expect("the page is there");
+    let steps = Vec::from_iter(steps(&page).into_iter().filter(|step| {
+        step.section == "Three machines" && !step.commands.starts_with("deploy/package")
+    }));
+    assert!(steps.len() >= 4, "the page has the section");
+    steps
+}
+
+/// Debian's database of packages is not RPM's, so the dependencies are only read.
+fn check_rpm_and_glibc(shell: &mut Shell) {
+    let newest = "grep -o 'GLIBC_[0-9.]*' | sort -V | tail -n 1";
+    for symbols in [
+        "rpm -qp --requires dist/*.rpm",
+        "objdump -T unpacked/*/quorate",
+    ] {
+        let needed = shell.run(&format!("{symbols} | {newest}"));
+        let minor = needed.trim().trim_start_matches("GLIBC_2.").parse::<u32>();
+        assert!(minor.is_ok_and(|minor| minor <= 34), "{symbols}: {needed}");
+    }
+    shell.run(
+        "ssh root@10.0.0.3 'cat >/tmp/quorate.rpm && rpm --install --nodeps /tmp/quorate.rpm && quorate --version && id quorate &&
+            test -s /etc/quorate/agent.toml && systemctl cat quorate-agent && rpm --erase quorate && test ! -e /usr/bin/quorate' <dist/*.rpm",
+    );
+}
+
 #[test]
 fn the_package_runs_the_example_and_survives_a_roll_an_upgrade_and_a_removal() {
     let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let page =
-        fs::read_to_string(repository.join("docs/getting-started.md")).expect("the page is there");
     let machines = Machines::start(&["--docker"], &ADDRESSES);
     let mut shell = machines.shell(&repository.join("deploy"));
-    shell.run(&format!("REPOSITORY='{}'{PREPARE}", repository.display()));
+    shell.run(&format!(
+        "REPOSITORY='{}'{IMAGES}{PREPARE}",
+        repository.display()
+    ));
     shell.run("dpkg-deb --extract dist/*.deb extracted");
     for docs in ["extracted/usr/share/doc/quorate", "unpacked/*"] {
         assert_eq!(
@@ -63,18 +95,15 @@ fn the_package_runs_the_example_and_survives_a_roll_an_upgrade_and_a_removal() {
             ""
         );
     }
-    let steps = Vec::from_iter(steps(&page).into_iter().filter(|step| {
-        step.section == "Three machines" && !step.commands.starts_with("deploy/package")
-    }));
-    assert!(steps.len() >= 4, "the page has the section");
-    steps.iter().for_each(|step| shell.follow(step));
+    check_rpm_and_glibc(&mut shell);
+    getting_started().iter().for_each(|step| shell.follow(step));
     assert!(
         shell
             .run("quorate up /usr/share/quorate/compose.yaml")
             .starts_with("Nothing to change.")
     );
 
-    let containers = "ssh root@10.0.0.1 docker ps -q; ssh root@10.0.0.2 docker ps -q; ssh root@10.0.0.3 docker ps -q";
+    let containers = "for machine in $machines; do ssh root@$machine docker ps -q --filter label=org.quorate.task-id; done";
     let before = shell.run(containers);
     shell.run(
         r#"for machine in $machines; do
