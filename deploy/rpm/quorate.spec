@@ -1,4 +1,5 @@
 # deploy/package defines the version and provides the files. The scripts are those of the Debian package, with its arguments.
+# A script that fails must not fail the transaction.
 Name: quorate
 Version: %{quorate_version}
 Release: 1
@@ -13,16 +14,22 @@ Contains the node, the agent and the command line. Nothing runs until
 
 %post
 set -- configure
+(
 %include %{quorate_scripts}/postinst
+) || :
 
 %preun
 [ "$1" = 0 ] || exit 0
 set -- remove
+(
 %include %{quorate_scripts}/prerm
+) || :
 
 %postun
 set -- remove
+(
 %include %{quorate_scripts}/postrm
+) || :
 
 %files
 /usr/bin/quorate

@@ -45,8 +45,8 @@ pub use connect::{Connect, Wire};
 pub use enrollment::{first_nodes, join};
 pub use host::Host;
 pub use identity::{Identity, IdentityStore};
-pub use machine_check::{TaskProbes, probe_tasks, served_ports};
-pub use network::probe::{BlockedHop, HostFirewall, HostPort, closed_to_other_machines};
+pub use machine_check::{TaskProbes, host_firewall, probe_tasks, served_ports, target_ports};
+pub use network::probe::{BlockedHop, HostFirewall, HostPort, Reach, Zones, reach_from_outside};
 pub use network::{DATAPLANE_COMMAND, NetworkMember};
 pub use runtime::choice::{
     Detected, EngineHealth, check_engine, detect, import_image, remove_image,

@@ -1,11 +1,17 @@
 //! The probes of `quorate doctor` and `quorate join`, which run beside the agent or before it.
 
+use std::collections::BTreeSet;
+
 use quorate_dataplane::listener_ports;
+use quorate_proto::agent::table_entry::Value;
 
 use crate::config::{Config, TaskNetworkChoice};
-use crate::network::probe::{self, BlockedHop, HostPort, Site};
+use crate::network::probe::{self, BlockedHop, HostFirewall, HostPort, Site};
 use crate::runtime::{Docker, with_causes};
 use crate::{metadata, network};
+
+/// Each takes two sockets.
+const TARGET_PORTS_MAX: usize = 100;
 
 /// What probe containers found.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,4 +66,28 @@ pub fn served_ports(config: &Config) -> Option<Vec<HostPort>> {
     })));
     ports.dedup();
     Some(ports)
+}
+
+/// What manages this machine's firewall.
+pub async fn host_firewall(config: &Config) -> HostFirewall {
+    let own = network::stored_table(&config.data_dir).own();
+    HostFirewall::detect(own.map(|own| own.host).filter(|host| !host.is_loopback())).await
+}
+
+/// The ports of this machine to which load balancers send traffic.
+#[must_use]
+pub fn target_ports(config: &Config) -> Vec<HostPort> {
+    let table = network::stored_table(&config.data_dir);
+    let host = table.own().map(|own| own.host.to_bits());
+    let targets = table.values().flat_map(|value| match value {
+        Value::Targets(targets) => &targets.targets[..],
+        _ => &[],
+    });
+    let own = targets.filter(|one| one.is_healthy && Some(one.address) == host);
+    let ports = BTreeSet::from_iter(own.filter_map(|one| one.port.try_into().ok()));
+    ports
+        .into_iter()
+        .take(TARGET_PORTS_MAX)
+        .map(|port| HostPort::tcp(port, "a task behind a load balancer"))
+        .collect()
 }

@@ -16,7 +16,7 @@ const DRAWN_COUNT: usize = 2000;
 const RESERVATION: &str = "/run/quorate-metadata-port";
 
 pub(super) fn choose(data_dir: &Path) -> u16 {
-    let is_free = |port: &u16| TcpListener::bind((Ipv4Addr::UNSPECIFIED, *port)).is_ok();
+    let is_free = |port: &u16| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
     let draw = || DRAWN_FIRST + u16::try_from(clock::index_below(DRAWN_COUNT)).unwrap_or(0);
     let default = Some(DEFAULT).filter(|port| is_free(port) && reserve_default(data_dir));
     default

@@ -10,13 +10,14 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::names::{VETH_PREFIX, VXLAN, subnets_in, table_name};
+use super::probe::probe_address;
 
 const COMMAND_LIMIT: Duration = Duration::from_secs(20);
 /// Docker evaluates this chain first and never changes it. An accept in our own table would not override its policy.
 const DOCKER_CHAIN: &str = "DOCKER-USER";
 const ERROR_MAX_CHARS: usize = 300;
 
-async fn run(program: &str, arguments: &[&str], input: &str) -> io::Result<String> {
+pub(super) async fn run(program: &str, arguments: &[&str], input: &str) -> io::Result<String> {
     let path = format!(
         "{}:/usr/sbin:/sbin",
         std::env::var("PATH").unwrap_or_default()
@@ -135,8 +136,15 @@ pub(super) async fn set_docker_exceptions(are_wanted: bool) -> io::Result<()> {
     Ok(())
 }
 
-pub(super) async fn is_firewalld_running() -> bool {
-    run("firewall-cmd", &["--state"], "").await.is_ok()
+/// Whether a subnet's table is installed, and by an agent that lets probes pass.
+pub(super) async fn admits_probes(subnet: Ipv4Net) -> bool {
+    let chain = run(
+        "nft",
+        &["list", "chain", "ip", &table_name(subnet), "from_tasks"],
+        "",
+    )
+    .await;
+    chain.is_ok_and(|rules| rules.contains(&format!("saddr {} accept", probe_address(subnet))))
 }
 
 /// Whether Docker's NAT rules exist, in iptables or in a table of its own in nftables; `None` if the rules cannot be read.

@@ -54,7 +54,7 @@ pub async fn check_engine(config: &Config) -> Result<EngineHealth, AgentError> {
     Ok(EngineHealth {
         directories: docker.directories(),
         has_live_restore: docker.has_live_restore(),
-        limits: docker.limits(),
+        limits: docker.limits().await,
         problem: health.problem,
         warning: health.warning,
     })

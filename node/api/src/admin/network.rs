@@ -96,6 +96,12 @@ pub fn record_check(
     )))
 }
 
+/// The first problem that a check of the last ten minutes found on an instance.
+pub(crate) fn problem_of(state: &State, instance: InstanceId) -> Option<String> {
+    let report = Record::<Report>::get(state, &instance.to_string())?;
+    report.data.problems.into_iter().next()
+}
+
 pub(super) fn describe(cx: &Context<'_>, _: Value) -> Response {
     let mut unenforced: BTreeMap<&str, u64> = BTreeMap::new();
     for network in cx

@@ -61,6 +61,11 @@ pub(crate) fn condition(cx: &Context<'_>, instance: &Instance) -> Condition {
         Condition::problem("Impaired", impairment.cause)
     } else if let Some(warning) = warning {
         Condition::problem("Degraded", warning)
+    } else if let Some(problem) = crate::admin::network_problem(cx.state, instance.id) {
+        Condition::problem(
+            "Degraded",
+            format!("The last `quorate network check` found: {problem}"),
+        )
     } else if instance.attributes.contains_key(INGRESS_REFUSED)
         && instance.attribute(INGRESS_ATTRIBUTE).is_none()
     {

@@ -276,6 +276,7 @@ pub(crate) async fn init(args: ServerArgs) -> Result<(), Failure> {
     let mut setup = Setup::of_node(&args)?;
     confirm_beside_agent()?;
     quorate_server::prepare_founding(&mut setup.config).map_err(|error| setup.refused(error))?;
+    warn_about_firewall(&setup.config).await;
     let running = setup.install()?;
     let announced = announce(setup.config.clone(), running);
     if setup.is_packaged {
@@ -342,6 +343,12 @@ async fn warn_about_engine(config: &quorate_agent::Config) {
         .iter()
         .map(|(what, fix)| ((*what).to_owned(), (*fix).to_owned()));
     for (what, fix) in limits.chain(Box::pin(doctor::probe_before_joining(config)).await) {
+        warn(&format!("{what}\n  fix: {fix}"));
+    }
+}
+
+async fn warn_about_firewall(config: &Config) {
+    for (what, fix) in Box::pin(doctor::probe_node_ports(config)).await {
         warn(&format!("{what}\n  fix: {fix}"));
     }
 }
@@ -414,6 +421,7 @@ pub(crate) async fn join_as_node(token: JoinToken, args: ServerArgs) -> Result<(
         .await
         .map_err(|error| setup.refused(error))?;
     setup.inherit(shared);
+    warn_about_firewall(&setup.config).await;
     let running = setup.install()?;
     let file = (setup.file.clone()).unwrap_or_else(|| Unit::SERVER.file_in(&setup.config.data_dir));
     (setup.config, _) = load(

@@ -90,8 +90,8 @@ fn follow_the_page_behind(firewall: &Firewall) {
     }
     until_status(&mut shell, "grep -q 'A probe failed'");
     shell.run(&format!("ssh root@10.0.0.2 '{}'", firewall.shipped));
-    until_status(&mut shell, "! grep -q 'A probe failed'");
     shell.run("quorate network check");
+    until_status(&mut shell, "! grep -q Degraded");
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn the_example_runs_behind_ufw_after_the_commands_that_doctor_prints() {
     follow_the_page_behind(&Firewall {
         enable: "systemctl disable --now firewalld && systemctl restart docker && ufw --force enable",
         close: "ufw --force reset && ufw allow Quorate && ufw --force enable",
-        shipped: "ufw allow in on qtask+ to any app QuorateTasks && ufw allow in on docker0 to any app QuorateTasks && ufw allow 80/tcp",
+        shipped: "ufw allow in on qtask+ to any app QuorateTasks && ufw allow in on docker0 && ufw allow 80/tcp",
     });
 }
 

@@ -113,7 +113,10 @@ impl Checks {
 
     fn note_local(&self, blocked: &io::Result<Vec<BlockedHop>>) {
         let found = match blocked {
-            Ok(hops) => hops.first().map(BlockedHop::to_string),
+            Ok(hops) => hops
+                .iter()
+                .find(|hop| !hop.is_optional())
+                .map(BlockedHop::to_string),
             // The error names a container, and each new text is an entry in the Raft log.
             Err(_) => Some("its container or link could not be created".to_owned()),
         };
@@ -164,7 +167,7 @@ impl Checks {
             };
             let blocked = probes.blocked_hops(docker, &network.netlink).await;
             self.note_local(&blocked);
-            io::Result::Ok(with_fixes(&blocked?).await)
+            io::Result::Ok(with_fixes(&blocked?, targets.own).await)
         };
         let between = async {
             let by_gateway = gateways::problems(targets.own, network.mtu, &targets.peers).await?;
@@ -222,13 +225,14 @@ async fn start(network: &TaskNetwork, docker: &Docker, own: OwnNetwork) -> io::R
     .await
 }
 
-async fn with_fixes(hops: &[BlockedHop]) -> Vec<String> {
+async fn with_fixes(hops: &[BlockedHop], own: OwnNetwork) -> Vec<String> {
+    let hops = Vec::from_iter(hops.iter().filter(|hop| !hop.is_optional()));
     if hops.is_empty() {
         return Vec::new();
     }
-    let firewall = HostFirewall::detect().await;
+    let firewall = HostFirewall::detect(Some(own.host)).await;
     hops.iter()
-        .map(|hop| format!("{hop}; fix: {}", hop.fix(firewall)))
+        .map(|hop| format!("{hop}; fix: {}", hop.fix(&firewall)))
         .collect()
 }
 

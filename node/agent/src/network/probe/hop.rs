@@ -2,9 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::net::Ipv4Addr;
 
 use crate::network::names::{VETH_PREFIX, VXLAN};
-use crate::network::netfilter;
+use crate::network::netfilter::run;
+
+const DOCKER_BRIDGE: &str = "docker0";
 
 /// A port of a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,23 +55,92 @@ impl fmt::Display for HostPort {
 }
 
 /// What manages the firewall of a machine.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum HostFirewall {
     /// ufw is enabled.
     Ufw,
     /// firewalld runs.
-    Firewalld,
+    Firewalld(Zones),
     /// Neither: rules of the operator's own, or none.
     #[default]
     Other,
 }
 
+/// The zones of links; `None` for firewalld's default zone.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Zones {
+    /// Of the link by which other machines connect.
+    pub uplink: Option<String>,
+    /// Of Docker's bridge.
+    pub bridge: Option<String>,
+}
+
+/// `None` unless firewalld runs.
+async fn zones(host: Option<Ipv4Addr>) -> Option<Zones> {
+    let default = run("firewall-cmd", &["--get-default-zone"], "")
+        .await
+        .ok()?;
+    run("firewall-cmd", &["--state"], "").await.ok()?;
+    let active = run("firewall-cmd", &["--get-active-zones"], "")
+        .await
+        .ok()?;
+    let ip = async |words: &[&str]| {
+        let listing = run("ip", &[&["-json", "-4"], words].concat(), "").await;
+        serde_json::from_str::<Vec<serde_json::Value>>(&listing.unwrap_or_default())
+            .unwrap_or_default()
+    };
+    let links = match (host, ip(&["route", "show", "default"]).await.first()) {
+        (Some(host), _) => ip(&["address", "show", "to", &host.to_string()]).await,
+        (None, Some(route)) => {
+            ip(&["address", "show", route["dev"].as_str().unwrap_or_default()]).await
+        }
+        (None, None) => Vec::new(),
+    };
+    let uplink = links.iter().find_map(|link| {
+        Some((
+            link["ifname"].as_str()?,
+            link["addr_info"][0]["local"].as_str()?.parse().ok()?,
+        ))
+    });
+    Some(Zones::parse(&active, default.trim(), uplink))
+}
+
+impl Zones {
+    /// `active` is what `firewall-cmd --get-active-zones` prints. A zone of the machine's own network wins over that of its link.
+    fn parse(active: &str, default: &str, uplink: Option<(&str, Ipv4Addr)>) -> Self {
+        let (mut zone, mut members) = ("", Vec::new());
+        for line in active.lines() {
+            match line.split_once(':') {
+                Some((_, names)) => {
+                    members.extend(names.split_whitespace().map(|name| (zone, name)));
+                }
+                None => zone = line.split(' ').next().unwrap_or_default(),
+            }
+        }
+        let find =
+            |is_it: &dyn Fn(&str) -> bool| Some(members.iter().find(|(_, name)| is_it(name))?.0);
+        let of_uplink = uplink.and_then(|(link, address)| {
+            let by_source = find(&|name| {
+                name.parse()
+                    .is_ok_and(|net: ipnet::Ipv4Net| net.contains(&address))
+            });
+            by_source.or(find(&|name| name == link))
+        });
+        let unless_default =
+            |zone: Option<&str>| zone.filter(|zone| *zone != default).map(str::to_owned);
+        Self {
+            uplink: unless_default(of_uplink),
+            bridge: unless_default(find(&|name| name == DOCKER_BRIDGE)),
+        }
+    }
+}
+
 impl HostFirewall {
-    /// That of this machine.
-    pub async fn detect() -> Self {
+    /// `host` is the address by which other instances know this machine.
+    pub(crate) async fn detect(host: Option<Ipv4Addr>) -> Self {
         let ufw = tokio::fs::read_to_string("/etc/ufw/ufw.conf").await;
-        if netfilter::is_firewalld_running().await {
-            Self::Firewalld
+        if let Some(zones) = zones(host).await {
+            Self::Firewalld(zones)
         } else if ufw.is_ok_and(|text| text.lines().any(|line| line == "ENABLED=yes")) {
             Self::Ufw
         } else {
@@ -77,7 +149,7 @@ impl HostFirewall {
     }
 
     /// Opens ports for the packets of one link, or of all.
-    fn allow(self, link: Option<&str>, ports: &[HostPort]) -> String {
+    fn allow(&self, link: Option<&str>, ports: &[HostPort]) -> String {
         let by_protocol = ["tcp", "udp"].into_iter().filter_map(|protocol| {
             let ports = ports.iter().filter(|port| port.protocol() == protocol);
             let numbers = BTreeSet::from_iter(ports.map(|port| port.number));
@@ -98,7 +170,15 @@ impl HostFirewall {
                 });
                 Vec::from_iter(rules).join(" && ")
             }
-            Self::Firewalld => firewall_cmd(ports.iter().map(|port| format!("--add-port={port}"))),
+            Self::Firewalld(zones) => {
+                let zone = if link.is_some() {
+                    &zones.bridge
+                } else {
+                    &zones.uplink
+                };
+                let zone = zone.iter().map(|zone| format!("--zone={zone}"));
+                firewall_cmd(zone.chain(ports.iter().map(|port| format!("--add-port={port}"))))
+            }
             Self::Other => {
                 let link = link
                     .map(|link| format!("iifname \"{}\" ", link.replace('+', "*")))
@@ -124,9 +204,9 @@ fn firewall_cmd(options: impl IntoIterator<Item = String>) -> String {
 
 /// For a machine whose firewall is not known here.
 pub(super) fn allow_elsewhere(port: HostPort) -> String {
-    let [ufw, firewalld] =
-        [HostFirewall::Ufw, HostFirewall::Firewalld].map(|it| it.allow(None, &[port]));
-    format!("`{ufw}` or `{firewalld}`")
+    let [ufw, firewalld] = [HostFirewall::Ufw, HostFirewall::Firewalld(Zones::default())]
+        .map(|it| it.allow(None, &[port]));
+    format!("`{ufw}`, `{firewalld}` or what its `quorate doctor` prints")
 }
 
 /// A path on which a probe got no answer.
@@ -140,6 +220,10 @@ pub enum BlockedHop {
     FromOtherMachine(Vec<HostPort>),
     /// From one task of the machine to another.
     BetweenTasks,
+    /// From a container on Docker's bridge to anything beyond its machine's own addresses.
+    BeyondBridge,
+    /// From a container on Docker's bridge to the host ports of other tasks of its machine.
+    ToHostPorts,
     /// From the machine's proxy to a task.
     FromProxy,
     /// Packets reach these ports, and Quorate does not answer on them.
@@ -147,9 +231,15 @@ pub enum BlockedHop {
 }
 
 impl BlockedHop {
+    /// Whether an operator may want it blocked.
+    #[must_use]
+    pub fn is_optional(&self) -> bool {
+        *self == Self::ToHostPorts
+    }
+
     /// A command if the firewall is ufw or firewalld.
     #[must_use]
-    pub fn fix(&self, firewall: HostFirewall) -> String {
+    pub fn fix(&self, firewall: &HostFirewall) -> String {
         use HostFirewall::{Firewalld, Other, Ufw};
         let veths = format!("{VETH_PREFIX}+");
         let links = format!("{{ \"{VETH_PREFIX}*\", \"{VXLAN}\" }}");
@@ -158,14 +248,21 @@ impl BlockedHop {
         match (self, firewall) {
             (Self::NotServed(_), _) => "systemctl restart quorate-agent".to_owned(),
             (Self::FromOtherMachine(ports), _) => firewall.allow(None, ports),
-            (Self::FromTask(_) | Self::BetweenTasks | Self::FromProxy, Firewalld) => {
+            (Self::FromTask(_) | Self::BetweenTasks | Self::FromProxy, Firewalld(_)) => {
                 let links = [&veths, VXLAN].map(|link| format!("--add-interface={link}"));
                 firewall_cmd(["--zone=trusted".to_owned()].into_iter().chain(links))
             }
-            // Docker puts its bridge into a zone of its own only if firewalld runs when it starts.
-            (Self::FromBridge(_), Firewalld) => "systemctl restart docker".to_owned(),
             (Self::FromTask(ports), _) => firewall.allow(Some(&veths), ports),
-            (Self::FromBridge(ports), _) => firewall.allow(Some("docker0"), ports),
+            (Self::FromBridge(ports), _) => firewall.allow(Some(DOCKER_BRIDGE), ports),
+            (Self::ToHostPorts, Ufw) => format!("ufw allow in on {DOCKER_BRIDGE}"),
+            (Self::BeyondBridge, Ufw) => format!("ufw route allow in on {DOCKER_BRIDGE}"),
+            (Self::ToHostPorts | Self::BeyondBridge, Firewalld(_)) => {
+                "drain the instance, then restart Docker, which puts its bridge into the zone docker".to_owned()
+            }
+            (Self::ToHostPorts, Other) => format!("in the firewall's input chain: iifname \"{DOCKER_BRIDGE}\" accept"),
+            (Self::BeyondBridge, Other) => format!(
+                "in the firewall's forward chain: iifname \"{DOCKER_BRIDGE}\" accept; ct status dnat accept; ct state established accept"
+            ),
             (Self::BetweenTasks, Ufw) => on_both(&|link| format!("ufw route allow in on {link}")),
             (Self::FromProxy, Ufw) => on_both(&|link| format!("ufw allow out on {link}")),
             (Self::BetweenTasks, Other) => format!(
@@ -192,6 +289,8 @@ impl fmt::Display for BlockedHop {
                 return f
                     .write_str("this machine does not forward a packet from one task to another");
             }
+            Self::BeyondBridge => return f.write_str("this machine does not forward the packets of tasks on Docker's bridge"),
+            Self::ToHostPorts => return f.write_str("a task on Docker's bridge cannot reach the host ports of this machine's other tasks"),
             Self::FromProxy => {
                 return f.write_str("this machine's load balancer cannot reach a task");
             }
@@ -218,23 +317,48 @@ mod tests {
         ];
         let hop = BlockedHop::FromTask(ports.clone());
         assert_eq!(
-            hop.fix(HostFirewall::Ufw),
+            hop.fix(&HostFirewall::Ufw),
             "ufw allow in on qtask+ to any port 6574,6577 proto tcp && ufw allow in on qtask+ to any port 6574 proto udp"
         );
         assert_eq!(
-            hop.fix(HostFirewall::Other),
+            hop.fix(&HostFirewall::Other),
             r#"in the firewall's input chain: iifname "qtask*" tcp dport { 6574, 6577 } accept; iifname "qtask*" udp dport { 6574 } accept"#
         );
         assert_eq!(
-            BlockedHop::FromOtherMachine(ports[..2].to_vec()).fix(HostFirewall::Firewalld),
-            "firewall-cmd --permanent --add-port=6574/udp --add-port=6577/tcp && firewall-cmd --reload"
+            BlockedHop::FromOtherMachine(ports[..2].to_vec()).fix(&HostFirewall::Firewalld(
+                Zones {
+                    uplink: Some("internal".to_owned()),
+                    bridge: None
+                }
+            )),
+            "firewall-cmd --permanent --zone=internal --add-port=6574/udp --add-port=6577/tcp && firewall-cmd --reload"
         );
         let many = BlockedHop::FromOtherMachine(
             (1..=16).map(|number| HostPort::tcp(number, "")).collect(),
         );
         assert!(
-            many.fix(HostFirewall::Ufw)
+            many.fix(&HostFirewall::Ufw)
                 .ends_with(",15/tcp && ufw allow 16/tcp")
+        );
+    }
+
+    #[test]
+    fn a_zone_of_the_machines_network_wins_over_that_of_its_link() {
+        let uplink = |active: &str| {
+            Zones::parse(active, "public", Some(("eth0", Ipv4Addr::new(10, 0, 0, 2)))).uplink
+        };
+        assert_eq!(
+            uplink("docker\n  interfaces: docker0\npublic (default)\n  interfaces: eth0\n"),
+            None
+        );
+        assert_eq!(
+            uplink("work\n  interfaces: eth1 eth0\n").as_deref(),
+            Some("work")
+        );
+        assert_eq!(
+            uplink("work\n  interfaces: eth0\ninternal\n  sources: 10.1.0.0/16 10.0.0.0/24\n")
+                .as_deref(),
+            Some("internal")
         );
     }
 }

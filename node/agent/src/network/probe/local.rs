@@ -9,11 +9,14 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::hop::{BlockedHop, HostPort};
 use super::sockets::{ECHO_PORT, IP_AND_UDP_HEADER_BYTES, Origin, SMALL_BYTES, TestListener};
-use super::wiring::{LinkKind, Probe, SpareAddresses, probe_address};
+use super::wiring::{LinkKind, Probe, SpareAddresses, claim_when_free, probe_address};
 use crate::network::netlink::Netlink;
 use crate::network::support::ETHERNET_MTU;
 use crate::network::{namespace, netfilter};
 use crate::runtime::Docker;
+
+/// Stands for any port that a task has on its machine.
+const HOST_PORT: u16 = 6579;
 
 /// What of Quorate is on the machine.
 #[derive(Clone, Copy)]
@@ -132,12 +135,24 @@ impl LocalProbes {
             self.mtu,
         )
         .await?;
-        let probed = tokio::try_join!(self.to_machine(docker), self.to_tasks(&other));
+        let probed = async {
+            let address = SocketAddrV4::new(other.address, ECHO_PORT);
+            let _echo = Origin::Namespace(&other.namespace).echo(address)?;
+            let (to_machine, to_tasks) =
+                tokio::join!(self.to_machine(docker, address), self.to_tasks(address));
+            Ok([to_machine?, to_tasks?].concat())
+        };
+        let probed = probed.await;
         other.remove(netlink).await;
-        probed.map(|(to_machine, to_tasks)| [to_machine, to_tasks].concat())
+        probed
     }
 
-    async fn to_machine(&self, docker: &Docker) -> io::Result<Vec<BlockedHop>> {
+    /// `other` is where another task answers.
+    async fn to_machine(
+        &self,
+        docker: &Docker,
+        other: SocketAddrV4,
+    ) -> io::Result<Vec<BlockedHop>> {
         let bridge = docker
             .bridge()
             .ok_or_else(|| io::Error::other("Docker has no default bridge"))?;
@@ -146,6 +161,7 @@ impl LocalProbes {
             .iter()
             .map(|one| TestListener::open(self.spare.host, one.port));
         let listeners = listeners.collect::<io::Result<Vec<_>>>()?;
+        let any_port = TestListener::open(self.spare.host, HostPort::tcp(HOST_PORT, ""))?;
         let probe_all = async |from: Origin<'_>| {
             try_join_all(
                 services
@@ -162,20 +178,27 @@ impl LocalProbes {
             }
         };
         let of_bridged = docker.with_probe_container("bridge", async |namespace| {
-            probe_all(Origin::Namespace(&namespace)).await
+            let from = Origin::Namespace(&namespace);
+            tokio::try_join!(
+                probe_all(from),
+                from.is_echoed(other, SMALL_BYTES),
+                any_port.is_reached(from)
+            )
         });
         // Not `try_join`, which would drop the second before it has removed its container.
         let (of_task, of_bridged) = tokio::join!(of_task, of_bridged);
-        Ok(summarize(&services, &of_task?, &of_bridged?))
+        let (of_bridged, is_forwarded, reaches_host_ports) = of_bridged?;
+        let mut blocked = summarize(&services, &of_task?, &of_bridged);
+        blocked.extend((!is_forwarded).then_some(BlockedHop::BeyondBridge));
+        blocked.extend((!reaches_host_ports).then_some(BlockedHop::ToHostPorts));
+        Ok(blocked)
     }
 
-    async fn to_tasks(&self, other: &Probe) -> io::Result<Vec<BlockedHop>> {
+    async fn to_tasks(&self, other_address: SocketAddrV4) -> io::Result<Vec<BlockedHop>> {
         if !self.site.wants_task_network {
             return Ok(Vec::new());
         }
-        let [own, other_address] =
-            [&self.task, other].map(|one| SocketAddrV4::new(one.address, ECHO_PORT));
-        let _echo = Origin::Namespace(&other.namespace).echo(other_address)?;
+        let own = SocketAddrV4::new(self.task.address, ECHO_PORT);
         let full_size = self.mtu as usize - IP_AND_UDP_HEADER_BYTES;
         let (is_forwarded, is_proxied) = tokio::try_join!(
             Origin::Namespace(&self.task.namespace).is_echoed(other_address, full_size),
@@ -219,14 +242,16 @@ fn summarize(services: &[Service], of_task: &[Outcome], of_bridged: &[Outcome]) 
 
 /// Runs the local probes for another process than the agent.
 pub(crate) async fn probe_tasks(docker: &Docker, mut site: Site) -> io::Result<Vec<BlockedHop>> {
-    let (netlink, subnets) = (
-        Netlink::connect()?,
-        netfilter::tables().await.unwrap_or_default(),
-    );
-    site.own = site.own.filter(|own| subnets.contains(&own.subnet));
+    let (netlink, _turn) = (Netlink::connect()?, claim_when_free("doctor").await?);
+    if let Some(own) = site.own
+        && !netfilter::admits_probes(own.subnet).await
+    {
+        site.own = None;
+    }
     let probes = LocalProbes::start(docker, &netlink, site, ETHERNET_MTU).await?;
-    // The agent will add the same exceptions to Docker's policy.
-    let adds_exceptions = site.wants_task_network && subnets.is_empty();
+    // An agent adds the same exceptions to Docker's policy, and needs them as long as it has a table.
+    let has_no_agent = async || netfilter::tables().await.is_ok_and(|all| all.is_empty());
+    let adds_exceptions = site.wants_task_network && has_no_agent().await;
     let blocked = async {
         if adds_exceptions {
             netfilter::set_docker_exceptions(true).await?;
@@ -235,14 +260,25 @@ pub(crate) async fn probe_tasks(docker: &Docker, mut site: Site) -> io::Result<V
     };
     let blocked = blocked.await;
     probes.remove(&netlink).await;
-    if adds_exceptions && netfilter::tables().await.unwrap_or_default().is_empty() {
+    if adds_exceptions && has_no_agent().await {
         netfilter::set_docker_exceptions(false).await?;
     }
     blocked
 }
 
-/// Those of these ports that the firewall closes to a machine that no rule names. Needs root, and no Docker.
-pub async fn closed_to_other_machines(ports: &[HostPort]) -> io::Result<Vec<HostPort>> {
+/// What the firewall does with a port, for a machine that no rule names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reach {
+    /// A probe got through.
+    Open,
+    /// It did not.
+    Closed,
+    /// The port is in use and returns no probe, and another one is closed.
+    ClosedByDefault,
+}
+
+/// One result for each port. Needs root, and no Docker.
+pub async fn reach_from_outside(ports: &[HostPort]) -> io::Result<Vec<Reach>> {
     let (netlink, spare) = (Netlink::connect()?, SpareAddresses::claim()?);
     let addresses = (spare.host, spare.probes[0]);
     let outside = Probe::connect(
@@ -253,14 +289,18 @@ pub async fn closed_to_other_machines(ports: &[HostPort]) -> io::Result<Vec<Host
         ETHERNET_MTU,
     )
     .await?;
-    let closed = try_join_all(ports.iter().map(async |port| {
+    let reached = try_join_all(ports.iter().map(async |port| {
         let listener = TestListener::open(spare.host, *port)?;
         let is_open = listener
             .is_reached(Origin::Namespace(&outside.namespace))
             .await?;
-        io::Result::Ok((!is_open).then_some(*port))
+        io::Result::Ok(match is_open {
+            true => Reach::Open,
+            false if listener.address.port() == port.number => Reach::Closed,
+            false => Reach::ClosedByDefault,
+        })
     }))
     .await;
     outside.remove(&netlink).await;
-    Ok(closed?.into_iter().flatten().collect())
+    reached
 }

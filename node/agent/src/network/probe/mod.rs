@@ -18,7 +18,7 @@ mod sockets;
 mod wiring;
 
 pub(super) use self::checks::Checks;
-pub use self::hop::{BlockedHop, HostFirewall, HostPort};
-pub use self::local::closed_to_other_machines;
+pub use self::hop::{BlockedHop, HostFirewall, HostPort, Zones};
+pub use self::local::{Reach, reach_from_outside};
 pub(crate) use self::local::{Site, probe_tasks};
 pub(super) use self::wiring::probe_address;

@@ -45,7 +45,7 @@ pub(super) async fn unreached(
         };
         let Peer { instance, host, .. } = peer;
         let text = format!(
-            "{from} a task on {instance} at {host}, although that machine answers over vxlan; both firewalls must forward on qtask+ and quorate0, and `quorate doctor` on each machine prints the command"
+            "{from} a task on {instance} at {host}, although that machine answers over vxlan. Either its probe container did not start in time, or one of the firewalls does not forward on qtask+ and quorate0; `quorate doctor` on each machine prints the fix"
         );
         Some((instance.clone(), text))
     };

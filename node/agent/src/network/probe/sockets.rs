@@ -137,7 +137,7 @@ impl Origin<'_> {
 
 /// Answers on a port of a spare address of the machine, so that the firewall is tested whether or not Quorate runs.
 pub(super) struct TestListener {
-    address: SocketAddrV4,
+    pub(super) address: SocketAddrV4,
     echo: Option<AbortOnDropHandle<()>>,
     /// The kernel completes handshakes for it.
     _listener: Option<Socket>,

@@ -33,6 +33,18 @@ fn claim(name: &str) -> io::Result<UnixDatagram> {
     ))?)
 }
 
+pub(super) async fn claim_when_free(name: &str) -> io::Result<UnixDatagram> {
+    let deadline = Instant::now() + CLAIM_LIMIT;
+    loop {
+        match claim(name) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < deadline => {
+                sleep(CLAIM_RETRY).await;
+            }
+            claimed => return claimed,
+        }
+    }
+}
+
 /// Addresses outside the task network, which are this process's until it drops them.
 pub(super) struct SpareAddresses {
     /// For the machine's end of a link.
@@ -85,17 +97,7 @@ impl Probe {
             LinkKind::Task => format!("{VETH_PREFIX}p{:08x}", address.to_bits()),
             LinkKind::Outside => format!("{OUTSIDE_PROBE_PREFIX}{:08x}", address.to_bits()),
         };
-        let deadline = Instant::now() + CLAIM_LIMIT;
-        let claim = loop {
-            match claim(&name) {
-                Err(error)
-                    if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < deadline =>
-                {
-                    sleep(CLAIM_RETRY).await;
-                }
-                claimed => break claimed?,
-            }
-        };
+        let claim = claim_when_free(&name).await?;
         if let Some(left_over) = netlink.link(&name).await? {
             netlink.delete_link(&left_over).await?;
         }

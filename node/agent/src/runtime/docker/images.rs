@@ -25,6 +25,8 @@ use crate::runtime::{ContainerSpec, Pulled, RegistryLogin, RuntimeError, StartEr
 const INACTIVITY: Duration = Duration::from_secs(60);
 /// For the manifest of an image that is cached. A task does not wait longer for a registry that it does not need.
 const KEEP_DIGEST_WAIT: Duration = Duration::from_secs(5);
+/// After a failure, starts do not wait for a registry again for this long.
+const KEEP_DIGEST_AGAIN: Duration = Duration::from_secs(300);
 /// The pauses before further attempts.
 const BACKOFF: [Duration; 3] = [
     Duration::from_secs(1),
@@ -139,7 +141,11 @@ impl Docker {
 
     /// The containerd store finds an image by its digest only while the tag points to it, unless it was pulled by that digest.
     async fn keep_digest(&self, id: &str, pinned: &str, spec: &ContainerSpec) {
-        if self.pulled_images.has_as(id, |pulled| pulled == pinned) {
+        let has_failed = self
+            .digest_pull_failed_at
+            .lock()
+            .is_some_and(|at| at.elapsed() < KEEP_DIGEST_AGAIN);
+        if has_failed || self.pulled_images.has_as(id, |pulled| pulled == pinned) {
             return;
         }
         match timeout_at(
@@ -149,10 +155,13 @@ impl Docker {
         .await
         {
             Ok(Ok(())) => self.pulled_images.note_use(id, Some((pinned, false))),
-            _ => warn!(
-                image = pinned,
-                "the pull by digest failed; the cached image is lost when its tag moves"
-            ),
+            _ => {
+                *self.digest_pull_failed_at.lock() = Some(Instant::now());
+                warn!(
+                    image = pinned,
+                    "the pull by digest failed; the cached image is lost when its tag moves"
+                );
+            }
         }
     }
 

@@ -8,6 +8,8 @@ pub(super) enum Mode {
     SeLinux,
     Rootless,
     UsernsRemap,
+    /// Podman answers in Docker's place.
+    Podman,
 }
 
 impl Mode {
@@ -28,11 +30,15 @@ impl Mode {
         match self {
             Self::SeLinux => (
                 "Docker enforces SELinux, so containers cannot use a host path that has no label for them",
-                "for each host path and EFS directory: chcon -R -t container_file_t PATH",
+                "for a directory made for tasks, never a system one: chcon -R -t container_file_t PATH; for NFS: setsebool -P virt_use_nfs on",
             ),
             Self::Rootless => (
                 "Docker is rootless, so tasks get no addresses, names, metadata or role credentials",
                 "run the agent as root with the system's Docker",
+            ),
+            Self::Podman => (
+                "the engine is Podman, whose bridge exists only while containers run, so tasks get no addresses or names",
+                "install Docker",
             ),
             Self::UsernsRemap => (
                 "Docker remaps user ids, so it refuses tasks with the host's network or process ids, and privileged ones",
@@ -47,8 +53,22 @@ impl Docker {
         Mode::all_of(&self.info)
     }
 
-    pub(crate) fn limits(&self) -> Vec<(&'static str, &'static str)> {
-        self.modes().into_iter().map(Mode::limit).collect()
+    pub(crate) async fn limits(&self) -> Vec<(&'static str, &'static str)> {
+        let components = self
+            .engine
+            .version()
+            .await
+            .ok()
+            .and_then(|it| it.components);
+        let is_podman = components
+            .iter()
+            .flatten()
+            .any(|one| one.name.starts_with("Podman"));
+        let modes = self
+            .modes()
+            .into_iter()
+            .chain(is_podman.then_some(Mode::Podman));
+        modes.map(Mode::limit).collect()
     }
 }
 

@@ -63,8 +63,8 @@ pub(super) fn all(facts: &Facts) -> Vec<Finding> {
         (
             "firewall",
             firewall(facts),
-            match facts.firewall.closed {
-                Some(_) => "other machines can reach Quorate's ports, or a rule names them",
+            match facts.firewall.reached {
+                Some(_) => "no port for other machines was found closed",
                 None => "not probed without root",
             }
             .to_owned(),
@@ -150,7 +150,10 @@ fn engine(facts: &Facts) -> Vec<Problem> {
         .engine
         .as_ref()
         .and_then(|engine| engine.as_ref().err());
-    let mut problems = Vec::from_iter(error.map(|error| fail(error, "install Docker, or start it: systemctl enable --now docker; a machine that is only a node needs none")));
+    let mut problems = Vec::from_iter(error.map(|error| match facts.is_root {
+        true => fail(error, "install Docker, or start it: systemctl enable --now docker; a machine that is only a node needs none"),
+        false => fail(error, "sudo quorate doctor"),
+    }));
     let Some(health) = &facts.engine_health else {
         return problems;
     };

@@ -1,7 +1,9 @@
 //! What the machine's firewall blocks: probes send real packets, and the rules only say whether some other machines may be exempt.
 
+use std::collections::BTreeMap;
+
 use quorate_agent::{
-    BlockedHop, HostFirewall, HostPort, RuntimeChoice, TaskNetworkChoice, TaskProbes,
+    BlockedHop, HostFirewall, HostPort, Reach, RuntimeChoice, TaskNetworkChoice, TaskProbes, Zones,
 };
 
 use super::checks::{Problem, fail, warn};
@@ -18,15 +20,30 @@ pub(super) struct Firewall {
     /// `None` if the agent runs processes.
     pub(super) tasks: Option<TaskProbes>,
     /// `None` without root.
-    pub(super) closed: Option<Result<Ports, String>>,
+    pub(super) reached: Option<Result<BTreeMap<HostPort, Reach>, String>>,
+    pub(super) ports: Ports,
 }
 
 /// Ports that other machines connect to.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Ports {
     pub(super) needed: Vec<HostPort>,
-    /// Those of a node and of load balancers, on a machine that is not set up yet.
+    /// Those of a node and of load balancers, on a machine that is not set up yet. Afterwards, those of targets, which may be UDP.
     pub(super) likely: Vec<HostPort>,
+}
+
+/// Each with whether the node listens beyond loopback.
+pub(super) fn node_ports(node: &quorate_server::Config) -> impl Iterator<Item = (bool, HostPort)> {
+    let ports = [
+        (node.api, "a node's API"),
+        (node.peer, "a node's peers and agents"),
+    ];
+    ports.into_iter().map(|(address, purpose)| {
+        (
+            !address.ip().is_loopback(),
+            HostPort::tcp(address.port(), purpose),
+        )
+    })
 }
 
 impl Ports {
@@ -34,14 +51,8 @@ impl Ports {
     pub(super) fn of(node: Option<&quorate_server::Config>, agent: &quorate_agent::Config) -> Self {
         let (mut ports, served) = (Self::default(), quorate_agent::served_ports(agent));
         let has_joined = served.is_some() || !quorate_agent::first_nodes(agent).is_empty();
-        for (address, purpose) in node.into_iter().flat_map(|node| {
-            [
-                (node.api, "a node's API"),
-                (node.peer, "a node's peers and agents"),
-            ]
-        }) {
-            let port = HostPort::tcp(address.port(), purpose);
-            if !address.ip().is_loopback() {
+        for (is_public, port) in node.into_iter().flat_map(node_ports) {
+            if is_public {
                 ports.needed.push(port);
             } else if !has_joined {
                 ports.likely.push(port);
@@ -49,6 +60,7 @@ impl Ports {
         }
         if let Some(served) = served {
             ports.needed.extend(served);
+            ports.likely.extend(quorate_agent::target_ports(agent));
             return ports;
         }
         if agent.runtime != RuntimeChoice::Process && agent.task_network != TaskNetworkChoice::Off {
@@ -64,14 +76,14 @@ impl Ports {
         ports
     }
 
-    async fn closed(mut self) -> Result<Self, String> {
+    async fn probe(&self) -> Result<BTreeMap<HostPort, Reach>, String> {
         let all = [self.needed.as_slice(), &self.likely].concat();
-        let closed = quorate_agent::closed_to_other_machines(&all)
-            .await
-            .map_err(|error| error.to_string())?;
-        self.needed.retain(|port| closed.contains(port));
-        self.likely.retain(|port| closed.contains(port));
-        Ok(self)
+        let reached = quorate_agent::reach_from_outside(&all).await;
+        Ok(all
+            .iter()
+            .copied()
+            .zip(reached.map_err(|error| error.to_string())?)
+            .collect())
     }
 }
 
@@ -88,18 +100,20 @@ impl Firewall {
                 _ => Some(Box::pin(quorate_agent::probe_tasks(agent, expects_agent)).await),
             }
         };
-        let closed = async {
+        let reached = async {
             match rustix::process::geteuid().is_root() {
-                true => Some(Box::pin(ports.closed()).await),
+                true => Some(Box::pin(ports.probe()).await),
                 false => None,
             }
         };
-        let (tasks, closed, kind) = tokio::join!(tasks, closed, HostFirewall::detect());
+        let (tasks, reached, kind) =
+            tokio::join!(tasks, reached, quorate_agent::host_firewall(agent));
         Self {
             kind,
             ruleset: output("nft", &["list", "ruleset"]).await,
             tasks,
-            closed,
+            reached,
+            ports,
         }
     }
 
@@ -107,7 +121,7 @@ impl Firewall {
         match &self.tasks {
             Some(TaskProbes::Ran(hops)) => hops
                 .iter()
-                .map(|hop| fail(hop.to_string(), hop.fix(self.kind)))
+                .map(|hop| if hop.is_optional() { warn } else { fail }(hop.to_string(), hop.fix(&self.kind)))
                 .collect(),
             Some(TaskProbes::Failed(error)) => {
                 vec![fail(error, "see why in Docker's log: journalctl -u docker")]
@@ -121,52 +135,131 @@ impl Firewall {
     }
 
     pub(super) fn port_problems(&self) -> Vec<Problem> {
-        let closed = match &self.closed {
-            Some(Ok(closed)) => closed,
-            Some(Err(error)) => {
-                return vec![warn(
-                    format!("the ports for other machines were not probed: {error}"),
-                    "quorate network check",
-                )];
-            }
-            None => return Vec::new(),
+        if let Some(Err(error)) = &self.reached {
+            let detail = format!("the ports for other machines were not probed: {error}");
+            return vec![warn(detail, "quorate network check")];
+        }
+        let (rules, drops): (Vec<_>, Vec<_>) =
+            input_rules(self.ruleset.as_deref().unwrap_or_default())
+                .into_iter()
+                .partition(|(_, rule)| !is_drop(rule));
+        // An added rule would come after it.
+        let dropped = self.ports.needed.iter().filter(|port| {
+            drops
+                .iter()
+                .any(|(_, rule)| names(rule, **port) && !is_limited(rule))
+        });
+        let is_allowed_first = |port: &HostPort| {
+            rules
+                .iter()
+                .any(|(_, rule)| names(rule, *port) && is_limited(rule))
         };
-        let rules = input_rules(self.ruleset.as_deref().unwrap_or_default());
-        let hop = |ports: &[HostPort]| {
-            let unnamed = Vec::from_iter(
+        let is_open = |port: &HostPort| !port.is_udp && self.reach(*port) == Some(Reach::Open);
+        let dropped = Vec::from_iter(
+            dropped
+                .copied()
+                .filter(|port| !is_open(port) && !is_allowed_first(port)),
+        );
+        if !dropped.is_empty() {
+            let detail = format!(
+                "{}, because a rule denies it",
+                BlockedHop::FromOtherMachine(dropped)
+            );
+            return vec![fail(
+                detail,
+                "delete that rule, or allow the other machines in a rule before it",
+            )];
+        }
+        let hop = |ports: &[HostPort], wanted: &[Verdict]| {
+            let ports = Vec::from_iter(
                 ports
                     .iter()
                     .copied()
-                    .filter(|port| !rules.iter().any(|rule| names(rule, *port))),
+                    .filter(|port| wanted.contains(&self.judge(*port, &rules))),
             );
-            (!unnamed.is_empty()).then_some(BlockedHop::FromOtherMachine(unnamed))
+            let hop = (!ports.is_empty()).then_some(BlockedHop::FromOtherMachine(ports))?;
+            Some((hop.to_string(), hop.fix(&self.kind)))
         };
-        let needed = hop(&closed.needed).map(|hop| match rules.iter().any(|rule| trusts_a_source(rule)) {
-            true => warn(format!("{hop}, unless they are among the sources that a rule trusts; `quorate network check` tests the instances"), hop.fix(self.kind)),
-            false => fail(hop.to_string(), hop.fix(self.kind)),
-        });
-        let likely = hop(&closed.likely).map(|hop| {
+        let Ports { needed, likely } = &self.ports;
+        let closed = hop(needed, &[Verdict::Closed]).map(|(what, fix)| fail(what, fix));
+        let unsure = hop(needed, &[Verdict::MaybeClosed]).map(|(what, fix)| {
             warn(
-                format!("{hop}; open those that this machine will serve"),
-                hop.fix(self.kind),
+                format!(
+                    "probably {what}; `quorate network check` tests it from the other instances"
+                ),
+                fix,
             )
         });
-        needed.into_iter().chain(likely).collect()
+        let likely = hop(likely, &[Verdict::Closed, Verdict::MaybeClosed])
+            .map(|(what, fix)| warn(format!("{what}; open those that this machine serves"), fix));
+        [closed, unsure, likely].into_iter().flatten().collect()
+    }
+
+    fn reach(&self, port: HostPort) -> Option<Reach> {
+        self.reached.as_ref()?.as_ref().ok()?.get(&port).copied()
+    }
+
+    fn judge(&self, port: HostPort, rules: &[Rule<'_>]) -> Verdict {
+        let Some(reach) = self.reach(port) else {
+            return Verdict::Open;
+        };
+        // The probe's link was in the default zone, which says nothing of another.
+        if let HostFirewall::Firewalld(Zones {
+            uplink: Some(zone), ..
+        }) = &self.kind
+        {
+            let of_zone = format!("filter_IN_{zone}_");
+            let is_named = rules
+                .iter()
+                .any(|(chain, rule)| chain.starts_with(&of_zone) && names(rule, port));
+            return if is_named || zone == "trusted" {
+                Verdict::Open
+            } else {
+                Verdict::MaybeClosed
+            };
+        }
+        match reach {
+            Reach::Open => Verdict::Open,
+            _ if rules.iter().any(|(_, rule)| names(rule, port)) => Verdict::Open,
+            Reach::Closed if !rules.iter().any(|(_, rule)| trusts_a_source(rule)) => {
+                Verdict::Closed
+            }
+            Reach::Closed | Reach::ClosedByDefault => Verdict::MaybeClosed,
+        }
     }
 }
 
-/// The IPv4 rules that let in packets which may come from another machine.
-fn input_rules(ruleset: &str) -> Vec<&str> {
-    const NOT_FROM_OUTSIDE: [&str; 6] =
-        ["oifname", "\"lo\"", "docker", "\"br-", "qtask", "quorate0"];
+#[derive(PartialEq)]
+enum Verdict {
+    Open,
+    MaybeClosed,
+    Closed,
+}
+
+/// The name of a chain, and a line of it.
+type Rule<'a> = (&'a str, &'a str);
+
+/// The IPv4 rules that decide on packets which may come from another machine.
+fn input_rules(ruleset: &str) -> Vec<Rule<'_>> {
+    const OTHER_CHAINS: [&str; 5] = ["output", "forward", "_out", "fwd", "docker"];
+    const OTHER_LINKS: [&str; 6] = ["oifname", "\"lo\"", "docker", "\"br-", "qtask", "quorate0"];
     let tables = ruleset
         .split("table ")
         .filter(|table| !table.starts_with("ip6 ") && !table.starts_with("ip quorate_"));
-    let rules = tables
-        .flat_map(str::lines)
-        .filter(|rule| rule.contains(" accept") || rule.contains("IN_trusted"));
-    rules
-        .filter(|rule| !NOT_FROM_OUTSIDE.iter().any(|word| rule.contains(word)))
+    let chains = tables
+        .flat_map(|table| table.split("chain "))
+        .filter_map(|chain| chain.split_once(' '));
+    let chains = chains.filter(|(name, _)| {
+        !OTHER_CHAINS
+            .iter()
+            .any(|word| name.to_lowercase().contains(word))
+    });
+    chains
+        .flat_map(|(name, rules)| rules.lines().map(move |rule| (name, rule)))
+        .filter(|(_, rule)| {
+            rule.contains(" accept") || rule.contains("IN_trusted") || is_drop(rule)
+        })
+        .filter(|(_, rule)| !OTHER_LINKS.iter().any(|word| rule.contains(word)))
         .collect()
 }
 
@@ -187,63 +280,143 @@ fn names(rule: &str, port: HostPort) -> bool {
     ranges.any(|range| range.contains(&port.number))
 }
 
+fn is_drop(rule: &str) -> bool {
+    rule.split(' ')
+        .any(|word| matches!(word, "drop" | "reject"))
+}
+
+fn is_limited(rule: &str) -> bool {
+    rule.contains("ip saddr") || rule.contains("iifname")
+}
+
 fn trusts_a_source(rule: &str) -> bool {
-    (rule.contains("ip saddr") || rule.contains("iifname")) && !rule.contains("dport")
+    is_limited(rule) && !rule.contains("dport")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn level(
+        kind: HostFirewall,
+        reach: Reach,
+        (table, chain, rule): (&str, &str, &str),
+    ) -> &'static str {
+        let port = HostPort::udp(6573, "the task network");
+        let firewall = Firewall {
+            kind,
+            ruleset: Some(format!(
+                "table {table} {{\n chain {chain} {{\n iifname \"lo\" counter accept\n {rule}\n}}\n}}"
+            )),
+            reached: Some(Ok([(port, reach)].into())),
+            ports: Ports {
+                needed: vec![port],
+                likely: Vec::new(),
+            },
+            tasks: None,
+        };
+        firewall
+            .port_problems()
+            .first()
+            .map_or("OK", |problem| problem.0)
+    }
+
     #[test]
     fn a_closed_port_fails_unless_a_rule_may_let_the_other_instances_in() {
-        let level = |table: &str, rule: &str| {
-            let firewall = Firewall {
-                ruleset: Some(format!(
-                    "table {table} {{\n iifname \"lo\" counter accept\n {rule}\n}}"
-                )),
-                closed: Some(Ok(Ports {
-                    needed: vec![HostPort::udp(6573, "the task network")],
-                    likely: Vec::new(),
-                })),
-                ..Firewall::default()
-            };
-            firewall
-                .port_problems()
-                .first()
-                .map_or("OK", |problem| problem.0)
-        };
-        for (expected, table, rule) in [
-            ("FAIL", "ip filter", "tcp dport 6573 accept"),
+        for (expected, table, chain, rule) in [
+            ("FAIL", "ip filter", "INPUT", "tcp dport 6573 accept"),
             (
                 "FAIL",
                 "ip filter",
+                "INPUT",
                 "udp dport 53 counter packets 6573 bytes 0 accept",
             ),
-            ("FAIL", "ip6 filter", "udp dport 6573 accept"),
             (
                 "FAIL",
                 "ip filter",
+                "INPUT",
+                "udp dport 6573 drop\nudp dport 6573 accept",
+            ),
+            (
+                "OK",
+                "ip filter",
+                "INPUT",
+                "ip saddr 10.0.0.0/24 udp dport 6573 accept\nudp dport 6573 drop",
+            ),
+            ("FAIL", "ip6 filter", "INPUT", "udp dport 6573 accept"),
+            (
+                "FAIL",
+                "ip filter",
+                "ufw-user-output",
+                "udp dport 6573 accept",
+            ),
+            (
+                "FAIL",
+                "ip filter",
+                "INPUT",
                 "iifname \"qtask*\" udp dport 6573 accept",
             ),
             (
                 "OK",
                 "ip filter",
+                "INPUT",
                 "ip saddr 10.0.0.2 udp dport 6573 counter accept",
             ),
             (
                 "OK",
                 "inet filter",
+                "input",
                 "iifname \"eth1\" udp dport { 53, 6570-6579 } accept",
             ),
-            ("WARN", "ip filter", "ip saddr 10.0.0.0/24 counter accept"),
+            (
+                "WARN",
+                "ip filter",
+                "INPUT",
+                "ip saddr 10.0.0.0/24 counter accept",
+            ),
             (
                 "WARN",
                 "inet firewalld",
+                "filter_INPUT_ZONES",
                 "iifname \"wg0\" goto filter_IN_trusted",
             ),
         ] {
-            assert_eq!(level(table, rule), expected, "{rule}");
+            assert_eq!(
+                level(HostFirewall::Other, Reach::Closed, (table, chain, rule)),
+                expected,
+                "{rule}"
+            );
         }
+        assert_eq!(
+            level(
+                HostFirewall::Other,
+                Reach::ClosedByDefault,
+                ("ip filter", "INPUT", "")
+            ),
+            "WARN"
+        );
+    }
+
+    #[test]
+    fn under_firewalld_the_zone_of_the_uplink_decides() {
+        let internal = || {
+            HostFirewall::Firewalld(Zones {
+                uplink: Some("internal".to_owned()),
+                bridge: None,
+            })
+        };
+        let opened_in = |chain| ("inet firewalld", chain, "udp dport 6573 accept");
+        assert_eq!(
+            level(internal(), Reach::Open, opened_in("filter_IN_public_allow")),
+            "WARN"
+        );
+        assert_eq!(
+            level(
+                internal(),
+                Reach::Closed,
+                opened_in("filter_IN_internal_allow")
+            ),
+            "OK"
+        );
     }
 }

@@ -75,6 +75,28 @@ pub(crate) async fn probe_before_joining(agent: &quorate_agent::Config) -> Vec<(
         .collect()
 }
 
+/// For `init` and `join`: the ports of a node that the firewall closes, with the fix.
+pub(crate) async fn probe_node_ports(node: &quorate_server::Config) -> Vec<(String, String)> {
+    let no_agent = quorate_agent::Config {
+        runtime: quorate_agent::RuntimeChoice::Process,
+        ..Default::default()
+    };
+    let ports = firewall::Ports {
+        needed: firewall::node_ports(node)
+            .filter(|(is_public, _)| *is_public)
+            .map(|(_, port)| port)
+            .collect(),
+        likely: Vec::new(),
+    };
+    let mut probed = firewall::Firewall::probe(&no_agent, ports, false).await;
+    probed.reached.take_if(|reached| reached.is_err());
+    probed
+        .port_problems()
+        .into_iter()
+        .map(|(_, what, fix)| (what, fix))
+        .collect()
+}
+
 fn lines(finding: &Value) -> String {
     let fix = finding["fix"]
         .as_str()
