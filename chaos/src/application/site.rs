@@ -31,10 +31,14 @@ macro_rules! files {
 }
 
 /// What each machine gets beside the binary.
-const FILES: [(&str, &str); 8] = files![
+const FILES: [(&str, &str); 12] = files![
     "deploy/install",
     "deploy/node.toml",
     "deploy/agent.toml",
+    "deploy/host/NetworkManager.conf",
+    "deploy/host/firewalld-service.xml",
+    "deploy/host/networkd.network",
+    "deploy/host/ufw-profiles",
     "deploy/systemd/quorate.sysusers",
     "deploy/systemd/quorate-server.service",
     "deploy/systemd/quorate-agent.service",
