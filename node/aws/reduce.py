@@ -1,12 +1,11 @@
 #!/usr/bin/env python3
-"""Writes a service's reduced model, and the Rust types of its operations, from botocore's model (Apache-2.0).
+"""Writes a service's reduced model from botocore's model (Apache-2.0).
 
-usage: reduce.py SERVICE OUTPUT.json [OPERATION...] [SHAPE=MEMBER,...] [--no-types]
+usage: reduce.py SERVICE OUTPUT.json [OPERATION...] [SHAPE=MEMBER,...]
 
-Without operations it keeps all of them and writes the model alone, as for ECS. With operations it keeps those, and
-writes types.rs beside the model, unless --no-types is given.
+Without operations it keeps all of them, as for ECS. rust_types.py then makes the Rust types.
 SHAPE=MEMBER,... keeps only those members of a large structure. Run it with the botocore
-of tests/requirements.txt, then `cargo fmt`. The model's `arguments` are those of the last run.
+of tests/requirements.txt. The model's `arguments` are those of the last run.
 
 The model has one operation or shape a line, sorted and without documentation. The same input gives the same bytes.
 """
@@ -33,20 +32,8 @@ PATTERN_SPELLINGS = {r"\uD800\uDC00-\uDBFF\uDFFF": r"\x{10000}-\x{10FFFF}", r"\p
 KEPT = ("type", "required", "enum", "min", "max", "pattern", "union", "document", "exception", "sensitive")
 # What protocols other than JSON 1.1 need of a member.
 TRAITS = ("locationName", "queryName", "location", "flattened", "timestampFormat")
-# These get no Rust types, because tags.rs handles them for every service.
-TAGGING = {"TagResource", "UntagResource", "AddTagsToResource", "RemoveTagsFromResource", "ListTagsForResource"}
 # Longer enumerations, such as EC2's instance types, are not checked.
 ENUM_MAX = 500
-# Blobs stay base64, and timestamps stay epoch seconds, as JSON 1.1 has them.
-SCALARS = {
-    "string": "String",
-    "blob": "String",
-    "boolean": "bool",
-    "integer": "i64",
-    "long": "i64",
-    "double": "f64",
-    "timestamp": "f64",
-}
 
 
 def reduced(name: str, shape: Shape) -> Shape:
@@ -105,43 +92,6 @@ def reachable(shapes: Shapes, roots: list[str]) -> set[str]:
     return seen
 
 
-def rust_type(shapes: Shapes, name: str) -> str:
-    shape = shapes[name]
-    if shape["type"] == "list":
-        return f"Vec<{rust_type(shapes, shape['member'])}>"
-    if shape["type"] == "map":
-        return f"std::collections::BTreeMap<String, {rust_type(shapes, shape['value'])}>"
-    return SCALARS.get(shape["type"], name)
-
-
-def rust_struct(shapes: Shapes, name: str, is_input: bool, is_output: bool) -> str:
-    """Inputs derive no Serialize, so the compiler warns of a member that no handler reads. Nothing derives Debug."""
-    traits = ["Default"] + ["Deserialize"] * is_input + ["Serialize"] * is_output
-    options = 'rename_all = "PascalCase"' + ", default" * is_input
-    lines = [f"#[derive({', '.join(traits)})]", f"#[serde({options})]", f"pub(super) struct {name} {{"]
-    for member, target in shapes[name]["members"].items():
-        field = re.sub(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])", "_", member).lower()
-        if field.title().replace("_", "") != member:
-            lines.append(f'    #[serde(rename = "{member}")]')
-        kind = rust_type(shapes, target)
-        is_collection = shapes[target]["type"] in ("list", "map")
-        if is_collection and is_output and shapes[target].get("min", 0) > 0:
-            lines.append('    #[serde(skip_serializing_if = "Vec::is_empty")]')
-        if not is_collection and member not in shapes[name].get("required", []):
-            kind = f"Option<{kind}>"
-        lines.append(f"    pub(super) {'r#type' if field == 'type' else field}: {kind},")
-    return "\n".join(lines) + "\n}\n"
-
-
-def rust_types(shapes: Shapes, operations: Shapes) -> str:
-    inputs = reachable(shapes, [one["input"] for one in operations.values()])
-    outputs = reachable(shapes, [one["output"] for one in operations.values() if one["output"] != "Unit"])
-    names = sorted(name for name in inputs | outputs if shapes[name]["type"] == "structure")
-    head = "//! Requests and responses, generated from `model.json` by `reduce.py`. Do not edit.\n\n"
-    head += "use serde::{Deserialize, Serialize};\n\n"
-    return head + "\n".join(rust_struct(shapes, name, name in inputs, name in outputs) for name in names)
-
-
 def json_lines(table: Shapes) -> str:
     return ",\n".join(f"    {json.dumps(name)}: {json.dumps(table[name], separators=(',', ':'))}" for name in sorted(table))
 
@@ -177,14 +127,11 @@ def reduced_model(service: str, arguments: list[str]) -> Shape:
 def main() -> None:
     if len(sys.argv) < 3:
         sys.exit(__doc__)
-    service, output, arguments = sys.argv[1], pathlib.Path(sys.argv[2]), [argument for argument in sys.argv[3:] if argument != "--no-types"]
+    service, output, arguments = sys.argv[1], pathlib.Path(sys.argv[2]), sys.argv[3:]
     model = reduced_model(service, arguments)
     operations, shapes = model.pop("operations"), model.pop("shapes")
     head = "".join(f'  "{key}": {json.dumps(value)},\n' for key, value in model.items())
     output.write_text(f'{{\n{head}  "operations": {{\n{json_lines(operations)}\n  }},\n  "shapes": {{\n{json_lines(shapes)}\n  }}\n}}\n')
-    if arguments and "--no-types" not in sys.argv:
-        typed = {name: one for name, one in operations.items() if name not in TAGGING}
-        output.with_name("types.rs").write_text(rust_types(shapes, typed))
     print(f"{service}: {len(operations)} operations, {len(shapes)} shapes")
 
 

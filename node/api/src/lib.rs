@@ -26,10 +26,12 @@ mod ec2;
 mod elbv2;
 mod entropy;
 mod iam;
+mod json;
 mod machines;
 mod operation;
 mod records;
 mod registry;
+mod request;
 mod scheduler;
 mod secrets;
 mod ssm;
@@ -39,7 +41,6 @@ mod task_secrets;
 #[cfg(test)]
 mod tests;
 mod typed;
-mod untyped;
 
 pub use self::context::{Caller, Context, Failure, Intent, Outcome, json_body};
 pub use self::iam::task_roles::TaskRoles;

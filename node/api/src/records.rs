@@ -8,6 +8,8 @@ use quorate_core::documents::{Document, Tag, Tags};
 use quorate_core::state::{Sealed, State};
 use quorate_core::table::{Row, RowKey, RowValue, Transaction};
 use quorate_core::{Command, Millis};
+use quorate_resources::Empty;
+pub(crate) use quorate_resources::{Resource, object};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -15,11 +17,9 @@ use serde_json::{Map, Value};
 use crate::entropy;
 use crate::keychain::Keychain;
 
-/// The type of a resource's row.
-pub(crate) trait Resource: Serialize + DeserializeOwned {
-    /// Stored in every key; never rename it.
-    const KIND: &'static str;
-}
+/// The body of a row of any kind, for a change that leaves it as it is.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Unparsed(Map<String, Value>);
 
 /// A resource, read from the table or about to be written.
 pub(crate) struct Record<T> {
@@ -50,7 +50,21 @@ impl<T: Resource> Record<T> {
         state: &'a State,
         prefix: &'a str,
     ) -> impl Iterator<Item = Self> + use<'a, T> {
-        state.table().resources(T::KIND, prefix).map(Self::of)
+        state
+            .table()
+            .resources(T::KIND, prefix)
+            .filter_map(Self::of)
+    }
+
+    /// Those that refer to `to`, in id order.
+    pub(crate) fn referring<'a>(
+        state: &'a State,
+        to: &RowKey,
+    ) -> impl Iterator<Item = Self> + use<'a, T> {
+        state
+            .table()
+            .referrers_of_kind(to, T::KIND)
+            .filter_map(Self::of)
     }
 }
 
@@ -69,7 +83,7 @@ impl<T: DeserializeOwned> Record<T> {
     }
 
     pub(crate) fn at(state: &State, key: &RowKey) -> Option<Self> {
-        state.table().get(key).map(Self::of)
+        Self::of(state.table().get(key)?)
     }
 
     /// The same row with other data.
@@ -77,16 +91,17 @@ impl<T: DeserializeOwned> Record<T> {
         Self { data, ..self }
     }
 
-    pub(crate) fn of(row: &Row) -> Self {
-        Self {
+    /// `None` if the row is not of this type; see [`crate::attention::rows`].
+    pub(crate) fn of(row: &Row) -> Option<Self> {
+        Some(Self {
             key: row.key.clone(),
-            data: body(row),
+            data: row.read()?,
             tags: row.value.tags.clone(),
             references: row.value.references.clone(),
             expires_at: row.value.expires_at,
             due_at: row.value.due_at,
             version: Some(row.version),
-        }
+        })
     }
 
     pub(crate) fn id(&self) -> &str {
@@ -95,7 +110,7 @@ impl<T: DeserializeOwned> Record<T> {
 
     /// One of the rows that are deleted with this resource.
     pub(crate) fn part<P: DeserializeOwned>(&self, state: &State, part: &str) -> Option<P> {
-        state.table().get(&self.key.part(part)).map(body)
+        state.table().get(&self.key.part(part))?.read()
     }
 
     /// Adds tags, or replaces those with the same keys.
@@ -125,8 +140,12 @@ impl<T: DeserializeOwned> Record<T> {
     }
 }
 
-fn body<T: DeserializeOwned>(row: &Row) -> T {
-    serde_json::from_str(row.value.body.text()).expect("a row is read as the type that wrote it")
+/// Whether the row exists and is not of the type `T`. What limits access must then limit it as far as it can.
+pub(crate) fn is_unreadable<T: DeserializeOwned>(state: &State, key: &RowKey) -> bool {
+    state
+        .table()
+        .get(key)
+        .is_some_and(|row| row.read::<T>().is_none())
 }
 
 /// What one request changes. It is applied only if no record that it writes or deletes has changed since it was read.
@@ -172,6 +191,20 @@ impl Changes {
         self.0.deletes.push(key);
     }
 
+    /// Writes a row without content, so that of concurrent requests that do so, all but one run again.
+    pub(crate) fn serialize_on(&mut self, state: &State, key: RowKey) {
+        self.put(&Record::at(state, &key).unwrap_or_else(|| Record::with_key(key, Empty {})));
+    }
+
+    /// The rows that are written as new ones.
+    pub(crate) fn created(&self) -> impl Iterator<Item = &RowKey> {
+        self.0
+            .expected
+            .iter()
+            .filter(|(_, version)| version.is_none())
+            .map(|(key, _)| key)
+    }
+
     /// For a change that no request waits for.
     pub(crate) fn into_command(self) -> Command {
         Command::Transact(Box::new(self.0))
@@ -184,7 +217,7 @@ impl Changes {
 
 fn value(data: &impl Serialize) -> RowValue {
     RowValue {
-        body: Document::new(&object(data)),
+        body: Document::of(data),
         tags: Tags::new(),
         references: Vec::new(),
         expires_at: None,
@@ -234,25 +267,5 @@ pub(crate) fn refuse_members(members: &[(&str, bool)]) -> Result<(), Exception> 
     match members.iter().find(|(_, is_set)| *is_set) {
         Some((member, _)) => Err(Exception::unsupported(member)),
         None => Ok(()),
-    }
-}
-
-/// A struct as a JSON object, without its `null` members.
-pub(crate) fn object(value: &impl Serialize) -> Map<String, Value> {
-    fn drop_nulls(value: &mut Value) {
-        match value {
-            Value::Object(members) => {
-                members.retain(|_, member| !member.is_null());
-                members.values_mut().for_each(drop_nulls);
-            }
-            Value::Array(items) => items.iter_mut().for_each(drop_nulls),
-            _ => {}
-        }
-    }
-    let mut value = serde_json::to_value(value).expect("responses and rows have only string keys");
-    drop_nulls(&mut value);
-    match value {
-        Value::Object(members) => members,
-        _ => unreachable!("responses and rows are structs"),
     }
 }

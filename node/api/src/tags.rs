@@ -8,10 +8,35 @@ use quorate_aws::input::Input;
 use quorate_core::Command;
 use quorate_core::documents::{Document, Tag};
 use quorate_core::table::RowKey;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::context::{Context, Intent, json_body};
-use crate::records::{Changes, Record};
+use crate::records::{Changes, Record, Unparsed};
+
+/// A tag in the lists of generated types.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(crate) struct TagItem {
+    pub(crate) key: String,
+    pub(crate) value: Option<String>,
+}
+
+impl TagItem {
+    pub(crate) fn all(tags: &[Tag]) -> Vec<Self> {
+        let item = |tag: &Tag| Self {
+            key: tag.key.clone(),
+            value: Some(tag.value.clone()),
+        };
+        tags.iter().map(item).collect()
+    }
+}
+
+/// Keys and values, for [`Record::tag`].
+pub(crate) fn pairs(tags: &[TagItem]) -> impl Iterator<Item = (String, String)> {
+    tags.iter()
+        .map(|tag| (tag.key.clone(), tag.value.clone().unwrap_or_default()))
+}
 
 /// Finds the resource that a request names, or returns the service's error.
 type Find = fn(&Context<'_>, &Map<String, Value>) -> Result<RowKey, Exception>;
@@ -88,14 +113,12 @@ fn response_forms(tags: &[Tag]) -> [Value; 5] {
     ]
 }
 
-fn record(cx: &Context<'_>, input: &Input, find: Find) -> Result<Record<Value>, Exception> {
-    let row = cx.state.table().get(&find(cx, input.object())?);
-    Ok(Record::of(
-        row.expect("it was just found in the same state"),
-    ))
+fn record(cx: &Context<'_>, input: &Input, find: Find) -> Result<Record<Unparsed>, Exception> {
+    Ok(Record::at(cx.state, &find(cx, input.object())?)
+        .expect("it was just found in the same state, and every body is an object"))
 }
 
-fn save(record: &Record<Value>) -> Intent {
+fn save(record: &Record<Unparsed>) -> Intent {
     let mut changes = Changes::default();
     changes.put(record);
     Intent::Change(Command::Transact(Box::new(

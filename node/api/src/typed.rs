@@ -5,22 +5,29 @@
 //! fn list(cx: &Context<'_>, request: ListRequest, paging: &Paging) -> Result<ListResponse, Exception>
 //! fn create(cx: &Context<'_>, request: CreateRequest, changes: &mut Changes) -> Result<CreateResponse, Exception>
 //! ```
+//!
+//! A member that a request sets and its type lacks is refused by name, and the compiler warns of a field that no handler reads. So none is ignored.
 
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
-use quorate_aws::paging::Paging;
+use quorate_aws::paging::{Paging, is_paging_member};
 use quorate_core::documents::Document;
 use quorate_core::{Command, Reply};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::context::{Context, Intent, Outcome, json_body};
 use crate::records::{Changes, object};
+use crate::request::{error, refuse_unread};
+
+/// EC2 reports the success of a dry run as an error.
+const DRY_RUN: &str = "DryRun";
 
 /// A row of the registry: `operation!(SERVICE_NAME, KIND, "OperationName", "iam-resource", handler)`.
 ///
-/// KIND is `read`, `local`, `list` or `write`. With `tag`, `untag` or `list_tags`, the handler only finds the row; see [`crate::tags`].
+/// KIND is `read`, `local`, `list` or `write`, or `monitor` and `monitor_list` for logs and metrics. With `tag`, `untag` or `list_tags`, the handler only finds the row; see [`crate::tags`].
 macro_rules! operation {
     ($service:expr, $kind:ident, $name:literal, $resource:literal, $handler:path) => {
         $crate::operation::Operation::new(
@@ -56,6 +63,18 @@ macro_rules! handler {
     (list_tags, $find:path) => {
         $crate::Handler::Read(|cx, input| $crate::tags::list(cx, &input, $find))
     };
+    (monitor, $handler:path) => {
+        $crate::Handler::Monitoring(|cx, nodes, input| {
+            $crate::typed::read(cx, input, |cx, request| $handler(cx, nodes, request))
+        })
+    };
+    (monitor_list, $handler:path) => {
+        $crate::Handler::Monitoring(|cx, nodes, input| {
+            $crate::typed::list(cx, input, |cx, request, paging| {
+                $handler(cx, nodes, request, paging)
+            })
+        })
+    };
     (local, $handler:path) => {
         $crate::Handler::Local(|cx, input| $crate::typed::read(cx, input, $handler))
     };
@@ -70,7 +89,9 @@ pub(crate) fn read<Q: DeserializeOwned, R: Serialize>(
     input: Input,
     handler: impl FnOnce(&Context<'_>, Q) -> Result<R, Exception>,
 ) -> Result<Bytes, Exception> {
-    Ok(json_body(&object(&handler(cx, input.read()?)?)))
+    Ok(json_body(&call(cx, input, false, |request| {
+        handler(cx, request)
+    })?))
 }
 
 pub(crate) fn list<Q: DeserializeOwned, R: Serialize>(
@@ -79,7 +100,9 @@ pub(crate) fn list<Q: DeserializeOwned, R: Serialize>(
     handler: impl FnOnce(&Context<'_>, Q, &Paging) -> Result<R, Exception>,
 ) -> Result<Bytes, Exception> {
     let paging = cx.paging(&input)?;
-    read(cx, input, |cx, request| handler(cx, request, &paging))
+    Ok(json_body(&call(cx, input, true, |request| {
+        handler(cx, request, &paging)
+    })?))
 }
 
 /// The handler may run again if a row that it changes was changed concurrently.
@@ -89,9 +112,48 @@ pub(crate) fn write<Q: DeserializeOwned, R: Serialize>(
     handler: impl FnOnce(&Context<'_>, Q, &mut Changes) -> Result<R, Exception>,
 ) -> Result<Intent, Exception> {
     let mut changes = Changes::default();
-    let response = handler(cx, input.read()?, &mut changes)?;
-    let transaction = changes.into_transaction(Document::new(&object(&response)));
+    let response = call(cx, input, false, |request| {
+        handler(cx, request, &mut changes)
+    })?;
+    // The handler took the row for absent, and the state machine would reject every attempt.
+    if let Some(key) = changes
+        .created()
+        .find(|key| cx.state.table().get(key).is_some())
+    {
+        return Err(Exception::client(format!(
+            "The record {key} exists, but this version cannot read it. See: quorate status"
+        )));
+    }
+    let transaction = changes.into_transaction(Document::of(&response));
     Ok(Intent::Change(Command::Transact(Box::new(transaction))))
+}
+
+/// The response, with only the members that the model has.
+fn call<Q: DeserializeOwned, R: Serialize>(
+    cx: &Context<'_>,
+    input: Input,
+    is_paged: bool,
+    handler: impl FnOnce(Q) -> Result<R, Exception>,
+) -> Result<Value, Exception> {
+    let Some(model) = cx.model else {
+        return Ok(object(&handler(input.read()?)?).into());
+    };
+    refuse_unread::<Q>(input.object(), |name| {
+        name == DRY_RUN || is_paged && is_paging_member(name)
+    })?;
+    let is_dry_run = input
+        .object()
+        .get(DRY_RUN)
+        .is_some_and(|value| *value == true);
+    let mut response = object(&handler(input.read()?)?).into();
+    if is_dry_run {
+        return Err(error(
+            "DryRunOperation",
+            "Request would have succeeded, but DryRun flag is set.",
+        ));
+    }
+    model.prune_output(cx.operation, &mut response);
+    Ok(response)
 }
 
 pub(crate) fn respond(_: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {

@@ -1,6 +1,6 @@
-//! ARNs of services other than ECS, whose ARNs the core's [`ArnScope`] builds and parses itself.
+//! ARNs of services other than ECS, whose ARNs [`ArnScope`] builds and parses itself.
 
-pub use quorate_core::ArnScope;
+pub use quorate_resources::ArnScope;
 
 /// `arn:aws:SERVICE:REGION:ACCOUNT:RESOURCE`.
 #[must_use]

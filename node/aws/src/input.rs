@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use quorate_core::documents::Document;
+use quorate_resources::Document;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};

@@ -60,7 +60,25 @@ pub struct Page<T> {
     pub next_token: Option<String>,
 }
 
+/// Whether a member of a request says which page it wants.
+#[must_use]
+pub fn is_paging_member(name: &str) -> bool {
+    MAX_RESULTS.contains(&name) || NEXT_TOKEN.contains(&name)
+}
+
 impl Paging {
+    /// The size that the request asks for.
+    #[must_use]
+    pub fn max_results(&self) -> Option<i64> {
+        self.max_results
+    }
+
+    /// Whether the request has a token.
+    #[must_use]
+    pub fn is_continued(&self) -> bool {
+        self.after.is_some()
+    }
+
     /// Reads the paging members of `input`. Tokens are signed with `key`, and valid for this operation and input only.
     pub fn new(key: &[u8], operation: &str, input: &Input) -> Result<Self, Exception> {
         let mut rest = input.clone();

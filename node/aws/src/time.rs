@@ -1,7 +1,7 @@
 //! Conversion of the state's times for responses.
 
 use jiff::Timestamp;
-use quorate_core::Millis;
+use quorate_resources::Millis;
 
 /// `at` as a calendar time, saturating at the year 9999.
 #[must_use]

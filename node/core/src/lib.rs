@@ -4,7 +4,6 @@
 //! The shell (`quorate-server`) brings time, ids and events in, and carries decisions out.
 
 pub mod agreement;
-pub mod arn;
 pub mod balancing;
 pub mod codec;
 pub mod command;
@@ -13,7 +12,6 @@ pub mod events;
 pub mod explain;
 pub mod forecast;
 pub mod history;
-pub mod ids;
 pub mod members;
 pub mod mint;
 pub mod monitoring;
@@ -28,7 +26,6 @@ pub mod snapshot;
 pub mod state;
 pub mod superseded;
 pub mod table;
-pub mod time;
 pub mod upgrade;
 pub mod version;
 
@@ -41,6 +38,7 @@ pub use explain::Explained;
 pub use forecast::{Forecast, forecast};
 pub use mint::Mint;
 pub use placement::{Plan, Problem, place};
+pub use quorate_resources::{arn, ids, time};
 pub use reconcile::{Liveness, MassSilence, Policy, reconcile};
 pub use state::State;
 pub use time::Millis;

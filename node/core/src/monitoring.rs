@@ -1,15 +1,17 @@
 //! What the scheduler needs to know of log groups and alarms, which are rows of the generic table, and a container's `awslogs` options.
 
+use quorate_resources::Resource;
+use quorate_resources::cloudwatch::{Alarm, AlarmState};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::table::{RowKey, Table};
+use crate::table::Table;
 use crate::time::Millis;
 
 /// The kind of a log group. Its id is its name.
 pub const LOG_GROUP: &str = "logs:log-group";
-/// The kind of a metric alarm. Its id is its name, and its body is the alarm as CloudWatch describes it.
-pub const ALARM: &str = "cloudwatch:alarm";
+/// The kind of a metric alarm.
+pub const ALARM: &str = Alarm::KIND;
 /// The attribute of an agent that collects logs.
 pub const AWSLOGS_CAPABILITY: &str = "com.amazonaws.ecs.capability.logging-driver.awslogs";
 
@@ -25,37 +27,30 @@ pub struct DeploymentAlarms {
     pub rollback: bool,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Alarm {
-    state_value: String,
-    state_transitioned_timestamp: f64,
-    period: u64,
-    evaluation_periods: u64,
-}
-
-fn alarm(table: &Table, name: &str) -> Option<Alarm> {
-    serde_json::from_str(table.get(&RowKey::new(ALARM, name))?.value.body.text()).ok()
-}
-
 impl DeploymentAlarms {
     /// The first alarm that has fired since a deployment began. One that fired earlier does not count, so that a fix can be deployed.
     pub(crate) fn fired_since(&self, table: &Table, began: Millis) -> Option<&str> {
         let has_fired = |alarm: Alarm| {
-            alarm.state_value == "ALARM"
-                && alarm.state_transitioned_timestamp > began.as_epoch_seconds()
+            alarm.status.state_value == AlarmState::Alarm
+                && alarm.status.state_transitioned_timestamp > began.as_epoch_seconds()
         };
         self.names
             .iter()
             .map(String::as_str)
-            .find(|name| alarm(table, name).is_some_and(has_fired))
+            .find(|name| table.read::<Alarm>(name).is_some_and(has_fired))
     }
 
     /// How long the new tasks must run until every alarm has been evaluated on their figures alone.
     pub(crate) fn bake_ms(&self, table: &Table) -> u64 {
-        let alarms = self.names.iter().filter_map(|name| alarm(table, name));
+        let alarms = self
+            .names
+            .iter()
+            .filter_map(|name| table.read::<Alarm>(name));
         alarms
-            .map(|alarm| alarm.period * (alarm.evaluation_periods + 1) * 1000 + EVALUATION_DELAY_MS)
+            .map(|alarm| {
+                (alarm.period * (alarm.condition.evaluation_periods + 1)).unsigned_abs() * 1000
+                    + EVALUATION_DELAY_MS
+            })
             .max()
             .unwrap_or(0)
     }
@@ -63,7 +58,7 @@ impl DeploymentAlarms {
     pub(crate) fn missing<'a>(&'a self, table: &'a Table) -> impl Iterator<Item = &'a String> {
         self.names
             .iter()
-            .filter(|name| alarm(table, name).is_none())
+            .filter(|name| table.read::<Alarm>(name).is_none())
     }
 
     /// The reason of a deployment that the alarm ended.

@@ -6,6 +6,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
+use quorate_resources::Resource;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::documents::{Document, Tags};
@@ -80,6 +82,14 @@ pub struct Row {
     pub value: RowValue,
 }
 
+impl Row {
+    /// Its body; `None` if that is not of this type.
+    #[must_use]
+    pub fn read<T: DeserializeOwned>(&self) -> Option<T> {
+        self.value.body.read().ok()
+    }
+}
+
 /// Changes that are applied together or not at all: first the deletions, then the writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
@@ -128,6 +138,12 @@ impl Table {
     #[must_use]
     pub fn get(&self, key: &RowKey) -> Option<&Row> {
         self.rows.get(key).map(Arc::as_ref)
+    }
+
+    /// The body of the resource with this id.
+    #[must_use]
+    pub fn read<T: Resource>(&self, id: &str) -> Option<T> {
+        self.get(&RowKey::new(T::KIND, id))?.read()
     }
 
     /// Rises with every transaction.

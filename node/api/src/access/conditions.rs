@@ -7,9 +7,9 @@ use self::Source::{Absent, Computed, Members, MembersOr, Resource, Unavailable};
 use super::{reference, values_at};
 use crate::context::Context;
 use crate::ecs::conditions as ecs;
+use crate::json::items;
 use crate::operation::Operation;
 use crate::registry::Service;
-use crate::untyped::items;
 
 type Input = Map<String, Value>;
 

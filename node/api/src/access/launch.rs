@@ -17,10 +17,10 @@ use super::{Author, Need, check, check_all, sharing, timed, values_at};
 use crate::context::{Context, Intent};
 use crate::iam::Entity;
 use crate::iam::task_roles::pass_role;
+use crate::json::{items, text};
 use crate::operation::Operation;
 use crate::records::{Record, object};
 use crate::task_secrets;
-use crate::untyped::{items, text};
 
 type Members = Map<String, Value>;
 

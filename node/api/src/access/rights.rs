@@ -12,8 +12,8 @@ use quorate_core::{ArnScope, State};
 
 use super::Need;
 use crate::context::Context;
-use crate::iam::{Entity, EntityKind, default_document, presets};
-use crate::records::Record;
+use crate::iam::{DENY_ALL, Entity, EntityKind, default_document, presets};
+use crate::records::{Record, is_unreadable};
 
 /// The cache is emptied when it has this many principals.
 const CACHED_MAX: usize = 4096;
@@ -36,7 +36,14 @@ impl Rights {
             .iter()
             .filter_map(|name| EntityKind::Group.get(state, name))
             .collect();
-        let mut policies = Vec::new();
+        let unreadable = entity
+            .data
+            .groups
+            .iter()
+            .filter(|name| is_unreadable::<Entity>(state, &EntityKind::Group.key(name)));
+        let mut policies: Vec<_> = unreadable
+            .filter_map(|name| parsed(format!("of the unreadable group {name}"), DENY_ALL))
+            .collect();
         for holder in [entity].into_iter().chain(&groups) {
             let owner = format!("{} {}", holder.kind().word(), holder.data.name);
             policies.extend(
@@ -172,7 +179,11 @@ impl Identity {
         match cx.rights.get(cx, EntityKind::User.key(&key.user)) {
             _ if key.status != KeyStatus::Active => Self::Nobody,
             Some(rights) => Self::Limited(rights),
-            None if key.is_limited => Self::Nobody,
+            None if key.is_limited
+                || is_unreadable::<Entity>(cx.state, &EntityKind::User.key(&key.user)) =>
+            {
+                Self::Nobody
+            }
             None => Self::Administrator,
         }
     }

@@ -5,8 +5,8 @@ use serde_json::{Map, Value};
 
 use super::{Need, texts};
 use crate::context::Context;
+use crate::json::{items, text};
 use crate::operation::Operation;
-use crate::untyped::{items, text};
 
 /// The tags of a request, wherever its service puts them.
 pub(super) fn requested(input: &Map<String, Value>) -> Vec<(String, String)> {

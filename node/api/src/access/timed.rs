@@ -7,6 +7,7 @@ use quorate_core::Command;
 use quorate_core::arn::DefinitionReference;
 use quorate_core::ids::{DefinitionId, Family, ProviderName};
 use quorate_core::state::{DefinitionStatus, TaskDefinition};
+use quorate_resources::events::Target;
 use serde_json::Value;
 
 use super::launch::{Launch, explained};
@@ -14,10 +15,11 @@ use super::rights::Subject;
 use super::{sharing, values_at};
 use crate::context::Context;
 use crate::events::rules::Rule;
+use crate::json::{items, text};
 use crate::operation::Operation;
-use crate::records::{Record, Resource as _};
+use crate::records::Resource as _;
+use crate::request::Given as _;
 use crate::scheduler::schedules::Schedule;
-use crate::untyped::{items, text};
 
 pub(super) fn check(
     cx: &Context<'_>,
@@ -101,7 +103,7 @@ fn registered(cx: &Context<'_>, command: &Command) -> Option<TaskDefinition> {
 }
 
 /// The targets that name the family without a revision, enabled or not.
-fn targets_of<'a>(cx: &'a Context<'_>, family: &'a Family) -> impl Iterator<Item = Value> + 'a {
+fn targets_of<'a>(cx: &'a Context<'_>, family: &'a Family) -> impl Iterator<Item = Target> + 'a {
     // Few rows have to be parsed.
     let ending = format!("{family}\"");
     let rows = [Schedule::KIND, Rule::KIND]
@@ -111,16 +113,22 @@ fn targets_of<'a>(cx: &'a Context<'_>, family: &'a Family) -> impl Iterator<Item
         .filter(move |row| row.value.body.text().contains(&ending))
         .flat_map(|row| {
             if row.key.kind == Rule::KIND {
-                Record::<Rule>::of(row).data.targets
+                row.read::<Rule>()
+                    .map(|rule| rule.targets)
+                    .unwrap_or_default()
             } else {
-                vec![Record::<Schedule>::of(row).data.shown["Target"].take()]
+                Vec::from_iter(
+                    row.read::<Schedule>()
+                        .map(|schedule| schedule.settings.target),
+                )
             }
         });
     targets.filter(move |target| {
-        let named = cx
-            .arn_scope
-            .parse_definition(text(&target["EcsParameters"]["TaskDefinitionArn"]));
-        matches!(named, Ok(DefinitionReference::Newest(named)) if named == *family)
+        let named = target
+            .ecs_parameters
+            .as_ref()
+            .map(|ecs| cx.arn_scope.parse_definition(&ecs.task_definition_arn));
+        matches!(named, Some(Ok(DefinitionReference::Newest(named))) if named == *family)
     })
 }
 
@@ -130,21 +138,27 @@ fn check_revision(
     operation: &Operation,
     input: &Input,
     definition: &TaskDefinition,
-    target: &Value,
+    target: &Target,
 ) -> Result<(), Exception> {
-    let Ok(cluster) = cx.arn_scope.parse_cluster(text(&target["Arn"])) else {
+    let Ok(cluster) = cx.arn_scope.parse_cluster(&target.arn) else {
         return Ok(());
     };
     // A template is JSON too, if its placeholders are in strings.
-    let overrides = [
-        &target["Input"],
-        &target["InputTransformer"]["InputTemplate"],
-    ]
-    .into_iter()
-    .find_map(|given| serde_json::from_str(text(given)).ok());
+    let template = target
+        .input_transformer
+        .as_ref()
+        .map(|one| &one.input_template);
+    let overrides = target
+        .input
+        .iter()
+        .chain(template)
+        .find_map(|given| serde_json::from_str(given).ok());
     let mut launch = Launch::new(definition, overrides.unwrap_or_default(), &cluster);
     // Without a launch type, the cluster's strategy may choose Fargate.
-    let launch_type = text(&target["EcsParameters"]["LaunchType"]);
+    let launch_type = target
+        .ecs_parameters
+        .as_ref()
+        .map_or("", |ecs| ecs.launch_type.or_empty());
     launch.is_fargate = ["", ProviderName::FARGATE].contains(&launch_type);
     launch.check_call(cx, operation, input)?;
     launch.check_files(cx)?;

@@ -3,25 +3,37 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use quorate_aws::arn;
+use quorate_aws::exception::Exception;
 use quorate_aws::paging::{Order, Paging};
-use quorate_core::balancing::rows::{CERTIFICATE, LISTENER};
+use quorate_core::balancing::rows::CERTIFICATE;
+use quorate_resources::Empty;
+use quorate_resources::elbv2::Listener;
+use serde::Serialize;
 
 use super::issuance::issue_from_ca;
-use super::rows::{self, Certificate, Source, find, invalid};
-use crate::elbv2::settings::Settings;
-use quorate_aws::exception::Exception;
-use serde_json::{Value, json};
-
+use super::rows::{self, Certificate, Requested, Source, find, invalid};
+use super::types::*;
 use crate::context::Context;
+use crate::elbv2::settings::Settings;
 use crate::records::{Changes, Record};
-use crate::untyped::{Request, Response, error, items, pick, text};
+use crate::request::{Given, error, members};
+use crate::tags::{TagItem, pairs};
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Summary {
+    subject_alternative_name_summaries: Option<Vec<String>>,
+    in_use: bool,
+    #[serde(flatten)]
+    detail: CertificateDetail,
+}
 
 /// How long an `IdempotencyToken` holds.
 const TOKEN_KEPT_S: f64 = 3600.0;
 
 fn create(
     cx: &Context<'_>,
-    request: &Request,
+    tags: &[TagItem],
     source: Source,
 ) -> Result<Record<Certificate>, Exception> {
     if cx.state.table().count(CERTIFICATE) >= crate::quotas::limit(cx.state, CERTIFICATE) {
@@ -44,38 +56,42 @@ fn create(
             ..Certificate::default()
         },
     );
-    record.tag(request.tags())?;
+    record.tag(pairs(tags))?;
     Ok(record)
 }
 
-fn requested(cx: &Context<'_>, request: &Request) -> Result<Record<Certificate>, Exception> {
-    find(cx, request.required("CertificateArn")?)
+fn requested(cx: &Context<'_>, arn: &impl Given) -> Result<Record<Certificate>, Exception> {
+    find(cx, arn.required("CertificateArn")?)
 }
 
-pub(super) fn import(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let mut record = request.text("CertificateArn").map_or_else(
-        || create(cx, request, Source::Imported),
-        |arn| find(cx, arn),
-    )?;
+pub(super) fn import(
+    cx: &Context<'_>,
+    request: ImportCertificateRequest,
+    changes: &mut Changes,
+) -> Result<ImportCertificateResponse, Exception> {
+    let mut record = match request.certificate_arn.given() {
+        None => create(cx, &request.tags, Source::Imported)?,
+        Some(_) if !request.tags.is_empty() => return Err(Exception::unsupported("Tags")),
+        Some(arn) => find(cx, arn)?,
+    };
     if record.data.source != Source::Imported {
         return Err(invalid(
             "Only an imported certificate can be imported again.",
         ));
     }
-    let pem = |member| {
-        String::from_utf8_lossy(
-            &STANDARD
-                .decode(text(request.get(member)))
-                .unwrap_or_default(),
-        )
-        .into_owned()
+    let pem = |base64: &str| {
+        String::from_utf8_lossy(&STANDARD.decode(base64).unwrap_or_default()).into_owned()
     };
     rows::install(
         &mut record,
         cx.keychain,
         (
-            &format!("{}\n{}", pem("Certificate"), pem("CertificateChain")),
-            &pem("PrivateKey"),
+            &format!(
+                "{}\n{}",
+                pem(&request.certificate),
+                pem(request.certificate_chain.or_empty())
+            ),
+            &pem(&request.private_key),
         ),
         0,
     )?;
@@ -83,24 +99,30 @@ pub(super) fn import(cx: &Context<'_>, request: &Request, changes: &mut Changes)
         return Err(invalid("The certificate has expired."));
     }
     changes.put(&record);
-    Ok(json!({"CertificateArn": record.data.arn}))
+    Ok(ImportCertificateResponse {
+        certificate_arn: record.data.arn,
+    })
 }
 
-pub(super) fn request(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let is_acme = request.text("CertificateAuthorityArn").is_none()
+pub(super) fn request(
+    cx: &Context<'_>,
+    request: RequestCertificateRequest,
+    changes: &mut Changes,
+) -> Result<ImportCertificateResponse, Exception> {
+    let is_acme = request.certificate_authority_arn.given().is_none()
         && Settings::of(cx.state).acme_directory.is_some();
     let mut record = create(
         cx,
-        request,
+        &request.tags,
         if is_acme {
             Source::Acme
         } else {
             Source::ClusterCa
         },
     )?;
-    for name in [request.required("DomainName")?]
+    for name in [request.domain_name.required("DomainName")?]
         .into_iter()
-        .chain(request.texts("SubjectAlternativeNames"))
+        .chain(request.subject_alternative_names.iter().map(String::as_str))
         .map(str::to_lowercase)
     {
         let host = name.strip_prefix("*.").unwrap_or(&name);
@@ -123,43 +145,44 @@ pub(super) fn request(cx: &Context<'_>, request: &Request, changes: &mut Changes
         }
     }
     if let Some(other) = request
-        .text("KeyAlgorithm")
+        .key_algorithm
+        .given()
         .filter(|given| *given != "EC_prime256v1")
     {
         return Err(Exception::unsupported(&format!(
             "The key algorithm {other} for a requested certificate"
         )));
     }
-    if request.get("Options")["Export"] == "ENABLED" {
+    if request
+        .options
+        .as_ref()
+        .is_some_and(|it| it.export.or_empty() == "ENABLED")
+    {
         return Err(Exception::unsupported("Options.Export"));
     }
-    let members = [
-        "ValidationMethod",
-        "CertificateAuthorityArn",
-        "Options",
-        "IdempotencyToken",
-    ];
-    record.data.requested = crate::records::object(
-        &members
-            .into_iter()
-            .map(|member| (member, request.get(member).clone()))
-            .collect::<Value>(),
-    );
+    record.data.requested = members!(request => Requested { validation_method, certificate_authority_arn, options, idempotency_token });
     let is_same = |other: &Record<Certificate>| {
         (&other.data.requested, &other.data.names) == (&record.data.requested, &record.data.names)
             && cx.now.as_epoch_seconds() - other.data.created_at_s < TOKEN_KEPT_S
     };
-    if let Some(same) = request
-        .text("IdempotencyToken")
+    if let Some(same) = record
+        .data
+        .requested
+        .idempotency_token
+        .given()
         .and_then(|_| Record::list(cx.state, "").find(is_same))
     {
-        return Ok(json!({"CertificateArn": same.data.arn}));
+        return Ok(ImportCertificateResponse {
+            certificate_arn: same.data.arn,
+        });
     }
     if !is_acme {
         issue_from_ca(&mut record, cx.state, cx.keychain, cx.now)?;
     }
     changes.put(&record);
-    Ok(json!({"CertificateArn": record.data.arn}))
+    Ok(ImportCertificateResponse {
+        certificate_arn: record.data.arn,
+    })
 }
 
 fn status(cx: &Context<'_>, certificate: &Certificate) -> &'static str {
@@ -170,42 +193,81 @@ fn status(cx: &Context<'_>, certificate: &Certificate) -> &'static str {
     }
 }
 
-fn render(cx: &Context<'_>, record: &Record<Certificate>) -> Value {
-    let (one, requested) = (&record.data, Value::Object(record.data.requested.clone()));
-    let (issued, is_imported) = (one.issued.as_ref(), one.source == Source::Imported);
-    let validations = one.names.iter().map(|name| json!({
-        "DomainName": name, "ValidationMethod": requested["ValidationMethod"], "ValidationStatus": if issued.is_some() { "SUCCESS" } else { "PENDING_VALIDATION" },
-    }));
-    let listeners = cx
-        .state
-        .table()
-        .referrers_of_kind(&record.key, LISTENER)
-        .map(Record::<Value>::of);
-    let users: std::collections::BTreeSet<String> = listeners
-        .map(|listener| text(&listener.data["LoadBalancerArn"]).to_owned())
-        .collect();
-    json!({
-        "CertificateArn": one.arn, "DomainName": one.names.first(), "SubjectAlternativeNames": (!one.names.is_empty()).then_some(&one.names), "Status": status(cx, one),
-        "Type": if is_imported { "IMPORTED" } else if requested["CertificateAuthorityArn"].is_null() { "AMAZON_ISSUED" } else { "PRIVATE" },
-        "CertificateAuthorityArn": requested["CertificateAuthorityArn"], "Options": requested["Options"],
-        "DomainValidationOptions": (!is_imported).then(|| validations.collect::<Value>()),
-        "CreatedAt": one.created_at_s, "ImportedAt": is_imported.then_some(one.created_at_s),
-        "Subject": issued.map(|one| &one.subject), "Issuer": issued.map(|one| &one.issuer), "Serial": issued.map(|one| &one.serial),
-        "NotBefore": issued.map(|one| one.not_before_s), "NotAfter": issued.map(|one| one.not_after_s),
-        "KeyAlgorithm": issued.map_or("EC_prime256v1", |one| &one.key_algorithm),
-        "RenewalSummary": issued.and(one.failure.as_ref()).map(|_| json!({"RenewalStatus": "FAILED", "RenewalStatusReason": "OTHER", "DomainValidationOptions": [], "UpdatedAt": cx.now.as_epoch_seconds()})),
-        "RenewalEligibility": if is_imported { "INELIGIBLE" } else { "ELIGIBLE" }, "InUseBy": users,
+fn render(cx: &Context<'_>, record: Record<Certificate>) -> CertificateDetail {
+    let (status, one) = (status(cx, &record.data).to_owned(), record.data);
+    let (issued, requested, is_imported) = (
+        one.issued.as_ref(),
+        one.requested,
+        one.source == Source::Imported,
+    );
+    let validations = one.names.iter().map(|name| DomainValidation {
+        domain_name: name.clone(),
+        validation_method: requested.validation_method.clone(),
+        validation_status: if issued.is_some() {
+            "SUCCESS"
+        } else {
+            "PENDING_VALIDATION"
+        }
+        .to_owned(),
+    });
+    let users = Record::<Listener>::referring(cx.state, &record.key)
+        .map(|listener| listener.data.load_balancer_arn);
+    let kind = match &requested.certificate_authority_arn {
+        _ if is_imported => "IMPORTED",
+        None => "AMAZON_ISSUED",
+        Some(_) => "PRIVATE",
+    };
+    CertificateDetail {
+        certificate_arn: one.arn,
+        domain_name: one.names.first().cloned(),
+        domain_validation_options: (!is_imported).then(|| validations.collect()),
+        subject_alternative_names: Some(one.names).filter(|names| !names.is_empty()),
+        status,
+        r#type: kind.to_owned(),
+        certificate_authority_arn: requested.certificate_authority_arn,
+        options: requested.options,
+        created_at: one.created_at_s,
+        imported_at: is_imported.then_some(one.created_at_s),
+        subject: issued.map(|one| one.subject.clone()),
+        issuer: issued.map(|one| one.issuer.clone()),
+        serial: issued.map(|one| one.serial.clone()),
+        not_before: issued.map(|one| one.not_before_s as f64),
+        not_after: issued.map(|one| one.not_after_s as f64),
+        key_algorithm: issued
+            .map_or("EC_prime256v1", |one| &one.key_algorithm)
+            .to_owned(),
+        renewal_summary: issued.and(one.failure).map(|_| RenewalSummary {
+            renewal_status: "FAILED".to_owned(),
+            renewal_status_reason: "OTHER".to_owned(),
+            domain_validation_options: Vec::new(),
+            updated_at: cx.now.as_epoch_seconds(),
+        }),
+        renewal_eligibility: if is_imported {
+            "INELIGIBLE"
+        } else {
+            "ELIGIBLE"
+        }
+        .to_owned(),
+        in_use_by: Vec::from_iter(std::collections::BTreeSet::from_iter(users)),
+    }
+}
+
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeCertificateRequest,
+) -> Result<DescribeCertificateResponse, Exception> {
+    Ok(DescribeCertificateResponse {
+        certificate: render(cx, requested(cx, &request.certificate_arn)?),
     })
 }
 
-pub(super) fn describe(cx: &Context<'_>, request: &Request) -> Response {
-    Ok(json!({"Certificate": render(cx, &requested(cx, request)?)}))
-}
-
-pub(super) fn get(cx: &Context<'_>, request: &Request) -> Response {
+pub(super) fn get(
+    cx: &Context<'_>,
+    request: GetCertificateRequest,
+) -> Result<GetCertificateResponse, Exception> {
     let Certificate {
         issued, failure, ..
-    } = requested(cx, request)?.data;
+    } = requested(cx, &request.certificate_arn)?.data;
     // ACM's model has no member for the text of an ACME error, so this is where it shows.
     let pending = || {
         error(
@@ -217,61 +279,47 @@ pub(super) fn get(cx: &Context<'_>, request: &Request) -> Response {
         )
     };
     let chain = issued.ok_or_else(pending)?.chain;
-    Ok(
-        json!({"Certificate": chain[0], "CertificateChain": (chain.len() > 1).then(|| chain[1..].concat())}),
-    )
+    Ok(GetCertificateResponse {
+        certificate: chain.first().cloned(),
+        certificate_chain: (chain.len() > 1).then(|| chain[1..].concat()),
+    })
 }
 
-pub(super) fn list(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    let includes = request.get("Includes");
-    if let Some(other) = includes
-        .as_object()
-        .and_then(|all| all.keys().find(|name| *name != "keyTypes"))
-    {
+pub(super) fn list(
+    cx: &Context<'_>,
+    request: ListCertificatesRequest,
+    paging: &Paging,
+) -> Result<ListCertificatesResponse, Exception> {
+    let includes = request.includes.unwrap_or_default();
+    if let Some(other) = includes.others.first() {
         return Err(Exception::unsupported(&format!("Includes.{other}")));
     }
-    let filters = [
-        ("Status", request.list("CertificateStatuses")),
-        ("KeyAlgorithm", items(&includes["keyTypes"])),
-    ];
-    let all = Record::list(cx.state, "").map(|record| render(cx, &record));
+    let passes = |wanted: &[String], value: &String| wanted.is_empty() || wanted.contains(value);
+    let all = Record::list(cx.state, "").map(|record| render(cx, record));
     let found = all.filter(|one| {
-        filters
-            .iter()
-            .all(|(member, wanted)| wanted.is_empty() || wanted.contains(&one[member]))
+        passes(&request.certificate_statuses, &one.status)
+            && passes(&includes.key_types, &one.key_algorithm)
     });
-    let page = paging.clamped().page(Order::Ascending, found, |one| {
-        text(&one["CertificateArn"]).to_owned()
-    })?;
-    let summary = |one: &Value| {
-        let mut summary = pick(
-            one,
-            &[
-                "CertificateArn",
-                "DomainName",
-                "Status",
-                "Type",
-                "KeyAlgorithm",
-                "RenewalEligibility",
-                "NotBefore",
-                "NotAfter",
-                "CreatedAt",
-                "ImportedAt",
-            ],
-        );
-        (summary["SubjectAlternativeNameSummaries"], summary["InUse"]) = (
-            one["SubjectAlternativeNames"].clone(),
-            (!items(&one["InUseBy"]).is_empty()).into(),
-        );
-        summary
+    let page = paging
+        .clamped()
+        .page(Order::Ascending, found, |one| one.certificate_arn.clone())?;
+    let summary = |detail: CertificateDetail| Summary {
+        subject_alternative_name_summaries: detail.subject_alternative_names.clone(),
+        in_use: !detail.in_use_by.is_empty(),
+        detail,
     };
-    Ok(
-        json!({"CertificateSummaryList": page.items.iter().map(summary).collect::<Value>(), "NextToken": page.next_token}),
-    )
+    Ok(ListCertificatesResponse {
+        certificate_summary_list: page.items.into_iter().map(summary).collect(),
+        next_token: page.next_token,
+    })
 }
 
-pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let record = requested(cx, request)?;
+pub(super) fn delete(
+    cx: &Context<'_>,
+    request: DeleteCertificateRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let record = requested(cx, &request.certificate_arn)?;
     if cx.state.table().referrer(&record.key).is_some() {
         return Err(error(
             "ResourceInUseException",
@@ -279,24 +327,35 @@ pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes)
         ));
     }
     changes.delete(&record);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
-pub(super) fn add_tags(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let mut record = requested(cx, request)?;
-    record.tag(request.tags())?;
+pub(super) fn add_tags(
+    cx: &Context<'_>,
+    request: AddTagsToCertificateRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let mut record = requested(cx, &request.certificate_arn)?;
+    record.tag(pairs(&request.tags))?;
     changes.put(&record);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 /// A tag that is given with a value is removed only if it has that value.
-pub(super) fn remove_tags(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let (mut record, given) = (requested(cx, request)?, request.tags());
+pub(super) fn remove_tags(
+    cx: &Context<'_>,
+    request: AddTagsToCertificateRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let (mut record, given) = (
+        requested(cx, &request.certificate_arn)?,
+        Vec::from_iter(pairs(&request.tags)),
+    );
     record.tags.retain(|tag| {
         !given
             .iter()
             .any(|(key, value)| *key == tag.key && (value.is_empty() || *value == tag.value))
     });
     changes.put(&record);
-    Ok(json!({}))
+    Ok(Empty {})
 }

@@ -2,7 +2,8 @@
 
 mod certificates;
 mod issuance;
-mod rows;
+pub(crate) mod rows;
+mod types;
 
 use quorate_aws::arn;
 use quorate_aws::codec::Protocol;
@@ -16,7 +17,7 @@ pub(crate) use self::rows::in_use;
 use crate::access::{Need, by_template};
 use crate::context::Context;
 use crate::operation::{Operation, ServiceDefinition, embedded_model};
-use crate::untyped::json_operation;
+use crate::typed::operation;
 
 const NAME: &str = "acm";
 const SINCE: StateVersion = StateVersion::BALANCING;
@@ -29,15 +30,15 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
     model: embedded_model!(Kind::VALIDATION),
     needs,
     operations: &[
-        json_operation!(NAME, write, "ImportCertificate", "{CertificateArn}", certificates::import).since(SINCE),
-        json_operation!(NAME, write, "RequestCertificate", "*", certificates::request).since(SINCE),
-        json_operation!(NAME, read, "DescribeCertificate", "{CertificateArn}", certificates::describe),
-        json_operation!(NAME, read, "GetCertificate", "{CertificateArn}", certificates::get),
-        json_operation!(NAME, list, "ListCertificates", "*", certificates::list),
-        json_operation!(NAME, write, "DeleteCertificate", "{CertificateArn}", certificates::delete).since(SINCE),
-        json_operation!(NAME, write, "AddTagsToCertificate", "{CertificateArn}", certificates::add_tags).since(SINCE),
-        json_operation!(NAME, write, "RemoveTagsFromCertificate", "{CertificateArn}", certificates::remove_tags).since(SINCE),
-        crate::typed::operation!(NAME, list_tags, "ListTagsForCertificate", "{CertificateArn}", rows::find_tagged),
+        operation!(NAME, write, "ImportCertificate", "{CertificateArn}", certificates::import).since(SINCE),
+        operation!(NAME, write, "RequestCertificate", "*", certificates::request).since(SINCE),
+        operation!(NAME, read, "DescribeCertificate", "{CertificateArn}", certificates::describe),
+        operation!(NAME, read, "GetCertificate", "{CertificateArn}", certificates::get),
+        operation!(NAME, list, "ListCertificates", "*", certificates::list),
+        operation!(NAME, write, "DeleteCertificate", "{CertificateArn}", certificates::delete).since(SINCE),
+        operation!(NAME, write, "AddTagsToCertificate", "{CertificateArn}", certificates::add_tags).since(SINCE),
+        operation!(NAME, write, "RemoveTagsFromCertificate", "{CertificateArn}", certificates::remove_tags).since(SINCE),
+        operation!(NAME, list_tags, "ListTagsForCertificate", "{CertificateArn}", rows::find_tagged),
     ],
 };
 

@@ -7,10 +7,10 @@ use quorate_pki::ServerCertificate;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::access::texts;
 use crate::context::Context;
 use crate::keychain::Keychain;
 use crate::records::{Encrypted, Record, Resource};
-use crate::untyped::text;
 
 /// Every ingress instance gets the chain in its table.
 const CHAIN_MAX_BYTES: usize = 32 << 10;
@@ -25,18 +25,34 @@ pub(super) enum Source {
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Certificate {
+pub(crate) struct Certificate {
     pub(super) arn: String,
     pub(super) source: Source,
     pub(super) names: Vec<String>,
     pub(super) created_at_s: f64,
-    /// The members of RequestCertificate that DescribeCertificate repeats, and its token.
-    pub(super) requested: Map<String, Value>,
+    pub(super) requested: Requested,
     pub(super) issued: Option<Issued>,
     /// Of the ACME account's key, once an order has begun.
     pub(super) thumbprint: String,
     /// Why the last order failed.
     pub(super) failure: Option<String>,
+}
+
+/// The members of RequestCertificate that DescribeCertificate repeats, and its token.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Requested {
+    pub(super) validation_method: Option<String>,
+    pub(super) certificate_authority_arn: Option<String>,
+    pub(super) options: Option<Options>,
+    pub(super) idempotency_token: Option<String>,
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Options {
+    certificate_transparency_logging_preference: Option<String>,
+    pub(super) export: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -79,7 +95,7 @@ pub(crate) fn in_use(state: &quorate_core::State) -> Vec<InUse> {
             failure,
             arn,
             ..
-        } = Record::<Certificate>::of(row).data;
+        } = Record::<Certificate>::of(row)?.data;
         Some(InUse {
             name: names.into_iter().next().unwrap_or(arn),
             validity: issued.map(|one| (one.not_before_s, one.not_after_s))?,
@@ -150,7 +166,11 @@ pub(super) fn find_tagged(
     cx: &Context<'_>,
     input: &Map<String, Value>,
 ) -> Result<RowKey, Exception> {
-    Ok(find(cx, text(&input["CertificateArn"]))?.key)
+    Ok(find(
+        cx,
+        texts(input, "CertificateArn").next().unwrap_or_default(),
+    )?
+    .key)
 }
 
 /// What a proxy gets of a certificate.
@@ -169,16 +189,19 @@ pub struct ProxyCertificate {
 }
 
 impl ProxyCertificate {
-    /// With a keychain the key is decrypted.
+    /// With a keychain the key is decrypted. A row that cannot be read gives an empty one.
     #[must_use]
     pub fn of(row: &Row, keychain: Option<&Keychain>) -> Self {
-        let Certificate {
+        let Some(Certificate {
             arn,
             names,
             issued,
             thumbprint,
             ..
-        } = Record::<Certificate>::of(row).data;
+        }) = row.read()
+        else {
+            return Self::default();
+        };
         let key = issued
             .as_ref()
             .zip(keychain)

@@ -9,8 +9,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::context::{Context, json_body};
+use crate::json::text;
 use crate::monitoring::Monitoring;
-use crate::untyped::text;
 
 const LIMIT_DEFAULT: u32 = 100;
 /// A line has at most 8 KiB, and each node sends this many.

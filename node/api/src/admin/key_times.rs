@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 
 use super::access_keys;
 use crate::context::Context;
-use crate::records::{Changes, Record};
+use crate::records::{Changes, Record, is_unreadable};
 
-const EXPIRY: &str = "quorate:key-expiry";
-const LAST_USE: &str = "quorate:key-use";
+pub(crate) const EXPIRY: &str = "quorate:key-expiry";
+pub(crate) const LAST_USE: &str = "quorate:key-use";
 /// Each record of a use is an entry in the log.
 const USE_PRECISION_MS: u64 = 15 * 60_000;
 const TTL_MAX_S: u64 = 10 * 366 * 86_400;
@@ -21,7 +21,7 @@ const TTL_MAX_S: u64 = 10 * 366 * 86_400;
 pub const KEYS_MAX: usize = 1000;
 
 #[derive(Serialize, Deserialize)]
-struct Time {
+pub(crate) struct Time {
     at: Millis,
 }
 
@@ -36,10 +36,11 @@ fn put(state: &State, key: RowKey, at: Millis, changes: &mut Changes) {
     });
 }
 
-/// When a key expires, if it does.
+/// When a key expires, if it does. One whose expiry cannot be read has expired.
 #[must_use]
 pub fn expires_at(state: &State, id: &str) -> Option<Millis> {
     time(state, EXPIRY, id)
+        .or_else(|| is_unreadable::<Time>(state, &RowKey::new(EXPIRY, id)).then_some(Millis(0)))
 }
 
 pub(crate) fn last_used_at(state: &State, id: &str) -> Option<Millis> {

@@ -12,7 +12,7 @@ mod give_up;
 pub mod key_times;
 mod members;
 pub(crate) mod needs;
-mod network;
+pub(crate) mod network;
 mod output;
 mod past;
 #[cfg(feature = "next-version")]

@@ -2,6 +2,7 @@
 //!
 //! A check is a round number in the endpoint table. Every agent that sees a new one probes its peers, and reports in its heartbeat.
 
+use quorate_aws::exception::Exception;
 use std::collections::BTreeMap;
 
 use quorate_core::documents::Document;
@@ -9,6 +10,7 @@ use quorate_core::ids::InstanceId;
 use quorate_core::network::{ADDRESS_ATTRIBUTE, Endpoint, PROBLEM_ATTRIBUTE, rows};
 use quorate_core::state::{Instance, Task};
 use quorate_core::{Command, State};
+use quorate_resources::NetworkCheck as Check;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -16,7 +18,6 @@ use crate::context::Context;
 use crate::ecs::{clusters, services};
 use crate::machines::instances;
 use crate::records::{Changes, Record, Resource};
-use crate::untyped::Response;
 
 const ID: &str = "cluster";
 /// What an agent may put into the log.
@@ -25,18 +26,9 @@ const PROBLEM_MAX_CHARS: usize = 400;
 /// Nobody waits longer for a check.
 const KEPT_MS: u64 = 10 * 60 * 1000;
 
-#[derive(Default, Serialize, Deserialize)]
-struct Check {
-    round: u64,
-}
-
-impl Resource for Check {
-    const KIND: &'static str = rows::CHECK;
-}
-
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Report {
+pub(crate) struct Report {
     round: u64,
     peers_probed: u32,
     problems: Vec<String>,
@@ -54,7 +46,11 @@ pub(super) struct Scope {
 }
 
 /// The round is a log index, so it also rises after the row has expired.
-pub(super) fn start_check(cx: &Context<'_>, _: Value, changes: &mut Changes) -> Response {
+pub(super) fn start_check(
+    cx: &Context<'_>,
+    _: Value,
+    changes: &mut Changes,
+) -> Result<Value, Exception> {
     let mut check = Record::get(cx.state, ID).unwrap_or_else(|| Record::new(ID, Check::default()));
     (check.data.round, check.expires_at) =
         (cx.state.applied_index(), Some(cx.now.plus_ms(KEPT_MS)));
@@ -102,7 +98,7 @@ pub(crate) fn problem_of(state: &State, instance: InstanceId) -> Option<String> 
     report.data.problems.into_iter().next()
 }
 
-pub(super) fn describe(cx: &Context<'_>, _: Value) -> Response {
+pub(super) fn describe(cx: &Context<'_>, _: Value) -> Result<Value, Exception> {
     let mut unenforced: BTreeMap<&str, u64> = BTreeMap::new();
     for network in cx
         .state
@@ -144,7 +140,7 @@ fn render_instance(cx: &Context<'_>, instance: &Instance) -> Value {
     })
 }
 
-pub(super) fn list_endpoints(cx: &Context<'_>, scope: Scope) -> Response {
+pub(super) fn list_endpoints(cx: &Context<'_>, scope: Scope) -> Result<Value, Exception> {
     let cluster = clusters::existing(cx, scope.cluster.as_deref())?;
     let service = scope
         .service

@@ -74,15 +74,47 @@ pub(super) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exceptio
 }
 
 fn render(cx: &Context<'_>, source: &str, next: usize, runs: usize) -> Value {
-    let (shown, timer, targets) = match (schedule(cx, source), rule(cx, source)) {
-        (Some(Record { data, .. }), _) => (
-            data.shown.clone(),
-            Some(data.timer),
-            vec![data.shown["Target"].clone()],
-        ),
-        (_, Some(Record { data, .. })) => (data.shown, data.timer, data.targets),
-        _ => (json!({"State": "DELETED"}), None, Vec::new()),
-    };
+    let (state, expression, zone, pattern, timer, targets) =
+        match (schedule(cx, source), rule(cx, source)) {
+            (
+                Some(Record {
+                    data:
+                        Schedule {
+                            settings, timer, ..
+                        },
+                    ..
+                }),
+                _,
+            ) => (
+                settings.state.as_str(),
+                Some(settings.schedule_expression),
+                Some(settings.schedule_expression_timezone),
+                None,
+                Some(timer),
+                vec![settings.target],
+            ),
+            (
+                _,
+                Some(Record {
+                    data:
+                        Rule {
+                            settings,
+                            timer,
+                            targets,
+                            ..
+                        },
+                    ..
+                }),
+            ) => (
+                settings.state.as_str(),
+                settings.schedule_expression,
+                None,
+                settings.event_pattern,
+                timer,
+                targets,
+            ),
+            _ => ("DELETED", None, None, None, None, Vec::new()),
+        };
     let upcoming = timer
         .iter()
         .flat_map(Timer::upcoming)
@@ -90,19 +122,19 @@ fn render(cx: &Context<'_>, source: &str, next: usize, runs: usize) -> Value {
         .map(Millis::as_epoch_seconds);
     let rows = runs::rows_of(cx.state, source);
     json!({
-        "source": source, "state": shown["State"], "expression": shown["ScheduleExpression"], "timeZone": shown["ScheduleExpressionTimezone"],
-        "eventPattern": shown["EventPattern"], "targets": targets, "next": upcoming.collect::<Vec<_>>(),
-        "runs": rows.into_iter().rev().take(runs).map(render_run).collect::<Vec<_>>(),
+        "source": source, "state": state, "expression": expression, "timeZone": zone,
+        "eventPattern": pattern, "targets": targets, "next": upcoming.collect::<Vec<_>>(),
+        "runs": rows.into_iter().rev().take(runs).filter_map(render_run).collect::<Vec<_>>(),
     })
 }
 
-fn render_run(row: &Row) -> Value {
-    let (run, seconds) = (Record::<Run>::of(row).data, Millis::as_epoch_seconds);
-    json!({
+fn render_run(row: &Row) -> Option<Value> {
+    let (run, seconds) = (row.read::<Run>()?, Millis::as_epoch_seconds);
+    Some(json!({
         "number": runs::split_id(&row.key.id).1, "status": run.status, "reason": run.reason, "exitCode": run.exit_code, "attempts": run.attempts,
         "targetId": run.target_id, "tasks": run.tasks.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "scheduledAt": seconds(run.scheduled_at), "startedAt": run.started_at.map(seconds), "endedAt": run.ended_at.map(seconds),
-    })
+    }))
 }
 
 /// Adds a run of each target now, also while the source is disabled.

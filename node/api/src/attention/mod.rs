@@ -3,6 +3,7 @@
 pub(crate) mod instances;
 mod nodes;
 mod resources;
+pub(crate) mod rows;
 pub(crate) mod services;
 
 use bytes::Bytes;
@@ -42,11 +43,13 @@ pub enum Kind {
     Backup,
     /// An IAM policy.
     Policy,
+    /// A row of the generic table that cannot be read.
+    Record,
 }
 
 impl Kind {
     /// Every kind.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Node,
         Self::Fleet,
         Self::Service,
@@ -57,6 +60,7 @@ impl Kind {
         Self::Certificate,
         Self::Backup,
         Self::Policy,
+        Self::Record,
     ];
 
     /// Its name in responses and in the metric's label.
@@ -73,13 +77,14 @@ impl Kind {
             Self::Certificate => "certificate",
             Self::Backup => "backup",
             Self::Policy => "policy",
+            Self::Record => "record",
         }
     }
 
     /// The service and the operation that a caller must be allowed to see such an item.
     const fn operation(self) -> (&'static str, &'static str) {
         match self {
-            Self::Node | Self::Fleet | Self::Backup => ("quorate", "ListNodes"),
+            Self::Node | Self::Fleet | Self::Backup | Self::Record => ("quorate", "ListNodes"),
             Self::Service => ("ecs", "DescribeServices"),
             Self::Instance => ("ecs", "DescribeContainerInstances"),
             Self::LoadBalancer => ("elasticloadbalancing", "DescribeLoadBalancers"),
@@ -176,6 +181,7 @@ pub fn list(cx: &Context<'_>, nodes: &[NodeReport]) -> Vec<Item> {
     items.extend(instances::items(cx));
     items.extend(services::items(cx));
     items.extend(resources::items(cx));
+    items.extend(rows::items(cx));
     items.sort_by_key(|item| item.kind);
     items
 }

@@ -1,8 +1,6 @@
 //! Rows of the generic table that need attention: load balancers, schedules, alarms, certificates and policies.
 
-use quorate_core::monitoring::ALARM;
-use quorate_core::table::Row;
-use serde_json::Value;
+use quorate_resources::cloudwatch::{Alarm, AlarmState};
 
 use super::{Condition, Item, Kind, expiry, span};
 use crate::automation::runs::{self, Run, Status};
@@ -28,7 +26,7 @@ pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
             .extend(one.failure.map(|why| format!(" Its renewal failed: {why}")));
         Some(Item::new(Kind::Certificate, one.name, condition))
     });
-    let alarms = cx.state.table().resources(ALARM, "").filter_map(alarm);
+    let alarms = Record::list(cx.state, "").filter_map(alarm);
     let policies = iam::with_ineffective_deny(cx.state).into_iter();
     let policies = policies.map(|(name, why)| {
         Item::new(
@@ -46,31 +44,30 @@ pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
 }
 
 /// The alarms of target tracking are in ALARM in normal operation.
-fn alarm(row: &Row) -> Option<Item> {
-    let alarm = Record::<Value>::of(row).data;
-    let reason = alarm["StateReason"].as_str().unwrap_or_default();
-    (alarm["StateValue"] == "ALARM" && !row.key.id.starts_with("TargetTracking-")).then(|| {
+fn alarm(alarm: Record<Alarm>) -> Option<Item> {
+    let (name, status) = (alarm.key.id, alarm.data.status);
+    let is_problem =
+        status.state_value == AlarmState::Alarm && !name.starts_with("TargetTracking-");
+    is_problem.then(|| {
         Item::new(
             Kind::Alarm,
-            &row.key.id,
-            Condition::problem("Alarm", reason),
+            name,
+            Condition::problem("Alarm", status.state_reason),
         )
     })
 }
 
 /// Enabled schedules and rules whose last finished run did not succeed.
 fn failing_schedules(cx: &Context<'_>) -> Vec<Item> {
-    let is_enabled = |shown: &Value| shown["State"] != "DISABLED";
-    let of_schedules =
-        Record::<Schedule>::list(cx.state, "").filter(|one| is_enabled(&one.data.shown));
-    let of_rules = Record::<Rule>::list(cx.state, "").filter(|one| is_enabled(&one.data.shown));
+    let of_schedules = Record::<Schedule>::list(cx.state, "").filter(|one| one.data.is_enabled());
+    let of_rules = Record::<Rule>::list(cx.state, "").filter(|one| one.data.is_enabled());
     let sources = of_schedules.map(|one| schedules::source(one.id()));
     let sources = sources.chain(of_rules.map(|one| rules::source(one.id())));
     let item = |source: String| {
         let mut runs = runs::rows_of(cx.state, &source)
             .into_iter()
             .rev()
-            .map(|row| Record::<Run>::of(row).data);
+            .filter_map(|row| row.read::<Run>());
         let last = runs.find(|run| {
             !matches!(
                 run.status,

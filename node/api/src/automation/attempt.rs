@@ -73,7 +73,7 @@ fn resolve_overlap(
         .into_iter()
         .filter(|row| row.key < run.key && !runs::is_finished(row));
     let earlier: Vec<Record<Run>> = unfinished
-        .map(Record::<Run>::of)
+        .filter_map(Record::<Run>::of)
         .filter(|other| other.data.target_id == run.data.target_id)
         .collect();
     let blocking = earlier.iter().find(|other| !is_lost(cx, &other.data));

@@ -11,7 +11,6 @@ use crate::access::{self, Need};
 use crate::context::Context;
 use crate::events::destinations::{self, Destination};
 use crate::records::{Changes, Record};
-use crate::untyped::text;
 
 const PAUSE_MAX_S: u64 = 300;
 /// An attempt without a result is repeated after this long.
@@ -63,7 +62,7 @@ fn prepare(
     cx: &Context<'_>,
     invocation: &Invocation,
 ) -> Result<(Record<Destination>, http::Request<Bytes>), Exception> {
-    let (arn, caller) = (text(&invocation.target["Arn"]), invocation.assume_role(cx)?);
+    let (arn, caller) = (&invocation.target.arn, invocation.assume_role(cx)?);
     check_invocation(
         &Context {
             caller: &caller,
@@ -72,10 +71,11 @@ fn prepare(
         arn,
     )?;
     let destination = destinations::with_arn(cx, arn)?;
-    let request =
-        destination
-            .data
-            .request(cx, &invocation.target["HttpParameters"], &invocation.input)?;
+    let request = destination.data.request(
+        cx,
+        invocation.target.http_parameters.as_ref(),
+        &invocation.input,
+    )?;
     Ok((destination, request))
 }
 

@@ -11,7 +11,7 @@
 mod attempt;
 mod calls;
 pub(crate) mod expression;
-mod outcome;
+pub(crate) mod outcome;
 pub(crate) mod runs;
 pub(crate) mod target;
 pub(crate) mod timer;
@@ -19,7 +19,6 @@ pub(crate) mod timer;
 use quorate_bugs::{Bug, is_seeded};
 use quorate_core::table::Row;
 use quorate_core::{Command, Entry, Item, Millis, Mint, State, apply};
-use serde_json::Value;
 
 pub use self::calls::{HttpCall, finish_call};
 use self::runs::{Run, RunHistory, Status};
@@ -27,12 +26,12 @@ use self::target::{Invocation, MissedPolicy};
 use self::timer::{Due, LATE_MS};
 use crate::access::RightsCache;
 use crate::context::Context;
-use crate::records::{Changes, Record, Resource as _};
+use crate::records::{Changes, Record, Resource as _, Unparsed};
 use crate::{events, scheduler};
 
 /// Rows that one call of [`reconcile`] acts on. The caller repeats it while there are commands.
 const STEPS_MAX: usize = 64;
-/// For a row whose step the state machine rejects.
+/// For a row that cannot be read, or whose step the state machine rejects. Its body stays as it is.
 const POSTPONE_MS: u64 = 10_000;
 
 /// What the leader has to do.
@@ -60,15 +59,14 @@ pub struct Attempt {
 
 impl Attempt {
     fn of(invocation: &Invocation, denial: Option<&str>) -> Self {
-        let member = |name: &str| crate::untyped::text(&invocation.target[name]).to_owned();
         Self {
-            role: member("RoleArn"),
+            role: invocation.target.role_arn.clone().unwrap_or_default(),
             action: if invocation.is_task() {
                 "ecs:RunTask"
             } else {
                 "events:InvokeApiDestination"
             },
-            resources: [invocation.source_arn.clone(), member("Arn")],
+            resources: [invocation.source_arn.clone(), invocation.target.arn.clone()],
             denial: denial.map(str::to_owned),
         }
     }
@@ -118,7 +116,7 @@ pub fn reconcile(cx: &Context<'_>, is_clock_trusted: bool, mint: &mut Mint) -> D
             attempts: Vec::new(),
             mint,
         };
-        act_on(
+        let acted = act_on(
             &Context {
                 state: &view,
                 rights: &rights,
@@ -134,12 +132,15 @@ pub fn reconcile(cx: &Context<'_>, is_clock_trusted: bool, mint: &mut Mint) -> D
             Command::Atomic([transaction].into_iter().chain(step.commands).collect()),
         );
         let row = row.clone();
-        if try_on(&mut view, &command, cx.now, mint) {
+        if acted.is_some() && try_on(&mut view, &command, cx.now, mint) {
             decisions.calls.extend(call);
             decisions.attempts.extend(attempts);
         } else {
             // Otherwise this row would stay the first that is due, and hold up all others.
-            let (mut postponed, mut changes) = (Record::<Value>::of(&row), Changes::default());
+            let (mut postponed, mut changes) = (
+                Record::<Unparsed>::of(&row).expect("every body is an object"),
+                Changes::default(),
+            );
             postponed.due_at = Some(cx.now.plus_ms(POSTPONE_MS));
             changes.put(&postponed);
             command = changes.into_command();
@@ -163,16 +164,17 @@ fn try_on(view: &mut State, command: &Command, at: Millis, mint: &mut Mint) -> b
         .all(Result::is_ok)
 }
 
-/// Leaves the row deleted, or due later if at all.
-fn act_on(cx: &Context<'_>, row: &Row, step: &mut Step<'_>) {
+/// Leaves the row deleted, or due later if at all. `None` if it cannot be read.
+fn act_on(cx: &Context<'_>, row: &Row, step: &mut Step<'_>) -> Option<()> {
     match row.key.kind.as_str() {
         scheduler::schedules::Schedule::KIND => {
-            scheduler::schedules::fire(cx, Record::of(row), step);
+            scheduler::schedules::fire(cx, Record::of(row)?, step);
         }
-        events::rules::Rule::KIND => events::rules::fire(cx, Record::of(row), step),
-        outcome::RunningTask::KIND => outcome::record(cx, &Record::of(row), &mut step.changes),
-        _ => attempt::advance(cx, Record::of(row), step),
+        events::rules::Rule::KIND => events::rules::fire(cx, Record::of(row)?, step),
+        outcome::RunningTask::KIND => outcome::record(cx, &Record::of(row)?, &mut step.changes),
+        _ => attempt::advance(cx, Record::of(row)?, step),
     }
+    Some(())
 }
 
 /// Adds the run of an occurrence, or applies the target's policy to those that were missed. With `at_once`, the run starts in this step.

@@ -12,7 +12,7 @@ use crate::records::{Changes, Record, Resource};
 
 /// A task whose end is not recorded yet. Its id is the task's, so that looking for ended ones parses no row.
 #[derive(Serialize, Deserialize)]
-pub(super) struct RunningTask {
+pub(crate) struct RunningTask {
     pub(super) run: String,
 }
 
@@ -26,7 +26,9 @@ pub(super) fn ended(state: &State) -> impl Iterator<Item = &Row> {
     state
         .table()
         .resources(RunningTask::KIND, "")
-        .filter(move |row| !row.key.id.parse().is_ok_and(is_live))
+        .filter(move |row| {
+            !row.key.id.parse().is_ok_and(is_live) && row.read::<RunningTask>().is_some()
+        })
 }
 
 pub(super) fn record(cx: &Context<'_>, ended: &Record<RunningTask>, changes: &mut Changes) {

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use super::target::Invocation;
 use crate::records::{Changes, Record, Resource};
-use crate::untyped::text;
 
 /// Finished runs that a schedule or a rule keeps.
 const KEPT: usize = 20;
@@ -136,7 +135,9 @@ pub(super) fn is_finished(row: &Row) -> bool {
 /// Cancels the pending runs of a source that is being deleted, and with `history` forgets the finished ones. Tasks that run go on.
 pub(crate) fn delete_all(state: &State, source: &str, history: bool, changes: &mut Changes) {
     for row in rows_of(state, source) {
-        let run = Record::<Run>::of(row);
+        let Some(run) = Record::<Run>::of(row) else {
+            continue;
+        };
         if run.data.status == Status::Pending || history && is_finished(row) {
             changes.delete(&run);
         }
@@ -181,7 +182,7 @@ impl RunHistory {
             .for_each(|key| changes.delete_key(key));
         (self.last_number, self.unfinished) = (self.last_number + 1, self.unfinished + 1);
         let run = Run {
-            target_id: text(&invocation.target["Id"]).to_owned(),
+            target_id: invocation.target.id.clone().unwrap_or_default(),
             scheduled_at,
             deadline: now.plus_ms(invocation.age_max_ms()),
             time_limit_ms: invocation.policies().time_limit_ms,

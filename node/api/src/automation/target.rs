@@ -3,6 +3,7 @@
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::Input;
 use quorate_core::documents::definition::privileges::role_key;
+use quorate_resources::events::{EcsParameters, Target};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -10,7 +11,7 @@ use crate::access::Author;
 use crate::context::{Caller, Context};
 use crate::iam::Entity;
 use crate::records::{Record, object};
-use crate::untyped::{check_size, items, text, validation};
+use crate::request::{Given as _, check_size, validation};
 
 pub(crate) const TARGET_BYTES_MAX: usize = 32 << 10;
 /// Tags of `EcsParameters` with this prefix are policies.
@@ -43,9 +44,13 @@ pub(crate) struct Policies {
 }
 
 impl Policies {
-    fn of(target: &Value) -> Result<Self, Exception> {
+    fn of(target: &Target) -> Result<Self, Exception> {
         let mut policies = Self::default();
-        for (key, value) in tags(target) {
+        for (key, value) in target
+            .ecs_parameters
+            .iter()
+            .flat_map(EcsParameters::tag_pairs)
+        {
             let invalid = |wanted: &str| validation(format!("The tag {key} must be {wanted}."));
             match (key.strip_prefix(POLICY_PREFIX), value) {
                 (None, _) | (Some("overlap"), "allow") | (Some("missed"), "run-once") => {}
@@ -75,30 +80,11 @@ impl Policies {
     }
 }
 
-/// Rules have `Key` and `Value`. A schedule's tag is a map: Terraform sends `key` and `value`, others the tag itself.
-fn tags(target: &Value) -> Vec<(&str, &str)> {
-    let maps = items(&target["EcsParameters"]["Tags"])
-        .iter()
-        .filter_map(Value::as_object);
-    maps.flat_map(|map| match map.get("Key").or(map.get("key")) {
-        Some(key) => vec![(
-            text(key),
-            map.get("Value").or(map.get("value")).map_or("", text),
-        )],
-        None => map
-            .iter()
-            .map(|(key, value)| (key.as_str(), text(value)))
-            .collect(),
-    })
-    .collect()
-}
-
 /// A target with its input. A run keeps its own copy, so it does not change with its schedule.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Invocation {
-    /// As the API has it.
-    pub(crate) target: Value,
+    pub(crate) target: Target,
     /// A task's overrides, or the body of an HTTP call.
     pub(crate) input: String,
     /// The service principal that assumes the role.
@@ -110,7 +96,7 @@ pub(crate) struct Invocation {
 
 impl Invocation {
     pub(crate) fn is_task(&self) -> bool {
-        !self.target["EcsParameters"].is_null()
+        self.target.ecs_parameters.is_some()
     }
 
     pub(crate) fn policies(&self) -> Policies {
@@ -118,34 +104,36 @@ impl Invocation {
     }
 
     pub(crate) fn retries_max(&self) -> u64 {
-        self.target["RetryPolicy"]["MaximumRetryAttempts"]
-            .as_u64()
+        self.target
+            .retry_policy
+            .as_ref()
+            .and_then(|policy| policy.maximum_retry_attempts)
             .unwrap_or(RETRIES_DEFAULT)
     }
 
     /// How long a run may wait for room, or for an HTTP endpoint.
     pub(crate) fn age_max_ms(&self) -> u64 {
-        1000 * self.target["RetryPolicy"]["MaximumEventAgeInSeconds"]
-            .as_u64()
+        1000 * self
+            .target
+            .retry_policy
+            .as_ref()
+            .and_then(|policy| policy.maximum_event_age_in_seconds)
             .unwrap_or(AGE_DEFAULT_S)
     }
 
     /// Checks what does not depend on the state. The cluster and the definition may come later.
     pub(crate) fn check_task(&self, cx: &Context<'_>) -> Result<(), Exception> {
         check_size("A target", &self.target, TARGET_BYTES_MAX)?;
-        if cx
-            .arn_scope
-            .parse_cluster(text(&self.target["Arn"]))
-            .is_err()
-            || !self.is_task()
-        {
+        let (Ok(_), Some(parameters)) = (
+            cx.arn_scope.parse_cluster(&self.target.arn),
+            &self.target.ecs_parameters,
+        ) else {
             return Err(validation(
                 "The target must have the ARN of an ECS cluster of this account and region, and EcsParameters.",
             ));
-        }
-        let parameters = &self.target["EcsParameters"];
+        };
         cx.arn_scope
-            .parse_definition(text(&parameters["TaskDefinitionArn"]))
+            .parse_definition(&parameters.task_definition_arn)
             .map_err(|why| validation(format!("TaskDefinitionArn: {why}")))?;
         Policies::of(&self.target)?;
         crate::ecs::launch::check_alone(self.run_task()?)
@@ -159,17 +147,20 @@ impl Invocation {
                 "The Input of an ECS target must be the task's overrides in JSON: {why}"
             ))
         };
-        let mut request = in_camel_case(&self.target["EcsParameters"]);
+        let mut request = in_camel_case(&json!(self.target.ecs_parameters));
         for (ours, of_ecs) in [
             ("taskDefinitionArn", "taskDefinition"),
             ("taskCount", "count"),
         ] {
             request[of_ecs] = request[ours].take();
         }
-        request["cluster"] = self.target["Arn"].clone();
+        request["cluster"] = self.target.arn.as_str().into();
         request["startedBy"] = self.started_by.as_str().into();
-        request["tags"] = tags(&self.target)
+        request["tags"] = self
+            .target
+            .ecs_parameters
             .iter()
+            .flat_map(EcsParameters::tag_pairs)
             .map(|(key, value)| json!({"key": key, "value": value}))
             .collect();
         if !self.input.trim().is_empty() {
@@ -194,7 +185,7 @@ impl Invocation {
 
     /// The session of the target's role. The error is AccessDenied if the role exists.
     pub(crate) fn assume_role(&self, cx: &Context<'_>) -> Result<Caller, Exception> {
-        let reference = text(&self.target["RoleArn"]);
+        let reference = self.target.role_arn.or_empty();
         let role = Record::<Entity>::at(cx.state, &role_key(reference))
             .ok_or_else(|| validation(format!("The role {reference} does not exist.")))?;
         if !cx

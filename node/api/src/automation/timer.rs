@@ -3,11 +3,10 @@
 use quorate_aws::exception::Exception;
 use quorate_core::Millis;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use super::expression::{END_OF_TIME, Expression};
-use crate::untyped::validation;
+use crate::request::validation;
 
 /// An occurrence that is later than this counts as missed. Up to it each one runs, which covers elections and restarts.
 pub(crate) const LATE_MS: u64 = 5 * 60_000;
@@ -49,10 +48,8 @@ pub(crate) struct Due {
 }
 
 /// A timestamp member.
-pub(crate) fn time_of(seconds: &Value) -> Option<Millis> {
-    seconds
-        .as_f64()
-        .map(|seconds| Millis((seconds * 1000.0).round() as u64).min(END_OF_TIME))
+pub(crate) fn time_of(seconds: f64) -> Millis {
+    Millis((seconds * 1000.0).round() as u64).min(END_OF_TIME)
 }
 
 impl Timer {

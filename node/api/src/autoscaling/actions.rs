@@ -1,81 +1,85 @@
 //! Scheduled actions, which change the bounds of a target.
 
+use quorate_aws::exception::Exception;
 use quorate_aws::paging::{Order, Paging};
 use quorate_core::Millis;
+use quorate_resources::Empty;
+use quorate_resources::autoscaling::{Bounds, ScheduledAction};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
-use super::targets::{self, Target};
+use super::targets::{self, Target, name_in};
+use super::types::*;
 use crate::automation::timer::{Timer, Timing, time_of};
 use crate::context::Context;
 use crate::records::Changes;
-use crate::untyped::{Request, Response, check_size, error, text, validation};
+use crate::request::{Given as _, check_size, error, validation};
 
 const ACTIONS_MAX: usize = 50;
 const ACTION_BYTES_MAX: usize = 2048;
 
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct ScheduledAction {
-    shown: Value,
+#[derive(Serialize, Deserialize)]
+pub(super) struct Action {
+    #[serde(rename = "shown")]
+    settings: ScheduledAction,
     timer: Timer,
 }
 
 /// As in AWS, an update keeps the schedule, the zone and the action that it leaves out, and drops the start and the end.
-pub(super) fn put(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
+pub(super) fn put(
+    cx: &Context<'_>,
+    request: PutScheduledActionRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
     let (mut target, name) = (
-        targets::find(cx, request)?,
-        text(request.get("ScheduledActionName")),
+        targets::find(cx, &name_in!(request))?,
+        request.scheduled_action_name,
     );
-    let old = target.data.actions.remove(name).unwrap_or_default();
-    let mut shown = target.data.owned(request.pick(&[
-        "ScheduledActionName",
-        "Schedule",
-        "Timezone",
-        "StartTime",
-        "EndTime",
-        "ScalableTargetAction",
-    ]));
-    for member in ["Schedule", "Timezone", "ScalableTargetAction"]
-        .into_iter()
-        .filter(|member| request.get(member).is_null())
-    {
-        shown[member] = old.shown[member].clone();
-    }
-    shown["ScheduledActionARN"] = target
+    let (old, old_timer) = target
         .data
-        .arn_of(
-            cx,
-            "scheduledAction",
-            &format!("scheduledActionName/{name}"),
-        )
-        .into();
-    shown["CreationTime"] = old.shown["CreationTime"]
-        .as_f64()
-        .unwrap_or(cx.now.as_epoch_seconds())
-        .into();
-    let bounds = &shown["ScalableTargetAction"];
-    if shown["Schedule"].is_null()
-        || bounds["MinCapacity"].is_null() && bounds["MaxCapacity"].is_null()
-    {
+        .actions
+        .remove(&name)
+        .map(|old| (old.settings, old.timer))
+        .unzip();
+    let schedule = request
+        .schedule
+        .or_else(|| Some(old.as_ref()?.schedule.clone()));
+    let bounds = request
+        .scalable_target_action
+        .or_else(|| Some(old.as_ref()?.bounds))
+        .filter(|bounds| *bounds != Bounds::default());
+    let (Some(schedule), Some(bounds)) = (schedule, bounds) else {
         return Err(validation(
             "A scheduled action needs a Schedule, and a minimum or a maximum capacity",
         ));
-    }
+    };
     targets::check_bounds(cx, bounds, 0)?;
-    check_size("A scheduled action", &shown, ACTION_BYTES_MAX)?;
+    let settings = ScheduledAction {
+        target: target.data.settings.name.clone(),
+        arn: target.data.arn_of(
+            cx,
+            "scheduledAction",
+            &format!("scheduledActionName/{name}"),
+        ),
+        scheduled_action_name: name.clone(),
+        creation_time: old
+            .as_ref()
+            .map_or(cx.now.as_epoch_seconds(), |old| old.creation_time),
+        timezone: request.timezone.or_else(|| old?.timezone),
+        start_time: request.start_time,
+        end_time: request.end_time,
+        schedule,
+        bounds,
+    };
+    check_size("A scheduled action", &settings, ACTION_BYTES_MAX)?;
     let timing = Timing {
-        expression: text(&shown["Schedule"]).to_owned(),
-        zone: shown["Timezone"].as_str().map(str::to_owned),
-        start: time_of(&shown["StartTime"]),
-        end: time_of(&shown["EndTime"]),
+        expression: settings.schedule.clone(),
+        zone: settings.timezone.clone(),
+        start: settings.start_time.map(time_of),
+        end: settings.end_time.map(time_of),
         window_ms: 0,
     };
-    let timer = Timer::new(timing, true, Some(&old.timer), cx.wall)?;
-    target
-        .data
-        .actions
-        .insert(name.to_owned(), ScheduledAction { shown, timer });
+    let timer = Timer::new(timing, true, old_timer.as_ref(), cx.wall)?;
+    target.data.actions.insert(name, Action { settings, timer });
     if target.data.actions.len() > ACTIONS_MAX {
         return Err(error(
             "LimitExceededException",
@@ -83,7 +87,7 @@ pub(super) fn put(cx: &Context<'_>, request: &Request, changes: &mut Changes) ->
         ));
     }
     changes.put(&target);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 /// Sets the bounds of the actions that are due, in the order of their times. Returns whether any was due.
@@ -93,51 +97,69 @@ pub(super) fn apply_due(target: &mut Target, now: Millis) -> bool {
         .filter_map(|(name, action)| {
             Some((
                 action.timer.take(name, now)?.last,
-                name.clone(),
-                action.shown["ScalableTargetAction"].clone(),
+                name,
+                action.settings.bounds,
             ))
         })
         .collect();
     due.sort_by_key(|(at, ..)| *at);
-    let is_suspended = target.is_suspended("ScheduledScalingSuspended");
-    for (_, name, bounds) in due.iter().filter(|_| !is_suspended) {
+    let settings = &mut target.settings;
+    for (_, name, bounds) in due
+        .iter()
+        .filter(|_| !settings.suspended_state.scheduled_scaling_suspended)
+    {
         // A single new bound takes the other along where they would cross.
-        let (old, min, max) = (
-            target.bounds(),
-            bounds["MinCapacity"].as_u64(),
-            bounds["MaxCapacity"].as_u64(),
+        let (min, max) = (
+            bounds.min_capacity.map(i64::unsigned_abs),
+            bounds.max_capacity.map(i64::unsigned_abs),
         );
-        target.shown["MinCapacity"] = min.unwrap_or(old.0.min(max.unwrap_or(u64::MAX))).into();
-        target.shown["MaxCapacity"] = max.unwrap_or(old.1.max(min.unwrap_or(0))).into();
+        settings.min_capacity = min.unwrap_or(settings.min_capacity.min(max.unwrap_or(u64::MAX)));
+        settings.max_capacity = max.unwrap_or(settings.max_capacity.max(min.unwrap_or(0)));
         target.bounds_changed_by = Some(format!("scheduled action {name}"));
     }
     !due.is_empty()
 }
 
-pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let mut target = targets::find(cx, request)?;
+pub(super) fn delete(
+    cx: &Context<'_>,
+    request: DeleteScheduledActionRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let name = name_in!(request);
+    let mut target = targets::find(cx, &name)?;
     target
         .data
         .actions
-        .remove(text(request.get("ScheduledActionName")))
-        .ok_or_else(|| targets::not_found("scheduled action", request))?;
+        .remove(&request.scheduled_action_name)
+        .ok_or_else(|| targets::not_found("scheduled action", &name))?;
     changes.put(&target);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
-pub(super) fn describe(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    let names = request.texts("ScheduledActionNames");
-    let actions = targets::selected(cx, request).flat_map(|target| target.data.actions);
-    let found = actions.filter(|(name, _)| names.is_empty() || names.contains(&name.as_str()));
-    targets::page(
-        paging,
-        "ScheduledActions",
-        Order::Ascending,
-        found.map(|(name, action)| {
-            (
-                format!("{} {name}", text(&action.shown["ResourceId"])),
-                action.shown,
-            )
-        }),
-    )
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeScheduledActionsRequest,
+    paging: &Paging,
+) -> Result<DescribeScheduledActionsResponse, Exception> {
+    let names = &request.scheduled_action_names;
+    let selected = targets::selected(
+        cx,
+        &request.service_namespace,
+        request.scalable_dimension.given(),
+        request.resource_id.given(),
+    );
+    let found = selected
+        .flat_map(|target| target.data.actions)
+        .filter(|(name, _)| names.is_empty() || names.contains(name))
+        .map(|(_, action)| action.settings);
+    let page = targets::page(paging, Order::Ascending, found, |action| {
+        format!(
+            "{} {}",
+            action.target.resource_id, action.scheduled_action_name
+        )
+    })?;
+    Ok(DescribeScheduledActionsResponse {
+        scheduled_actions: page.items,
+        next_token: page.next_token,
+    })
 }

@@ -1,14 +1,16 @@
 //! Scaling activities, which are parts of their target's row.
 
+use quorate_aws::exception::Exception;
 use quorate_aws::paging::{Order, Paging};
 use quorate_core::{Millis, State};
-use serde_json::{Value, json};
+use quorate_resources::autoscaling::{Activity, ActivityStatus, NotScaledReason};
 
 use super::decide::Decision;
 use super::targets::{self, Target};
+use super::types::*;
 use crate::context::Context;
 use crate::records::{Changes, Record};
-use crate::untyped::{Request, Response, derived_id};
+use crate::request::{Given as _, derived_id};
 
 /// For each target.
 const KEPT: u64 = 50;
@@ -31,25 +33,33 @@ pub(super) fn add(
         decision.desired,
         now.as_epoch_seconds(),
     );
-    let mut activity = target.data.owned(json!({
-        "ActivityId": derived_id("activity", format!("{} {number} {now}", target.id())), "Cause": decision.cause, "StartTime": time,
-        "Description": format!("Setting desired count to {to}."), "StatusCode": "InProgress",
-        "StatusMessage": format!("Successfully set desired count to {to}, from {from}. Waiting for change to be fulfilled by ecs."),
-    }));
+    let mut activity = Activity {
+        target: target.data.settings.name.clone(),
+        activity_id: derived_id("activity", format!("{} {number} {now}", target.id())),
+        cause: decision.cause.clone(),
+        description: format!("Setting desired count to {to}."),
+        start_time: time,
+        end_time: None,
+        status_code: ActivityStatus::InProgress,
+        status_message: Some(format!(
+            "Successfully set desired count to {to}, from {from}. Waiting for change to be fulfilled by ecs."
+        )),
+        not_scaled_reasons: None,
+    };
     if to == from {
-        (
-            activity["Description"],
-            activity["StatusCode"],
-            activity["StatusMessage"],
-        ) = (
-            "Attempting to scale due to a policy.".into(),
-            "Failed".into(),
-            Value::Null,
-        );
-        (activity["EndTime"], activity["NotScaledReasons"]) = (
-            time.into(),
-            json!([{"Code": "AlreadyAtMaxCapacity", "MaxCapacity": target.data.bounds().1, "CurrentCapacity": from}]),
-        );
+        let reason = NotScaledReason {
+            code: "AlreadyAtMaxCapacity".to_owned(),
+            max_capacity: target.data.settings.max_capacity,
+            current_capacity: from,
+        };
+        activity = Activity {
+            description: "Attempting to scale due to a policy.".to_owned(),
+            end_time: Some(time),
+            status_code: ActivityStatus::Failed,
+            status_message: None,
+            not_scaled_reasons: Some(vec![reason]),
+            ..activity
+        };
     } else {
         target.data.open_activity = Some(number);
     }
@@ -70,52 +80,67 @@ pub(super) fn close(
     let Some(name) = target.data.open_activity.take().map(part) else {
         return false;
     };
-    if let Some(mut activity) = target.part::<Value>(state, &name) {
+    if let Some(mut activity) = target.part::<Activity>(state, &name) {
         let (code, message) = if is_fulfilled {
-            ("Successful", "Change successfully fulfilled by ecs.")
+            (
+                ActivityStatus::Successful,
+                "Change successfully fulfilled by ecs.",
+            )
         } else {
             (
-                "Overridden",
+                ActivityStatus::Overridden,
                 "The desired count was changed again before the change was fulfilled.",
             )
         };
         (
-            activity["StatusCode"],
-            activity["StatusMessage"],
-            activity["EndTime"],
-        ) = (code.into(), message.into(), now.as_epoch_seconds().into());
+            activity.status_code,
+            activity.status_message,
+            activity.end_time,
+        ) = (code, Some(message.to_owned()), Some(now.as_epoch_seconds()));
         changes.put_part(target, &name, &activity);
     }
     true
 }
 
 /// The newest first.
-pub(super) fn describe(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    let (wants_all, mut found) = (
-        *request.get("IncludeNotScaledActivities") == true,
-        Vec::new(),
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeScalingActivitiesRequest,
+    paging: &Paging,
+) -> Result<DescribeScalingActivitiesResponse, Exception> {
+    let selected = targets::selected(
+        cx,
+        &request.service_namespace,
+        request.scalable_dimension.given(),
+        request.resource_id.given(),
     );
-    for row in
-        targets::selected(cx, request).flat_map(|target| cx.state.table().parts(&target.key, ""))
-    {
-        let activity = Record::<Value>::of(row).data;
-        if wants_all || activity["NotScaledReasons"].is_null() {
+    let mut found = Vec::new();
+    for row in selected.flat_map(|target| cx.state.table().parts(&target.key, "")) {
+        let Some(activity) = row.read::<Activity>() else {
+            continue;
+        };
+        if request.include_not_scaled_activities == Some(true)
+            || activity.not_scaled_reasons.is_none()
+        {
             found.push((
                 format!(
                     "{:017.3} {} {}",
-                    activity["StartTime"].as_f64().unwrap_or(0.0),
-                    row.key.id,
-                    row.key.part
+                    activity.start_time, row.key.id, row.key.part
                 ),
                 activity,
             ));
         }
     }
     found.sort_by(|(a, _), (b, _)| b.cmp(a));
-    targets::page(
-        paging,
-        "ScalingActivities",
-        Order::Descending,
-        found.into_iter(),
-    )
+    let page = targets::page(paging, Order::Descending, found.into_iter(), |(key, _)| {
+        key.clone()
+    })?;
+    Ok(DescribeScalingActivitiesResponse {
+        scaling_activities: page
+            .items
+            .into_iter()
+            .map(|(_, activity)| activity)
+            .collect(),
+        next_token: page.next_token,
+    })
 }

@@ -4,20 +4,17 @@ use std::collections::BTreeMap;
 
 use quorate_core::command::ServiceUpdate;
 use quorate_core::documents::Document;
-use quorate_core::monitoring::ALARM;
 use quorate_core::state::{DesiredStatus, Rollout, Service, TaskStatus};
 use quorate_core::{Command, Millis, State};
 use quorate_proto::monitoring::{NodeReply, SeriesRange};
-use serde_json::Value;
+use quorate_resources::cloudwatch::Alarm;
 
 use super::decide::{Decision, Situation, decide};
 use super::signals::Signal;
 use super::targets::{Target, service_of, tasks_max};
 use super::{actions, activities};
-use crate::cloudwatch::alarms;
 use crate::cloudwatch::metric::Samples;
 use crate::records::{Changes, Record};
-use crate::untyped::text;
 
 /// All scalable targets of one state, each with the policies that may act.
 pub struct Evaluation {
@@ -32,19 +29,17 @@ impl Evaluation {
     pub fn of(state: &State, now: Millis, wall: Millis) -> Option<Self> {
         let targets: Vec<Record<Target>> = Record::list(state, "").collect();
         targets.first()?;
-        let mut invoking: BTreeMap<String, Vec<Value>> = BTreeMap::new();
-        for row in state
-            .table()
-            .resources(ALARM, "")
-            .filter(|row| row.value.body.text().contains(":scalingPolicy:"))
-        {
-            let alarm = Record::<Value>::of(row).data;
-            alarms::current_actions(&alarm).for_each(|arn| {
-                invoking
-                    .entry(arn.to_owned())
-                    .or_default()
-                    .push(alarm.clone());
-            });
+        let has_steps = targets
+            .iter()
+            .flat_map(|target| target.data.policies.values())
+            .any(|policy| policy.steps.is_some());
+        let alarms: Vec<Record<Alarm>> =
+            Record::list(state, "").take_while(|_| has_steps).collect();
+        let mut invoking: BTreeMap<&String, Vec<&Alarm>> = BTreeMap::new();
+        for Record { data: alarm, .. } in &alarms {
+            for arn in alarm.current_actions() {
+                invoking.entry(arn).or_default().push(alarm);
+            }
         }
         let with_signals = targets.into_iter().map(|target| {
             let revision = service_of(state, target.id())
@@ -52,10 +47,7 @@ impl Evaluation {
                 .and_then(|one| state.revision(one.id));
             let balanced = revision.map_or(&[][..], |one| &one.spec.balancing.targets);
             let signals = target.data.policies.values().flat_map(|policy| {
-                let alarms = invoking
-                    .get(text(&policy["PolicyARN"]))
-                    .into_iter()
-                    .flatten();
+                let alarms = invoking.get(&policy.arn).into_iter().flatten();
                 alarms
                     .filter_map(|alarm| Signal::step(policy, alarm, now))
                     .chain(Signal::tracking(policy, balanced, now))
@@ -172,8 +164,12 @@ fn decision(
         running: starts.len() as u64,
         min,
         max,
-        may_scale_in: !is_deploying && !target.is_suspended("DynamicScalingInSuspended"),
-        may_scale_out: !target.is_suspended("DynamicScalingOutSuspended"),
+        may_scale_in: !is_deploying
+            && !target.settings.suspended_state.dynamic_scaling_in_suspended,
+        may_scale_out: !target
+            .settings
+            .suspended_state
+            .dynamic_scaling_out_suspended,
     };
     let tasks_since = |time: Millis| starts.iter().filter(|start| **start <= time).count() as u64;
     let tracking: Vec<_> = signals

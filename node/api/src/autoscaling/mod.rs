@@ -9,7 +9,8 @@ mod decide;
 mod evaluation;
 mod policies;
 mod signals;
-mod targets;
+pub(crate) mod targets;
+mod types;
 
 use quorate_aws::codec::Protocol;
 use quorate_aws::exception::Kind;
@@ -18,7 +19,6 @@ use quorate_core::StateVersion;
 pub use self::evaluation::Evaluation;
 use crate::operation::{ServiceDefinition, embedded_model};
 use crate::typed::operation;
-use crate::untyped::json_operation as row;
 
 const NAME: &str = "application-autoscaling";
 const SINCE: StateVersion = StateVersion::AUTOMATION;
@@ -31,16 +31,16 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
     model: embedded_model!(Kind::VALIDATION),
     needs: targets::needs,
     operations: &[
-        row!(NAME, write, "RegisterScalableTarget", "scalable-target/{ResourceId}", targets::register).since(SINCE),
-        row!(NAME, write, "DeregisterScalableTarget", "scalable-target/{ResourceId}", targets::deregister).since(SINCE),
-        row!(NAME, list, "DescribeScalableTargets", "*", targets::describe),
-        row!(NAME, write, "PutScalingPolicy", "scalable-target/{ResourceId}", policies::put).since(SINCE),
-        row!(NAME, write, "DeleteScalingPolicy", "scalable-target/{ResourceId}", policies::delete).since(SINCE),
-        row!(NAME, list, "DescribeScalingPolicies", "*", policies::describe),
-        row!(NAME, write, "PutScheduledAction", "scalable-target/{ResourceId}", actions::put).since(SINCE),
-        row!(NAME, write, "DeleteScheduledAction", "scalable-target/{ResourceId}", actions::delete).since(SINCE),
-        row!(NAME, list, "DescribeScheduledActions", "*", actions::describe),
-        row!(NAME, list, "DescribeScalingActivities", "*", activities::describe),
+        operation!(NAME, write, "RegisterScalableTarget", "scalable-target/{ResourceId}", targets::register).since(SINCE),
+        operation!(NAME, write, "DeregisterScalableTarget", "scalable-target/{ResourceId}", targets::deregister).since(SINCE),
+        operation!(NAME, list, "DescribeScalableTargets", "*", targets::describe),
+        operation!(NAME, write, "PutScalingPolicy", "scalable-target/{ResourceId}", policies::put).since(SINCE),
+        operation!(NAME, write, "DeleteScalingPolicy", "scalable-target/{ResourceId}", policies::delete).since(SINCE),
+        operation!(NAME, list, "DescribeScalingPolicies", "*", policies::describe),
+        operation!(NAME, write, "PutScheduledAction", "scalable-target/{ResourceId}", actions::put).since(SINCE),
+        operation!(NAME, write, "DeleteScheduledAction", "scalable-target/{ResourceId}", actions::delete).since(SINCE),
+        operation!(NAME, list, "DescribeScheduledActions", "*", actions::describe),
+        operation!(NAME, list, "DescribeScalingActivities", "*", activities::describe),
         operation!(NAME, list_tags, "ListTagsForResource", "{ResourceARN}", targets::find_tagged),
         operation!(NAME, tag, "TagResource", "{ResourceARN}", targets::find_tagged).since(SINCE),
         operation!(NAME, untag, "UntagResource", "{ResourceARN}", targets::find_tagged).since(SINCE),

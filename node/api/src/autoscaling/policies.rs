@@ -4,72 +4,76 @@ use quorate_aws::exception::Exception;
 use quorate_aws::paging::{Order, Paging};
 use quorate_core::balancing::rows::{BALANCER, GROUP};
 use quorate_core::table::RowKey;
-use serde_json::{Value, json};
+use quorate_resources::autoscaling::{
+    AdjustmentType, Policy, PolicyType, StepAdjustment, StepConfiguration, TrackingConfiguration,
+};
+use quorate_resources::{Empty, cloudwatch};
+use serde::Serialize;
 
-use super::{signals, targets};
-use crate::cloudwatch::alarms;
+use super::signals;
+use super::targets::{self, name_in};
+use super::types::*;
 use crate::context::Context;
-use crate::records::Changes;
-use crate::untyped::{Request, Response, check_size, error, items, text, validation};
+use crate::records::{Changes, Record};
+use crate::request::{Given as _, check_size, error, validation};
 
-pub(super) const TRACKING: &str = "TargetTrackingScalingPolicyConfiguration";
-pub(super) const STEPS: &str = "StepScalingPolicyConfiguration";
+const TRACKING: &str = "TargetTrackingScalingPolicyConfiguration";
+const STEPS: &str = "StepScalingPolicyConfiguration";
 const POLICIES_MAX: usize = 20;
 const POLICY_BYTES_MAX: usize = 4096;
 
-pub(super) fn put(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let (mut target, name) = (targets::find(cx, request)?, text(request.get("PolicyName")));
-    let old = target.data.policies.get(name).cloned().unwrap_or_default();
-    let kind = request
-        .text("PolicyType")
-        .or(old["PolicyType"].as_str())
-        .unwrap_or("StepScaling");
-    let (member, other) = match kind {
-        "TargetTrackingScaling" => (TRACKING, STEPS),
-        "StepScaling" => (STEPS, TRACKING),
-        _ => return Err(Exception::unsupported("Predictive scaling")),
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Described {
+    #[serde(flatten)]
+    policy: Policy,
+    alarms: Vec<Alarm>,
+}
+
+pub(super) fn put(
+    cx: &Context<'_>,
+    request: PutScalingPolicyRequest,
+    changes: &mut Changes,
+) -> Result<PutScalingPolicyResponse, Exception> {
+    let (mut target, name) = (targets::find(cx, &name_in!(request))?, request.policy_name);
+    let old = target.data.policies.get(&name);
+    let policy_type = match request.policy_type.given() {
+        Some(given) => {
+            PolicyType::parse(given).ok_or_else(|| Exception::unsupported("Predictive scaling"))?
+        }
+        None => old.map_or(PolicyType::Steps, |old| old.policy_type),
     };
-    let configuration = request.get(member);
-    if configuration.is_null() || !request.get(other).is_null() {
-        return Err(validation(format!(
-            "A policy of the type {kind} must have a {member}, and no other configuration"
-        )));
-    }
-    check_size(member, configuration, POLICY_BYTES_MAX)?;
-    if [
-        "Cooldown",
-        "ScaleInCooldown",
-        "ScaleOutCooldown",
-        "MinAdjustmentMagnitude",
-    ]
-    .iter()
-    .any(|one| configuration[one].as_i64().is_some_and(i64::is_negative))
-    {
-        return Err(validation(
-            "A cooldown or a minimum adjustment cannot be negative",
-        ));
-    }
-    if member == STEPS {
-        check_steps(configuration)?;
-    } else if configuration["TargetValue"]
-        .as_f64()
-        .is_none_or(|value| value <= 0.0)
-    {
-        return Err(validation(
-            "For target tracking scaling, target value must be greater than 0",
-        ));
-    } else {
-        signals::tracked_metric(configuration, target.id())?;
-        check_label(cx, configuration)?;
+    let (tracking, steps) = (
+        request.target_tracking_scaling_policy_configuration,
+        request.step_scaling_policy_configuration,
+    );
+    match (policy_type, &tracking, &steps) {
+        (PolicyType::Tracking, Some(tracking), None) => check_tracking(cx, tracking, target.id())?,
+        (PolicyType::Steps, None, Some(steps)) => check_steps(steps)?,
+        _ => {
+            let member = if policy_type == PolicyType::Steps {
+                STEPS
+            } else {
+                TRACKING
+            };
+            return Err(validation(format!(
+                "A policy of the type {policy_type} must have a {member}, and no other configuration"
+            )));
+        }
     }
     let arn = target
         .data
         .arn_of(cx, "scalingPolicy", &format!("policyName/{name}"));
-    let created = old["CreationTime"]
-        .as_f64()
-        .unwrap_or(cx.now.as_epoch_seconds());
-    let policy = target.data.owned(json!({"PolicyName": name, "PolicyARN": arn, "PolicyType": kind, member: configuration, "CreationTime": created}));
-    target.data.policies.insert(name.to_owned(), policy);
+    let policy = Policy {
+        target: target.data.settings.name.clone(),
+        policy_name: name.clone(),
+        arn: arn.clone(),
+        policy_type,
+        tracking,
+        steps,
+        creation_time: old.map_or(cx.now.as_epoch_seconds(), |old| old.creation_time),
+    };
+    target.data.policies.insert(name, policy);
     if target.data.policies.len() > POLICIES_MAX {
         return Err(error(
             "LimitExceededException",
@@ -77,22 +81,41 @@ pub(super) fn put(cx: &Context<'_>, request: &Request, changes: &mut Changes) ->
         ));
     }
     changes.put(&target);
-    Ok(json!({"PolicyARN": arn, "Alarms": []}))
+    Ok(PutScalingPolicyResponse {
+        policy_arn: arn,
+        alarms: Vec::new(),
+    })
 }
 
-/// The lower and the upper bound of a step.
-pub(super) fn interval(step: &Value) -> (f64, f64) {
-    (
-        step["MetricIntervalLowerBound"]
-            .as_f64()
-            .unwrap_or(f64::NEG_INFINITY),
-        step["MetricIntervalUpperBound"]
-            .as_f64()
-            .unwrap_or(f64::INFINITY),
-    )
+fn refuse_negative(members: [Option<i64>; 2]) -> Result<(), Exception> {
+    if members.into_iter().flatten().any(i64::is_negative) {
+        return Err(validation(
+            "A cooldown or a minimum adjustment cannot be negative",
+        ));
+    }
+    Ok(())
 }
 
-fn check_label(cx: &Context<'_>, configuration: &Value) -> Result<(), Exception> {
+fn check_tracking(
+    cx: &Context<'_>,
+    configuration: &TrackingConfiguration,
+    resource_id: &str,
+) -> Result<(), Exception> {
+    check_size(TRACKING, configuration, POLICY_BYTES_MAX)?;
+    refuse_negative([
+        configuration.scale_in_cooldown,
+        configuration.scale_out_cooldown,
+    ])?;
+    if configuration.target_value <= 0.0 {
+        return Err(validation(
+            "For target tracking scaling, target value must be greater than 0",
+        ));
+    }
+    signals::tracked_metric(configuration, resource_id)?;
+    check_label(cx, configuration)
+}
+
+fn check_label(cx: &Context<'_>, configuration: &TrackingConfiguration) -> Result<(), Exception> {
     let Some((balancer, group)) = signals::resource_label(configuration) else {
         return Ok(());
     };
@@ -106,14 +129,19 @@ fn check_label(cx: &Context<'_>, configuration: &Value) -> Result<(), Exception>
     })
 }
 
-fn check_steps(configuration: &Value) -> Result<(), Exception> {
-    let steps = items(&configuration["StepAdjustments"]);
-    let mut intervals: Vec<(f64, f64)> = steps.iter().map(interval).collect();
+fn check_steps(configuration: &StepConfiguration) -> Result<(), Exception> {
+    check_size(STEPS, configuration, POLICY_BYTES_MAX)?;
+    refuse_negative([
+        configuration.cooldown,
+        configuration.min_adjustment_magnitude,
+    ])?;
+    let steps = &configuration.step_adjustments;
+    let mut intervals: Vec<(f64, f64)> = steps.iter().map(StepAdjustment::interval).collect();
     intervals.sort_by(|a, b| a.0.total_cmp(&b.0));
     let (Some(first), Some(last), Some(kind)) = (
         intervals.first(),
         intervals.last(),
-        configuration["AdjustmentType"].as_str(),
+        configuration.adjustment_type,
     ) else {
         return Err(validation(
             "A step scaling policy needs an AdjustmentType and at least one step adjustment",
@@ -136,10 +164,8 @@ fn check_steps(configuration: &Value) -> Result<(), Exception> {
             "There must be a step adjustment with an unspecified lower bound when one step adjustment has a negative lower bound"
         } else if last.1 > 0.0 && last.1.is_finite() {
             "There must be a step adjustment with an unspecified upper bound when one step adjustment has a positive upper bound"
-        } else if kind == "ExactCapacity"
-            && steps
-                .iter()
-                .any(|step| step["ScalingAdjustment"].as_u64().is_none())
+        } else if kind == AdjustmentType::Exact
+            && steps.iter().any(|step| step.scaling_adjustment < 0)
         {
             "An exact capacity cannot be negative"
         } else {
@@ -148,39 +174,60 @@ fn check_steps(configuration: &Value) -> Result<(), Exception> {
     ))
 }
 
-pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let (mut target, name) = (targets::find(cx, request)?, text(request.get("PolicyName")));
+pub(super) fn delete(
+    cx: &Context<'_>,
+    request: DeleteScalingPolicyRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let name = name_in!(request);
+    let mut target = targets::find(cx, &name)?;
     target
         .data
         .policies
-        .remove(name)
-        .ok_or_else(|| targets::not_found("scaling policy", request))?;
-    target.data.memory.forget(name);
+        .remove(&request.policy_name)
+        .ok_or_else(|| targets::not_found("scaling policy", &name))?;
+    target.data.memory.forget(&request.policy_name);
     changes.put(&target);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
-pub(super) fn describe(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    let (names, all_alarms) = (
-        request.texts("PolicyNames"),
-        std::cell::LazyCell::new(|| alarms::all(cx, "").collect::<Vec<_>>()),
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeScalingPoliciesRequest,
+    paging: &Paging,
+) -> Result<DescribeScalingPoliciesResponse, Exception> {
+    let names = &request.policy_names;
+    let selected = targets::selected(
+        cx,
+        &request.service_namespace,
+        request.scalable_dimension.given(),
+        request.resource_id.given(),
     );
-    let policies = targets::selected(cx, request).flat_map(|target| target.data.policies);
-    let found = policies
-        .filter(|(name, _)| names.is_empty() || names.contains(&name.as_str()))
-        .map(|(name, mut policy)| {
-            let with_steps = if policy[STEPS].is_null() {
-                &[][..]
-            } else {
-                &all_alarms[..]
-            };
-            let triggers = with_steps
-                .iter()
-                .filter(|alarm| alarms::has_action(&alarm.data, text(&policy["PolicyARN"])));
-            policy["Alarms"] = triggers
-                .map(|alarm| json!({"AlarmName": alarm.id(), "AlarmARN": alarm.data["AlarmArn"]}))
-                .collect();
-            (format!("{} {name}", text(&policy["ResourceId"])), policy)
+    let found = selected
+        .flat_map(|target| target.data.policies.into_values())
+        .filter(|policy| names.is_empty() || names.contains(&policy.policy_name));
+    let page = targets::page(paging, Order::Ascending, found, |policy| {
+        format!("{} {}", policy.target.resource_id, policy.policy_name)
+    })?;
+    let has_steps = page.items.iter().any(|policy| policy.steps.is_some());
+    let alarms: Vec<_> = Record::<cloudwatch::Alarm>::list(cx.state, "")
+        .take_while(|_| has_steps)
+        .map(|alarm| alarm.data)
+        .collect();
+    let described = page.items.into_iter().map(|policy| {
+        let triggers = alarms.iter().filter(|alarm| {
+            policy.steps.is_some() && alarm.actions().any(|arn| *arn == policy.arn)
         });
-    targets::page(paging, "ScalingPolicies", Order::Ascending, found)
+        let alarms = triggers
+            .map(|alarm| Alarm {
+                alarm_name: alarm.alarm_name.clone(),
+                alarm_arn: alarm.alarm_arn.clone(),
+            })
+            .collect();
+        Described { policy, alarms }
+    });
+    Ok(DescribeScalingPoliciesResponse {
+        scaling_policies: described.collect(),
+        next_token: page.next_token,
+    })
 }

@@ -4,12 +4,12 @@ use quorate_aws::exception::Exception;
 use quorate_core::Millis;
 use quorate_core::balancing::{TargetSpec, rows};
 use quorate_proto::monitoring::SeriesRange;
-use serde_json::{Value, json};
+use quorate_resources::autoscaling::{AdjustmentType, Policy, TrackingConfiguration};
+use quorate_resources::cloudwatch::{Alarm, AlarmState, Comparison, Dimension, Statistic};
 
 use super::decide::{Adjustment, Tracking, Triggered};
-use super::policies::{STEPS, TRACKING, interval};
-use crate::cloudwatch::metric::{self, MetricId, Samples, Statistic};
-use crate::untyped::{items, refuse_others, text, validation};
+use crate::cloudwatch::metric::{self, MetricId, Samples};
+use crate::request::{Given as _, refuse_others, validation};
 
 /// Samples that are this old have mostly reached the nodes.
 const SETTLE_S: i64 = 2;
@@ -21,16 +21,15 @@ const LOOK_BACK_S: (u64, u64) = (60, 780);
 /// A statistic of a metric over consecutive periods.
 pub(super) struct Query {
     id: MetricId,
-    name: String,
     statistic: Statistic,
-    unit: Value,
+    unit: Option<String>,
     period_s: i64,
     /// By how much the periods slide.
     step_s: i64,
 }
 
 impl Query {
-    fn new(metric: &Value, statistic: Statistic, period_s: i64) -> Self {
+    fn new(id: MetricId, unit: Option<String>, statistic: Statistic, period_s: i64) -> Self {
         // A sum of values that come once a minute is right only for whole minutes.
         let step_s = if matches!(statistic, Statistic::Sum | Statistic::SampleCount) {
             period_s.min(60)
@@ -38,10 +37,9 @@ impl Query {
             10
         };
         Self {
-            id: MetricId::of(metric),
-            name: text(&metric["MetricName"]).to_owned(),
+            id,
             statistic,
-            unit: metric["Unit"].clone(),
+            unit,
             period_s,
             step_s,
         }
@@ -53,12 +51,16 @@ impl Query {
         dimensions: &[(&str, &str)],
         statistic: Statistic,
     ) -> Self {
-        let dimensions: Value = dimensions
+        let dimensions: Vec<_> = dimensions
             .iter()
-            .map(|(name, value)| json!({"Name": name, "Value": value}))
+            .map(|&(name, value)| Dimension {
+                name: name.to_owned(),
+                value: value.to_owned(),
+            })
             .collect();
         Self::new(
-            &json!({"Namespace": namespace, "MetricName": name, "Dimensions": dimensions}),
+            MetricId::new(namespace, name, &dimensions),
+            None,
             statistic,
             10,
         )
@@ -105,7 +107,7 @@ impl Query {
 
     /// The newest first.
     fn values(&self, range: &SeriesRange, samples: &Samples) -> Vec<Option<f64>> {
-        let periods = samples.periods(range.start_s, self.period_s, &self.unit);
+        let periods = samples.periods(range.start_s, self.period_s, self.unit.as_deref());
         let starts = (1..=(range.end_s - range.start_s) / self.period_s)
             .map(|age| range.end_s - age * self.period_s);
         starts
@@ -113,18 +115,22 @@ impl Query {
                 periods
                     .iter()
                     .find(|one| one.time_s == start_s)
-                    .map(|one| self.statistic.of(one))
+                    .map(|one| metric::value(self.statistic, one))
             })
             .collect()
     }
 }
 
 /// The ids of the balancer and the target group whose requests a configuration tracks.
-pub(super) fn resource_label(configuration: &Value) -> Option<(&str, &str)> {
-    let predefined = &configuration["PredefinedMetricSpecification"];
-    text(&predefined["ResourceLabel"])
+pub(super) fn resource_label(configuration: &TrackingConfiguration) -> Option<(&str, &str)> {
+    let predefined = configuration
+        .predefined
+        .as_ref()
+        .filter(|one| one.predefined_metric_type == "ALBRequestCountPerTarget")?;
+    predefined
+        .resource_label
+        .as_ref()?
         .split_once("/targetgroup/")
-        .filter(|_| predefined["PredefinedMetricType"] == "ALBRequestCountPerTarget")
 }
 
 /// The id of the target group that takes turns with `group` in blue/green deployments.
@@ -138,39 +144,46 @@ fn alternate_group(targets: &[TargetSpec], group: &str) -> Option<String> {
 }
 
 /// The metric of a target tracking configuration.
-pub(super) fn tracked_metric(configuration: &Value, resource_id: &str) -> Result<Query, Exception> {
-    let (predefined, custom) = (
-        &configuration["PredefinedMetricSpecification"],
-        &configuration["CustomizedMetricSpecification"],
-    );
+pub(super) fn tracked_metric(
+    configuration: &TrackingConfiguration,
+    resource_id: &str,
+) -> Result<Query, Exception> {
+    let predefined = configuration
+        .predefined
+        .as_ref()
+        .map_or("", |one| &one.predefined_metric_type);
     match (
-        text(&predefined["PredefinedMetricType"]).trim_end_matches("HighResolution"),
-        custom.is_null(),
+        predefined.trim_end_matches("HighResolution"),
+        &configuration.custom,
     ) {
-        ("ECSServiceAverageCPUUtilization", true) => {
+        ("ECSServiceAverageCPUUtilization", None) => {
             Ok(Query::of_service("CPUUtilization", resource_id))
         }
-        ("ECSServiceAverageMemoryUtilization", true) => {
+        ("ECSServiceAverageMemoryUtilization", None) => {
             Ok(Query::of_service("MemoryUtilization", resource_id))
         }
-        ("ALBRequestCountPerTarget", true) => {
+        ("ALBRequestCountPerTarget", None) => {
             let (balancer, group) = resource_label(configuration)
                 .ok_or_else(|| validation("ALBRequestCountPerTarget needs a ResourceLabel of the form app/NAME/ID/targetgroup/NAME/ID"))?;
             Ok(Query::of_requests(balancer, group))
         }
-        ("", false) => {
-            refuse_others(
-                custom,
-                &["Namespace", "MetricName", "Dimensions", "Statistic", "Unit"],
-            )?;
-            if text(&custom["Namespace"]).is_empty() || text(&custom["MetricName"]).is_empty() {
+        ("", Some(custom)) => {
+            refuse_others(&custom.others)?;
+            let (Some(namespace), Some(name)) =
+                (custom.namespace.given(), custom.metric_name.given())
+            else {
                 return Err(validation(
                     "A customized metric needs a Namespace, a MetricName and a Statistic",
                 ));
-            }
-            let statistic = Statistic::parse(&custom["Statistic"])
+            };
+            let statistic = metric::parse_statistic(custom.statistic.as_deref())
                 .map_err(|error| validation(error.message()))?;
-            Ok(Query::new(custom, statistic, 60))
+            let id = MetricId::new(
+                namespace,
+                name,
+                custom.dimensions.as_deref().unwrap_or_default(),
+            );
+            Ok(Query::new(id, custom.unit.clone(), statistic, 60))
         }
         _ => Err(validation(
             "Target tracking needs one metric: ECSServiceAverageCPUUtilization, ECSServiceAverageMemoryUtilization, ALBRequestCountPerTarget or a customized one",
@@ -184,14 +197,14 @@ fn requests_per_minute(counts: [Option<f64>; 2], is_reported: bool, period_s: i6
     (count > 0.0 || is_reported).then(|| count * 60.0 / period_s as f64)
 }
 
-fn cooldown_s(configuration: &Value, member: &str) -> u64 {
-    configuration[member].as_u64().unwrap_or(COOLDOWN_DEFAULT_S)
+fn cooldown_s(given: Option<i64>) -> u64 {
+    given.map_or(COOLDOWN_DEFAULT_S, i64::unsigned_abs)
 }
 
 /// One policy that may act now. A step policy has the alarm that invokes it.
 pub(super) struct Signal {
-    policy: Value,
-    alarm: Option<Value>,
+    policy: Policy,
+    alarm: Option<Alarm>,
     query: Query,
     /// The query's range. For requests also that of the service's CPU, which shows that its agents report, and that of an alternate target group.
     pub(super) ranges: Vec<SeriesRange>,
@@ -199,10 +212,10 @@ pub(super) struct Signal {
 
 impl Signal {
     /// `targets` are those of the service's newest revision.
-    pub(super) fn tracking(policy: &Value, targets: &[TargetSpec], now: Millis) -> Option<Self> {
-        let (configuration, resource_id) = (policy.get(TRACKING)?, text(&policy["ResourceId"]));
+    pub(super) fn tracking(policy: &Policy, targets: &[TargetSpec], now: Millis) -> Option<Self> {
+        let (configuration, resource_id) = (policy.tracking.as_ref()?, &policy.target.resource_id);
         let query = tracked_metric(configuration, resource_id).ok()?;
-        let periods = cooldown_s(configuration, "ScaleInCooldown")
+        let periods = cooldown_s(configuration.scale_in_cooldown)
             .clamp(LOOK_BACK_S.0, LOOK_BACK_S.1) as i64
             / query.period_s;
         let mut ranges = vec![query.range(periods, now)];
@@ -221,19 +234,21 @@ impl Signal {
         })
     }
 
-    pub(super) fn step(policy: &Value, alarm: &Value, now: Millis) -> Option<Self> {
+    pub(super) fn step(policy: &Policy, alarm: &Alarm, now: Millis) -> Option<Self> {
         // The steps compare the metric with the alarm's threshold, so a sum stays a sum.
-        let (aggregation, of_alarm) = (
-            &policy.get(STEPS)?["MetricAggregationType"],
-            Statistic::parse(&alarm["Statistic"]).ok()?,
-        );
-        let statistic = Statistic::parse(aggregation)
-            .ok()
-            .filter(|_| !matches!(of_alarm, Statistic::Sum | Statistic::SampleCount));
+        let aggregation = policy
+            .steps
+            .as_ref()?
+            .metric_aggregation_type
+            .as_deref()
+            .and_then(Statistic::parse);
+        let statistic = aggregation
+            .filter(|_| !matches!(alarm.statistic, Statistic::Sum | Statistic::SampleCount));
         let query = Query::new(
-            alarm,
-            statistic.unwrap_or(of_alarm),
-            alarm["Period"].as_i64()?,
+            MetricId::of(alarm),
+            alarm.unit.clone(),
+            statistic.unwrap_or(alarm.statistic),
+            alarm.period,
         );
         Some(Self {
             policy: policy.clone(),
@@ -250,7 +265,7 @@ impl Signal {
         tasks_since: impl Fn(Millis) -> u64,
     ) -> Option<Tracking> {
         let (configuration, range, period_s) = (
-            self.policy.get(TRACKING)?,
+            self.policy.tracking.as_ref()?,
             &self.ranges[0],
             self.query.period_s,
         );
@@ -265,31 +280,33 @@ impl Signal {
         }
         let recent = if period_s < 60 { 2 } else { 1 };
         Some(Tracking {
-            name: text(&self.policy["PolicyName"]).to_owned(),
-            metric: self.query.name.clone(),
-            target: configuration["TargetValue"].as_f64()?,
+            name: self.policy.policy_name.clone(),
+            metric: self.query.id.name().to_owned(),
+            target: configuration.target_value,
             period_ms: period_s as u64 * 1000,
             values,
             recent: recent as usize,
             tasks: tasks_since(Millis((range.end_s - recent * period_s) as u64 * 1000)),
-            out_cooldown_ms: cooldown_s(configuration, "ScaleOutCooldown") * 1000,
-            in_cooldown_ms: (configuration["DisableScaleIn"] != true)
-                .then(|| cooldown_s(configuration, "ScaleInCooldown") * 1000),
+            out_cooldown_ms: cooldown_s(configuration.scale_out_cooldown) * 1000,
+            in_cooldown_ms: (configuration.disable_scale_in != Some(true))
+                .then(|| cooldown_s(configuration.scale_in_cooldown) * 1000),
         })
     }
 
     pub(super) fn as_triggered(&self, samples: &[Samples]) -> Option<Triggered> {
-        let (alarm, configuration) = (self.alarm.as_ref()?, &self.policy[STEPS]);
+        let (alarm, configuration) = (self.alarm.as_ref()?, self.policy.steps.as_ref()?);
         let (value, threshold) = (
             self.query
                 .values(&self.ranges[0], &samples[0])
                 .into_iter()
                 .flatten()
                 .next(),
-            alarm["Threshold"].as_f64()?,
+            alarm.condition.threshold,
         );
-        let is_above = text(&alarm["ComparisonOperator"]).starts_with("Greater")
-            == (alarm["StateValue"] != "OK");
+        let is_above = matches!(
+            alarm.condition.comparison_operator,
+            Comparison::Greater | Comparison::GreaterOrEqual
+        ) == (alarm.status.state_value != AlarmState::Ok);
         // A state that no value supports, as after SetAlarmState, takes the step at the threshold.
         let breach = value.map_or(0.0, |value| {
             if is_above {
@@ -298,41 +315,36 @@ impl Signal {
                 (value - threshold).min(0.0)
             }
         });
-        let step = items(&configuration["StepAdjustments"])
-            .iter()
-            .find(|step| {
-                let (lower, upper) = interval(step);
-                if is_above {
-                    lower <= breach && breach < upper
-                } else {
-                    lower < breach && breach <= upper
-                }
-            })?;
-        let (amount, name) = (
-            step["ScalingAdjustment"].as_i64()?,
-            text(&self.policy["PolicyName"]),
-        );
+        let step = configuration.step_adjustments.iter().find(|step| {
+            let (lower, upper) = step.interval();
+            if is_above {
+                lower <= breach && breach < upper
+            } else {
+                lower < breach && breach <= upper
+            }
+        })?;
+        let (amount, name) = (step.scaling_adjustment, &self.policy.policy_name);
         let figure = value.map_or("has no value".to_owned(), |value| format!("is {value:.1}"));
         Some(Triggered {
-            name: name.to_owned(),
+            name: name.clone(),
             cause: format!(
                 "monitor alarm {} in state {} triggered policy {name}: {} {figure}, and the threshold is {threshold}",
-                text(&alarm["AlarmName"]),
-                text(&alarm["StateValue"]),
-                self.query.name
+                alarm.alarm_name,
+                alarm.status.state_value,
+                self.query.id.name()
             ),
-            adjustment: match text(&configuration["AdjustmentType"]) {
-                "ExactCapacity" => Adjustment::To(amount.unsigned_abs()),
-                "PercentChangeInCapacity" => Adjustment::Percent(
+            adjustment: match configuration.adjustment_type? {
+                AdjustmentType::Exact => Adjustment::To(amount.unsigned_abs()),
+                AdjustmentType::Percent => Adjustment::Percent(
                     amount,
-                    configuration["MinAdjustmentMagnitude"]
-                        .as_u64()
-                        .unwrap_or(0),
+                    configuration
+                        .min_adjustment_magnitude
+                        .map_or(0, i64::unsigned_abs),
                 ),
-                _ => Adjustment::By(amount),
+                AdjustmentType::Change => Adjustment::By(amount),
             },
             has_data: value.is_some(),
-            cooldown_ms: cooldown_s(configuration, "Cooldown") * 1000,
+            cooldown_ms: cooldown_s(configuration.cooldown) * 1000,
         })
     }
 }

@@ -4,43 +4,41 @@ use std::collections::BTreeMap;
 
 use quorate_aws::arn;
 use quorate_aws::exception::{Exception, Kind};
-use quorate_aws::paging::{Order, Paging};
+use quorate_aws::paging::{Order, Page, Paging};
 use quorate_core::State;
 use quorate_core::command::Tagged;
 use quorate_core::documents::Scheduling;
 use quorate_core::ids::ServiceKey;
 use quorate_core::state::{Service, ServiceStatus};
 use quorate_core::table::RowKey;
+use quorate_resources::Empty;
+use quorate_resources::autoscaling::{Bounds, Policy, ScalableTarget, Suspensions, TargetName};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::NAME;
-use super::actions::ScheduledAction;
+use super::actions::Action;
 use super::decide::Memory;
+use super::types::*;
 use crate::access::{Need, each_named, texts};
 use crate::context::Context;
 use crate::ecs::services::DESIRED_MAX;
 use crate::operation::Operation;
 use crate::quotas;
 use crate::records::{Changes, Record, Resource};
-use crate::untyped::{Request, Response, derived_id, error, pick, text, validation};
+use crate::request::{Given as _, derived_id, error, validation};
 
 const DIMENSION: &str = "ecs:service:DesiredCount";
 const PAGE_DEFAULT: usize = 50;
-const SUSPENSIONS: [&str; 3] = [
-    "DynamicScalingInSuspended",
-    "DynamicScalingOutSuspended",
-    "ScheduledScalingSuspended",
-];
 
 /// Its id is its `ResourceId`. Its parts are its activities.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Target {
-    pub(super) shown: Value,
-    /// By name, as DescribeScalingPolicies shows them.
-    pub(super) policies: BTreeMap<String, Value>,
-    pub(super) actions: BTreeMap<String, ScheduledAction>,
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Target {
+    #[serde(rename = "shown")]
+    pub(super) settings: ScalableTarget,
+    /// By name.
+    pub(super) policies: BTreeMap<String, Policy>,
+    pub(super) actions: BTreeMap<String, Action>,
     pub(super) memory: Memory,
     /// Why the desired count has yet to be brought within the bounds. At other times it may be set outside them by hand, as in AWS.
     pub(super) bounds_changed_by: Option<String>,
@@ -56,38 +54,31 @@ impl Resource for Target {
 
 impl Target {
     pub(super) fn bounds(&self) -> (u64, u64) {
-        let bound = |member: &str| self.shown[member].as_u64().unwrap_or(0);
-        (bound("MinCapacity"), bound("MaxCapacity"))
-    }
-
-    pub(super) fn is_suspended(&self, what: &str) -> bool {
-        self.shown["SuspendedState"][what] == true
-    }
-
-    /// An object of a policy, an action or an activity, with the members that name this target.
-    pub(super) fn owned(&self, mut object: Value) -> Value {
-        for member in ["ServiceNamespace", "ResourceId", "ScalableDimension"] {
-            object[member] = self.shown[member].clone();
-        }
-        object
+        (self.settings.min_capacity, self.settings.max_capacity)
     }
 
     /// Of a policy or a scheduled action.
     pub(super) fn arn_of(&self, cx: &Context<'_>, kind: &str, name: &str) -> String {
-        let id = text(&self.shown["ScalableTargetARN"])
-            .rsplit('/')
-            .next()
-            .unwrap_or_default();
+        let id = self.settings.arn.rsplit('/').next().unwrap_or_default();
         arn::regional(
             cx.arn_scope,
             "autoscaling",
             &format!(
                 "{kind}:{id}:resource/ecs/{}:{name}",
-                text(&self.shown["ResourceId"])
+                self.settings.name.resource_id
             ),
         )
     }
 }
+
+/// The target that a request names.
+macro_rules! name_in {
+    ($request:expr) => {{
+        use quorate_resources::autoscaling::TargetName;
+        $crate::request::members!($request => TargetName { service_namespace, resource_id, scalable_dimension })
+    }};
+}
+pub(super) use name_in;
 
 fn service_key(resource_id: &str) -> Option<ServiceKey> {
     let (cluster, name) = resource_id.strip_prefix("service/")?.split_once('/')?;
@@ -170,34 +161,36 @@ pub(super) fn find_tagged(
     cx: &Context<'_>,
     input: &Map<String, Value>,
 ) -> Result<RowKey, Exception> {
-    with_arn(cx, text(&input["ResourceARN"])).ok_or_else(|| {
-        Exception::new(
-            Kind::ResourceNotFound,
-            "The scalable target does not exist.",
-        )
-    })
+    texts(input, "ResourceARN")
+        .find_map(|arn| with_arn(cx, arn))
+        .ok_or_else(|| {
+            Exception::new(
+                Kind::ResourceNotFound,
+                "The scalable target does not exist.",
+            )
+        })
 }
 
-fn is_about_ecs(request: &Request) -> bool {
-    let dimension = request.text("ScalableDimension");
-    *request.get("ServiceNamespace") == "ecs"
-        && dimension.is_none_or(|dimension| dimension == DIMENSION)
+fn is_about_ecs(namespace: &str, dimension: Option<&str>) -> bool {
+    namespace == "ecs" && dimension.is_none_or(|dimension| dimension == DIMENSION)
 }
 
-pub(super) fn find(cx: &Context<'_>, request: &Request) -> Result<Record<Target>, Exception> {
-    let id = text(request.get("ResourceId"));
-    Record::get(cx.state, id)
-        .filter(|_| is_about_ecs(request))
-        .ok_or_else(|| not_found("scalable target", request))
+pub(super) fn find(cx: &Context<'_>, name: &TargetName) -> Result<Record<Target>, Exception> {
+    Record::get(cx.state, &name.resource_id)
+        .filter(|_| is_about_ecs(&name.service_namespace, name.scalable_dimension.given()))
+        .ok_or_else(|| not_found("scalable target", name))
 }
 
-pub(super) fn not_found(what: &str, request: &Request) -> Exception {
-    let [namespace, id, dimension] = ["ServiceNamespace", "ResourceId", "ScalableDimension"]
-        .map(|member| text(request.get(member)));
+pub(super) fn not_found(what: &str, name: &TargetName) -> Exception {
+    let TargetName {
+        service_namespace,
+        resource_id,
+        scalable_dimension,
+    } = name;
     error(
         "ObjectNotFoundException",
         format!(
-            "No {what} registered for service namespace: {namespace}, resource ID: {id}, scalable dimension: {dimension}"
+            "No {what} registered for service namespace: {service_namespace}, resource ID: {resource_id}, scalable dimension: {scalable_dimension}"
         ),
     )
 }
@@ -205,38 +198,34 @@ pub(super) fn not_found(what: &str, request: &Request) -> Exception {
 /// The targets that a Describe request selects.
 pub(super) fn selected<'a>(
     cx: &Context<'a>,
-    request: &'a Request,
+    namespace: &str,
+    dimension: Option<&str>,
+    id: Option<&'a str>,
 ) -> impl Iterator<Item = Record<Target>> + use<'a> {
-    let (is_ecs, id) = (is_about_ecs(request), request.text("ResourceId"));
+    let is_ecs = is_about_ecs(namespace, dimension);
     Record::<Target>::list(cx.state, id.unwrap_or_default())
         .filter(move |target| is_ecs && id.is_none_or(|id| target.id() == id))
 }
 
-/// A response with one page of `items` under `member`. They come in the order of their keys.
-pub(super) fn page(
+/// `items` come in the order of their keys.
+pub(super) fn page<T>(
     paging: &Paging,
-    member: &str,
     order: Order,
-    items: impl Iterator<Item = (String, Value)>,
-) -> Response {
-    let page = paging
-        .clamped()
-        .page_of(PAGE_DEFAULT, order, items, |(key, _)| key.clone())?;
-    Ok(
-        json!({member: page.items.into_iter().map(|(_, item)| item).collect::<Vec<_>>(), "NextToken": page.next_token}),
-    )
+    items: impl Iterator<Item = T>,
+    key: impl Fn(&T) -> String,
+) -> Result<Page<T>, Exception> {
+    paging.clamped().page_of(PAGE_DEFAULT, order, items, key)
 }
 
-/// Refuses bounds that no service can have. Either may be absent. Up to `stored_max` they may exceed the quota.
+/// Refuses bounds that no service can have. Up to `stored_max` they may exceed the quota.
 pub(super) fn check_bounds(
     cx: &Context<'_>,
-    bounds: &Value,
+    Bounds {
+        min_capacity: min,
+        max_capacity: max,
+    }: Bounds,
     stored_max: u64,
 ) -> Result<(), Exception> {
-    let (min, max) = (
-        bounds["MinCapacity"].as_i64(),
-        bounds["MaxCapacity"].as_i64(),
-    );
     if min
         .into_iter()
         .chain(max)
@@ -260,91 +249,141 @@ pub(super) fn check_bounds(
 }
 
 /// What the request leaves out stays.
-pub(super) fn register(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let id = text(request.get("ResourceId"));
-    if !is_about_ecs(request) {
+pub(super) fn register(
+    cx: &Context<'_>,
+    request: RegisterScalableTargetRequest,
+    changes: &mut Changes,
+) -> Result<RegisterScalableTargetResponse, Exception> {
+    let name = name_in!(request);
+    if !is_about_ecs(&name.service_namespace, name.scalable_dimension.given()) {
         return Err(validation(format!(
             "Unsupported service namespace, resource type or scalable dimension. Quorate scales only {DIMENSION}"
         )));
     }
-    let service = service_of(cx.state, id)
-        .ok_or_else(|| validation(format!("ECS service doesn't exist: {id}")))?;
+    let service = service_of(cx.state, &name.resource_id)
+        .ok_or_else(|| validation(format!("ECS service doesn't exist: {}", name.resource_id)))?;
     if service.spec.scheduling == Scheduling::Daemon {
         return Err(validation(
             "A service with the DAEMON scheduling strategy cannot be scaled",
         ));
     }
-    let mut target = find(cx, request).or_else(|_| new(cx, request))?;
-    let (before, shown) = (target.data.bounds(), &mut target.data.shown);
-    for member in ["MinCapacity", "MaxCapacity", "RoleARN"]
-        .into_iter()
-        .filter(|member| !request.get(member).is_null())
-    {
-        shown[member] = request.get(member).clone();
-    }
-    for member in SUSPENSIONS {
-        let given = request.get("SuspendedState")[member].as_bool();
-        shown["SuspendedState"][member] = given
-            .unwrap_or(shown["SuspendedState"][member] == true)
-            .into();
-    }
-    if shown["MinCapacity"].is_null() || shown["MaxCapacity"].is_null() {
+    let old = find(cx, &name).ok();
+    let before = old.as_ref().map(|old| old.data.bounds());
+    let mut target = old.map_or_else(|| new(cx, name), Ok)?;
+    let (Some(min), Some(max)) = (
+        request.min_capacity.or(before.map(|it| it.0 as i64)),
+        request.max_capacity.or(before.map(|it| it.1 as i64)),
+    ) else {
         return Err(validation(
             "Minimum and maximum capacity are required for a new scalable target",
         ));
-    }
-    check_bounds(cx, shown, before.1)?;
-    if target.data.bounds().1 > tasks_max(cx.state, service) {
+    };
+    check_bounds(
+        cx,
+        Bounds {
+            min_capacity: Some(min),
+            max_capacity: Some(max),
+        },
+        before.unwrap_or_default().1,
+    )?;
+    let settings = &mut target.data.settings;
+    (settings.min_capacity, settings.max_capacity) = (min.unsigned_abs(), max.unsigned_abs());
+    if settings.max_capacity > tasks_max(cx.state, service) {
         return Err(validation(
             "A service with a sticky volume can have at most one task",
         ));
     }
-    if target.data.bounds() != before || target.data.activities == 0 {
+    if let Some(role) = request.role_arn {
+        settings.role_arn = role;
+    }
+    let (given, kept) = (
+        request.suspended_state.unwrap_or_default(),
+        &settings.suspended_state,
+    );
+    settings.suspended_state = Suspensions {
+        dynamic_scaling_in_suspended: given
+            .dynamic_scaling_in_suspended
+            .unwrap_or(kept.dynamic_scaling_in_suspended),
+        dynamic_scaling_out_suspended: given
+            .dynamic_scaling_out_suspended
+            .unwrap_or(kept.dynamic_scaling_out_suspended),
+        scheduled_scaling_suspended: given
+            .scheduled_scaling_suspended
+            .unwrap_or(kept.scheduled_scaling_suspended),
+    };
+    if Some(target.data.bounds()) != before || target.data.activities == 0 {
         target.data.bounds_changed_by = Some("RegisterScalableTarget".to_owned());
     }
-    let tags = request.get("Tags").as_object().into_iter().flatten();
-    target.tag(tags.map(|(key, value)| (key.clone(), text(value).to_owned())))?;
+    target.tag(request.tags)?;
     changes.put(&target);
-    Ok(pick(&target.data.shown, &["ScalableTargetARN"]))
+    Ok(RegisterScalableTargetResponse {
+        scalable_target_arn: target.data.settings.arn,
+    })
 }
 
-fn new(cx: &Context<'_>, request: &Request) -> Result<Record<Target>, Exception> {
-    if cx.state.table().count(Target::KIND) >= quotas::limit(cx.state, Target::KIND) {
+fn new(cx: &Context<'_>, name: TargetName) -> Result<Record<Target>, Exception> {
+    let limit = quotas::limit(cx.state, Target::KIND);
+    if cx.state.table().count(Target::KIND) >= limit {
         return Err(error(
             "LimitExceededException",
-            format!(
-                "An account can have at most {} scalable targets",
-                quotas::limit(cx.state, Target::KIND)
-            ),
+            format!("An account can have at most {limit} scalable targets"),
         ));
     }
-    let id = text(request.get("ResourceId"));
-    let role = "role/aws-service-role/ecs.application-autoscaling.amazonaws.com/AWSServiceRoleForApplicationAutoScaling_ECSService";
-    let shown = json!({
-        "ServiceNamespace": "ecs", "ResourceId": id, "ScalableDimension": DIMENSION, "ScalableTargetARN": target_arn(cx, id),
-        "RoleARN": arn::global(cx.arn_scope, "iam", role), "CreationTime": cx.now.as_epoch_seconds(),
-    });
-    Ok(Record::new(
-        id,
-        Target {
-            shown,
-            ..Target::default()
-        },
-    ))
+    let (id, role) = (
+        name.resource_id.clone(),
+        "role/aws-service-role/ecs.application-autoscaling.amazonaws.com/AWSServiceRoleForApplicationAutoScaling_ECSService",
+    );
+    let settings = ScalableTarget {
+        name,
+        arn: target_arn(cx, &id),
+        role_arn: arn::global(cx.arn_scope, "iam", role),
+        creation_time: cx.now.as_epoch_seconds(),
+        min_capacity: 0,
+        max_capacity: 0,
+        suspended_state: Suspensions::default(),
+    };
+    let target = Target {
+        settings,
+        policies: BTreeMap::new(),
+        actions: BTreeMap::new(),
+        memory: Memory::default(),
+        bounds_changed_by: None,
+        activities: 0,
+        open_activity: None,
+    };
+    Ok(Record::new(&id, target))
 }
 
-pub(super) fn deregister(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    changes.delete(&find(cx, request)?);
-    Ok(json!({}))
+pub(super) fn deregister(
+    cx: &Context<'_>,
+    request: DeregisterScalableTargetRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    changes.delete(&find(cx, &name_in!(request))?);
+    Ok(Empty {})
 }
 
-pub(super) fn describe(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    let ids = request.texts("ResourceIds");
-    let found = selected(cx, request).filter(|target| ids.is_empty() || ids.contains(&target.id()));
-    page(
-        paging,
-        "ScalableTargets",
-        Order::Ascending,
-        found.map(|target| (target.key.id, target.data.shown)),
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeScalableTargetsRequest,
+    paging: &Paging,
+) -> Result<DescribeScalableTargetsResponse, Exception> {
+    let ids = &request.resource_ids;
+    let found = selected(
+        cx,
+        &request.service_namespace,
+        request.scalable_dimension.given(),
+        None,
     )
+    .filter(|target| ids.is_empty() || ids.contains(&target.key.id));
+    let page = page(
+        paging,
+        Order::Ascending,
+        found.map(|target| target.data.settings),
+        |target| target.name.resource_id.clone(),
+    )?;
+    Ok(DescribeScalableTargetsResponse {
+        scalable_targets: page.items,
+        next_token: page.next_token,
+    })
 }

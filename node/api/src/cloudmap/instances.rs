@@ -9,28 +9,31 @@ use quorate_core::network::Endpoint;
 use quorate_core::network::rows::INSTANCE;
 use quorate_core::state::Task;
 use quorate_core::table::RowKey;
+use quorate_resources::Empty;
+use quorate_resources::cloudmap::{
+    IPV4_ATTRIBUTE, Instance, OperationTargets, PORT_ATTRIBUTE, Service,
+};
 use rand::seq::SliceRandom as _;
-use serde_json::{Value, json};
 
-use super::operations::succeeded;
-use super::rows::{self, Stored, find_service, invalid};
+use super::operations::{Started, succeeded};
+use super::rows::{self, find_service, invalid};
+use super::types::*;
 use crate::context::Context;
 use crate::entropy;
 use crate::records::{Changes, Record};
-use crate::untyped::{Request, Response, error, items, pick, text};
+use crate::request::{Given, error};
 
 /// Cloud Map's limits for the attributes of an instance.
 const ATTRIBUTES_MAX: usize = 35;
 const ATTRIBUTES_MAX_BYTES: usize = 5000;
-const DISCOVERED_DEFAULT: u64 = 100;
+const DISCOVERED_DEFAULT: i64 = 100;
 
-/// By id, each as its row holds it or would: `Id`, `Attributes` and `IsHealthy`.
-pub(super) fn of_service(cx: &Context<'_>, service: &Stored) -> BTreeMap<String, Value> {
-    let registered = cx
-        .state
-        .table()
-        .referrers_of_kind(&service.key, INSTANCE)
-        .map(|row| Stored::of(row).data);
+/// By id.
+pub(super) fn of_service(
+    cx: &Context<'_>,
+    service: &Record<Service>,
+) -> BTreeMap<String, Instance> {
+    let registered = Record::<Instance>::referring(cx.state, &service.key).map(|one| one.data);
     let mentions = |id| {
         cx.state
             .revision(id)
@@ -46,20 +49,20 @@ pub(super) fn of_service(cx: &Context<'_>, service: &Stored) -> BTreeMap<String,
         .filter_map(|task| of_task(cx, task, service.id()));
     registered
         .chain(tasks)
-        .map(|one| (text(&one["Id"]).to_owned(), one))
+        .map(|one| (one.id.clone(), one))
         .collect()
 }
 
-fn of_task(cx: &Context<'_>, task: &Task, service: &str) -> Option<Value> {
+fn of_task(cx: &Context<'_>, task: &Task, service: &str) -> Option<Instance> {
     let endpoint = Endpoint::of_task(cx.state, task)?;
     let registration = endpoint
         .services
         .iter()
         .find(|one| one.service == service)?;
     let attributes = [
-        ("AWS_INSTANCE_IPV4", Some(endpoint.address.to_string())),
+        (IPV4_ATTRIBUTE, Some(endpoint.address.to_string())),
         (
-            "AWS_INSTANCE_PORT",
+            PORT_ATTRIBUTE,
             registration.port.map(|port| port.to_string()),
         ),
         (
@@ -80,15 +83,19 @@ fn of_task(cx: &Context<'_>, task: &Task, service: &str) -> Option<Value> {
             Some(task.definition.family.to_string()),
         ),
     ];
-    let attributes: Value = attributes
+    let attributes = attributes
         .into_iter()
-        .filter_map(|(name, value)| Some((name, value?)))
-        .collect();
-    Some(json!({"Id": endpoint.id, "Attributes": attributes, "IsHealthy": endpoint.is_healthy}))
+        .filter_map(|(name, value)| Some((name.to_owned(), value?)));
+    Some(Instance {
+        id: endpoint.id,
+        attributes: attributes.collect(),
+        creator_request_id: None,
+        is_healthy: endpoint.is_healthy,
+    })
 }
 
-fn named(cx: &Context<'_>, request: &Request) -> Result<Stored, Exception> {
-    find_service(cx, request.required("ServiceId")?)
+fn named(cx: &Context<'_>, id: &impl Given) -> Result<Record<Service>, Exception> {
+    find_service(cx, id.required("ServiceId")?)
 }
 
 fn not_found(id: &str) -> Exception {
@@ -98,8 +105,8 @@ fn not_found(id: &str) -> Exception {
     )
 }
 
-fn status(instance: &Value) -> &'static str {
-    if instance["IsHealthy"] == true {
+fn status(instance: &Instance) -> &'static str {
+    if instance.is_healthy {
         "HEALTHY"
     } else {
         "UNHEALTHY"
@@ -107,8 +114,12 @@ fn status(instance: &Value) -> &'static str {
 }
 
 /// The key of the request's instance, which must not be a task.
-fn own_key(cx: &Context<'_>, request: &Request, service: &Stored) -> Result<RowKey, Exception> {
-    let id = request.required("InstanceId")?;
+fn own_key(
+    cx: &Context<'_>,
+    id: &impl Given,
+    service: &Record<Service>,
+) -> Result<RowKey, Exception> {
+    let id = id.required("InstanceId")?;
     let task = id.parse().ok().and_then(|id| cx.state.task(&id));
     if task.is_some_and(|task| of_task(cx, task, service.id()).is_some()) {
         return Err(invalid(format!(
@@ -118,28 +129,40 @@ fn own_key(cx: &Context<'_>, request: &Request, service: &Stored) -> Result<RowK
     Ok(RowKey::new(INSTANCE, &format!("{}/{id}", service.id())))
 }
 
-fn stored(cx: &Context<'_>, request: &Request, service: &Stored) -> Result<Stored, Exception> {
-    Record::at(cx.state, &own_key(cx, request, service)?)
-        .ok_or_else(|| not_found(text(request.get("InstanceId"))))
+fn stored(
+    cx: &Context<'_>,
+    id: &String,
+    service: &Record<Service>,
+) -> Result<Record<Instance>, Exception> {
+    Record::at(cx.state, &own_key(cx, id, service)?).ok_or_else(|| not_found(id))
 }
 
-fn check_attributes(service: &Stored, attributes: &Value) -> Result<(), Exception> {
-    let all = || attributes.as_object().into_iter().flatten();
-    if all().count() > ATTRIBUTES_MAX
-        || all()
-            .map(|(name, value)| name.len() + text(value).len())
-            .sum::<usize>()
-            > ATTRIBUTES_MAX_BYTES
-    {
+fn targets(service: Record<Service>, instance: String) -> OperationTargets {
+    OperationTargets {
+        namespace: None,
+        service: Some(service.key.id),
+        instance: Some(instance),
+    }
+}
+
+fn check_attributes(
+    service: &Service,
+    attributes: &BTreeMap<String, String>,
+) -> Result<(), Exception> {
+    let bytes: usize = attributes
+        .iter()
+        .map(|(name, value)| name.len() + value.len())
+        .sum();
+    if attributes.len() > ATTRIBUTES_MAX || bytes > ATTRIBUTES_MAX_BYTES {
         return Err(invalid(format!(
             "An instance has at most {ATTRIBUTES_MAX} attributes, of {ATTRIBUTES_MAX_BYTES} characters together."
         )));
     }
-    for (name, value) in all() {
+    for (name, value) in attributes {
         let is_valid = match name.as_str() {
-            "AWS_INSTANCE_IPV4" => text(value).parse::<Ipv4Addr>().is_ok(),
-            "AWS_INSTANCE_PORT" => text(value).parse::<u16>().is_ok_and(|port| port > 0),
-            "AWS_INIT_HEALTH_STATUS" => matches!(text(value), "HEALTHY" | "UNHEALTHY"),
+            IPV4_ATTRIBUTE => value.parse::<Ipv4Addr>().is_ok(),
+            PORT_ATTRIBUTE => value.parse::<u16>().is_ok_and(|port| port > 0),
+            "AWS_INIT_HEALTH_STATUS" => matches!(value.as_str(), "HEALTHY" | "UNHEALTHY"),
             "AWS_ALIAS_DNS_NAME" | "AWS_EC2_INSTANCE_ID" => {
                 return Err(Exception::unsupported(name));
             }
@@ -147,21 +170,21 @@ fn check_attributes(service: &Stored, attributes: &Value) -> Result<(), Exceptio
         };
         if !is_valid {
             return Err(invalid(format!(
-                "The attribute {name} has the invalid value {value}."
+                "The attribute {name} has the invalid value {value:?}."
             )));
         }
     }
-    let records = items(&service.data["DnsConfig"]["DnsRecords"]);
+    let records = service.records();
     let needed = [
-        ("AWS_INSTANCE_IPV4", !records.is_empty()),
+        (IPV4_ATTRIBUTE, !records.is_empty()),
         (
-            "AWS_INSTANCE_PORT",
-            records.iter().any(|record| record["Type"] == "SRV"),
+            PORT_ATTRIBUTE,
+            records.iter().any(|record| record.r#type == "SRV"),
         ),
     ];
     match needed
         .into_iter()
-        .find(|(name, is_needed)| *is_needed && attributes[name].is_null())
+        .find(|(name, is_needed)| *is_needed && !attributes.contains_key(*name))
     {
         Some((name, _)) => Err(invalid(format!(
             "The service's DNS records need the attribute {name}."
@@ -171,150 +194,182 @@ fn check_attributes(service: &Stored, attributes: &Value) -> Result<(), Exceptio
 }
 
 /// Registering an id again replaces its attributes and keeps its health.
-pub(super) fn register(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let (service, attributes) = (named(cx, request)?, request.get("Attributes"));
-    check_attributes(&service, attributes)?;
-    let key = own_key(cx, request, &service)?;
-    let mut instance = match Stored::at(cx.state, &key) {
-        Some(existing) => existing,
+pub(super) fn register(
+    cx: &Context<'_>,
+    request: RegisterInstanceRequest,
+    changes: &mut Changes,
+) -> Result<Started, Exception> {
+    let service = named(cx, &request.service_id)?;
+    check_attributes(&service.data, &request.attributes)?;
+    let key = own_key(cx, &request.instance_id, &service)?;
+    let starts_unhealthy = request
+        .attributes
+        .get("AWS_INIT_HEALTH_STATUS")
+        .is_some_and(|status| status == "UNHEALTHY");
+    let is_healthy = service.data.health_check_custom_config.is_none() || !starts_unhealthy;
+    let new = Instance {
+        id: request.instance_id,
+        attributes: request.attributes,
+        creator_request_id: request.creator_request_id,
+        is_healthy,
+    };
+    let mut instance = match Record::<Instance>::at(cx.state, &key) {
+        Some(existing) => {
+            let is_healthy = existing.data.is_healthy;
+            existing.replaced(Instance { is_healthy, ..new })
+        }
         None => {
             rows::check_quota(cx, INSTANCE, &format!("{}/", service.id()))?;
-            let is_healthy = service.data["HealthCheckCustomConfig"].is_null()
-                || attributes["AWS_INIT_HEALTH_STATUS"] != "UNHEALTHY";
-            Record::with_key(
-                key,
-                json!({"Id": request.get("InstanceId"), "IsHealthy": is_healthy}),
-            )
+            Record::with_key(key, new)
         }
     };
-    (
-        instance.data["Attributes"],
-        instance.data["CreatorRequestId"],
-    ) = (attributes.clone(), request.get("CreatorRequestId").clone());
     instance.references = vec![service.key.clone()];
     changes.put(&instance);
-    succeeded(
+    Ok(succeeded(
         cx,
         "REGISTER_INSTANCE",
-        json!({"SERVICE": service.id(), "INSTANCE": instance.data["Id"]}),
+        targets(service, instance.data.id),
         changes,
-    )
+    ))
 }
 
-pub(super) fn deregister(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let service = named(cx, request)?;
-    let instance = stored(cx, request, &service)?;
-    changes.delete(&instance);
-    succeeded(
+pub(super) fn deregister(
+    cx: &Context<'_>,
+    request: DeregisterInstanceRequest,
+    changes: &mut Changes,
+) -> Result<Started, Exception> {
+    let service = named(cx, &request.service_id)?;
+    changes.delete(&stored(cx, &request.instance_id, &service)?);
+    Ok(succeeded(
         cx,
         "DEREGISTER_INSTANCE",
-        json!({"SERVICE": service.id(), "INSTANCE": instance.data["Id"]}),
+        targets(service, request.instance_id),
         changes,
-    )
+    ))
 }
 
-pub(super) fn set_health(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let service = named(cx, request)?;
-    if service.data["HealthCheckCustomConfig"].is_null() {
+pub(super) fn set_health(
+    cx: &Context<'_>,
+    request: UpdateInstanceCustomHealthStatusRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let service = named(cx, &request.service_id)?;
+    if service.data.health_check_custom_config.is_none() {
         return Err(error(
             "CustomHealthNotFound",
             "The service has no HealthCheckCustomConfig.",
         ));
     }
-    let mut instance = stored(cx, request, &service)?;
-    instance.data["IsHealthy"] = (*request.get("Status") == "HEALTHY").into();
+    let mut instance = stored(cx, &request.instance_id, &service)?;
+    instance.data.is_healthy = request.status == "HEALTHY";
     changes.put(&instance);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
-pub(super) fn get(cx: &Context<'_>, request: &Request) -> Response {
-    let (all, id) = (
-        of_service(cx, &named(cx, request)?),
-        request.required("InstanceId")?,
+pub(super) fn get(
+    cx: &Context<'_>,
+    request: GetInstanceRequest,
+) -> Result<GetInstanceResponse, Exception> {
+    let (mut all, id) = (
+        of_service(cx, &named(cx, &request.service_id)?),
+        request.instance_id.required("InstanceId")?,
     );
-    Ok(
-        json!({"Instance": pick(all.get(id).ok_or_else(|| not_found(id))?, &["Id", "Attributes", "CreatorRequestId"])}),
-    )
+    Ok(GetInstanceResponse {
+        instance: all.remove(id).ok_or_else(|| not_found(id))?,
+    })
 }
 
+/// Of the instances with these ids, or of all.
 fn page(
     cx: &Context<'_>,
-    request: &Request,
+    service: &String,
+    ids: &[String],
     paging: &Paging,
-) -> Result<Page<(String, Value)>, Exception> {
-    let (mut all, ids) = (
-        of_service(cx, &named(cx, request)?),
-        request.texts("Instances"),
-    );
-    if let Some(id) = ids.iter().find(|id| !all.contains_key(**id)) {
+) -> Result<Page<Instance>, Exception> {
+    let mut all = of_service(cx, &named(cx, service)?);
+    if let Some(id) = ids.iter().find(|id| !all.contains_key(*id)) {
         return Err(not_found(id));
     }
-    all.retain(|id, _| ids.is_empty() || ids.contains(&id.as_str()));
-    paging.page(Order::Ascending, all.into_iter(), |(id, _)| id.clone())
+    all.retain(|id, _| ids.is_empty() || ids.contains(id));
+    paging.page(Order::Ascending, all.into_values(), |one| one.id.clone())
 }
 
-pub(super) fn list(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    let Page { items, next_token } = page(cx, request, paging)?;
-    Ok(
-        json!({"Instances": items.iter().map(|(_, one)| pick(one, &["Id", "Attributes"])).collect::<Value>(), "NextToken": next_token}),
-    )
+pub(super) fn list(
+    cx: &Context<'_>,
+    request: ListInstancesRequest,
+    paging: &Paging,
+) -> Result<ListInstancesResponse, Exception> {
+    let Page { items, next_token } = page(cx, &request.service_id, &[], paging)?;
+    Ok(ListInstancesResponse {
+        instances: items,
+        next_token,
+    })
 }
 
-pub(super) fn health(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    let Page { items, next_token } = page(cx, request, paging)?;
-    Ok(
-        json!({"Status": items.iter().map(|(id, one)| (id, status(one))).collect::<Value>(), "NextToken": next_token}),
-    )
+pub(super) fn health(
+    cx: &Context<'_>,
+    request: GetInstancesHealthStatusRequest,
+    paging: &Paging,
+) -> Result<GetInstancesHealthStatusResponse, Exception> {
+    let Page { items, next_token } = page(cx, &request.service_id, &request.instances, paging)?;
+    Ok(GetInstancesHealthStatusResponse {
+        status: items
+            .iter()
+            .map(|one| (one.id.clone(), status(one).to_owned()))
+            .collect(),
+        next_token,
+    })
 }
 
 /// In random order, as Cloud Map does, so that clients which take the first spread their load.
-pub(super) fn discover(cx: &Context<'_>, request: &Request) -> Response {
+pub(super) fn discover(
+    cx: &Context<'_>,
+    request: DiscoverInstancesRequest,
+) -> Result<DiscoverInstancesResponse, Exception> {
     let (namespace, name) = (
-        rows::find_namespace(cx, request.required("NamespaceName")?)?,
-        request.required("ServiceName")?,
+        rows::find_namespace(cx, request.namespace_name.required("NamespaceName")?)?,
+        request.service_name.required("ServiceName")?,
     );
-    let service = rows::services_of(cx, &namespace)
-        .find(|one| text(&one.data["Name"]).eq_ignore_ascii_case(name));
+    let service = rows::service_named(cx, &namespace.key, name);
     let service = service.ok_or_else(|| {
         error(
             "ServiceNotFound",
             format!("No service found with the name {name}."),
         )
     })?;
-    let has = |one: &Value, wanted: &Value| {
+    let has = |one: &Instance, wanted: &BTreeMap<String, String>| {
         wanted
-            .as_object()
-            .into_iter()
-            .flatten()
-            .all(|(name, value)| one["Attributes"][name] == *value)
+            .iter()
+            .all(|(name, value)| one.attributes.get(name) == Some(value))
     };
-    let [required, optional] =
-        ["QueryParameters", "OptionalParameters"].map(|member| request.get(member));
-    let mut found: Vec<Value> = of_service(cx, &service)
-        .into_values()
-        .filter(|one| has(one, required))
-        .collect();
-    match request.text("HealthStatus").unwrap_or("HEALTHY") {
+    let mut found = Vec::from_iter(
+        of_service(cx, &service)
+            .into_values()
+            .filter(|one| has(one, &request.query_parameters)),
+    );
+    match request.health_status.given().unwrap_or("HEALTHY") {
         "ALL" => {}
-        "HEALTHY_OR_ELSE_ALL" => prefer(&mut found, |one| one["IsHealthy"] == true),
+        "HEALTHY_OR_ELSE_ALL" => prefer(&mut found, |one| one.is_healthy),
         wanted => found.retain(|one| status(one) == wanted),
     }
-    prefer(&mut found, |one| has(one, optional));
+    prefer(&mut found, |one| has(one, &request.optional_parameters));
     found.shuffle(&mut entropy::source());
-    found.truncate(
-        request
-            .get("MaxResults")
-            .as_u64()
-            .unwrap_or(DISCOVERED_DEFAULT) as usize,
-    );
-    let shown = |one: &Value| json!({"InstanceId": one["Id"], "NamespaceName": namespace.data["Name"], "ServiceName": name, "HealthStatus": status(one), "Attributes": one["Attributes"]});
-    Ok(
-        json!({"Instances": found.iter().map(shown).collect::<Value>(), "InstancesRevision": cx.state.applied_index()}),
-    )
+    found.truncate(request.max_results.unwrap_or(DISCOVERED_DEFAULT) as usize);
+    let summary = |one: Instance| HttpInstanceSummary {
+        health_status: status(&one).to_owned(),
+        instance_id: one.id,
+        attributes: one.attributes,
+        namespace_name: namespace.data.name.clone(),
+        service_name: name.to_owned(),
+    };
+    Ok(DiscoverInstancesResponse {
+        instances: found.into_iter().map(summary).collect(),
+        instances_revision: cx.state.applied_index().cast_signed(),
+    })
 }
 
 /// Keeps only those that pass, unless none does.
-fn prefer(all: &mut Vec<Value>, passes: impl Fn(&Value) -> bool) {
+fn prefer(all: &mut Vec<Instance>, passes: impl Fn(&Instance) -> bool) {
     if all.iter().any(&passes) {
         all.retain(passes);
     }

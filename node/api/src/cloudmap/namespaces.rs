@@ -2,62 +2,107 @@
 
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;
-use quorate_core::network::rows::NAMESPACE;
+use quorate_core::network::rows::SERVICE;
 use quorate_core::table::RowKey;
-use serde_json::{Value, json};
+use quorate_resources::Empty;
+use quorate_resources::cloudmap::{
+    DnsProperties, HttpProperties, Namespace, NamespaceProperties, NamespaceType, OperationTargets,
+    Soa,
+};
+use serde::Serialize;
 
-use super::operations::succeeded;
-use super::rows::{self, Stored, invalid};
+use super::operations::{Started, succeeded};
+use super::rows::{self, FilterSubject, invalid};
+use super::types::*;
 use crate::context::Context;
 use crate::records::{Changes, Record};
-use crate::untyped::{Request, Response, derived_id, error, pick, text};
+use crate::request::{Given, derived_id, error, members};
 
 /// Cloud Map's default for the SOA record of a private namespace.
-const SOA_TTL_S: u64 = 15;
-const FILTERS: [(&str, &str); 3] = [("TYPE", "/Type"), ("NAME", "/Name"), ("HTTP_NAME", "/Name")];
+const SOA_TTL_S: i64 = 15;
+const FILTERS: [FilterSubject<Namespace>; 3] = [
+    ("TYPE", |one| Some(one.r#type.as_str())),
+    ("NAME", |one| Some(&one.name)),
+    ("HTTP_NAME", |one| Some(&one.name)),
+];
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Described {
+    service_count: usize,
+    #[serde(flatten)]
+    namespace: Namespace,
+}
 
 pub(super) fn create_private(
     cx: &Context<'_>,
-    request: &Request,
+    request: CreatePrivateDnsNamespaceRequest,
     changes: &mut Changes,
-) -> Response {
-    rows::check_dns_name(request.required("Name")?)?;
-    request.required("Vpc")?;
-    let ttl = request.get("Properties")["DnsProperties"]["SOA"]["TTL"]
-        .as_u64()
-        .unwrap_or(SOA_TTL_S);
-    let zone = derived_id("Z", cx.request).replace('-', "").to_uppercase();
+) -> Result<Started, Exception> {
+    rows::check_dns_name(request.name.required("Name")?)?;
+    request.vpc.required("Vpc")?;
+    let dns = DnsProperties {
+        hosted_zone_id: derived_id("Z", cx.request).replace('-', "").to_uppercase(),
+        soa: request
+            .properties
+            .map_or(Soa { ttl: SOA_TTL_S }, |it| it.dns_properties.soa),
+    };
     create(
         cx,
-        request,
-        (
-            "DNS_PRIVATE",
-            json!({"HostedZoneId": zone, "SOA": {"TTL": ttl}}),
-        ),
+        members!(request => CreateHttpNamespaceRequest { name, description, creator_request_id, tags }),
+        Some(dns),
         changes,
     )
 }
 
-pub(super) fn create_http(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    create(cx, request, ("HTTP", Value::Null), changes)
+pub(super) fn create_http(
+    cx: &Context<'_>,
+    request: CreateHttpNamespaceRequest,
+    changes: &mut Changes,
+) -> Result<Started, Exception> {
+    create(cx, request, None, changes)
 }
 
 fn create(
     cx: &Context<'_>,
-    request: &Request,
-    (kind, dns): (&str, Value),
+    request: CreateHttpNamespaceRequest,
+    dns_properties: Option<DnsProperties>,
     changes: &mut Changes,
-) -> Response {
-    let name = request.required("Name")?;
+) -> Result<Started, Exception> {
+    let name = request.name.required("Name")?;
     if name.starts_with("arn:") || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(invalid(
             "A namespace's name has only printable ASCII characters and does not start with arn:.",
         ));
     }
-    let data = json!({"Type": kind, "Properties": {"DnsProperties": dns, "HttpProperties": {"HttpName": name}}});
-    let mut namespace = rows::create(cx, request, (NAMESPACE, "ns"), data)?;
+    let mut namespace = rows::create(cx, "ns", &request.tags, |id, arn| Namespace {
+        id,
+        arn,
+        name: name.to_owned(),
+        description: request.description,
+        creator_request_id: request.creator_request_id,
+        create_date: cx.now.as_epoch_seconds(),
+        r#type: if dns_properties.is_some() {
+            NamespaceType::DnsPrivate
+        } else {
+            NamespaceType::Http
+        },
+        properties: NamespaceProperties {
+            dns_properties,
+            http_properties: HttpProperties {
+                http_name: name.to_owned(),
+            },
+        },
+    })?;
     match rows::find_namespace(cx, name) {
-        Ok(existing) if rows::is_repeated(request, &existing) => namespace = existing,
+        Ok(existing)
+            if rows::is_repeated(
+                &namespace.data.creator_request_id,
+                &existing.data.creator_request_id,
+            ) =>
+        {
+            namespace = existing;
+        }
         Ok(_) => {
             return Err(error(
                 "NamespaceAlreadyExists",
@@ -66,106 +111,153 @@ fn create(
         }
         Err(_) => {
             // Only one of two concurrent calls can create this row.
-            changes.put(&Record::with_key(name_key(name), json!({})));
+            changes.put(&Record::with_key(name_key(name), Empty {}));
             changes.put(&namespace);
         }
     }
-    succeeded(
+    Ok(succeeded(
         cx,
         "CREATE_NAMESPACE",
-        json!({"NAMESPACE": namespace.id()}),
+        targets(namespace),
         changes,
-    )
+    ))
+}
+
+fn targets(namespace: Record<Namespace>) -> OperationTargets {
+    OperationTargets {
+        namespace: Some(namespace.key.id),
+        ..OperationTargets::default()
+    }
 }
 
 fn name_key(name: &str) -> RowKey {
     RowKey::new("servicediscovery:namespace-name", &name.to_lowercase())
 }
 
-fn named(cx: &Context<'_>, request: &Request) -> Result<Stored, Exception> {
-    rows::namespace(cx, request.required("Id")?)
+fn named(cx: &Context<'_>, id: &impl Given) -> Result<Record<Namespace>, Exception> {
+    rows::namespace(cx, id.required("Id")?)
 }
 
-fn render(cx: &Context<'_>, namespace: &Stored) -> Value {
-    let mut shown = namespace.data.clone();
-    shown["ServiceCount"] = rows::services_of(cx, namespace).count().into();
-    shown
+fn render(cx: &Context<'_>, namespace: Record<Namespace>) -> Described {
+    Described {
+        service_count: cx
+            .state
+            .table()
+            .referrers_of_kind(&namespace.key, SERVICE)
+            .count(),
+        namespace: namespace.data,
+    }
 }
 
-pub(super) fn get(cx: &Context<'_>, request: &Request) -> Response {
-    Ok(json!({"Namespace": render(cx, &named(cx, request)?)}))
+pub(super) fn get(
+    cx: &Context<'_>,
+    request: GetNamespaceRequest,
+) -> Result<GetNamespaceResponse, Exception> {
+    Ok(GetNamespaceResponse {
+        namespace: render(cx, named(cx, &request.id)?),
+    })
 }
 
-pub(super) fn list(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    let summary = |one: &Stored| {
-        pick(
-            &render(cx, one),
-            &[
-                "Id",
-                "Arn",
-                "Name",
-                "Type",
-                "Description",
-                "ServiceCount",
-                "Properties",
-                "CreateDate",
-            ],
-        )
-    };
-    rows::list(
-        cx,
-        (request, paging),
-        (NAMESPACE, "Namespaces"),
-        &FILTERS,
-        summary,
-    )
+pub(super) fn list(
+    cx: &Context<'_>,
+    request: ListNamespacesRequest,
+    paging: &Paging,
+) -> Result<ListNamespacesResponse, Exception> {
+    let page = rows::list(cx, &request.filters, &FILTERS, paging)?;
+    Ok(ListNamespacesResponse {
+        namespaces: page.items.into_iter().map(|one| render(cx, one)).collect(),
+        next_token: page.next_token,
+    })
 }
 
-pub(super) fn update(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
+pub(super) fn update_private(
+    cx: &Context<'_>,
+    request: UpdatePrivateDnsNamespaceRequest,
+    changes: &mut Changes,
+) -> Result<Started, Exception> {
     // Repeating an update is harmless.
-    request.get("UpdaterRequestId");
-    let (mut namespace, change) = (named(cx, request)?, request.get("Namespace"));
-    if (namespace.data["Type"] == "HTTP") != (cx.operation == "UpdateHttpNamespace") {
-        return Err(invalid(format!(
-            "The namespace {} has the type {}.",
-            namespace.id(),
-            text(&namespace.data["Type"])
-        )));
-    }
-    if !change["Description"].is_null() {
-        namespace.data["Description"] = change["Description"].clone();
-    }
-    if let Some(soa) = change.pointer("/Properties/DnsProperties/SOA") {
-        namespace.data["Properties"]["DnsProperties"]["SOA"] = soa.clone();
-    }
-    changes.put(&namespace);
-    succeeded(
+    let _ = request.updater_request_id;
+    let soa = request.namespace.properties.map(|it| it.dns_properties.soa);
+    update(
         cx,
-        "UPDATE_NAMESPACE",
-        json!({"NAMESPACE": namespace.id()}),
+        (&request.id, NamespaceType::DnsPrivate),
+        request.namespace.description,
+        soa,
         changes,
     )
 }
 
-pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let namespace = named(cx, request)?;
-    if let Some(service) = rows::services_of(cx, &namespace).next() {
+pub(super) fn update_http(
+    cx: &Context<'_>,
+    request: UpdateHttpNamespaceRequest,
+    changes: &mut Changes,
+) -> Result<Started, Exception> {
+    let _ = request.updater_request_id;
+    update(
+        cx,
+        (&request.id, NamespaceType::Http),
+        Some(request.namespace.description),
+        None,
+        changes,
+    )
+}
+
+fn update(
+    cx: &Context<'_>,
+    (id, kind): (&String, NamespaceType),
+    description: Option<String>,
+    soa: Option<Soa>,
+    changes: &mut Changes,
+) -> Result<Started, Exception> {
+    let mut namespace = named(cx, id)?;
+    let data = &mut namespace.data;
+    if data.r#type != kind {
+        return Err(invalid(format!(
+            "The namespace {} has the type {}.",
+            data.id, data.r#type
+        )));
+    }
+    data.description = description.or(data.description.take());
+    if let Some((dns, soa)) = data.properties.dns_properties.as_mut().zip(soa) {
+        dns.soa = soa;
+    }
+    changes.put(&namespace);
+    Ok(succeeded(
+        cx,
+        "UPDATE_NAMESPACE",
+        targets(namespace),
+        changes,
+    ))
+}
+
+pub(super) fn delete(
+    cx: &Context<'_>,
+    request: DeleteNamespaceRequest,
+    changes: &mut Changes,
+) -> Result<Started, Exception> {
+    let namespace = named(cx, &request.id)?;
+    if let Some(service) = cx
+        .state
+        .table()
+        .referrers_of_kind(&namespace.key, SERVICE)
+        .next()
+    {
         return Err(error(
             "ResourceInUse",
             format!(
                 "The namespace has associated services, such as {}; delete them first.",
-                service.id()
+                service.key.id
             ),
         ));
     }
     changes.delete(&namespace);
-    if let Some(name) = Record::<Value>::at(cx.state, &name_key(text(&namespace.data["Name"]))) {
+    if let Some(name) = Record::<Empty>::at(cx.state, &name_key(&namespace.data.name)) {
         changes.delete(&name);
     }
-    succeeded(
+    Ok(succeeded(
         cx,
         "DELETE_NAMESPACE",
-        json!({"NAMESPACE": namespace.id()}),
+        targets(namespace),
         changes,
-    )
+    ))
 }

@@ -1,15 +1,14 @@
 //! The resources and condition keys of Cloud Map's operations.
 
 use quorate_core::network::rows::{NAMESPACE, SERVICE};
-use quorate_core::table::RowKey;
+use quorate_resources::cloudmap;
 use serde_json::{Map, Value};
 
-use super::{operations, rows};
+use super::rows;
 use crate::access::{Need, each_named, texts, values_at};
 use crate::context::Context;
 use crate::operation::Operation;
-use crate::records::Record;
-use crate::untyped::text;
+use crate::request::Given as _;
 
 pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Value>) -> Vec<Need> {
     let need = |kind: &str, given: &str| {
@@ -30,30 +29,42 @@ pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Va
         "DiscoverInstances" => {
             let given = (member("NamespaceName"), member("ServiceName"));
             let namespace = rows::find_namespace(cx, given.0).ok();
-            let service = (namespace.iter().flat_map(|it| rows::services_of(cx, it)))
-                .find(|one| text(&one.data["Name"]).eq_ignore_ascii_case(given.1));
+            let service = namespace
+                .as_ref()
+                .and_then(|it| rows::service_named(cx, &it.key, given.1));
             let each = [
-                (NAMESPACE, "NamespaceName", &namespace, given.0),
-                (SERVICE, "ServiceName", &service, given.1),
+                (
+                    NAMESPACE,
+                    "NamespaceName",
+                    namespace.map(|it| (it.key.id, it.data.name)),
+                    given.0,
+                ),
+                (
+                    SERVICE,
+                    "ServiceName",
+                    service.map(|it| (it.key.id, it.data.name)),
+                    given.1,
+                ),
             ];
             each.into_iter()
                 .map(|(kind, key, found, given)| {
-                    let (id, name) = found
-                        .as_ref()
-                        .map_or(("*", given), |it| (it.id(), text(&it.data["Name"])));
-                    (need(kind, id), (key, name.to_owned()))
+                    let (id, name) = found.unwrap_or_else(|| ("*".to_owned(), given.to_owned()));
+                    (need(kind, &id), (key, name))
                 })
                 .unzip()
         }
         "GetOperation" => {
-            let key = RowKey::new(operations::KIND, member("OperationId"));
-            let found = Record::<Value>::at(cx.state, &key)
-                .map(|it| it.data)
-                .unwrap_or_default();
-            let service = rows::find_service(cx, text(&found["Targets"]["SERVICE"])).ok();
-            let namespace = (found["Targets"]["NAMESPACE"].as_str())
-                .or_else(|| service.as_ref()?.data["NamespaceId"].as_str());
-            (vec![need(NAMESPACE, namespace.unwrap_or("*"))], Vec::new())
+            let found = cx
+                .state
+                .table()
+                .read::<cloudmap::Operation>(member("OperationId"));
+            let targets = found.map(|it| it.targets).unwrap_or_default();
+            let service = rows::find_service(cx, targets.service.or_empty()).ok();
+            let namespace = targets.namespace.or(service.map(|it| it.data.namespace_id));
+            (
+                vec![need(NAMESPACE, namespace.as_deref().unwrap_or("*"))],
+                Vec::new(),
+            )
         }
         _ => {
             let needs = each_named(operation, input, "", |_, given| {

@@ -1,20 +1,25 @@
-//! Finds Cloud Map's rows by id or ARN, and what its handlers share. A row holds the resource as a Get call shows it.
+//! Finds Cloud Map's rows by id or ARN, and what its handlers share.
 
 use quorate_aws::arn;
 use quorate_aws::exception::{Exception, Kind};
-use quorate_aws::paging::{Order, Paging};
+use quorate_aws::paging::{Order, Page, Paging};
 use quorate_core::network::rows::{NAMESPACE, SERVICE};
 use quorate_core::table::RowKey;
-use serde_json::{Map, Value, json};
+use quorate_resources::cloudmap::{Namespace, Service};
+use serde_json::{Map, Value};
 
+use super::types::ServiceFilter as Filter;
+use crate::access::texts;
 use crate::context::Context;
-use crate::records::Record;
-use crate::untyped::{Request, Response, derived_id, error, items, text};
+use crate::records::{Record, Resource};
+use crate::request::{Given as _, derived_id, error};
+use crate::tags::{TagItem, pairs};
 
 /// Registered instances of one service.
 const INSTANCES_MAX: usize = 5000;
 
-pub(super) type Stored = Record<Value>;
+/// The name of a filter, and the value of a row that it looks at.
+pub(super) type FilterSubject<T> = (&'static str, fn(&T) -> Option<&str>);
 
 pub(super) fn invalid(message: impl Into<String>) -> Exception {
     error("InvalidInput", message)
@@ -42,7 +47,7 @@ pub(super) fn key_of(cx: &Context<'_>, kind: &str, given: &str) -> RowKey {
     )
 }
 
-pub(super) fn namespace(cx: &Context<'_>, given: &str) -> Result<Stored, Exception> {
+pub(super) fn namespace(cx: &Context<'_>, given: &str) -> Result<Record<Namespace>, Exception> {
     Record::at(cx.state, &key_of(cx, NAMESPACE, given)).ok_or_else(|| {
         error(
             "NamespaceNotFound",
@@ -52,13 +57,17 @@ pub(super) fn namespace(cx: &Context<'_>, given: &str) -> Result<Stored, Excepti
 }
 
 /// The namespace with this name, id or ARN.
-pub(crate) fn find_namespace(cx: &Context<'_>, given: &str) -> Result<Stored, Exception> {
-    let named = all(cx, NAMESPACE).find(|one| text(&one.data["Name"]).eq_ignore_ascii_case(given));
+pub(crate) fn find_namespace(
+    cx: &Context<'_>,
+    given: &str,
+) -> Result<Record<Namespace>, Exception> {
+    let named = Record::<Namespace>::list(cx.state, "")
+        .find(|one| one.data.name.eq_ignore_ascii_case(given));
     named.map_or_else(|| namespace(cx, given), Ok)
 }
 
 /// The service with this id or ARN.
-pub(crate) fn find_service(cx: &Context<'_>, given: &str) -> Result<Stored, Exception> {
+pub(crate) fn find_service(cx: &Context<'_>, given: &str) -> Result<Record<Service>, Exception> {
     Record::at(cx.state, &key_of(cx, SERVICE, given)).ok_or_else(|| {
         error(
             "ServiceNotFound",
@@ -67,18 +76,13 @@ pub(crate) fn find_service(cx: &Context<'_>, given: &str) -> Result<Stored, Exce
     })
 }
 
-pub(super) fn all<'a>(cx: &Context<'a>, kind: &'a str) -> impl Iterator<Item = Stored> + use<'a> {
-    cx.state.table().resources(kind, "").map(Record::of)
-}
-
-pub(super) fn services_of<'a>(
-    cx: &Context<'a>,
-    namespace: &Stored,
-) -> impl Iterator<Item = Stored> + use<'a> {
-    cx.state
-        .table()
-        .referrers_of_kind(&namespace.key, SERVICE)
-        .map(Record::of)
+pub(super) fn service_named(
+    cx: &Context<'_>,
+    namespace: &RowKey,
+    name: &str,
+) -> Option<Record<Service>> {
+    Record::<Service>::referring(cx.state, namespace)
+        .find(|one| one.data.name.eq_ignore_ascii_case(name))
 }
 
 pub(super) fn check_quota(cx: &Context<'_>, kind: &str, prefix: &str) -> Result<(), Exception> {
@@ -96,33 +100,23 @@ pub(super) fn check_quota(cx: &Context<'_>, kind: &str, prefix: &str) -> Result<
     Ok(())
 }
 
-/// A new namespace or service, with the members and tags that both have.
-pub(super) fn create(
+/// A new namespace or service. `data` gets its id and its ARN.
+pub(super) fn create<T: Resource>(
     cx: &Context<'_>,
-    request: &Request,
-    (kind, prefix): (&str, &str),
-    mut data: Value,
-) -> Result<Stored, Exception> {
-    check_quota(cx, kind, "")?;
-    let key = RowKey::new(kind, &derived_id(prefix, cx.request));
-    (data["Id"], data["Arn"], data["CreateDate"]) = (
-        key.id.as_str().into(),
-        arn_of(cx, &key).into(),
-        cx.now.as_epoch_seconds().into(),
-    );
-    for member in ["Name", "Description", "CreatorRequestId"] {
-        data[member] = request.get(member).clone();
-    }
-    let mut record = Record::with_key(key, data);
-    record.tag(request.tags())?;
+    prefix: &str,
+    tags: &[TagItem],
+    data: impl FnOnce(String, String) -> T,
+) -> Result<Record<T>, Exception> {
+    check_quota(cx, T::KIND, "")?;
+    let key = RowKey::new(T::KIND, &derived_id(prefix, cx.request));
+    let mut record = Record::with_key(key.clone(), data(key.id.clone(), arn_of(cx, &key)));
+    record.tag(pairs(tags))?;
     Ok(record)
 }
 
-/// Whether the request repeats the one that created `existing`.
-pub(super) fn is_repeated(request: &Request, existing: &Stored) -> bool {
-    request
-        .text("CreatorRequestId")
-        .is_some_and(|id| existing.data["CreatorRequestId"] == id)
+/// Whether two values of `CreatorRequestId` show that a request is repeated.
+pub(super) fn is_repeated(new: &Option<String>, existing: &Option<String>) -> bool {
+    new.given().is_some() && new == existing
 }
 
 pub(crate) fn is_dns_name(name: &str) -> bool {
@@ -145,35 +139,6 @@ pub(super) fn check_dns_name(name: &str) -> Result<(), Exception> {
     Ok(())
 }
 
-/// Whether a resource passes the request's filters. `paths` has the JSON pointer for each filter's name.
-pub(super) fn passes(
-    request: &Request,
-    paths: &[(&str, &str)],
-    resource: &Value,
-) -> Result<bool, Exception> {
-    request
-        .list("Filters")
-        .iter()
-        .try_fold(true, |passes, filter| {
-            let (_, path) = paths
-                .iter()
-                .find(|(name, _)| filter["Name"] == *name)
-                .ok_or_else(|| Exception::unsupported(&format!("The filter {}", filter["Name"])))?;
-            let (found, mut wanted) = (
-                resource.pointer(path).and_then(Value::as_str),
-                items(&filter["Values"]).iter().map(text),
-            );
-            let holds = match filter["Condition"].as_str().unwrap_or("EQ") {
-                "EQ" | "IN" => wanted.any(|value| found == Some(without_arn(value))),
-                "BEGINS_WITH" => {
-                    wanted.any(|value| found.is_some_and(|found| found.starts_with(value)))
-                }
-                other => return Err(Exception::unsupported(&format!("The condition {other}"))),
-            };
-            Ok(passes && holds)
-        })
-}
-
 fn without_arn(value: &str) -> &str {
     value
         .strip_prefix("arn:")
@@ -181,20 +146,35 @@ fn without_arn(value: &str) -> &str {
         .unwrap_or(value)
 }
 
-/// One page of the rows of a kind that pass the request's filters, under `member`.
-pub(super) fn list(
+/// One page of the rows that pass the filters.
+pub(super) fn list<T: Resource>(
     cx: &Context<'_>,
-    (request, paging): (&Request, &Paging),
-    (kind, member): (&str, &str),
-    paths: &[(&str, &str)],
-    summary: impl Fn(&Stored) -> Value,
-) -> Response {
-    passes(request, paths, &Value::Null)?;
-    let found = all(cx, kind).filter(|one| passes(request, paths, &one.data) == Ok(true));
-    let page = paging.page(Order::Ascending, found, |one| one.id().to_owned())?;
-    Ok(
-        json!({member: page.items.iter().map(summary).collect::<Value>(), "NextToken": page.next_token}),
-    )
+    filters: &[Filter],
+    subjects: &[FilterSubject<T>],
+    paging: &Paging,
+) -> Result<Page<Record<T>>, Exception> {
+    let mut tests = Vec::new();
+    for Filter {
+        name,
+        condition,
+        values,
+    } in filters
+    {
+        let subject = subjects.iter().find(|(known, _)| known == name);
+        let (_, subject) =
+            subject.ok_or_else(|| Exception::unsupported(&format!("The filter {name:?}")))?;
+        let matches: fn(&str, &str) -> bool = match condition.given().unwrap_or("EQ") {
+            "EQ" | "IN" => |found, value| found == without_arn(value),
+            "BEGINS_WITH" => |found, value| found.starts_with(value),
+            other => return Err(Exception::unsupported(&format!("The condition {other}"))),
+        };
+        tests.push(move |row: &T| {
+            subject(row).is_some_and(|found| values.iter().any(|value| matches(found, value)))
+        });
+    }
+    let found =
+        Record::<T>::list(cx.state, "").filter(|one| tests.iter().all(|test| test(&one.data)));
+    paging.page(Order::Ascending, found, |one| one.id().to_owned())
 }
 
 pub(super) fn kind_of(given: &str) -> &'static str {
@@ -209,7 +189,7 @@ pub(super) fn find_tagged(
     cx: &Context<'_>,
     input: &Map<String, Value>,
 ) -> Result<RowKey, Exception> {
-    let given = text(&input["ResourceARN"]);
+    let given = texts(input, "ResourceARN").next().unwrap_or_default();
     let row = cx.state.table().get(&key_of(cx, kind_of(given), given));
     row.map(|row| row.key.clone()).ok_or_else(|| {
         Exception::new(

@@ -2,21 +2,41 @@
 
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;
-use quorate_core::network::rows::SERVICE;
-use serde_json::{Value, json};
+use quorate_resources::Empty;
+use quorate_resources::cloudmap::{
+    self, CustomHealthCheck, DnsRecord, Namespace, NamespaceType, OperationTargets, Service,
+};
+use serde::Serialize;
 
 use super::instances;
-use super::operations::succeeded;
-use super::rows::{self, Stored, find_service, invalid};
+use super::operations::{Started, succeeded};
+use super::rows::{self, FilterSubject, find_service, invalid};
+use super::types::*;
 use crate::context::Context;
-use crate::records::Changes;
-use crate::untyped::{Request, Response, error, items, pick, text};
+use crate::records::{Changes, Record};
+use crate::request::{Given as _, error};
 
 const NAME_MAX_CHARS: usize = 127;
+const FILTERS: [FilterSubject<Service>; 1] = [("NAMESPACE_ID", |one| Some(&one.namespace_id))];
 
-pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let (name, mut dns) = (request.required("Name")?, request.get("DnsConfig").clone());
-    let namespace = request.text("NamespaceId").or(dns["NamespaceId"].as_str());
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Described {
+    instance_count: usize,
+    #[serde(flatten)]
+    service: Service,
+}
+
+pub(super) fn create(
+    cx: &Context<'_>,
+    request: CreateServiceRequest,
+    changes: &mut Changes,
+) -> Result<CreateServiceResponse, Exception> {
+    let name = request.name.required("Name")?;
+    let namespace = request
+        .namespace_id
+        .given()
+        .or_else(|| request.dns_config.as_ref()?.namespace_id.as_deref());
     let namespace = rows::namespace(
         cx,
         namespace.ok_or_else(|| invalid("NamespaceId is required."))?,
@@ -27,32 +47,49 @@ pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes)
             "A service's name has at most {NAME_MAX_CHARS} characters."
         )));
     }
-    let is_http = request.text("Type").is_some() || namespace.data["Type"] == "HTTP";
-    if !dns.is_null() {
-        if is_http {
-            return Err(invalid(
-                "An HTTP service, or one in an HTTP namespace, cannot have a DnsConfig.",
-            ));
-        }
-        rows::check_dns_name(&format!("{name}.{}", text(&namespace.data["Name"])))?;
-        check_records(&dns["DnsRecords"])?;
-        (dns["NamespaceId"], dns["RoutingPolicy"]) = (
-            namespace.id().into(),
-            dns["RoutingPolicy"].as_str().unwrap_or("MULTIVALUE").into(),
-        );
-    }
-    // Cloud Map has fixed the threshold at 1.
-    let custom = request
-        .get("HealthCheckCustomConfig")
-        .as_object()
-        .map(|_| json!({"FailureThreshold": 1}));
-    let data = json!({"NamespaceId": namespace.id(), "Type": if dns.is_null() { "HTTP" } else { "DNS_HTTP" }, "DnsConfig": dns, "HealthCheckCustomConfig": custom});
-    let mut service = rows::create(cx, request, (SERVICE, "srv"), data)?;
-    service.references.push(namespace.key.clone());
-    match rows::services_of(cx, &namespace)
-        .find(|other| text(&other.data["Name"]).eq_ignore_ascii_case(name))
+    if request.dns_config.is_some()
+        && (request.r#type.is_some() || namespace.data.r#type == NamespaceType::Http)
     {
-        Some(existing) if rows::is_repeated(request, &existing) => service = existing,
+        return Err(invalid(
+            "An HTTP service, or one in an HTTP namespace, cannot have a DnsConfig.",
+        ));
+    }
+    let dns_config = request
+        .dns_config
+        .map(|given| dns_config(given, name, &namespace.data))
+        .transpose()?;
+    let mut service = rows::create(cx, "srv", &request.tags, |id, arn| Service {
+        id,
+        arn,
+        name: name.to_owned(),
+        description: request.description,
+        creator_request_id: request.creator_request_id,
+        create_date: cx.now.as_epoch_seconds(),
+        namespace_id: namespace.key.id.clone(),
+        r#type: if dns_config.is_some() {
+            "DNS_HTTP"
+        } else {
+            "HTTP"
+        }
+        .to_owned(),
+        dns_config,
+        // Cloud Map has fixed the threshold at 1.
+        health_check_custom_config: request
+            .health_check_custom_config
+            .map(|_| CustomHealthCheck {
+                failure_threshold: Some(1),
+            }),
+    })?;
+    service.references.push(namespace.key.clone());
+    match rows::service_named(cx, &namespace.key, name) {
+        Some(existing)
+            if rows::is_repeated(
+                &service.data.creator_request_id,
+                &existing.data.creator_request_id,
+            ) =>
+        {
+            service = existing;
+        }
         Some(_) => {
             return Err(error(
                 "ServiceAlreadyExists",
@@ -65,93 +102,106 @@ pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes)
             changes.put(&service);
         }
     }
-    Ok(json!({"Service": render(cx, &service)}))
+    Ok(CreateServiceResponse {
+        service: render(cx, service),
+    })
 }
 
-fn record_types(records: &Value) -> Vec<&str> {
-    let mut types: Vec<&str> = items(records)
-        .iter()
-        .map(|record| text(&record["Type"]))
-        .collect();
+fn record_types(records: &[DnsRecord]) -> Vec<&str> {
+    let mut types = Vec::from_iter(records.iter().map(|record| record.r#type.as_str()));
     types.sort_unstable();
     types
 }
 
-fn check_records(records: &Value) -> Result<(), Exception> {
-    let types = record_types(records);
+fn dns_config(
+    given: DnsConfig,
+    name: &str,
+    namespace: &Namespace,
+) -> Result<cloudmap::DnsConfig, Exception> {
+    rows::check_dns_name(&format!("{name}.{}", namespace.name))?;
+    let types = record_types(&given.dns_records);
     if let Some(other) = types.iter().find(|kind| !matches!(**kind, "A" | "SRV")) {
         return Err(Exception::unsupported(&format!("The record type {other}")));
     }
-    match types[..] {
-        [_] | ["A", "SRV"] => Ok(()),
-        _ => Err(invalid(
+    if !matches!(types[..], [_] | ["A", "SRV"]) {
+        return Err(invalid(
             "DnsRecords must have an A record, an SRV record, or one of each.",
-        )),
+        ));
+    }
+    Ok(cloudmap::DnsConfig {
+        namespace_id: namespace.id.clone(),
+        routing_policy: given
+            .routing_policy
+            .unwrap_or_else(|| "MULTIVALUE".to_owned()),
+        dns_records: given.dns_records,
+    })
+}
+
+fn render(cx: &Context<'_>, service: Record<Service>) -> Described {
+    Described {
+        instance_count: instances::of_service(cx, &service).len(),
+        service: service.data,
     }
 }
 
-fn render(cx: &Context<'_>, service: &Stored) -> Value {
-    let mut shown = service.data.clone();
-    shown["InstanceCount"] = instances::of_service(cx, service).len().into();
-    shown
+pub(super) fn get(
+    cx: &Context<'_>,
+    request: GetServiceRequest,
+) -> Result<CreateServiceResponse, Exception> {
+    Ok(CreateServiceResponse {
+        service: render(cx, find_service(cx, request.id.required("Id")?)?),
+    })
 }
 
-pub(super) fn get(cx: &Context<'_>, request: &Request) -> Response {
-    Ok(json!({"Service": render(cx, &find_service(cx, request.required("Id")?)?)}))
-}
-
-pub(super) fn list(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    const MEMBERS: [&str; 9] = [
-        "Id",
-        "Arn",
-        "Name",
-        "Type",
-        "Description",
-        "InstanceCount",
-        "DnsConfig",
-        "HealthCheckCustomConfig",
-        "CreateDate",
-    ];
-    rows::list(
-        cx,
-        (request, paging),
-        (SERVICE, "Services"),
-        &[("NAMESPACE_ID", "/NamespaceId")],
-        |one| pick(&render(cx, one), &MEMBERS),
-    )
+pub(super) fn list(
+    cx: &Context<'_>,
+    request: ListServicesRequest,
+    paging: &Paging,
+) -> Result<ListServicesResponse, Exception> {
+    let page = rows::list(cx, &request.filters, &FILTERS, paging)?;
+    Ok(ListServicesResponse {
+        services: page.items.into_iter().map(|one| render(cx, one)).collect(),
+        next_token: page.next_token,
+    })
 }
 
 /// It changes the description and TTLs.
-pub(super) fn update(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
+pub(super) fn update(
+    cx: &Context<'_>,
+    request: UpdateServiceRequest,
+    changes: &mut Changes,
+) -> Result<Started, Exception> {
     let (mut service, change) = (
-        find_service(cx, request.required("Id")?)?,
-        request.get("Service"),
+        find_service(cx, request.id.required("Id")?)?,
+        request.service,
     );
-    if !change["HealthCheckConfig"].is_null() {
+    if change.health_check_config.is_some() {
         return Err(Exception::unsupported("HealthCheckConfig"));
     }
-    if let Some(records) = change.pointer("/DnsConfig/DnsRecords") {
-        if service.data["DnsConfig"].is_null()
-            || record_types(records) != record_types(&service.data["DnsConfig"]["DnsRecords"])
-        {
-            return Err(invalid(
-                "The types of a service's DNS records cannot be changed.",
-            ));
-        }
-        service.data["DnsConfig"]["DnsRecords"] = records.clone();
+    if let Some(DnsConfigChange { dns_records }) = change.dns_config {
+        let same = service
+            .data
+            .dns_config
+            .as_mut()
+            .filter(|old| record_types(&old.dns_records) == record_types(&dns_records));
+        same.ok_or_else(|| invalid("The types of a service's DNS records cannot be changed."))?
+            .dns_records = dns_records;
     }
-    service.data["Description"] = change["Description"].clone();
+    service.data.description = change.description;
     changes.put(&service);
-    succeeded(
-        cx,
-        "UPDATE_SERVICE",
-        json!({"SERVICE": service.id()}),
-        changes,
-    )
+    let targets = OperationTargets {
+        service: Some(service.key.id),
+        ..OperationTargets::default()
+    };
+    Ok(succeeded(cx, "UPDATE_SERVICE", targets, changes))
 }
 
-pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let service = find_service(cx, request.required("Id")?)?;
+pub(super) fn delete(
+    cx: &Context<'_>,
+    request: DeleteServiceRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let service = find_service(cx, request.id.required("Id")?)?;
     if !instances::of_service(cx, &service).is_empty() {
         return Err(error(
             "ResourceInUse",
@@ -159,5 +209,5 @@ pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes)
         ));
     }
     changes.delete(&service);
-    Ok(json!({}))
+    Ok(Empty {})
 }

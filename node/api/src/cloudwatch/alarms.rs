@@ -1,4 +1,6 @@
-//! Metric alarms. A row is the alarm as DescribeAlarms shows it, with its last state changes under `History`.
+//! Metric alarms.
+
+use std::collections::BTreeSet;
 
 use quorate_aws::arn;
 use quorate_aws::exception::{Exception, Kind};
@@ -6,61 +8,40 @@ use quorate_aws::paging::{Order, Paging};
 use quorate_core::Millis;
 use quorate_core::monitoring::ALARM;
 use quorate_core::table::RowKey;
+use quorate_resources::Empty;
+use quorate_resources::cloudwatch::{
+    Alarm, AlarmCondition, AlarmState, AlarmStatus, Comparison, HistoryItem, MissingData,
+};
+use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use super::metric::{self, MetricId, Statistic};
-use crate::access::{Need, each_named};
+use super::metric::{self, MetricId};
+use super::types::*;
+use crate::access::{Need, each_named, texts};
 use crate::context::Context;
 use crate::operation::Operation;
 use crate::records::{Changes, Record};
-use crate::untyped::{Request, Response, error, items, items_mut, text, validation};
+use crate::request::{Given as _, error, validation};
+use crate::tags::pairs;
 
 const HISTORY_MAX: usize = 20;
 const PAGE_DEFAULT: usize = 50;
-/// The list of actions for each state.
-const ACTIONS: [(&str, &str); 3] = [
-    ("OK", "OKActions"),
-    ("ALARM", "AlarmActions"),
-    ("INSUFFICIENT_DATA", "InsufficientDataActions"),
-];
-const REQUIRED: [&str; 7] = [
-    "Namespace",
-    "MetricName",
-    "Statistic",
-    "Period",
-    "EvaluationPeriods",
-    "Threshold",
-    "ComparisonOperator",
-];
-/// `EvaluateLowSampleCountPercentile` concerns only percentiles, and Terraform sends it back.
-const OPTIONAL: [&str; 5] = [
-    "AlarmDescription",
-    "Unit",
-    "DatapointsToAlarm",
-    "TreatMissingData",
-    "EvaluateLowSampleCountPercentile",
-];
-const STATE: [&str; 6] = [
-    "StateValue",
-    "StateReason",
-    "StateReasonData",
-    "StateUpdatedTimestamp",
-    "StateTransitionedTimestamp",
-    "History",
-];
 
-pub(crate) type Alarm = Record<Value>;
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DescribedItem {
+    alarm_name: String,
+    alarm_type: &'static str,
+    #[serde(flatten)]
+    item: HistoryItem,
+}
 
 fn alarm_arn(cx: &Context<'_>, name: &str) -> String {
     arn::regional(cx.arn_scope, super::NAME, &format!("alarm:{name}"))
 }
 
-fn find(cx: &Context<'_>, name: &str) -> Option<Alarm> {
-    Record::at(cx.state, &RowKey::new(ALARM, name))
-}
-
-pub(crate) fn all<'a>(cx: &Context<'a>, prefix: &'a str) -> impl Iterator<Item = Alarm> + use<'a> {
-    cx.state.table().resources(ALARM, prefix).map(Record::of)
+fn find(cx: &Context<'_>, name: &str) -> Option<Record<Alarm>> {
+    Record::get(cx.state, name)
 }
 
 pub(super) fn needs(
@@ -87,263 +68,309 @@ pub(super) fn find_tagged(
     cx: &Context<'_>,
     input: &Map<String, Value>,
 ) -> Result<RowKey, Exception> {
-    let name = text(&input["ResourceARN"]).strip_prefix(&alarm_arn(cx, ""));
+    let name = texts(input, "ResourceARN").find_map(|arn| arn.strip_prefix(&alarm_arn(cx, "")));
     name.and_then(|name| find(cx, name))
         .map(|alarm| alarm.key)
         .ok_or_else(|| Exception::new(Kind::ResourceNotFound, "The alarm does not exist."))
 }
 
-pub(super) fn put(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let (name, tags) = (request.required("AlarmName")?, request.tags());
-    let mut data = json!({
-        "AlarmName": name, "AlarmArn": alarm_arn(cx, name), "AlarmConfigurationUpdatedTimestamp": cx.now.as_epoch_seconds(),
-        "ActionsEnabled": *request.get("ActionsEnabled") != false,
-    });
-    for member in REQUIRED.into_iter().chain(OPTIONAL) {
-        data[member] = request.get(member).clone();
-    }
-    for member in ACTIONS
-        .map(|(_, member)| member)
-        .into_iter()
-        .chain(["Dimensions"])
-    {
-        data[member] = request.list(member).into();
-    }
-    request.refuse_unread()?;
-    check(&data)?;
+pub(super) fn put(
+    cx: &Context<'_>,
+    request: PutMetricAlarmInput,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let (name, tags) = (
+        request.alarm_name.required("AlarmName")?.to_owned(),
+        request.tags.clone(),
+    );
+    let data = parse(cx, request)?;
     // As in CloudWatch, an update keeps the state and the tags.
-    let alarm = if let Some(old) = find(cx, name) {
-        STATE
-            .into_iter()
-            .for_each(|member| data[member] = old.data[member].clone());
-        old.replaced(data)
+    let alarm = if let Some(old) = find(cx, &name) {
+        let status = old.data.status.clone();
+        old.replaced(Alarm { status, ..data })
     } else {
-        if cx.state.table().count(ALARM) >= crate::quotas::limit(cx.state, ALARM) {
+        let limit = crate::quotas::limit(cx.state, ALARM);
+        if cx.state.table().count(ALARM) >= limit {
             return Err(error(
                 "LimitExceededFault",
-                format!(
-                    "An account can have at most {} alarms.",
-                    crate::quotas::limit(cx.state, ALARM)
-                ),
+                format!("An account can have at most {limit} alarms."),
             ));
         }
-        set(
-            &mut data,
-            "INSUFFICIENT_DATA",
-            "Unchecked: Initial alarm creation",
-            cx.now,
-        );
-        let mut alarm = Record::with_key(RowKey::new(ALARM, name), data);
-        alarm.tag(tags)?;
+        let mut alarm = Record::new(&name, data);
+        alarm.tag(pairs(&tags))?;
         alarm
     };
     changes.put(&alarm);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
-fn check(alarm: &Value) -> Result<(), Exception> {
-    if let Some(member) = REQUIRED.into_iter().find(|member| alarm[member].is_null()) {
-        return Err(validation(format!("The parameter {member} is required.")));
+/// The alarm of a request, with the state of a new one.
+fn parse(cx: &Context<'_>, request: PutMetricAlarmInput) -> Result<Alarm, Exception> {
+    fn required<T>(name: &str, member: Option<T>) -> Result<T, Exception> {
+        member.ok_or_else(|| validation(format!("The parameter {name} is required.")))
     }
-    Statistic::parse(&alarm["Statistic"])?;
-    let number = |member: &str| alarm[member].as_i64().unwrap_or(0);
-    let (period_s, periods) = (
-        metric::check_period(number("Period"))?,
-        number("EvaluationPeriods"),
+    let (namespace, metric_name) = (
+        required("Namespace", request.namespace)?,
+        required("MetricName", request.metric_name)?,
     );
-    let (_, kept_s) = metric::tier(period_s, period_s * periods).expect("10 divides every period");
-    Err(if period_s * periods > kept_s {
-        validation(format!(
+    let (statistic, period) = (
+        required("Statistic", request.statistic)?,
+        required("Period", request.period)?,
+    );
+    let (periods, threshold) = (
+        required("EvaluationPeriods", request.evaluation_periods)?,
+        required("Threshold", request.threshold)?,
+    );
+    let comparison = required("ComparisonOperator", request.comparison_operator)?;
+    let (_, kept_s) = metric::tier(metric::check_period(period)?, period * periods)
+        .expect("10 divides every period");
+    if period * periods > kept_s {
+        return Err(validation(format!(
             "EvaluationPeriods * Period must be <= {kept_s} for this Period, because metrics are kept no longer."
-        ))
-    } else if number("DatapointsToAlarm") > periods {
-        validation("DatapointsToAlarm must be less than or equal to EvaluationPeriods.")
-    } else if !matches!(
-        alarm["TreatMissingData"].as_str(),
-        None | Some("breaching" | "notBreaching" | "ignore" | "missing")
-    ) {
-        validation("TreatMissingData must be breaching, notBreaching, ignore or missing.")
-    } else if ["Upper", "Lower"]
-        .iter()
-        .any(|band| text(&alarm["ComparisonOperator"]).contains(band))
-    {
-        Exception::unsupported("Anomaly detection")
-    } else {
-        return Ok(());
+        )));
+    }
+    if request.datapoints_to_alarm > Some(periods) {
+        return Err(validation(
+            "DatapointsToAlarm must be less than or equal to EvaluationPeriods.",
+        ));
+    }
+    let treatment = |name: String| {
+        MissingData::parse(&name).ok_or_else(|| {
+            validation("TreatMissingData must be breaching, notBreaching, ignore or missing.")
+        })
+    };
+    let now = cx.now.as_epoch_seconds();
+    Ok(Alarm {
+        alarm_arn: alarm_arn(cx, &request.alarm_name),
+        alarm_name: request.alarm_name,
+        alarm_description: request.alarm_description,
+        alarm_configuration_updated_timestamp: now,
+        namespace,
+        metric_name,
+        dimensions: request.dimensions,
+        unit: request.unit,
+        statistic: metric::parse_statistic(Some(&statistic))?,
+        period,
+        condition: AlarmCondition {
+            treat_missing_data: request.treat_missing_data.map(treatment).transpose()?,
+            comparison_operator: Comparison::parse(&comparison)
+                .ok_or_else(|| Exception::unsupported("Anomaly detection"))?,
+            threshold,
+            evaluation_periods: periods,
+            datapoints_to_alarm: request.datapoints_to_alarm,
+        },
+        evaluate_low_sample_count_percentile: request.evaluate_low_sample_count_percentile,
+        actions_enabled: request.actions_enabled != Some(false),
+        ok_actions: request.ok_actions,
+        alarm_actions: request.alarm_actions,
+        insufficient_data_actions: request.insufficient_data_actions,
+        status: AlarmStatus {
+            state_value: AlarmState::InsufficientData,
+            state_reason: "Unchecked: Initial alarm creation".to_owned(),
+            state_reason_data: None,
+            state_updated_timestamp: now,
+            state_transitioned_timestamp: now,
+            history: Vec::new(),
+        },
     })
 }
 
-/// The ARNs of the enabled actions of the alarm's state.
-pub(crate) fn current_actions(alarm: &Value) -> impl Iterator<Item = &str> {
-    ACTIONS
-        .iter()
-        .filter(|(state, _)| alarm["ActionsEnabled"] == true && alarm["StateValue"] == *state)
-        .flat_map(|(_, member)| items(&alarm[member]))
-        .map(text)
-}
-
-/// Whether an action of any state is `arn`.
-pub(crate) fn has_action(alarm: &Value, arn: &str) -> bool {
-    ACTIONS
-        .iter()
-        .any(|(_, member)| items(&alarm[member]).iter().any(|one| one == arn))
-}
-
 /// Sets the state. A change is added to the history, with the actions that it does not run.
-pub(super) fn set(alarm: &mut Value, state: &str, reason: &str, now: Millis) {
-    let (old, time) = (alarm["StateValue"].clone(), now.as_epoch_seconds());
+pub(super) fn set(alarm: &mut Alarm, state: AlarmState, reason: &str, now: Millis) {
+    let (status, timestamp) = (&mut alarm.status, now.as_epoch_seconds());
+    let old = std::mem::replace(&mut status.state_value, state);
     (
-        alarm["StateValue"],
-        alarm["StateReason"],
-        alarm["StateUpdatedTimestamp"],
-    ) = (state.into(), reason.into(), time.into());
-    alarm["StateReasonData"] = Value::Null;
+        status.state_reason,
+        status.state_reason_data,
+        status.state_updated_timestamp,
+    ) = (reason.to_owned(), None, timestamp);
     if old == state {
         return;
     }
-    alarm["StateTransitionedTimestamp"] = time.into();
-    let Some(old) = old.as_str() else { return };
+    status.state_transitioned_timestamp = timestamp;
+    let item = |kind: &str, history_summary, history_data| HistoryItem {
+        timestamp,
+        history_item_type: kind.to_owned(),
+        history_summary,
+        history_data,
+    };
     let data = json!({"version": "1.0", "oldState": {"stateValue": old}, "newState": {"stateValue": state, "stateReason": reason}});
-    let mut added = vec![
-        json!({"Timestamp": time, "HistoryItemType": "StateUpdate", "HistorySummary": format!("Alarm updated from {old} to {state}"), "HistoryData": data.to_string()}),
-    ];
-    if current_actions(alarm).any(|arn| !arn.contains(":scalingPolicy:")) {
-        added.push(json!({"Timestamp": time, "HistoryItemType": "Action", "HistorySummary": "The actions were not executed: Quorate runs only those that are scaling policies"}));
+    let skips_actions = alarm
+        .current_actions()
+        .iter()
+        .any(|arn| !arn.contains(":scalingPolicy:"));
+    let history = &mut alarm.status.history;
+    history.push(item(
+        "StateUpdate",
+        format!("Alarm updated from {old} to {state}"),
+        Some(data.to_string()),
+    ));
+    if skips_actions {
+        history.push(item(
+            "Action",
+            "The actions were not executed: Quorate runs only those that are scaling policies"
+                .to_owned(),
+            None,
+        ));
     }
-    let history = items_mut(&mut alarm["History"]);
-    history.append(&mut added);
     history.drain(..history.len().saturating_sub(HISTORY_MAX));
 }
 
-pub(super) fn set_state(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let mut alarm = find(cx, request.required("AlarmName")?)
+pub(super) fn set_state(
+    cx: &Context<'_>,
+    request: SetAlarmStateInput,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let mut alarm = find(cx, request.alarm_name.required("AlarmName")?)
         .ok_or_else(|| error("ResourceNotFound", "The alarm does not exist."))?;
-    let data = request.text("StateReasonData");
+    let data = request.state_reason_data.given();
     if data.is_some_and(|data| serde_json::from_str::<Value>(data).is_err()) {
         return Err(error(
             "InvalidFormatFault",
             "StateReasonData is not valid JSON.",
         ));
     }
-    set(
-        &mut alarm.data,
-        request.required("StateValue")?,
-        text(request.get("StateReason")),
-        cx.now,
-    );
-    alarm.data["StateReasonData"] = data.into();
+    let state = AlarmState::parse(&request.state_value)
+        .ok_or_else(|| Exception::unsupported(&request.state_value))?;
+    set(&mut alarm.data, state, &request.state_reason, cx.now);
+    alarm.data.status.state_reason_data = data.map(str::to_owned);
     changes.put(&alarm);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
-/// Those of the request's `AlarmNames` that exist.
-fn named(cx: &Context<'_>, request: &Request) -> Vec<Alarm> {
-    let names: std::collections::BTreeSet<&str> = request.texts("AlarmNames").into_iter().collect();
-    names
+/// Those that exist.
+fn named(cx: &Context<'_>, names: &[String]) -> Vec<Record<Alarm>> {
+    BTreeSet::from_iter(names)
         .into_iter()
         .filter_map(|name| find(cx, name))
         .collect()
 }
 
-pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    named(cx, request)
+pub(super) fn delete(
+    cx: &Context<'_>,
+    request: DeleteAlarmsInput,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    named(cx, &request.alarm_names)
         .iter()
         .for_each(|alarm| changes.delete(alarm));
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 pub(super) fn switch_actions(
     cx: &Context<'_>,
-    request: &Request,
+    request: DeleteAlarmsInput,
     changes: &mut Changes,
-) -> Response {
-    for mut alarm in named(cx, request) {
-        alarm.data["ActionsEnabled"] = (cx.operation == "EnableAlarmActions").into();
+) -> Result<Empty, Exception> {
+    for mut alarm in named(cx, &request.alarm_names) {
+        alarm.data.actions_enabled = cx.operation == "EnableAlarmActions";
         changes.put(&alarm);
     }
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
-fn render(mut alarm: Alarm) -> Value {
-    alarm.data["History"] = Value::Null;
-    alarm.data
+fn wants_metric_alarms(types: &[String]) -> bool {
+    types.is_empty() || types.iter().any(|kind| kind == "MetricAlarm")
 }
 
-fn wants_metric_alarms(request: &Request) -> bool {
-    let types = request.texts("AlarmTypes");
-    types.is_empty() || types.contains(&"MetricAlarm")
-}
-
-pub(super) fn describe(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    let (prefix, state, action) = (
-        text(request.get("AlarmNamePrefix")),
-        request.text("StateValue"),
-        request.text("ActionPrefix"),
-    );
-    let candidates: Box<dyn Iterator<Item = Alarm>> = match request.list("AlarmNames") {
-        [] => Box::new(all(cx, prefix)),
-        _ if prefix.is_empty() => Box::new(named(cx, request).into_iter()),
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeAlarmsInput,
+    paging: &Paging,
+) -> Result<DescribeAlarmsOutput, Exception> {
+    let candidates: Box<dyn Iterator<Item = Record<Alarm>>> = match (
+        &request.alarm_names[..],
+        request.alarm_name_prefix.or_empty(),
+    ) {
+        ([], prefix) => Box::new(Record::list(cx.state, prefix)),
+        (names, "") => Box::new(named(cx, names).into_iter()),
         _ => {
             return Err(validation(
                 "AlarmNames and AlarmNamePrefix cannot be used together.",
             ));
         }
     };
-    let is_wanted = wants_metric_alarms(request);
-    let found = candidates.filter(|alarm| {
-        let mut actions = ACTIONS
-            .iter()
-            .flat_map(|(_, member)| items(&alarm.data[member]));
-        is_wanted
-            && state.is_none_or(|state| alarm.data["StateValue"] == state)
-            && action.is_none_or(|prefix| actions.any(|one| text(one).starts_with(prefix)))
+    let found = candidates.map(|alarm| alarm.data).filter(|alarm| {
+        wants_metric_alarms(&request.alarm_types)
+            && request
+                .state_value
+                .given()
+                .is_none_or(|state| alarm.status.state_value.as_str() == state)
+            && request
+                .action_prefix
+                .given()
+                .is_none_or(|prefix| alarm.actions().any(|one| one.starts_with(prefix)))
     });
     let page = paging.page_of(PAGE_DEFAULT, Order::Ascending, found, |alarm| {
-        alarm.id().to_owned()
+        alarm.alarm_name.clone()
     })?;
-    Ok(
-        json!({"MetricAlarms": page.items.into_iter().map(render).collect::<Vec<_>>(), "CompositeAlarms": [], "NextToken": page.next_token}),
-    )
+    Ok(DescribeAlarmsOutput {
+        metric_alarms: page.items,
+        composite_alarms: Vec::new(),
+        next_token: page.next_token,
+    })
 }
 
-pub(super) fn describe_for_metric(cx: &Context<'_>, request: &Request) -> Response {
+pub(super) fn describe_for_metric(
+    cx: &Context<'_>,
+    request: DescribeAlarmsForMetricInput,
+) -> Result<DescribeAlarmsForMetricOutput, Exception> {
     let id = MetricId::new(
-        request.get("Namespace"),
-        request.get("MetricName"),
-        request.get("Dimensions"),
+        &request.namespace,
+        &request.metric_name,
+        &request.dimensions,
     );
-    let filters = ["Statistic", "Period", "Unit"].map(|member| (member, request.get(member)));
-    let found = all(cx, "").filter(|alarm| {
-        MetricId::of(&alarm.data) == id
-            && filters
-                .iter()
-                .all(|(member, wanted)| wanted.is_null() || alarm.data[member] == **wanted)
-    });
-    Ok(json!({"MetricAlarms": found.map(render).collect::<Vec<_>>()}))
+    let found = Record::<Alarm>::list(cx.state, "")
+        .map(|alarm| alarm.data)
+        .filter(|alarm| {
+            MetricId::of(alarm) == id
+                && request
+                    .statistic
+                    .given()
+                    .is_none_or(|name| name == alarm.statistic.as_str())
+                && request.period.is_none_or(|period| period == alarm.period)
+                && (request.unit.is_none() || request.unit == alarm.unit)
+        });
+    Ok(DescribeAlarmsForMetricOutput {
+        metric_alarms: found.collect(),
+    })
 }
 
-pub(super) fn describe_history(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    let (name, kind, is_wanted) = (
-        request.text("AlarmName"),
-        request.text("HistoryItemType"),
-        wants_metric_alarms(request),
+pub(super) fn describe_history(
+    cx: &Context<'_>,
+    request: DescribeAlarmHistoryInput,
+    paging: &Paging,
+) -> Result<DescribeAlarmHistoryOutput, Exception> {
+    let (name, kind) = (
+        request.alarm_name.given(),
+        request.history_item_type.given(),
     );
-    let times = request.get("StartDate").as_f64().unwrap_or(0.0)
-        ..=request.get("EndDate").as_f64().unwrap_or(f64::MAX);
-    let mut found = Vec::new();
-    for alarm in all(cx, name.unwrap_or_default())
-        .filter(|alarm| is_wanted && name.is_none_or(|name| name == alarm.id()))
-    {
-        for (place, mut item) in items(&alarm.data["History"]).iter().cloned().enumerate() {
-            let time = item["Timestamp"].as_f64().unwrap_or(0.0);
-            if times.contains(&time) && kind.is_none_or(|kind| item["HistoryItemType"] == kind) {
-                (item["AlarmName"], item["AlarmType"]) = (alarm.id().into(), "MetricAlarm".into());
-                found.push((format!("{time:017.3} {place:02} {}", alarm.id()), item));
+    let (times, mut found) = (
+        request.start_date.unwrap_or(0.0)..=request.end_date.unwrap_or(f64::MAX),
+        Vec::new(),
+    );
+    let alarms = Record::<Alarm>::list(cx.state, name.unwrap_or_default());
+    for Record { data: alarm, .. } in alarms.filter(|alarm| {
+        wants_metric_alarms(&request.alarm_types) && name.is_none_or(|name| name == alarm.id())
+    }) {
+        for (place, item) in alarm.status.history.into_iter().enumerate() {
+            if times.contains(&item.timestamp)
+                && kind.is_none_or(|kind| item.history_item_type == kind)
+            {
+                let key = format!("{:017.3} {place:02} {}", item.timestamp, alarm.alarm_name);
+                found.push((
+                    key,
+                    DescribedItem {
+                        alarm_name: alarm.alarm_name.clone(),
+                        alarm_type: "MetricAlarm",
+                        item,
+                    },
+                ));
             }
         }
     }
     found.sort_by(|(a, _), (b, _)| a.cmp(b));
-    let order = if request.text("ScanBy") == Some("TimestampAscending") {
+    let order = if request.scan_by.given() == Some("TimestampAscending") {
         Order::Ascending
     } else {
         Order::Descending
@@ -352,7 +379,8 @@ pub(super) fn describe_history(cx: &Context<'_>, request: &Request, paging: &Pag
         found.reverse();
     }
     let page = paging.page(order, found.into_iter(), |(key, _)| key.clone())?;
-    Ok(
-        json!({"AlarmHistoryItems": page.items.into_iter().map(|(_, item)| item).collect::<Vec<_>>(), "NextToken": page.next_token}),
-    )
+    Ok(DescribeAlarmHistoryOutput {
+        alarm_history_items: page.items.into_iter().map(|(_, item)| item).collect(),
+        next_token: page.next_token,
+    })
 }

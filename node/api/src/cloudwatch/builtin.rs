@@ -10,7 +10,6 @@ use quorate_proto::monitoring::{Bucket, Series, TaskUsage, Traffic};
 
 use super::metric::{self, MetricId};
 use crate::elbv2::rows::balancers_of;
-use crate::records::Record;
 
 const ECS: &str = "AWS/ECS";
 const ELB: &str = "AWS/ApplicationELB";
@@ -340,7 +339,7 @@ fn count_targets(state: &State) -> BTreeMap<RowKey, [f64; 2]> {
     for target in state
         .table()
         .resources(TARGET, "")
-        .map(|row| Record::<RegisteredTarget>::of(row).data)
+        .filter_map(|row| row.read::<RegisteredTarget>())
         .filter(|one| one.drains_until.is_none())
     {
         count(&target.group, target.health.status);

@@ -1,14 +1,12 @@
 //! Decides the state of alarms from recent samples. Pure; the leader reads the samples and proposes the changes.
 
-use quorate_core::monitoring::ALARM;
 use quorate_core::{Command, Millis, State};
 use quorate_proto::monitoring::{NodeReply, SeriesRange};
-use serde_json::Value;
+use quorate_resources::cloudwatch::{Alarm, AlarmCondition, AlarmState, Comparison, MissingData};
 
-use super::alarms::{self, Alarm};
-use super::metric::{self, MetricId, Samples, Statistic};
+use super::alarms;
+use super::metric::{self, MetricId, Samples};
 use crate::records::{Changes, Record};
-use crate::untyped::text;
 
 /// A period is evaluated this long after its end, when the samples of every agent and proxy have reached the nodes.
 const SETTLE_S: i64 = 8;
@@ -20,7 +18,7 @@ const VALUES_SHOWN: usize = 5;
 
 /// One evaluation of one alarm.
 pub struct Evaluation {
-    alarm: Alarm,
+    alarm: Record<Alarm>,
     /// The samples that it needs.
     pub range: SeriesRange,
 }
@@ -29,21 +27,19 @@ impl Evaluation {
     /// Those of all alarms.
     #[must_use]
     pub fn all(state: &State, now: Millis) -> Vec<Self> {
-        let alarms = state.table().resources(ALARM, "").map(Record::of);
-        let is_held = |alarm: &Alarm| {
-            alarm.data["StateUpdatedTimestamp"]
-                .as_f64()
-                .is_some_and(|at| (0.0..HOLD_S).contains(&(now.as_epoch_seconds() - at)))
+        let is_held = |alarm: &Record<Alarm>| {
+            (0.0..HOLD_S)
+                .contains(&(now.as_epoch_seconds() - alarm.data.status.state_updated_timestamp))
         };
-        alarms
+        Record::list(state, "")
             .filter(|alarm| !is_held(alarm))
             .filter_map(|alarm| Self::new(alarm, now))
             .collect()
     }
 
-    fn new(alarm: Alarm, now: Millis) -> Option<Self> {
-        let period_s = alarm.data["Period"].as_i64()?;
-        let span_s = period_s * (alarm.data["EvaluationPeriods"].as_i64()? + EXTRA_PERIODS);
+    fn new(alarm: Record<Alarm>, now: Millis) -> Option<Self> {
+        let period_s = alarm.data.period;
+        let span_s = period_s * (alarm.data.condition.evaluation_periods + EXTRA_PERIODS);
         let (resolution_s, _) = metric::tier(period_s, span_s)?;
         // Longer periods slide by the minute, as in CloudWatch, so that a metric with one value a minute has one in each.
         let (settled_s, step_s) = (
@@ -79,23 +75,20 @@ impl Evaluation {
 
     fn decide(mut self, samples: &Samples, now: Millis) -> Option<Command> {
         let data = &self.alarm.data;
-        let (period_s, statistic) = (
-            data["Period"].as_i64()?,
-            Statistic::parse(&data["Statistic"]).ok()?,
-        );
-        let periods = samples.periods(self.range.start_s, period_s, &data["Unit"]);
+        let period_s = data.period;
+        let periods = samples.periods(self.range.start_s, period_s, data.unit.as_deref());
         let points: Vec<(i64, f64)> = periods
             .iter()
             .rev()
             .map(|bucket| {
                 (
                     (self.range.end_s - bucket.time_s) / period_s,
-                    statistic.of(bucket),
+                    metric::value(data.statistic, bucket),
                 )
             })
             .collect();
-        let (state, reason) =
-            judge(data, &points).filter(|(state, _)| data["StateValue"] != *state)?;
+        let (state, reason) = judge(&data.condition, &points)
+            .filter(|(state, _)| data.status.state_value != *state)?;
         alarms::set(&mut self.alarm.data, state, &reason, now);
         let mut changes = Changes::default();
         changes.put(&self.alarm);
@@ -104,17 +97,14 @@ impl Evaluation {
 }
 
 /// The state and its reason; `None` keeps the state. `points` are each value's age in periods, from 1, and the value, newest first.
-fn judge(alarm: &Value, points: &[(i64, f64)]) -> Option<(&'static str, String)> {
-    let periods = alarm["EvaluationPeriods"].as_i64()?;
-    let (needed, threshold) = (
-        alarm["DatapointsToAlarm"].as_i64().unwrap_or(periods),
-        alarm["Threshold"].as_f64()?,
-    );
-    let (breaches, words): (fn(&f64, &f64) -> bool, _) = match text(&alarm["ComparisonOperator"]) {
-        "GreaterThanThreshold" => (f64::gt, "greater than"),
-        "GreaterThanOrEqualToThreshold" => (f64::ge, "greater than or equal to"),
-        "LessThanThreshold" => (f64::lt, "less than"),
-        _ => (f64::le, "less than or equal to"),
+fn judge(condition: &AlarmCondition, points: &[(i64, f64)]) -> Option<(AlarmState, String)> {
+    let (periods, threshold) = (condition.evaluation_periods, condition.threshold);
+    let needed = condition.datapoints_to_alarm.unwrap_or(periods);
+    let (breaches, words): (fn(&f64, &f64) -> bool, _) = match condition.comparison_operator {
+        Comparison::Greater => (f64::gt, "greater than"),
+        Comparison::GreaterOrEqual => (f64::ge, "greater than or equal to"),
+        Comparison::Less => (f64::lt, "less than"),
+        Comparison::LessOrEqual => (f64::le, "less than or equal to"),
     };
     let points = &points[..points.len().min(periods as usize)];
     let breaching = points
@@ -123,16 +113,16 @@ fn judge(alarm: &Value, points: &[(i64, f64)]) -> Option<(&'static str, String)>
         .count() as i64;
     let (missing, treatment) = (
         periods - points.len() as i64,
-        alarm["TreatMissingData"].as_str().unwrap_or("missing"),
+        condition.treat_missing_data.unwrap_or(MissingData::Missing),
     );
     let is_alarm = match treatment {
         _ if missing == 0 || breaching >= needed => breaching >= needed,
-        "breaching" => breaching + missing >= needed,
-        "notBreaching" => false,
-        "ignore" if breaching == points.len() as i64 => return None,
+        MissingData::Breaching => breaching + missing >= needed,
+        MissingData::NotBreaching => false,
+        MissingData::Ignore if breaching == points.len() as i64 => return None,
         _ if points.is_empty() => {
             return Some((
-                "INSUFFICIENT_DATA",
+                AlarmState::InsufficientData,
                 format!("Insufficient Data: {periods} datapoints were unknown."),
             ));
         }
@@ -157,13 +147,18 @@ fn judge(alarm: &Value, points: &[(i64, f64)]) -> Option<(&'static str, String)>
         "Threshold Crossed: {breaching} out of the last {periods} datapoints [{}] were {words} the threshold ({threshold:?}); {needed} are needed for ALARM.{gaps}",
         values.join(", ")
     );
-    Some((if is_alarm { "ALARM" } else { "OK" }, reason))
+    Some((
+        if is_alarm {
+            AlarmState::Alarm
+        } else {
+            AlarmState::Ok
+        },
+        reason,
+    ))
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     /// Five periods, oldest first: `X` breaches, `0` does not, `-` is missing. The states are for missing, ignore, breaching and notBreaching.
@@ -187,8 +182,14 @@ mod tests {
                 .map(|(age, one)| (age, f64::from(one == 'X')))
                 .collect();
             let states = ["missing", "ignore", "breaching", "notBreaching"].map(|treatment| {
-                let alarm = json!({"EvaluationPeriods": 3, "DatapointsToAlarm": needed, "Threshold": 0, "ComparisonOperator": "GreaterThanThreshold", "TreatMissingData": treatment});
-                judge(&alarm, &points).map_or("-", |(state, _)| state)
+                let condition = AlarmCondition {
+                    evaluation_periods: 3,
+                    datapoints_to_alarm: Some(needed),
+                    threshold: 0.0,
+                    comparison_operator: Comparison::Greater,
+                    treat_missing_data: MissingData::parse(treatment),
+                };
+                judge(&condition, &points).map_or("-", |(state, _)| state.as_str())
             });
             assert_eq!(states.join(" "), expected, "{periods}");
         }

@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use quorate_aws::exception::Exception;
 use quorate_proto::monitoring::{Bucket, NodeReply};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::untyped::{error, items, text};
+use super::types::Metric;
+use crate::request::error;
+use quorate_resources::cloudwatch::{Alarm, Dimension, Statistic};
 
 /// The resolutions in seconds at which every series is kept, each with how far back it goes.
 pub(super) const TIERS: [(i64, i64); 3] = [(10, 15 * 60), (60, 3 * 3600), (300, 24 * 3600)];
@@ -27,27 +29,19 @@ pub(crate) struct MetricId(
 );
 
 impl MetricId {
-    pub(super) fn new(namespace: &Value, name: &Value, dimensions: &Value) -> Self {
-        let dimensions = items(dimensions).iter().map(|one| {
-            (
-                text(&one["Name"]).to_owned(),
-                text(&one["Value"]).to_owned(),
-            )
-        });
-        Self(
-            text(namespace).to_owned(),
-            text(name).to_owned(),
-            dimensions.collect(),
-        )
+    pub(crate) fn new(namespace: &str, name: &str, dimensions: &[Dimension]) -> Self {
+        let dimensions = dimensions
+            .iter()
+            .map(|one| (one.name.clone(), one.value.clone()));
+        Self(namespace.to_owned(), name.to_owned(), dimensions.collect())
     }
 
-    /// Of an alarm, or of a `Metric` in a query.
-    pub(crate) fn of(object: &Value) -> Self {
-        Self::new(
-            &object["Namespace"],
-            &object["MetricName"],
-            &object["Dimensions"],
-        )
+    pub(crate) fn of(alarm: &Alarm) -> Self {
+        Self::new(&alarm.namespace, &alarm.metric_name, &alarm.dimensions)
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.1
     }
 
     pub(crate) fn key(&self) -> String {
@@ -61,33 +55,35 @@ impl MetricId {
         prefix
     }
 
-    pub(super) fn render(&self) -> Value {
-        json!({"Namespace": self.0, "MetricName": self.1, "Dimensions": self.2.iter().map(|(name, value)| json!({"Name": name, "Value": value})).collect::<Vec<_>>()})
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-pub(crate) enum Statistic {
-    SampleCount,
-    Average,
-    Sum,
-    Minimum,
-    Maximum,
-}
-
-impl Statistic {
-    pub(crate) fn parse(name: &Value) -> Result<Self, Exception> {
-        Self::deserialize(name).map_err(|_| invalid(format!("The statistic {name} is not supported. Use SampleCount, Average, Sum, Minimum or Maximum.")))
-    }
-
-    pub(crate) fn of(self, bucket: &Bucket) -> f64 {
-        match self {
-            Self::SampleCount => bucket.count,
-            Self::Average => bucket.sum / bucket.count,
-            Self::Sum => bucket.sum,
-            Self::Minimum => bucket.min,
-            Self::Maximum => bucket.max,
+    pub(super) fn render(self) -> Metric {
+        let dimensions = self
+            .2
+            .into_iter()
+            .map(|(name, value)| Dimension { name, value });
+        Metric {
+            namespace: Some(self.0),
+            metric_name: Some(self.1),
+            dimensions: dimensions.collect(),
         }
+    }
+}
+
+pub(crate) fn parse_statistic(name: Option<&str>) -> Result<Statistic, Exception> {
+    name.and_then(Statistic::parse).ok_or_else(|| {
+        invalid(format!(
+            "The statistic {} is not supported. Use SampleCount, Average, Sum, Minimum or Maximum.",
+            json!(name)
+        ))
+    })
+}
+
+pub(crate) fn value(statistic: Statistic, bucket: &Bucket) -> f64 {
+    match statistic {
+        Statistic::SampleCount => bucket.count,
+        Statistic::Average => bucket.sum / bucket.count,
+        Statistic::Sum => bucket.sum,
+        Statistic::Minimum => bucket.min,
+        Statistic::Maximum => bucket.max,
     }
 }
 
@@ -157,12 +153,12 @@ impl Samples {
     }
 
     /// One bucket for each period after `start_s` that has samples, oldest first. None if `unit` is another.
-    pub(crate) fn periods(&self, start_s: i64, period_s: i64, unit: &Value) -> Vec<Bucket> {
+    pub(crate) fn periods(&self, start_s: i64, period_s: i64, unit: Option<&str>) -> Vec<Bucket> {
         let mut periods: Vec<Bucket> = Vec::new();
         for bucket in self
             .buckets
             .values()
-            .filter(|_| unit.is_null() || *unit == self.unit)
+            .filter(|_| unit.is_none_or(|unit| unit == self.unit))
         {
             let time_s = bucket.time_s - (bucket.time_s - start_s).rem_euclid(period_s);
             match periods.last_mut().filter(|last| last.time_s == time_s) {

@@ -6,13 +6,15 @@ use quorate_aws::exception::Exception;
 use quorate_aws::paging::{Order, Paging};
 use quorate_proto::monitoring::node_request::Kind as Ask;
 use quorate_proto::monitoring::{Bucket, Series, SeriesQuery, SeriesRange};
-use serde_json::{Value, json};
+use quorate_resources::Empty;
+use quorate_resources::cloudwatch::Statistic;
 
-use super::metric::{self, BUILTIN_PREFIX, MetricId, Samples, Statistic, TIERS, invalid};
+use super::metric::{self, BUILTIN_PREFIX, MetricId, Samples, TIERS, invalid};
+use super::types::*;
 use crate::context::Context;
 use crate::monitoring::Monitoring;
 use crate::records::refuse_members;
-use crate::untyped::{Request, Response, error, items, text};
+use crate::request::{Given as _, error};
 
 /// CloudWatch's limits.
 const DATA_MAX: usize = 1000;
@@ -20,7 +22,7 @@ const VALUES_MAX: usize = 150;
 const VALUE_MAX: f64 = 1.174271e108;
 const FUTURE_S_MAX: i64 = 2 * 3600;
 const QUERIES_MAX: usize = 500;
-const DATAPOINTS_MAX: u64 = 100_800;
+const DATAPOINTS_MAX: i64 = 100_800;
 const STATISTICS_POINTS_MAX: i64 = 1440;
 const RECENT_S: i64 = 3 * 3600;
 /// Namespace, name and dimensions together.
@@ -32,19 +34,21 @@ fn now_s(cx: &Context<'_>) -> i64 {
     (cx.now.0 / 1000) as i64
 }
 
-fn seconds(time: &Value) -> Option<i64> {
-    time.as_f64()
-        .map(|seconds| seconds.clamp(0.0, TIME_S_MAX) as i64)
+fn seconds(time: f64) -> i64 {
+    time.clamp(0.0, TIME_S_MAX) as i64
 }
 
 fn combination(message: impl Into<String>) -> Exception {
     error("InvalidParameterCombinationException", message)
 }
 
-pub(super) fn put(cx: &Context<'_>, nodes: &dyn Monitoring, request: &Request) -> Response {
-    let (namespace, data) = (request.get("Namespace"), request.list("MetricData"));
-    request.refuse_unread()?;
-    if text(namespace).starts_with(BUILTIN_PREFIX) {
+pub(super) fn put(
+    cx: &Context<'_>,
+    nodes: &dyn Monitoring,
+    request: PutMetricDataInput,
+) -> Result<Empty, Exception> {
+    let (namespace, data) = (&request.namespace, &request.metric_data);
+    if namespace.starts_with(BUILTIN_PREFIX) {
         return Err(invalid(
             "The value AWS/ for parameter Namespace is invalid.",
         ));
@@ -57,8 +61,8 @@ pub(super) fn put(cx: &Context<'_>, nodes: &dyn Monitoring, request: &Request) -
     let mut points: BTreeMap<String, Series> = BTreeMap::new();
     for datum in data {
         let (key, unit) = (
-            MetricId::new(namespace, &datum["MetricName"], &datum["Dimensions"]).key(),
-            datum["Unit"].as_str().unwrap_or("None"),
+            MetricId::new(namespace, &datum.metric_name, &datum.dimensions).key(),
+            datum.unit.as_deref().unwrap_or("None"),
         );
         if key.len() > KEY_BYTES_MAX {
             return Err(invalid(format!(
@@ -76,43 +80,39 @@ pub(super) fn put(cx: &Context<'_>, nodes: &dyn Monitoring, request: &Request) -
         series.buckets.push(bucket_of(datum, now_s(cx))?);
     }
     nodes.add_points(points.into_values().collect())?;
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
-fn bucket_of(datum: &Value, now_s: i64) -> Result<Bucket, Exception> {
-    let time_s = seconds(&datum["Timestamp"]).unwrap_or(now_s);
+fn bucket_of(datum: &MetricDatum, now_s: i64) -> Result<Bucket, Exception> {
+    let time_s = datum.timestamp.map_or(now_s, seconds);
     if !(now_s - TIERS[2].1..=now_s + FUTURE_S_MAX).contains(&time_s) {
         return Err(invalid(
             "The parameter Timestamp must specify a time within the past 24 hours, and no more than two hours in the future.",
         ));
     }
-    let number = |value: &Value| value.as_f64().unwrap_or(1.0);
-    let (values, counts) = (items(&datum["Values"]), items(&datum["Counts"]));
+    let (values, counts) = (&datum.values[..], &datum.counts);
     if values.len() > VALUES_MAX || !counts.is_empty() && counts.len() != values.len() {
         return Err(invalid(format!(
             "Values can have at most {VALUES_MAX} members, and Counts must have as many."
         )));
     }
-    let parts: Vec<Bucket> = match (&datum["Value"], &datum["StatisticValues"], values) {
-        (value @ Value::Number(_), Value::Null, []) => {
-            vec![metric::sample(time_s, number(value), 1.0)]
+    let parts: Vec<Bucket> = match (datum.value, &datum.statistic_values, values) {
+        (Some(value), None, []) => vec![metric::sample(time_s, value, 1.0)],
+        (None, Some(set), []) => vec![Bucket {
+            time_s,
+            count: set.sample_count,
+            sum: set.sum,
+            min: set.minimum,
+            max: set.maximum,
+        }],
+        (None, None, [_, ..]) => {
+            let counted = values
+                .iter()
+                .zip(counts.iter().chain(std::iter::repeat(&1.0)));
+            counted
+                .map(|(value, count)| metric::sample(time_s, *value, *count))
+                .collect()
         }
-        (Value::Null, set @ Value::Object(_), []) => {
-            vec![Bucket {
-                time_s,
-                count: number(&set["SampleCount"]),
-                sum: number(&set["Sum"]),
-                min: number(&set["Minimum"]),
-                max: number(&set["Maximum"]),
-            }]
-        }
-        (Value::Null, Value::Null, [_, ..]) => values
-            .iter()
-            .enumerate()
-            .map(|(place, value)| {
-                metric::sample(time_s, number(value), number(&datum["Counts"][place]))
-            })
-            .collect(),
         _ => {
             return Err(combination(
                 "Exactly one of the parameters Value, Values and StatisticValues is required.",
@@ -141,18 +141,17 @@ fn bucket_of(datum: &Value, now_s: i64) -> Result<Bucket, Exception> {
 /// What a request wants of one metric.
 fn range(
     cx: &Context<'_>,
-    request: &Request,
+    times: [f64; 2],
     id: &MetricId,
-    period: &Value,
+    period_s: i64,
 ) -> Result<(SeriesRange, i64), Exception> {
-    let [start_s, end_s] =
-        ["StartTime", "EndTime"].map(|member| seconds(request.get(member)).unwrap_or(0));
+    let [start_s, end_s] = times.map(seconds);
     if start_s >= end_s {
         return Err(invalid(
             "The parameter StartTime must be less than parameter EndTime.",
         ));
     }
-    let period_s = metric::check_period(period.as_i64().unwrap_or(0))?;
+    let period_s = metric::check_period(period_s)?;
     // As in CloudWatch, the start is rounded down to a minute, or to a shorter period.
     let start_s = start_s - start_s % period_s.min(60);
     let (resolution_s, _) =
@@ -184,19 +183,23 @@ fn read(nodes: &dyn Monitoring, ranges: Vec<SeriesRange>) -> Vec<Samples> {
 pub(super) fn get_statistics(
     cx: &Context<'_>,
     nodes: &dyn Monitoring,
-    request: &Request,
-) -> Response {
+    request: GetMetricStatisticsInput,
+) -> Result<GetMetricStatisticsOutput, Exception> {
     let id = MetricId::new(
-        request.get("Namespace"),
-        request.get("MetricName"),
-        request.get("Dimensions"),
+        &request.namespace,
+        &request.metric_name,
+        &request.dimensions,
     );
-    let (range, period_s) = range(cx, request, &id, request.get("Period"))?;
-    let (names, unit) = (request.list("Statistics"), request.get("Unit"));
-    request.refuse_unread()?;
-    let statistics = names
+    let (range, period_s) = range(
+        cx,
+        [request.start_time, request.end_time],
+        &id,
+        request.period,
+    )?;
+    let statistics = request
+        .statistics
         .iter()
-        .map(Statistic::parse)
+        .map(|name| metric::parse_statistic(Some(name)))
         .collect::<Result<Vec<_>, _>>()?;
     if statistics.is_empty() {
         return Err(combination(
@@ -211,68 +214,87 @@ pub(super) fn get_statistics(
     }
     let samples = read(nodes, vec![range]).remove(0);
     let render = |bucket: &Bucket| {
-        let mut shown = json!({"Timestamp": bucket.time_s, "Unit": samples.unit});
-        names
-            .iter()
-            .zip(&statistics)
-            .for_each(|(name, statistic)| shown[text(name)] = statistic.of(bucket).into());
-        shown
+        let value = |statistic| {
+            statistics
+                .contains(&statistic)
+                .then(|| metric::value(statistic, bucket))
+        };
+        Datapoint {
+            timestamp: Some(bucket.time_s as f64),
+            unit: Some(samples.unit.clone()),
+            sample_count: value(Statistic::SampleCount),
+            average: value(Statistic::Average),
+            sum: value(Statistic::Sum),
+            minimum: value(Statistic::Minimum),
+            maximum: value(Statistic::Maximum),
+        }
     };
-    Ok(
-        json!({"Label": id.1, "Datapoints": samples.periods(start_s, period_s, unit).iter().map(render).collect::<Vec<_>>()}),
-    )
+    let periods = samples.periods(start_s, period_s, request.unit.as_deref());
+    Ok(GetMetricStatisticsOutput {
+        label: id.1,
+        datapoints: periods.iter().map(render).collect(),
+    })
 }
 
 /// The token is the number of datapoints that earlier pages had.
-pub(super) fn get_data(cx: &Context<'_>, nodes: &dyn Monitoring, request: &Request) -> Response {
-    let queries = request.list("MetricDataQueries");
-    let ids: BTreeSet<&str> = queries.iter().map(|query| text(&query["Id"])).collect();
+pub(super) fn get_data(
+    cx: &Context<'_>,
+    nodes: &dyn Monitoring,
+    request: GetMetricDataInput,
+) -> Result<GetMetricDataOutput, Exception> {
+    let queries = &request.metric_data_queries;
+    let ids: BTreeSet<&str> = queries.iter().map(|query| query.id.as_str()).collect();
     if !(1..=QUERIES_MAX).contains(&queries.len()) || ids.len() < queries.len() {
         return Err(invalid(format!(
             "MetricDataQueries must have between 1 and {QUERIES_MAX} members, each with an Id of its own."
         )));
     }
     let skipped: usize = request
-        .text("NextToken")
+        .next_token
+        .given()
         .map_or(Ok(0), str::parse)
         .map_err(|_| error("InvalidNextToken", "The NextToken is invalid."))?;
     let page = skipped
         ..skipped.saturating_add(
             request
-                .get("MaxDatapoints")
-                .as_u64()
+                .max_datapoints
                 .unwrap_or(DATAPOINTS_MAX)
                 .clamp(1, DATAPOINTS_MAX) as usize,
         );
-    let is_ascending = request.text("ScanBy") == Some("TimestampAscending");
-    let (mut ranges, mut plans) = (Vec::new(), Vec::new());
+    let is_ascending = request.scan_by.given() == Some("TimestampAscending");
+    let (mut ranges, mut plans, absent) = (Vec::new(), Vec::new(), MetricStat::default());
     for query in queries {
+        let stat = query.metric_stat.as_ref().unwrap_or(&absent);
         refuse_members(&[
-            ("Expression (metric math)", !query["Expression"].is_null()),
-            ("AccountId", !query["AccountId"].is_null()),
+            ("Expression (metric math)", query.expression.is_some()),
+            ("AccountId", query.account_id.is_some()),
             (
                 "A Period that differs from that of MetricStat",
-                !query["Period"].is_null() && query["Period"] != query["MetricStat"]["Period"],
+                query.period.is_some_and(|period| period != stat.period),
             ),
         ])?;
-        let stat = &query["MetricStat"];
+        let id = MetricId::new(
+            stat.metric.namespace.or_empty(),
+            stat.metric.metric_name.or_empty(),
+            &stat.metric.dimensions,
+        );
         let (range, period_s) =
-            range(cx, request, &MetricId::of(&stat["Metric"]), &stat["Period"])?;
+            range(cx, [request.start_time, request.end_time], &id, stat.period)?;
         plans.push((
-            query,
-            Statistic::parse(&stat["Stat"])?,
+            (query, stat),
+            metric::parse_statistic(Some(&stat.stat))?,
             range.start_s,
             period_s,
         ));
         ranges.push(range);
     }
     let (mut results, mut seen) = (Vec::new(), 0);
-    for ((query, statistic, start_s, period_s), samples) in plans
+    for (((query, stat), statistic, start_s, period_s), samples) in plans
         .into_iter()
         .zip(read(nodes, ranges))
-        .filter(|((query, ..), _)| query["ReturnData"] != false)
+        .filter(|(((query, _), ..), _)| query.return_data != Some(false))
     {
-        let mut periods = samples.periods(start_s, period_s, &query["MetricStat"]["Unit"]);
+        let mut periods = samples.periods(start_s, period_s, stat.unit.as_deref());
         if !is_ascending {
             periods.reverse();
         }
@@ -282,30 +304,46 @@ pub(super) fn get_data(cx: &Context<'_>, nodes: &dyn Monitoring, request: &Reque
             .map(|(_, bucket)| bucket)
             .collect();
         seen += periods.len();
-        results.push(json!({
-            "Id": query["Id"], "Label": query.get("Label").unwrap_or(&query["MetricStat"]["Metric"]["MetricName"]),
-            "Timestamps": shown.iter().map(|bucket| bucket.time_s).collect::<Vec<_>>(), "Values": shown.iter().map(|bucket| statistic.of(bucket)).collect::<Vec<_>>(),
-            "StatusCode": if seen > page.end { "PartialData" } else { "Complete" },
-        }));
+        results.push(MetricDataResult {
+            id: query.id.clone(),
+            label: query
+                .label
+                .clone()
+                .or_else(|| stat.metric.metric_name.clone()),
+            timestamps: shown.iter().map(|bucket| bucket.time_s as f64).collect(),
+            values: shown
+                .iter()
+                .map(|bucket| metric::value(statistic, bucket))
+                .collect(),
+            status_code: if seen > page.end {
+                "PartialData"
+            } else {
+                "Complete"
+            }
+            .to_owned(),
+        });
     }
-    Ok(
-        json!({"MetricDataResults": results, "Messages": [], "NextToken": (seen > page.end).then(|| page.end.to_string())}),
-    )
+    Ok(GetMetricDataOutput {
+        metric_data_results: results,
+        messages: Vec::new(),
+        next_token: (seen > page.end).then(|| page.end.to_string()),
+    })
 }
 
 pub(super) fn list(
     cx: &Context<'_>,
     nodes: &dyn Monitoring,
-    request: &Request,
+    request: ListMetricsInput,
     paging: &Paging,
-) -> Response {
+) -> Result<ListMetricsOutput, Exception> {
     let (namespace, name, filters) = (
-        request.text("Namespace"),
-        request.text("MetricName"),
-        request.list("Dimensions"),
+        request.namespace.given(),
+        request.metric_name.given(),
+        &request.dimensions,
     );
     let since_s = request
-        .text("RecentlyActive")
+        .recently_active
+        .given()
         .map_or(0, |_| now_s(cx) - RECENT_S);
     let query = SeriesQuery {
         prefix: MetricId::key_prefix(namespace.unwrap_or_default()),
@@ -325,16 +363,17 @@ pub(super) fn list(
         .into_iter()
         .filter_map(|key| Some((serde_json::from_str::<MetricId>(&key).ok()?, key)))
         .filter(|(id, _)| {
-            let has = |filter: &Value| {
-                id.2.get(text(&filter["Name"]))
-                    .is_some_and(|value| filter["Value"].is_null() || filter["Value"] == *value)
+            let has = |filter: &DimensionFilter| {
+                id.2.get(&filter.name)
+                    .is_some_and(|value| filter.value.as_ref().is_none_or(|wanted| wanted == value))
             };
             namespace.is_none_or(|namespace| namespace == id.0)
                 && name.is_none_or(|name| name == id.1)
                 && filters.iter().all(has)
         });
     let page = paging.page(Order::Ascending, found, |(_, key)| hex::encode(key))?;
-    Ok(
-        json!({"Metrics": page.items.iter().map(|(id, _)| id.render()).collect::<Vec<_>>(), "NextToken": page.next_token}),
-    )
+    Ok(ListMetricsOutput {
+        metrics: page.items.into_iter().map(|(id, _)| id.render()).collect(),
+        next_token: page.next_token,
+    })
 }

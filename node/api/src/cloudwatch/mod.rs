@@ -6,6 +6,7 @@ mod evaluation;
 pub(crate) mod metric;
 mod metrics;
 mod series;
+mod types;
 pub(crate) mod usage;
 
 use quorate_aws::codec::Protocol;
@@ -17,7 +18,6 @@ pub use self::evaluation::Evaluation;
 pub use self::series::SeriesStore;
 use crate::operation::{ServiceDefinition, embedded_model};
 use crate::typed::operation;
-use crate::untyped::json_operation as row;
 
 const NAME: &str = "cloudwatch";
 const SINCE: StateVersion = StateVersion::MONITORING;
@@ -30,18 +30,18 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
     model: embedded_model!(Kind::VALIDATION),
     needs: alarms::needs,
     operations: &[
-        row!(NAME, monitor, "PutMetricData", "*", metrics::put),
-        row!(NAME, monitor, "GetMetricData", "*", metrics::get_data),
-        row!(NAME, monitor, "GetMetricStatistics", "*", metrics::get_statistics),
-        row!(NAME, monitor_list, "ListMetrics", "*", metrics::list),
-        row!(NAME, write, "PutMetricAlarm", "alarm:{AlarmName}", alarms::put).since(SINCE),
-        row!(NAME, write, "DeleteAlarms", "alarm:{AlarmNames}", alarms::delete).since(SINCE),
-        row!(NAME, list, "DescribeAlarms", "alarm:{AlarmNames}", alarms::describe),
-        row!(NAME, read, "DescribeAlarmsForMetric", "*", alarms::describe_for_metric),
-        row!(NAME, list, "DescribeAlarmHistory", "alarm:{AlarmName}", alarms::describe_history),
-        row!(NAME, write, "SetAlarmState", "alarm:{AlarmName}", alarms::set_state).since(SINCE),
-        row!(NAME, write, "EnableAlarmActions", "alarm:{AlarmNames}", alarms::switch_actions).since(SINCE),
-        row!(NAME, write, "DisableAlarmActions", "alarm:{AlarmNames}", alarms::switch_actions).since(SINCE),
+        operation!(NAME, monitor, "PutMetricData", "*", metrics::put),
+        operation!(NAME, monitor, "GetMetricData", "*", metrics::get_data),
+        operation!(NAME, monitor, "GetMetricStatistics", "*", metrics::get_statistics),
+        operation!(NAME, monitor_list, "ListMetrics", "*", metrics::list),
+        operation!(NAME, write, "PutMetricAlarm", "alarm:{AlarmName}", alarms::put).since(SINCE),
+        operation!(NAME, write, "DeleteAlarms", "alarm:{AlarmNames}", alarms::delete).since(SINCE),
+        operation!(NAME, list, "DescribeAlarms", "alarm:{AlarmNames}", alarms::describe),
+        operation!(NAME, read, "DescribeAlarmsForMetric", "*", alarms::describe_for_metric),
+        operation!(NAME, list, "DescribeAlarmHistory", "alarm:{AlarmName}", alarms::describe_history),
+        operation!(NAME, write, "SetAlarmState", "alarm:{AlarmName}", alarms::set_state).since(SINCE),
+        operation!(NAME, write, "EnableAlarmActions", "alarm:{AlarmNames}", alarms::switch_actions).since(SINCE),
+        operation!(NAME, write, "DisableAlarmActions", "alarm:{AlarmNames}", alarms::switch_actions).since(SINCE),
         operation!(NAME, list_tags, "ListTagsForResource", "{ResourceARN}", alarms::find_tagged),
         operation!(NAME, tag, "TagResource", "{ResourceARN}", alarms::find_tagged).since(SINCE),
         operation!(NAME, untag, "UntagResource", "{ResourceARN}", alarms::find_tagged).since(SINCE),

@@ -107,7 +107,7 @@ impl SeriesStore {
         if !new.is_empty()
             && (custom() + new.len() > CUSTOM_MAX || self.count() + new.len() > SERIES_MAX)
         {
-            return Err(crate::untyped::error(
+            return Err(crate::request::error(
                 "LimitExceededFault",
                 format!(
                     "There can be at most {CUSTOM_MAX} custom metrics, and {SERIES_MAX} in all. A metric is forgotten a day after its last value."

@@ -1,22 +1,53 @@
 //! The default network ACL of each VPC. It is a record: no entry affects any packet.
 
+use ipnet::Ipv4Net;
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;
-use serde_json::{Value, json};
+use quorate_resources::Empty;
+use quorate_resources::ec2::{AclEntry, NetworkAcl, Vpc};
+use serde::Serialize;
 
-use super::resource::{ACL, SUBNET, Stored, parse_cidr, parse_cidr6, render};
+use super::resource::{ACL, Described, SUBNET, parse_cidr, parse_cidr6};
 use super::rules::{protocol_name, protocol_number};
+use super::types::*;
 use crate::context::Context;
-use crate::records::Changes;
-use crate::untyped::{Request, Response, derived_id, error, items_mut};
+use crate::records::{Changes, Record, refuse_members};
+use crate::request::{Given as _, derived_id, error};
 
 /// The number of the last entry, which denies everything and cannot be changed.
 const FINAL_RULE: i64 = 32767;
 /// EC2's greatest quota, for both directions together.
 const ENTRIES_MAX: usize = 160;
 
-pub(super) fn default_acl(cx: &Context<'_>, vpc: &Stored) -> Stored {
-    let entry = |egress, number, action| json!({"Egress": egress, "RuleNumber": number, "RuleAction": action, "Protocol": "-1", "CidrBlock": "0.0.0.0/0"});
+type Acl = Record<NetworkAcl>;
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DescribedAcl {
+    associations: Vec<Association>,
+    #[serde(flatten)]
+    acl: Described<NetworkAcl>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Association {
+    network_acl_association_id: String,
+    network_acl_id: String,
+    subnet_id: String,
+}
+
+pub(super) fn default_acl(cx: &Context<'_>, vpc: &Record<Vpc>) -> Acl {
+    let entry = |egress, rule_number, action: &str| AclEntry {
+        egress,
+        rule_number,
+        rule_action: action.to_owned(),
+        protocol: "-1".to_owned(),
+        cidr_block: Some(Ipv4Net::default()),
+        ipv6_cidr_block: None,
+        port_range: None,
+        icmp_type_code: None,
+    };
     let entries = [true, false]
         .map(|egress| {
             [
@@ -25,109 +56,161 @@ pub(super) fn default_acl(cx: &Context<'_>, vpc: &Stored) -> Stored {
             ]
         })
         .concat();
-    ACL.record(cx.request, json!({"VpcId": vpc.id(), "OwnerId": cx.arn_scope.account, "IsDefault": true, "Entries": entries}), &[vpc])
-}
-
-pub(super) fn describe(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    ACL.describe(cx, request, paging, |acl| {
-        let association = |subnet: &Stored| json!({"NetworkAclAssociationId": derived_id("aclassoc", subnet.id()), "NetworkAclId": acl.id(), "SubnetId": subnet.id()});
-        let mut shown = render(acl);
-        shown["Associations"] = SUBNET.of_owner(cx, &acl.references[0]).iter().map(association).collect();
-        shown
+    let (vpc_id, owner_id) = (vpc.data.vpc_id.clone(), vpc.data.owner_id.clone());
+    ACL.record(cx.request, &[&vpc.key], |network_acl_id| NetworkAcl {
+        network_acl_id,
+        vpc_id,
+        owner_id,
+        is_default: true,
+        entries,
     })
 }
 
-/// The request's ACL without the request's entry, and whether it had that entry.
-fn without_entry(cx: &Context<'_>, request: &Request) -> Result<(Stored, bool), Exception> {
-    let (mut acl, number, egress) = (
-        ACL.named(cx, request)?,
-        request.get("RuleNumber"),
-        request.get("Egress"),
-    );
-    if !number
-        .as_i64()
-        .is_some_and(|number| (1..FINAL_RULE).contains(&number))
-    {
+fn render(cx: &Context<'_>, acl: Acl) -> DescribedAcl {
+    let associations = SUBNET
+        .of_owner(cx, &acl.references[0])
+        .map(|subnet| Association {
+            network_acl_association_id: derived_id("aclassoc", subnet.id()),
+            network_acl_id: acl.key.id.clone(),
+            subnet_id: subnet.key.id,
+        });
+    DescribedAcl {
+        associations: associations.collect(),
+        acl: acl.into(),
+    }
+}
+
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeNetworkAclsRequest,
+    paging: &Paging,
+) -> Result<DescribeNetworkAclsResult, Exception> {
+    let page = ACL.describe(
+        cx,
+        (request.network_acl_ids, request.filters),
+        paging,
+        |acl| render(cx, acl),
+    )?;
+    Ok(DescribeNetworkAclsResult {
+        network_acls: page.items,
+        next_token: page.next_token,
+    })
+}
+
+/// The ACL without the entry, which must exist or must not.
+fn without_entry(
+    cx: &Context<'_>,
+    id: &String,
+    (number, egress): (i64, bool),
+    must_exist: bool,
+) -> Result<Acl, Exception> {
+    let mut acl = ACL.named(cx, id)?;
+    if !(1..FINAL_RULE).contains(&number) {
         return Err(Exception::invalid_parameter(format!(
             "Value ({number}) for parameter ruleNumber is invalid. It must be between 1 and 32766."
         )));
     }
-    let removed = items_mut(&mut acl.data["Entries"])
-        .extract_if(.., |one| {
-            one["RuleNumber"] == *number && one["Egress"] == *egress
-        })
-        .count();
-    Ok((acl, removed > 0))
-}
-
-fn existing(cx: &Context<'_>, request: &Request) -> Result<Stored, Exception> {
-    match without_entry(cx, request)? {
-        (acl, true) => Ok(acl),
-        (_, false) => Err(error(
-            "InvalidNetworkAclEntry.NotFound",
-            format!(
-                "The network acl entry identified by {} does not exist.",
-                request.get("RuleNumber")
-            ),
+    let removed = acl
+        .data
+        .entries
+        .extract_if(.., |one| (one.rule_number, one.egress) == (number, egress));
+    match (removed.count() > 0, must_exist) {
+        (true, false) => Err(error(
+            "NetworkAclEntryAlreadyExists",
+            format!("The network acl entry identified by {number} already exists."),
         )),
+        (false, true) => Err(error(
+            "InvalidNetworkAclEntry.NotFound",
+            format!("The network acl entry identified by {number} does not exist."),
+        )),
+        _ => Ok(acl),
     }
 }
 
-fn add_entry(request: &Request, mut acl: Stored, changes: &mut Changes) -> Response {
-    let mut entry: Value = [
-        "Egress",
-        "RuleNumber",
-        "RuleAction",
-        "PortRange",
-        "IcmpTypeCode",
-    ]
-    .into_iter()
-    .map(|member| (member, request.get(member).clone()))
-    .collect();
-    entry["Protocol"] = protocol_number(&protocol_name(request.required("Protocol")?)?).into();
-    match request.text("Ipv6CidrBlock") {
-        Some(given) => entry["Ipv6CidrBlock"] = parse_cidr6(given)?.into(),
-        None => {
-            entry["CidrBlock"] = parse_cidr("cidrBlock", request.required("CidrBlock")?)?
-                .to_string()
-                .into();
+fn put_entry(
+    cx: &Context<'_>,
+    request: CreateNetworkAclEntryRequest,
+    replaces: bool,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let mut acl = without_entry(
+        cx,
+        &request.network_acl_id,
+        (request.rule_number, request.egress),
+        replaces,
+    )?;
+    let protocol =
+        protocol_number(&protocol_name(request.protocol.required("Protocol")?)?).to_owned();
+    let ipv6_cidr_block = request
+        .ipv6_cidr_block
+        .given()
+        .map(parse_cidr6)
+        .transpose()?;
+    let cidr_block = match ipv6_cidr_block {
+        Some(_) => {
+            refuse_members(&[("CidrBlock", request.cidr_block.given().is_some())]).map(|()| None)?
         }
-    }
-    let entries = items_mut(&mut acl.data["Entries"]);
+        None => Some(parse_cidr(
+            "cidrBlock",
+            request.cidr_block.required("CidrBlock")?,
+        )?),
+    };
+    let entries = &mut acl.data.entries;
     if entries.len() >= ENTRIES_MAX {
         return Err(error(
             "NetworkAclEntryLimitExceeded",
             format!("A network ACL can have at most {ENTRIES_MAX} entries."),
         ));
     }
-    entries.push(entry);
-    entries.sort_by_key(|one| (one["Egress"] == false, one["RuleNumber"].as_i64()));
+    let CreateNetworkAclEntryRequest {
+        egress,
+        rule_number,
+        rule_action,
+        port_range,
+        icmp_type_code,
+        ..
+    } = request;
+    entries.push(AclEntry {
+        egress,
+        rule_number,
+        rule_action,
+        protocol,
+        cidr_block,
+        ipv6_cidr_block,
+        port_range,
+        icmp_type_code,
+    });
+    entries.sort_by_key(|one| (!one.egress, one.rule_number));
     changes.put(&acl);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
-pub(super) fn create_entry(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    match without_entry(cx, request)? {
-        (acl, false) => add_entry(request, acl, changes),
-        (_, true) => Err(error(
-            "NetworkAclEntryAlreadyExists",
-            format!(
-                "The network acl entry identified by {} already exists.",
-                request.get("RuleNumber")
-            ),
-        )),
-    }
+pub(super) fn create_entry(
+    cx: &Context<'_>,
+    request: CreateNetworkAclEntryRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    put_entry(cx, request, false, changes)
 }
 
 pub(super) fn replace_entry(
     cx: &Context<'_>,
-    request: &Request,
+    request: CreateNetworkAclEntryRequest,
     changes: &mut Changes,
-) -> Response {
-    add_entry(request, existing(cx, request)?, changes)
+) -> Result<Empty, Exception> {
+    put_entry(cx, request, true, changes)
 }
 
-pub(super) fn delete_entry(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    changes.put(&existing(cx, request)?);
-    Ok(json!({}))
+pub(super) fn delete_entry(
+    cx: &Context<'_>,
+    request: DeleteNetworkAclEntryRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    changes.put(&without_entry(
+        cx,
+        &request.network_acl_id,
+        (request.rule_number, request.egress),
+        true,
+    )?);
+    Ok(Empty {})
 }

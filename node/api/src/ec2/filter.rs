@@ -3,9 +3,11 @@
 use quorate_aws::exception::Exception;
 use quorate_aws::input::{check_at_most, check_length};
 use regex::Regex;
-use serde_json::Value;
+use serde::Serialize;
+use serde_json::{Value, json};
 
-use crate::untyped::{Request, items, text};
+use super::types::Filter;
+use crate::request::Given as _;
 
 /// EC2's limits.
 const FILTERS_MAX: usize = 50;
@@ -29,17 +31,15 @@ enum Pattern {
 pub(super) struct Filters(Vec<(Subject, Vec<Pattern>)>);
 
 impl Filters {
-    pub(super) fn of(request: &Request, paths: Paths) -> Result<Self, Exception> {
-        // DescribeNatGateways has the singular.
-        let given = [request.list("Filters"), request.list("Filter")].concat();
-        check_at_most("Filters", &given, FILTERS_MAX)?;
+    pub(super) fn of(given: &[Filter], paths: Paths) -> Result<Self, Exception> {
+        check_at_most("Filters", given, FILTERS_MAX)?;
         check_at_most(
             "The values of all filters",
-            &Vec::from_iter(given.iter().flat_map(|one| items(&one["Values"]))),
+            &Vec::from_iter(given.iter().flat_map(|one| &one.values)),
             VALUES_MAX,
         )?;
-        let parse = |filter: &Value| {
-            let name = text(&filter["Name"]);
+        let parse = |filter: &Filter| {
+            let name = filter.name.or_empty();
             let subject = match (
                 name,
                 name.strip_prefix("tag:"),
@@ -57,20 +57,29 @@ impl Filters {
             };
             Ok((
                 subject,
-                items(&filter["Values"])
+                filter
+                    .values
                     .iter()
-                    .map(|value| Pattern::parse(text(value)))
+                    .map(|value| Pattern::parse(value))
                     .collect::<Result<_, _>>()?,
             ))
         };
         given.iter().map(parse).collect::<Result<_, _>>().map(Self)
     }
 
-    pub(super) fn pass(&self, resource: &Value) -> bool {
+    /// Whether an item of a response passes.
+    pub(super) fn pass(&self, item: &impl Serialize) -> bool {
+        if self.0.is_empty() {
+            return true;
+        }
+        let resource = &json!(item);
+        // An item of DescribeTags is a tag itself.
+        let own = resource.get("ResourceId").map(|_| resource);
         let tags = || {
-            items(&resource["Tags"])
+            flattened(&resource["Tags"])
                 .iter()
-                .chain(items(&resource["TagSet"]))
+                .chain(flattened(&resource["TagSet"]))
+                .chain(own)
         };
         self.0.iter().all(|(subject, patterns)| {
             let found: Vec<&Value> = match subject {

@@ -5,35 +5,69 @@ use std::net::Ipv4Addr;
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;
 use quorate_core::table::RowKey;
-use serde_json::json;
+use quorate_resources::Empty;
+use quorate_resources::ec2::{Address, GatewayAttachment, InternetGateway, NatAddress, NatGateway};
+use serde::Serialize;
 
-use super::resource::{ADDRESS, INTERNET_GATEWAY, NAT_GATEWAY, SUBNET, Stored, VPC, render};
+use super::resource::{ADDRESS, Described, INTERNET_GATEWAY, NAT_GATEWAY, SUBNET, VPC};
+use super::types::*;
 use crate::context::Context;
-use crate::records::{Changes, Record};
-use crate::untyped::{Request, Response, derived_id, error, items, pick};
+use crate::records::{Changes, Record, refuse_members};
+use crate::request::{Given as _, derived_id, error};
 
 /// Elastic addresses come from a range for documentation (RFC 5737), so nobody can take one for a real address.
 const ELASTIC_NETWORK: [u8; 3] = [203, 0, 113];
 
-pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let gateway = INTERNET_GATEWAY.create(
-        cx,
-        request,
-        json!({"OwnerId": cx.arn_scope.account, "Attachments": []}),
-        &[],
-    )?;
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DescribedAddress {
+    association_id: Option<String>,
+    #[serde(flatten)]
+    address: Described<Address>,
+}
+
+pub(super) fn create(
+    cx: &Context<'_>,
+    request: CreateInternetGatewayRequest,
+    changes: &mut Changes,
+) -> Result<CreateInternetGatewayResult, Exception> {
+    let new = |internet_gateway_id| InternetGateway {
+        internet_gateway_id,
+        owner_id: cx.arn_scope.account.clone(),
+        attachments: Vec::new(),
+    };
+    let gateway = INTERNET_GATEWAY.create(cx, &request.tag_specifications, &[], new)?;
     changes.put(&gateway);
-    Ok(json!({"InternetGateway": render(&gateway)}))
+    Ok(CreateInternetGatewayResult {
+        internet_gateway: gateway.into(),
+    })
 }
 
-pub(super) fn describe(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    INTERNET_GATEWAY.describe(cx, request, paging, render)
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeInternetGatewaysRequest,
+    paging: &Paging,
+) -> Result<DescribeInternetGatewaysResult, Exception> {
+    let page = INTERNET_GATEWAY.describe(
+        cx,
+        (request.internet_gateway_ids, request.filters),
+        paging,
+        Described::from,
+    )?;
+    Ok(DescribeInternetGatewaysResult {
+        internet_gateways: page.items,
+        next_token: page.next_token,
+    })
 }
 
-pub(super) fn attach(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
+pub(super) fn attach(
+    cx: &Context<'_>,
+    request: AttachInternetGatewayRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
     let (mut gateway, vpc) = (
-        INTERNET_GATEWAY.named(cx, request)?,
-        VPC.named(cx, request)?,
+        INTERNET_GATEWAY.named(cx, &request.internet_gateway_id)?,
+        VPC.named(cx, &request.vpc_id)?,
     );
     if let Some(other) = gateway.references.first() {
         return Err(error(
@@ -45,23 +79,30 @@ pub(super) fn attach(cx: &Context<'_>, request: &Request, changes: &mut Changes)
             ),
         ));
     }
-    if !INTERNET_GATEWAY.of_owner(cx, &vpc.key).is_empty() {
+    if INTERNET_GATEWAY.of_owner(cx, &vpc.key).next().is_some() {
         return Err(Exception::invalid_parameter(format!(
             "Network {} already has an internet gateway attached",
             vpc.id()
         )));
     }
-    gateway.data["Attachments"] = json!([{"VpcId": vpc.id(), "State": "available"}]);
+    gateway.data.attachments = vec![GatewayAttachment {
+        vpc_id: request.vpc_id,
+        state: "available".to_owned(),
+    }];
     gateway.references = vec![vpc.key.clone()];
     changes.put(&vpc);
     changes.put(&gateway);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
-pub(super) fn detach(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
+pub(super) fn detach(
+    cx: &Context<'_>,
+    request: AttachInternetGatewayRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
     let (mut gateway, vpc) = (
-        INTERNET_GATEWAY.named(cx, request)?,
-        VPC.named(cx, request)?,
+        INTERNET_GATEWAY.named(cx, &request.internet_gateway_id)?,
+        VPC.named(cx, &request.vpc_id)?,
     );
     if gateway.references.pop().as_ref() != Some(&vpc.key) {
         return Err(error(
@@ -73,41 +114,72 @@ pub(super) fn detach(cx: &Context<'_>, request: &Request, changes: &mut Changes)
             ),
         ));
     }
-    gateway.data["Attachments"] = json!([]);
+    gateway.data.attachments.clear();
     changes.put(&gateway);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
-pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let gateway = INTERNET_GATEWAY.named(cx, request)?;
+pub(super) fn delete(
+    cx: &Context<'_>,
+    request: DeleteInternetGatewayRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let gateway = INTERNET_GATEWAY.named(cx, &request.internet_gateway_id)?;
     match gateway.references.first() {
         Some(vpc) => Err(INTERNET_GATEWAY.in_use(&gateway, &vpc.id)),
         None => INTERNET_GATEWAY.delete(cx, &gateway, changes),
     }
 }
 
-pub(super) fn create_nat(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    if request.text("AvailabilityMode") == Some("regional") {
-        return Err(Exception::unsupported("AvailabilityMode regional"));
-    }
-    let (subnet, connectivity) = (
-        SUBNET.named(cx, request)?,
-        request.text("ConnectivityType").unwrap_or("public"),
+pub(super) fn create_nat(
+    cx: &Context<'_>,
+    request: CreateNatGatewayRequest,
+    changes: &mut Changes,
+) -> Result<CreateNatGatewayResult, Exception> {
+    let (connectivity, is_regional) = (
+        request.connectivity_type.given().unwrap_or("public"),
+        request.availability_mode.given() == Some("regional"),
     );
-    let address = (connectivity == "public")
-        .then(|| ADDRESS.named(cx, request))
+    let is_public = connectivity == "public";
+    refuse_members(&[
+        ("AvailabilityMode regional", is_regional),
+        (
+            "AllocationId",
+            !is_public && request.allocation_id.given().is_some(),
+        ),
+    ])?;
+    let subnet = SUBNET.named(cx, &request.subnet_id)?;
+    let address = is_public
+        .then(|| ADDRESS.named(cx, &request.allocation_id))
         .transpose()?;
-    let mut primary = address.as_ref().map_or_else(
-        || json!({}),
-        |address| pick(&address.data, &["AllocationId", "PublicIp"]),
+    let (allocation_id, public_ip) = address
+        .as_ref()
+        .map(|one| (one.key.id.clone(), one.data.public_ip))
+        .unzip();
+    let owners = Vec::from_iter(
+        [&subnet.key]
+            .into_iter()
+            .chain(address.as_ref().map(|one| &one.key)),
     );
-    (primary["IsPrimary"], primary["Status"]) = (true.into(), "succeeded".into());
-    let data = json!({
-        "SubnetId": subnet.id(), "VpcId": subnet.data["VpcId"], "State": "available", "ConnectivityType": connectivity, "AvailabilityMode": "zonal",
-        "CreateTime": cx.now.as_epoch_seconds(), "NatGatewayAddresses": [primary],
-    });
-    let owners: Vec<&Stored> = [&subnet].into_iter().chain(&address).collect();
-    let gateway = NAT_GATEWAY.create_once(cx, request, data, &owners)?;
+    let given = (
+        request.client_token.given(),
+        &request.tag_specifications[..],
+    );
+    let gateway = NAT_GATEWAY.create_once(cx, given, &owners, |nat_gateway_id| NatGateway {
+        nat_gateway_id,
+        subnet_id: subnet.key.id.clone(),
+        vpc_id: subnet.data.vpc_id.clone(),
+        state: "available".to_owned(),
+        connectivity_type: connectivity.to_owned(),
+        availability_mode: "zonal".to_owned(),
+        create_time: cx.now.as_epoch_seconds(),
+        nat_gateway_addresses: vec![NatAddress {
+            allocation_id,
+            public_ip,
+            is_primary: true,
+            status: "succeeded".to_owned(),
+        }],
+    })?;
     if let Some(address) = &address {
         if cx
             .state
@@ -126,108 +198,157 @@ pub(super) fn create_nat(cx: &Context<'_>, request: &Request, changes: &mut Chan
         changes.put(address);
     }
     changes.put(&gateway);
-    Ok(json!({"NatGateway": render(&gateway), "ClientToken": request.get("ClientToken")}))
+    Ok(CreateNatGatewayResult {
+        nat_gateway: gateway.into(),
+        client_token: request.client_token,
+    })
 }
 
-pub(super) fn describe_nat(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    NAT_GATEWAY.describe(cx, request, paging, render)
+pub(super) fn describe_nat(
+    cx: &Context<'_>,
+    request: DescribeNatGatewaysRequest,
+    paging: &Paging,
+) -> Result<DescribeNatGatewaysResult, Exception> {
+    let page = NAT_GATEWAY.describe(
+        cx,
+        (request.nat_gateway_ids, request.filter),
+        paging,
+        Described::from,
+    )?;
+    Ok(DescribeNatGatewaysResult {
+        nat_gateways: page.items,
+        next_token: page.next_token,
+    })
 }
 
-pub(super) fn delete_nat(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let gateway = NAT_GATEWAY.named(cx, request)?;
-    changes.delete(&gateway);
-    Ok(json!({"NatGatewayId": gateway.id()}))
+pub(super) fn delete_nat(
+    cx: &Context<'_>,
+    request: DeleteNatGatewayRequest,
+    changes: &mut Changes,
+) -> Result<DeleteNatGatewayResult, Exception> {
+    changes.delete(&NAT_GATEWAY.named(cx, &request.nat_gateway_id)?);
+    Ok(DeleteNatGatewayResult {
+        nat_gateway_id: request.nat_gateway_id,
+    })
 }
 
-/// None can be created. The CDK asks for them when it looks up a VPC.
-pub(super) fn describe_vpn(_: &Context<'_>, request: &Request) -> Response {
-    request.get("Filters");
-    match request.texts("VpnGatewayIds").first() {
+/// None can be created, so none passes a filter. The CDK asks for them when it looks up a VPC.
+pub(super) fn describe_vpn(
+    _: &Context<'_>,
+    request: DescribeVpnGatewaysRequest,
+) -> Result<DescribeVpnGatewaysResult, Exception> {
+    let _ = request.filters;
+    match request.vpn_gateway_ids.first() {
         Some(id) => Err(error(
             "InvalidVpnGatewayID.NotFound",
             format!("The vpnGateway ID '{id}' does not exist"),
         )),
-        None => Ok(json!({"VpnGateways": []})),
+        None => Ok(DescribeVpnGatewaysResult::default()),
     }
 }
 
 pub(super) fn allocate_address(
     cx: &Context<'_>,
-    request: &Request,
+    request: AllocateAddressRequest,
     changes: &mut Changes,
-) -> Response {
+) -> Result<Address, Exception> {
     // EC2 also answers `vpc` to either domain.
-    request.get("Domain");
-    let (taken, [a, b, c]) = (ADDRESS.all(cx), ELASTIC_NETWORK);
+    let _ = request.domain;
+    let (taken, [a, b, c]) = (
+        Vec::from_iter(ADDRESS.all(cx).map(|one| one.data.public_ip)),
+        ELASTIC_NETWORK,
+    );
     let free = (1..=254)
-        .map(|d| Ipv4Addr::new(a, b, c, d).to_string())
-        .find(|ip| taken.iter().all(|other| other.data["PublicIp"] != *ip));
-    let ip = free.ok_or_else(|| {
+        .map(|d| Ipv4Addr::new(a, b, c, d))
+        .find(|ip| !taken.contains(ip));
+    let public_ip = free.ok_or_else(|| {
         error(
             "AddressLimitExceeded",
             "The maximum number of addresses has been reached.",
         )
     })?;
-    let group = request
-        .text("NetworkBorderGroup")
-        .unwrap_or(&cx.arn_scope.region);
-    let address = ADDRESS.create(cx, request, json!({"PublicIp": ip, "Domain": "vpc", "PublicIpv4Pool": "amazon", "NetworkBorderGroup": group}), &[])?;
-    // Every allocation writes this row, so that two concurrent ones do not take the same address.
-    let order = RowKey::new("ec2:allocations", ADDRESS.name());
-    changes
-        .put(&Record::at(cx.state, &order).unwrap_or_else(|| Record::with_key(order, json!({}))));
+    let address = ADDRESS.create(cx, &request.tag_specifications, &[], |allocation_id| {
+        Address {
+            allocation_id,
+            public_ip,
+            domain: "vpc".to_owned(),
+            public_ipv4_pool: "amazon".to_owned(),
+            network_border_group: request
+                .network_border_group
+                .given()
+                .unwrap_or(&cx.arn_scope.region)
+                .to_owned(),
+        }
+    })?;
+    // Two concurrent allocations could take the same address.
+    changes.serialize_on(cx.state, RowKey::new("ec2:allocations", ADDRESS.of.name()));
     changes.put(&address);
     Ok(address.data)
 }
 
-fn association_id(cx: &Context<'_>, address: &Stored) -> Option<String> {
+fn association_id(cx: &Context<'_>, address: &Record<Address>) -> Option<String> {
     cx.state
         .table()
         .referrer(&address.key)
         .map(|gateway| derived_id("eipassoc", &gateway.id))
 }
 
-pub(super) fn describe_addresses(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    let mut response = ADDRESS.describe(cx, request, paging, |address| {
-        let mut shown = render(address);
-        shown["AssociationId"] = association_id(cx, address).into();
-        shown
-    })?;
-    let wanted = request.list("PublicIps");
-    if !wanted.is_empty() {
-        response["Addresses"] = items(&response["Addresses"])
-            .iter()
-            .filter(|one| wanted.contains(&one["PublicIp"]))
-            .cloned()
-            .collect();
+fn render_address(cx: &Context<'_>, address: Record<Address>) -> DescribedAddress {
+    DescribedAddress {
+        association_id: association_id(cx, &address),
+        address: address.into(),
     }
-    Ok(response)
+}
+
+pub(super) fn describe_addresses(
+    cx: &Context<'_>,
+    request: DescribeAddressesRequest,
+    paging: &Paging,
+) -> Result<DescribeAddressesResult, Exception> {
+    let mut addresses = ADDRESS
+        .describe(
+            cx,
+            (request.allocation_ids, request.filters),
+            paging,
+            |one| render_address(cx, one),
+        )?
+        .items;
+    addresses.retain(|one| {
+        request.public_ips.is_empty()
+            || request
+                .public_ips
+                .contains(&one.address.row.public_ip.to_string())
+    });
+    Ok(DescribeAddressesResult { addresses })
 }
 
 /// The only attribute is a reverse DNS name, which no address has.
 pub(super) fn describe_address_attribute(
     cx: &Context<'_>,
-    request: &Request,
+    request: DescribeAddressesAttributeRequest,
     paging: &Paging,
-) -> Response {
-    request.get("Attribute");
-    ADDRESS.describe(cx, request, paging, |address| {
-        pick(&address.data, &["AllocationId", "PublicIp"])
+) -> Result<DescribeAddressesAttributeResult, Exception> {
+    let _ = request.attribute;
+    let page = ADDRESS.describe(cx, (request.allocation_ids, Vec::new()), paging, |one| {
+        render_address(cx, one)
+    })?;
+    Ok(DescribeAddressesAttributeResult {
+        addresses: page.items,
+        next_token: page.next_token,
     })
 }
 
 /// Only NAT gateways hold addresses, and EC2 refuses to take one from them.
 pub(super) fn disassociate_address(
     cx: &Context<'_>,
-    request: &Request,
+    request: DisassociateAddressRequest,
     _: &mut Changes,
-) -> Response {
-    let id = request.required("AssociationId")?;
+) -> Result<Empty, Exception> {
+    let id = request.association_id.required("AssociationId")?;
     Err(
         match ADDRESS
             .all(cx)
-            .iter()
-            .any(|address| association_id(cx, address).as_deref() == Some(id))
+            .any(|address| association_id(cx, &address).as_deref() == Some(id))
         {
             true => error(
                 "OperationNotPermitted",
@@ -243,12 +364,12 @@ pub(super) fn disassociate_address(
 
 pub(super) fn release_address(
     cx: &Context<'_>,
-    request: &Request,
+    request: ReleaseAddressRequest,
     changes: &mut Changes,
-) -> Response {
-    let address = ADDRESS.named(cx, request)?;
+) -> Result<Empty, Exception> {
+    let address = ADDRESS.named(cx, &request.allocation_id)?;
     // The allocation's id identifies it.
-    request.get("NetworkBorderGroup");
+    let _ = request.network_border_group;
     if association_id(cx, &address).is_some() {
         return Err(error(
             "InvalidIPAddress.InUse",

@@ -1,20 +1,35 @@
 //! Security groups. Their rules are rows of their own.
 
+use ipnet::Ipv4Net;
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;
 use quorate_core::network::rows::DELETED_GROUP;
 use quorate_core::table::RowKey;
-use serde_json::{Value, json};
+use quorate_resources::Empty;
+use quorate_resources::ec2::{DEFAULT_GROUP, Peer, SecurityGroup, SecurityGroupRule, Vpc};
+use serde::Serialize;
 
-use super::resource::{GROUP, RULE, Stored, VPC, render, render_tags};
+use super::resource::{Described, GROUP, RULE, VPC};
+use super::types::*;
 use super::{interfaces, rules};
 use crate::context::Context;
 use crate::records::{Changes, Record};
-use crate::untyped::{Request, Response, error, items, items_mut, pick};
+use crate::request::{Given as _, error};
+use crate::tags::TagItem;
 
-/// The name of the group that every VPC has.
-pub(super) const DEFAULT: &str = "default";
 const TEXT_MAX_CHARS: usize = 255;
+
+pub(super) type Group = Record<SecurityGroup>;
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DescribedGroup {
+    security_group_arn: String,
+    ip_permissions: Vec<IpPermission>,
+    ip_permissions_egress: Vec<IpPermission>,
+    #[serde(flatten)]
+    group: Described<SecurityGroup>,
+}
 
 /// Refuses a name or description that EC2 refuses.
 pub(super) fn check_text(what: &str, text: &str) -> Result<(), Exception> {
@@ -28,41 +43,49 @@ pub(super) fn check_text(what: &str, text: &str) -> Result<(), Exception> {
     Ok(())
 }
 
-fn new_group(cx: &Context<'_>, vpc: &Stored, name: &str, description: &str) -> Value {
-    json!({"GroupName": name, "Description": description, "VpcId": vpc.id(), "OwnerId": cx.arn_scope.account})
+fn new_group(group_id: String, vpc: &Vpc, name: &str, description: &str) -> SecurityGroup {
+    SecurityGroup {
+        group_id,
+        group_name: name.to_owned(),
+        description: description.to_owned(),
+        vpc_id: vpc.vpc_id.clone(),
+        owner_id: vpc.owner_id.clone(),
+    }
 }
 
 /// A new group allows all outgoing traffic.
-fn put_new(cx: &Context<'_>, group: &Stored, changes: &mut Changes) {
+fn put_new(cx: &Context<'_>, group: &Group, changes: &mut Changes) {
     changes.put(group);
     changes.put(&rules::record(
         cx,
         group,
         0,
-        rules::everything(true, ("CidrIpv4", "0.0.0.0/0".into())),
+        rules::everything(true, Peer::CidrIpv4(Ipv4Net::default())),
     ));
 }
 
 /// The default group also lets its members reach each other.
-pub(super) fn put_default(cx: &Context<'_>, vpc: &Stored, changes: &mut Changes) {
-    let group = GROUP.record(
-        cx.request,
-        new_group(cx, vpc, DEFAULT, "default VPC security group"),
-        &[vpc],
-    );
+pub(super) fn put_default(cx: &Context<'_>, vpc: &Record<Vpc>, changes: &mut Changes) {
+    let group = GROUP.record(cx.request, &[&vpc.key], |id| {
+        new_group(id, &vpc.data, DEFAULT_GROUP, "default VPC security group")
+    });
     put_new(cx, &group, changes);
     changes.put(&rules::record(
         cx,
         &group,
         1,
-        rules::everything(false, rules::reference(&group)),
+        rules::everything(false, rules::reference(&group.data)),
     ));
 }
 
-pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
+pub(super) fn create(
+    cx: &Context<'_>,
+    request: CreateSecurityGroupRequest,
+    changes: &mut Changes,
+) -> Result<CreateSecurityGroupResult, Exception> {
     let (name, description) = (
-        request.required("GroupName")?,
-        request.required("Description")?,
+        request.group_name.required("GroupName")?,
+        request.description.required("Description")?,
     );
     check_text("security group name", name)?;
     check_text("security group description", description)?;
@@ -71,18 +94,16 @@ pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes)
             "Group names may not be in the format sg-*",
         ));
     }
-    let vpc = match request.text("VpcId") {
+    let vpc = match request.vpc_id.given() {
         Some(id) => VPC.get(cx, id)?,
         None => VPC
             .all(cx)
-            .into_iter()
-            .find(|vpc| vpc.data["IsDefault"] == true)
+            .find(|vpc| vpc.data.is_default)
             .ok_or_else(|| error("VPCIdNotSpecified", "No default VPC for this user"))?,
     };
     if GROUP
         .of_owner(cx, &vpc.key)
-        .iter()
-        .any(|other| crate::untyped::text(&other.data["GroupName"]).eq_ignore_ascii_case(name))
+        .any(|other| other.data.group_name.eq_ignore_ascii_case(name))
     {
         return Err(error(
             "InvalidGroup.Duplicate",
@@ -92,89 +113,114 @@ pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes)
             ),
         ));
     }
-    let group = GROUP.create(cx, request, new_group(cx, &vpc, name, description), &[&vpc])?;
+    let group = GROUP.create(cx, &request.tag_specifications, &[&vpc.key], |id| {
+        new_group(id, &vpc.data, name, description)
+    })?;
     // Writing the VPC orders concurrent calls, which could use one name.
     changes.put(&vpc);
     put_new(cx, &group, changes);
-    Ok(
-        json!({"GroupId": group.id(), "SecurityGroupArn": GROUP.arn(cx, group.id()), "Tags": render_tags(&group.tags)}),
-    )
+    Ok(CreateSecurityGroupResult {
+        security_group_arn: GROUP.of.arn(cx, group.id()),
+        tags: TagItem::all(&group.tags),
+        group_id: group.key.id,
+    })
 }
 
-pub(super) fn describe(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    let shown = |group: &Stored| {
-        let (mut shown, rules) = (render(group), rules::of_group(cx, group));
-        shown["SecurityGroupArn"] = GROUP.arn(cx, group.id()).into();
-        shown["IpPermissions"] = permissions(&rules, false);
-        shown["IpPermissionsEgress"] = permissions(&rules, true);
-        shown
-    };
-    let names = request.list("GroupNames");
-    if names.is_empty() {
-        return GROUP.describe(cx, request, paging, shown);
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeSecurityGroupsRequest,
+    paging: &Paging,
+) -> Result<DescribeSecurityGroupsResult, Exception> {
+    let mut ids = request.group_ids;
+    if !ids.is_empty() && !request.group_names.is_empty() {
+        return Err(Exception::unsupported("GroupIds"));
     }
-    let mut groups = GROUP.all(cx);
-    groups.retain(|group| names.contains(&group.data["GroupName"]));
-    match names
-        .iter()
-        .find(|name| groups.iter().all(|group| group.data["GroupName"] != **name))
-    {
-        Some(name) => Err(error(
-            GROUP.not_found,
-            format!("The security group {name} does not exist"),
-        )),
-        None => GROUP.page(request, paging, groups.iter().map(shown)),
+    for name in &request.group_names {
+        let before = ids.len();
+        ids.extend(
+            GROUP
+                .all(cx)
+                .filter(|group| group.data.group_name == *name)
+                .map(|group| group.key.id),
+        );
+        if ids.len() == before {
+            return Err(error(
+                GROUP.of.not_found,
+                format!("The security group {name:?} does not exist"),
+            ));
+        }
     }
+    let page = GROUP.describe(cx, (ids, request.filters), paging, |group| {
+        let rules = rules::of_group(cx, &group);
+        DescribedGroup {
+            security_group_arn: GROUP.of.arn(cx, group.id()),
+            ip_permissions: permissions(&rules, false),
+            ip_permissions_egress: permissions(&rules, true),
+            group: group.into(),
+        }
+    })?;
+    Ok(DescribeSecurityGroupsResult {
+        security_groups: page.items,
+        next_token: page.next_token,
+    })
 }
 
 /// The rules of one direction, grouped by protocol and ports.
-fn permissions(rules: &[Stored], is_egress: bool) -> Value {
-    const SHARED: [&str; 3] = ["IpProtocol", "FromPort", "ToPort"];
-    let mut all: Vec<Value> = Vec::new();
+fn permissions(rules: &[Record<SecurityGroupRule>], is_egress: bool) -> Vec<IpPermission> {
+    let mut all: Vec<IpPermission> = Vec::new();
     for rule in rules
         .iter()
         .map(|rule| &rule.data)
-        .filter(|rule| rule["IsEgress"] == is_egress)
+        .filter(|rule| rule.traffic.is_egress == is_egress)
     {
-        let shared = pick(
-            rule,
-            if rules::has_ports(rule) {
-                &SHARED
-            } else {
-                &SHARED[..1]
-            },
+        let (traffic, description) = (&rule.traffic, rule.description.clone());
+        let port = |port: i32| traffic.has_ports().then_some(port.into());
+        let (ip_protocol, from_port, to_port) = (
+            Some(traffic.ip_protocol.clone()),
+            port(traffic.from_port),
+            port(traffic.to_port),
         );
-        let place = all
-            .iter()
-            .position(|one| pick(one, &SHARED) == shared)
-            .unwrap_or_else(|| {
-                all.push(shared);
-                all.len() - 1
+        let known = all.iter().position(|one| {
+            (&one.ip_protocol, one.from_port, one.to_port) == (&ip_protocol, from_port, to_port)
+        });
+        let place = known.unwrap_or_else(|| {
+            all.push(IpPermission {
+                ip_protocol,
+                from_port,
+                to_port,
+                ..IpPermission::default()
             });
-        let (list, mut peer) = match (&rule["CidrIpv4"], &rule["CidrIpv6"]) {
-            (Value::Null, Value::Null) => ("UserIdGroupPairs", rule["ReferencedGroupInfo"].clone()),
-            (Value::Null, cidr) => ("Ipv6Ranges", json!({"CidrIpv6": cidr})),
-            (cidr, _) => ("IpRanges", json!({"CidrIp": cidr})),
-        };
-        peer["Description"] = rule["Description"].clone();
-        items_mut(&mut all[place][list]).push(peer);
-    }
-    for permission in &mut all {
-        for list in [
-            "IpRanges",
-            "Ipv6Ranges",
-            "PrefixListIds",
-            "UserIdGroupPairs",
-        ] {
-            permission[list] = items(&permission[list]).into();
+            all.len() - 1
+        });
+        match &traffic.peer {
+            Peer::CidrIpv4(cidr) => all[place].ip_ranges.push(IpRange {
+                cidr_ip: Some(cidr.to_string()),
+                description,
+            }),
+            Peer::CidrIpv6(cidr) => all[place].ipv6_ranges.push(Ipv6Range {
+                cidr_ipv6: Some(cidr.to_string()),
+                description,
+            }),
+            Peer::ReferencedGroupInfo(peer) => {
+                all[place].user_id_group_pairs.push(UserIdGroupPair {
+                    group_id: Some(peer.group_id.clone()),
+                    user_id: Some(peer.user_id.clone()),
+                    description,
+                    ..UserIdGroupPair::default()
+                });
+            }
         }
     }
-    all.into()
+    all
 }
 
-pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let group = GROUP.named(cx, request)?;
-    if group.data["GroupName"] == DEFAULT {
+pub(super) fn delete(
+    cx: &Context<'_>,
+    request: DeleteSecurityGroupRequest,
+    changes: &mut Changes,
+) -> Result<DeleteSecurityGroupResult, Exception> {
+    let group = GROUP.named(cx, &request.group_id)?;
+    if group.data.group_name == DEFAULT_GROUP {
         return Err(error(
             "CannotDelete",
             format!(
@@ -184,12 +230,15 @@ pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes)
         ));
     }
     delete_with_rules(cx, &group, changes)?;
-    Ok(json!({"Return": true, "GroupId": group.id()}))
+    Ok(DeleteSecurityGroupResult {
+        r#return: true,
+        group_id: group.key.id,
+    })
 }
 
 pub(super) fn delete_with_rules(
     cx: &Context<'_>,
-    group: &Stored,
+    group: &Group,
     changes: &mut Changes,
 ) -> Result<(), Exception> {
     if let Some(task) = interfaces::user(cx, |network| {
@@ -198,7 +247,7 @@ pub(super) fn delete_with_rules(
         return Err(GROUP.in_use(group, &task));
     }
     for rule in RULE.of_owner(cx, &group.key) {
-        if rule.data["GroupId"] != group.id() {
+        if rule.data.group_id != group.id() {
             return Err(GROUP.in_use(group, rule.id()));
         }
         changes.delete(&rule);
@@ -206,7 +255,7 @@ pub(super) fn delete_with_rules(
     changes.delete(group);
     changes.put(&Record::with_key(
         RowKey::new(DELETED_GROUP, group.id()),
-        json!({}),
+        Empty {},
     ));
     Ok(())
 }

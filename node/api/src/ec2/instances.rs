@@ -4,13 +4,15 @@ use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::paging::Paging;
 use quorate_core::placement::ZONE;
 use quorate_core::state::Instance;
-use serde_json::{Value, json};
 
 use super::filter::{Filters, Paths};
-use super::resource::{paged, render_tags};
+use super::resource::page;
+use super::types::{
+    self, DescribeInstancesRequest, DescribeInstancesResult, InstanceState, Placement, Reservation,
+};
 use crate::context::Context;
 use crate::machines::{ADDRESS, instances};
-use crate::untyped::{Request, Response, text};
+use crate::tags::TagItem;
 
 #[rustfmt::skip]
 const FILTERS: Paths = &[
@@ -18,10 +20,17 @@ const FILTERS: Paths = &[
     ("private-dns-name", "PrivateDnsName"), ("availability-zone", "Placement.AvailabilityZone"), ("instance-type", "InstanceType"),
 ];
 
-pub(super) fn describe(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    let (ids, filters) = (request.texts("InstanceIds"), Filters::of(request, FILTERS)?);
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeInstancesRequest,
+    paging: &Paging,
+) -> Result<DescribeInstancesResult, Exception> {
+    let (ids, filters) = (
+        request.instance_ids,
+        Filters::of(&request.filters, FILTERS)?,
+    );
     let named: Vec<&Instance> = instances(cx.state)
-        .filter(|one| ids.is_empty() || ids.contains(&&*one.id.to_string()))
+        .filter(|one| ids.is_empty() || ids.contains(&one.id.to_string()))
         .collect();
     if let Some(id) = ids
         .iter()
@@ -32,36 +41,48 @@ pub(super) fn describe(cx: &Context<'_>, request: &Request, paging: &Paging) -> 
             format!("The instance ID '{id}' does not exist"),
         ));
     }
-    let machines = named
-        .into_iter()
-        .map(|one| render(cx, one))
-        .filter(|one| filters.pass(one));
-    let (machines, token) = paged(request, paging, machines, |one| {
-        text(&one["InstanceId"]).to_owned()
-    })?;
-    let reservation = |one: Value| json!({"ReservationId": text(&one["InstanceId"]).replacen("mi-", "r-", 1), "OwnerId": cx.arn_scope.account, "Instances": [one]});
-    Ok(
-        json!({"Reservations": machines.into_iter().map(reservation).collect::<Value>(), "NextToken": token}),
-    )
+    let page = page(
+        &filters,
+        paging,
+        named
+            .into_iter()
+            .map(|one| (one.id.to_string(), render(cx, one))),
+    )?;
+    let reservation = |one: types::Instance| Reservation {
+        reservation_id: one.instance_id.replacen("mi-", "r-", 1),
+        owner_id: cx.arn_scope.account.clone(),
+        instances: vec![one],
+    };
+    Ok(DescribeInstancesResult {
+        reservations: page.items.into_iter().map(reservation).collect(),
+        next_token: page.next_token,
+    })
 }
 
 /// A machine whose agent is disconnected counts as stopped.
-fn render(cx: &Context<'_>, instance: &Instance) -> Value {
+fn render(cx: &Context<'_>, instance: &Instance) -> types::Instance {
     let (code, name) = if instance.connected {
         (16, "running")
     } else {
         (80, "stopped")
     };
-    json!({
-        "InstanceId": instance.id.to_string(),
-        "State": {"Code": code, "Name": name},
-        "InstanceType": instance.attribute("ecs.instance-type").unwrap_or("external"),
-        "PrivateDnsName": instance.hostname,
-        "PrivateIpAddress": instance.attribute(ADDRESS),
-        "Placement": {"AvailabilityZone": instance.attribute(ZONE).unwrap_or(&cx.arn_scope.region), "Tenancy": "host"},
-        "Architecture": instance.attribute("ecs.cpu-architecture").unwrap_or("x86_64"),
-        "LaunchTime": instance.registered_at.as_epoch_seconds(),
-        "Tags": render_tags(&instance.tags),
-        "NetworkInterfaces": [],
-    })
+    let attribute = |name, default: &str| instance.attribute(name).unwrap_or(default).to_owned();
+    types::Instance {
+        instance_id: instance.id.to_string(),
+        state: InstanceState {
+            code,
+            name: name.to_owned(),
+        },
+        instance_type: attribute("ecs.instance-type", "external"),
+        private_dns_name: instance.hostname.to_string(),
+        private_ip_address: instance.attribute(ADDRESS).map(str::to_owned),
+        placement: Placement {
+            availability_zone: attribute(ZONE, &cx.arn_scope.region),
+            tenancy: "host".to_owned(),
+        },
+        architecture: attribute("ecs.cpu-architecture", "x86_64"),
+        launch_time: instance.registered_at.as_epoch_seconds(),
+        tags: TagItem::all(&instance.tags),
+        network_interfaces: Vec::new(),
+    }
 }

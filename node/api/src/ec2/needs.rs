@@ -1,33 +1,15 @@
 //! The resources and condition keys of EC2's operations.
 
 use quorate_aws::arn;
+use quorate_resources::ec2::{
+    Address, NatGateway, NetworkAcl, RouteTable, SecurityGroup, Subnet, Vpc,
+};
 use serde_json::{Map, Value};
 
-use super::resource::{ROUTE_TABLE, ResourceType, VPC};
+use super::resource::{Kind, ROUTE_TABLE, VPC};
 use crate::access::{Need, values_at};
 use crate::context::Context;
 use crate::operation::Operation;
-use crate::untyped::items;
-
-/// The keys of each type of resource, and the members of its row that hold their values.
-const KEYS: [(&str, &str, &str); 12] = [
-    ("elastic-ip", "ec2:AllocationId", "AllocationId"),
-    ("elastic-ip", "ec2:Domain", "Domain"),
-    ("elastic-ip", "ec2:PublicIpAddress", "PublicIp"),
-    (
-        "internet-gateway",
-        "ec2:InternetGatewayID",
-        "InternetGatewayId",
-    ),
-    ("network-acl", "ec2:NetworkAclID", "NetworkAclId"),
-    ("route-table", "ec2:RouteTableID", "RouteTableId"),
-    ("security-group", "ec2:SecurityGroupID", "GroupId"),
-    ("subnet", "ec2:AvailabilityZone", "AvailabilityZone"),
-    ("subnet", "ec2:AvailabilityZoneId", "AvailabilityZoneId"),
-    ("subnet", "ec2:SubnetID", "SubnetId"),
-    ("vpc", "ec2:Tenancy", "InstanceTenancy"),
-    ("vpc", "ec2:VpcID", "VpcId"),
-];
 
 pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Value>) -> Vec<Need> {
     let mut needs = Vec::new();
@@ -53,25 +35,32 @@ pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Va
 /// The resources that a member stands for, as its handler finds them.
 fn ids(cx: &Context<'_>, member: &str, input: &Map<String, Value>) -> Vec<String> {
     let given = values_at(input, member);
-    let matching = |kind: &ResourceType, is_it: &dyn Fn(&Value) -> bool| {
-        let found = kind.all(cx).into_iter().filter(|one| is_it(&one.data));
-        found.map(|one| one.key.id).collect()
-    };
     match member {
         "SecurityGroupRules" => values_at(input, "SecurityGroupRules.SecurityGroupRuleId"),
-        "AssociationId" => matching(&ROUTE_TABLE, &|table| {
-            items(&table["Associations"])
-                .iter()
-                .any(|one| given.iter().any(|id| one["RouteTableAssociationId"] == *id))
-        }),
-        "VpcId" if given.is_empty() => matching(&VPC, &|vpc| vpc["IsDefault"] == true),
+        "AssociationId" => {
+            let has_it = |table: &RouteTable| {
+                table
+                    .associations
+                    .iter()
+                    .any(|one| given.contains(&one.route_table_association_id))
+            };
+            ROUTE_TABLE
+                .all(cx)
+                .filter(|table| has_it(&table.data))
+                .map(|table| table.key.id)
+                .collect()
+        }
+        "VpcId" if given.is_empty() => VPC
+            .all(cx)
+            .filter(|vpc| vpc.data.is_default)
+            .map(|vpc| vpc.key.id)
+            .collect(),
         _ => given,
     }
 }
 
-/// An id says what type its resource is.
 fn existing(cx: &Context<'_>, action: String, id: &str) -> Need {
-    let Some(kind) = ResourceType::of(id) else {
+    let Some(kind) = Kind::of_id(id) else {
         return Need::new(action, "*");
     };
     let need = Need::new(action, kind.arn(cx, id));
@@ -79,13 +68,60 @@ fn existing(cx: &Context<'_>, action: String, id: &str) -> Need {
         return need;
     };
     let mut need = need.tagged(Some(&record.tags));
-    for (_, key, member) in KEYS.iter().filter(|(of, ..)| *of == kind.name()) {
-        if let Some(value) = record.data[member].as_str() {
-            need.keys.add(*key, value);
-        }
-    }
-    if let Some(vpc) = record.data["VpcId"].as_str().filter(|vpc| *vpc != id) {
-        need.keys.add("ec2:Vpc", VPC.arn(cx, vpc));
+    for (key, value) in keys(cx, kind, id.to_owned()).unwrap_or_default() {
+        need.keys.add(key, value);
     }
     need
+}
+
+/// The condition keys of a resource.
+fn keys(cx: &Context<'_>, kind: Kind, id: String) -> Option<Vec<(&'static str, String)>> {
+    let (table, vpc) = (cx.state.table(), |id: String| {
+        ("ec2:Vpc", VPC.of.arn(cx, &id))
+    });
+    Some(match kind.name() {
+        "elastic-ip" => {
+            let Address {
+                domain, public_ip, ..
+            } = table.read(&id)?;
+            vec![
+                ("ec2:AllocationId", id),
+                ("ec2:Domain", domain),
+                ("ec2:PublicIpAddress", public_ip.to_string()),
+            ]
+        }
+        "internet-gateway" => vec![("ec2:InternetGatewayID", id)],
+        "natgateway" => vec![vpc(table.read::<NatGateway>(&id)?.vpc_id)],
+        "network-acl" => vec![
+            vpc(table.read::<NetworkAcl>(&id)?.vpc_id),
+            ("ec2:NetworkAclID", id),
+        ],
+        "route-table" => vec![
+            vpc(table.read::<RouteTable>(&id)?.vpc_id),
+            ("ec2:RouteTableID", id),
+        ],
+        "security-group" => vec![
+            vpc(table.read::<SecurityGroup>(&id)?.vpc_id),
+            ("ec2:SecurityGroupID", id),
+        ],
+        "subnet" => {
+            let Subnet {
+                vpc_id,
+                availability_zone,
+                availability_zone_id,
+                ..
+            } = table.read(&id)?;
+            vec![
+                vpc(vpc_id),
+                ("ec2:AvailabilityZone", availability_zone),
+                ("ec2:AvailabilityZoneId", availability_zone_id),
+                ("ec2:SubnetID", id),
+            ]
+        }
+        "vpc" => vec![
+            ("ec2:Tenancy", table.read::<Vpc>(&id)?.instance_tenancy),
+            ("ec2:VpcID", id),
+        ],
+        _ => Vec::new(),
+    })
 }

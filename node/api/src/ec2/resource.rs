@@ -1,176 +1,193 @@
 //! What EC2's resources share: ids, lookup, creation with tags, deletion, and Describe calls.
-//!
-//! A row holds the resource as a response shows it. Members that start in lower case are stored and never shown.
 
-use ipnet::Ipv4Net;
+use std::fmt::Display;
+use std::marker::PhantomData;
+
+use ipnet::{Ipv4Net, Ipv6Net};
 use quorate_aws::arn;
 use quorate_aws::exception::Exception;
-use quorate_aws::paging::{Order, Paging};
-use quorate_core::documents::Tags;
-use quorate_core::network::rows;
+use quorate_aws::paging::{Order, Page, Paging};
 use quorate_core::table::RowKey;
-use serde_json::{Value, json};
+use quorate_resources::Empty;
+use quorate_resources::ec2::{
+    Address, InternetGateway, NatGateway, NetworkAcl, RouteTable, SecurityGroup, SecurityGroupRule,
+    Subnet, Vpc,
+};
+use serde::Serialize;
 
 use super::filter::{Filters, Paths};
+use super::types::{Filter, TagSpecification};
 use crate::context::Context;
-use crate::records::{Changes, Record};
-use crate::untyped::{Request, Response, derived_id, error, items, text};
+use crate::records::{Changes, Record, Resource, Unparsed};
+use crate::request::{Given, derived_id, error};
+use crate::tags::{TagItem, pairs};
 
-pub(super) type Stored = Record<Value>;
-
-/// A type of resource.
-pub(super) struct ResourceType {
+/// What holds for a type of resource whatever its row's type is.
+#[derive(Clone, Copy)]
+pub(super) struct Kind {
     /// `ec2:` and its name in ARNs and tag specifications.
     pub(super) kind: &'static str,
     pub(super) prefix: &'static str,
-    pub(super) id_member: &'static str,
-    /// The member of a Describe request that lists ids.
-    pub(super) ids_member: &'static str,
-    /// The member of a Describe response.
-    pub(super) list_member: &'static str,
     pub(super) not_found: &'static str,
+}
+
+/// A type of resource.
+pub(super) struct Ec2Type<T> {
+    pub(super) of: Kind,
+    /// The member by which requests name one.
+    id_member: &'static str,
     /// Beside those on tags.
     pub(super) filters: Paths,
+    row: PhantomData<T>,
 }
 
 #[rustfmt::skip]
-pub(super) const VPC: ResourceType = ResourceType {
-    kind: rows::VPC, prefix: "vpc", id_member: "VpcId", ids_member: "VpcIds", list_member: "Vpcs", not_found: "InvalidVpcID.NotFound",
-    filters: &[
+pub(super) const VPC: Ec2Type<Vpc> = Ec2Type::new(("vpc", "VpcId"), "InvalidVpcID.NotFound", &[
         ("vpc-id", "VpcId"), ("cidr", "CidrBlock"), ("cidr-block", "CidrBlock"), ("cidr-block-association.cidr-block", "CidrBlock"),
         ("is-default", "IsDefault"), ("isDefault", "IsDefault"), ("state", "State"), ("owner-id", "OwnerId"), ("dhcp-options-id", "DhcpOptionsId"),
-    ],
-};
+    ]);
 #[rustfmt::skip]
-pub(super) const SUBNET: ResourceType = ResourceType {
-    kind: rows::SUBNET, prefix: "subnet", id_member: "SubnetId", ids_member: "SubnetIds", list_member: "Subnets", not_found: "InvalidSubnetID.NotFound",
-    filters: &[
+pub(super) const SUBNET: Ec2Type<Subnet> = Ec2Type::new(("subnet", "SubnetId"), "InvalidSubnetID.NotFound", &[
         ("subnet-id", "SubnetId"), ("subnet-arn", "SubnetArn"), ("vpc-id", "VpcId"), ("state", "State"), ("owner-id", "OwnerId"),
         ("cidr", "CidrBlock"), ("cidr-block", "CidrBlock"), ("cidrBlock", "CidrBlock"), ("map-public-ip-on-launch", "MapPublicIpOnLaunch"),
         ("availability-zone", "AvailabilityZone"), ("availabilityZone", "AvailabilityZone"), ("default-for-az", "DefaultForAz"),
         ("availability-zone-id", "AvailabilityZoneId"), ("availabilityZoneId", "AvailabilityZoneId"), ("defaultForAz", "DefaultForAz"),
-    ],
-};
+    ]);
 #[rustfmt::skip]
-pub(super) const GROUP: ResourceType = ResourceType {
-    kind: rows::GROUP, prefix: "sg", id_member: "GroupId", ids_member: "GroupIds", list_member: "SecurityGroups", not_found: "InvalidGroup.NotFound",
-    filters: &[
+pub(super) const GROUP: Ec2Type<SecurityGroup> = Ec2Type::new(("sg", "GroupId"), "InvalidGroup.NotFound", &[
         ("group-id", "GroupId"), ("group-name", "GroupName"), ("vpc-id", "VpcId"), ("description", "Description"), ("owner-id", "OwnerId"),
         ("ip-permission.group-id", "IpPermissions.UserIdGroupPairs.GroupId"), ("ip-permission.cidr", "IpPermissions.IpRanges.CidrIp"),
         ("ip-permission.protocol", "IpPermissions.IpProtocol"), ("ip-permission.from-port", "IpPermissions.FromPort"),
         ("ip-permission.to-port", "IpPermissions.ToPort"), ("egress.ip-permission.group-id", "IpPermissionsEgress.UserIdGroupPairs.GroupId"),
         ("egress.ip-permission.cidr", "IpPermissionsEgress.IpRanges.CidrIp"),
-    ],
-};
+    ]);
 #[rustfmt::skip]
-pub(super) const RULE: ResourceType = ResourceType {
-    kind: rows::RULE, prefix: "sgr", id_member: "SecurityGroupRuleId", ids_member: "SecurityGroupRuleIds", list_member: "SecurityGroupRules",
-    not_found: "InvalidSecurityGroupRuleId.NotFound",
-    filters: &[("group-id", "GroupId"), ("security-group-rule-id", "SecurityGroupRuleId")],
-};
+pub(super) const RULE: Ec2Type<SecurityGroupRule> = Ec2Type::new(("sgr", "SecurityGroupRuleId"), "InvalidSecurityGroupRuleId.NotFound", &[("group-id", "GroupId"), ("security-group-rule-id", "SecurityGroupRuleId")]);
 #[rustfmt::skip]
-pub(super) const ROUTE_TABLE: ResourceType = ResourceType {
-    kind: "ec2:route-table", prefix: "rtb", id_member: "RouteTableId", ids_member: "RouteTableIds", list_member: "RouteTables",
-    not_found: "InvalidRouteTableID.NotFound",
-    filters: &[
+pub(super) const ROUTE_TABLE: Ec2Type<RouteTable> = Ec2Type::new(("rtb", "RouteTableId"), "InvalidRouteTableID.NotFound", &[
         ("route-table-id", "RouteTableId"), ("vpc-id", "VpcId"), ("owner-id", "OwnerId"), ("association.main", "Associations.Main"),
         ("association.route-table-association-id", "Associations.RouteTableAssociationId"), ("association.subnet-id", "Associations.SubnetId"),
         ("association.route-table-id", "Associations.RouteTableId"), ("route.destination-cidr-block", "Routes.DestinationCidrBlock"),
         ("route.gateway-id", "Routes.GatewayId"), ("route.nat-gateway-id", "Routes.NatGatewayId"),
-    ],
-};
+    ]);
 #[rustfmt::skip]
-pub(super) const ACL: ResourceType = ResourceType {
-    kind: "ec2:network-acl", prefix: "acl", id_member: "NetworkAclId", ids_member: "NetworkAclIds", list_member: "NetworkAcls",
-    not_found: "InvalidNetworkAclID.NotFound",
-    filters: &[("network-acl-id", "NetworkAclId"), ("vpc-id", "VpcId"), ("default", "IsDefault"), ("association.subnet-id", "Associations.SubnetId")],
-};
+pub(super) const ACL: Ec2Type<NetworkAcl> = Ec2Type::new(("acl", "NetworkAclId"), "InvalidNetworkAclID.NotFound", &[("network-acl-id", "NetworkAclId"), ("vpc-id", "VpcId"), ("default", "IsDefault"), ("association.subnet-id", "Associations.SubnetId")]);
 #[rustfmt::skip]
-pub(super) const INTERNET_GATEWAY: ResourceType = ResourceType {
-    kind: "ec2:internet-gateway", prefix: "igw", id_member: "InternetGatewayId", ids_member: "InternetGatewayIds", list_member: "InternetGateways",
-    not_found: "InvalidInternetGatewayID.NotFound",
-    filters: &[("internet-gateway-id", "InternetGatewayId"), ("attachment.vpc-id", "Attachments.VpcId"), ("attachment.state", "Attachments.State")],
-};
+pub(super) const INTERNET_GATEWAY: Ec2Type<InternetGateway> = Ec2Type::new(("igw", "InternetGatewayId"), "InvalidInternetGatewayID.NotFound", &[("internet-gateway-id", "InternetGatewayId"), ("attachment.vpc-id", "Attachments.VpcId"), ("attachment.state", "Attachments.State")]);
 #[rustfmt::skip]
-pub(super) const NAT_GATEWAY: ResourceType = ResourceType {
-    kind: "ec2:natgateway", prefix: "nat", id_member: "NatGatewayId", ids_member: "NatGatewayIds", list_member: "NatGateways",
-    not_found: "NatGatewayNotFound",
-    filters: &[("nat-gateway-id", "NatGatewayId"), ("vpc-id", "VpcId"), ("subnet-id", "SubnetId"), ("state", "State")],
-};
+pub(super) const NAT_GATEWAY: Ec2Type<NatGateway> = Ec2Type::new(("nat", "NatGatewayId"), "NatGatewayNotFound", &[("nat-gateway-id", "NatGatewayId"), ("vpc-id", "VpcId"), ("subnet-id", "SubnetId"), ("state", "State")]);
 #[rustfmt::skip]
-pub(super) const ADDRESS: ResourceType = ResourceType {
-    kind: "ec2:elastic-ip", prefix: "eipalloc", id_member: "AllocationId", ids_member: "AllocationIds", list_member: "Addresses",
-    not_found: "InvalidAllocationID.NotFound",
-    filters: &[("allocation-id", "AllocationId"), ("association-id", "AssociationId"), ("public-ip", "PublicIp"), ("domain", "Domain")],
-};
+pub(super) const ADDRESS: Ec2Type<Address> = Ec2Type::new(("eipalloc", "AllocationId"), "InvalidAllocationID.NotFound", &[("allocation-id", "AllocationId"), ("association-id", "AssociationId"), ("public-ip", "PublicIp"), ("domain", "Domain")]);
+
 /// The types that have rows.
-pub(super) const STORED: [&ResourceType; 9] = [
-    &VPC,
-    &SUBNET,
-    &GROUP,
-    &RULE,
-    &ROUTE_TABLE,
-    &ACL,
-    &INTERNET_GATEWAY,
-    &NAT_GATEWAY,
-    &ADDRESS,
+pub(super) const STORED: [Kind; 9] = [
+    VPC.of,
+    SUBNET.of,
+    GROUP.of,
+    RULE.of,
+    ROUTE_TABLE.of,
+    ACL.of,
+    INTERNET_GATEWAY.of,
+    NAT_GATEWAY.of,
+    ADDRESS.of,
 ];
 
-impl ResourceType {
-    /// The type of an id.
-    pub(super) fn of(id: &str) -> Option<&'static Self> {
+/// A row as a response shows it.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Described<T> {
+    #[serde(flatten)]
+    pub(super) row: T,
+    tags: Vec<TagItem>,
+}
+
+impl<T> From<Record<T>> for Described<T> {
+    fn from(record: Record<T>) -> Self {
+        Self {
+            tags: TagItem::all(&record.tags),
+            row: record.data,
+        }
+    }
+}
+
+impl Kind {
+    /// An id says what type its resource is.
+    pub(super) fn of_id(id: &str) -> Option<Self> {
         STORED
             .into_iter()
             .find(|one| id.split('-').next() == Some(one.prefix))
     }
 
-    pub(super) fn name(&self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         self.kind.trim_start_matches("ec2:")
     }
 
-    pub(super) fn arn(&self, cx: &Context<'_>, id: &str) -> String {
+    pub(super) fn arn(self, cx: &Context<'_>, id: &str) -> String {
         arn::regional(cx.arn_scope, super::NAME, &format!("{}/{id}", self.name()))
     }
 
-    pub(super) fn get(&self, cx: &Context<'_>, id: &str) -> Result<Stored, Exception> {
+    pub(super) fn get(self, cx: &Context<'_>, id: &str) -> Result<Record<Unparsed>, Exception> {
         Record::at(cx.state, &RowKey::new(self.kind, id)).ok_or_else(|| self.missing(id))
     }
 
-    /// The one that the request names.
-    pub(super) fn named(&self, cx: &Context<'_>, request: &Request) -> Result<Stored, Exception> {
-        self.get(cx, request.required(self.id_member)?)
+    fn missing(self, id: &str) -> Exception {
+        error(
+            self.not_found,
+            format!("The {} ID '{id}' does not exist", self.name()),
+        )
+    }
+}
+
+impl<T: Resource> Ec2Type<T> {
+    const fn new(
+        (prefix, id_member): (&'static str, &'static str),
+        not_found: &'static str,
+        filters: Paths,
+    ) -> Self {
+        Self {
+            of: Kind {
+                kind: T::KIND,
+                prefix,
+                not_found,
+            },
+            id_member,
+            filters,
+            row: PhantomData,
+        }
     }
 
-    pub(super) fn all(&self, cx: &Context<'_>) -> Vec<Stored> {
-        cx.state
-            .table()
-            .resources(self.kind, "")
-            .map(Record::of)
-            .collect()
+    pub(super) fn get(&self, cx: &Context<'_>, id: &str) -> Result<Record<T>, Exception> {
+        Record::get(cx.state, id).ok_or_else(|| self.of.missing(id))
+    }
+
+    /// The one that a member of the request names.
+    pub(super) fn named(&self, cx: &Context<'_>, id: &impl Given) -> Result<Record<T>, Exception> {
+        self.get(cx, id.required(self.id_member)?)
+    }
+
+    pub(super) fn all<'a>(&self, cx: &Context<'a>) -> impl Iterator<Item = Record<T>> + use<'a, T> {
+        Record::list(cx.state, "")
     }
 
     /// Those that refer to `owner`.
-    pub(super) fn of_owner(&self, cx: &Context<'_>, owner: &RowKey) -> Vec<Stored> {
-        cx.state
-            .table()
-            .referrers_of_kind(owner, self.kind)
-            .map(Record::of)
-            .collect()
+    pub(super) fn of_owner<'a>(
+        &self,
+        cx: &Context<'a>,
+        owner: &RowKey,
+    ) -> impl Iterator<Item = Record<T>> + use<'a, T> {
+        Record::referring(cx.state, owner)
     }
 
-    /// A new record with an id that follows from `seed`, and without tags.
+    /// A new record without tags. `data` gets an id that follows from `seed`.
     pub(super) fn record(
         &self,
-        seed: impl std::fmt::Display,
-        mut data: Value,
-        owners: &[&Stored],
-    ) -> Stored {
-        let id = derived_id(self.prefix, seed);
-        data[self.id_member] = id.as_str().into();
-        let mut record = Record::with_key(RowKey::new(self.kind, &id), data);
-        record
-            .references
-            .extend(owners.iter().map(|owner| owner.key.clone()));
+        seed: impl Display,
+        owners: &[&RowKey],
+        data: impl FnOnce(String) -> T,
+    ) -> Record<T> {
+        let id = derived_id(self.of.prefix, seed);
+        let mut record = Record::new(&id, data(id.clone()));
+        record.references.extend(owners.iter().copied().cloned());
         record
     }
 
@@ -178,47 +195,45 @@ impl ResourceType {
     pub(super) fn create(
         &self,
         cx: &Context<'_>,
-        request: &Request,
-        data: Value,
-        owners: &[&Stored],
-    ) -> Result<Stored, Exception> {
-        self.check_quota(cx)?;
-        let mut record = self.record(cx.request, data, owners);
-        self.apply_tags(request, &mut record)?;
-        Ok(record)
+        tags: &[TagSpecification],
+        owners: &[&RowKey],
+        data: impl FnOnce(String) -> T,
+    ) -> Result<Record<T>, Exception> {
+        self.create_once(cx, (None, tags), owners, data)
     }
 
     /// The same for a call with a `ClientToken`: a repeated one gets the record of the first.
     pub(super) fn create_once(
         &self,
         cx: &Context<'_>,
-        request: &Request,
-        data: Value,
-        owners: &[&Stored],
-    ) -> Result<Stored, Exception> {
-        let Some(token) = request.text("ClientToken") else {
-            return self.create(cx, request, data, owners);
-        };
-        let mut record = self.record(token, data, owners);
-        self.apply_tags(request, &mut record)?;
-        match self.get(cx, record.id()) {
-            Ok(first) if first.references == record.references => Ok(first),
-            Ok(_) => Err(error(
+        (token, tags): (Option<&str>, &[TagSpecification]),
+        owners: &[&RowKey],
+        data: impl FnOnce(String) -> T,
+    ) -> Result<Record<T>, Exception> {
+        let mut record = self.record(
+            token.map_or_else(|| cx.request.to_string(), str::to_owned),
+            owners,
+            data,
+        );
+        self.apply_tags(tags, &mut record)?;
+        match token.and_then(|_| Record::<T>::get(cx.state, record.id())) {
+            Some(first) if first.references == record.references => Ok(first),
+            Some(_) => Err(error(
                 "IdempotentParameterMismatch",
                 "The client token was used with other parameters",
             )),
-            Err(_) => self.check_quota(cx).map(|()| record),
+            None => self.check_quota(cx).map(|()| record),
         }
     }
 
     pub(super) fn check_quota(&self, cx: &Context<'_>) -> Result<(), Exception> {
-        if cx.state.table().count(self.kind) >= crate::quotas::limit(cx.state, self.kind) {
+        let limit = crate::quotas::limit(cx.state, T::KIND);
+        if cx.state.table().count(T::KIND) >= limit {
             return Err(error(
                 "ResourceLimitExceeded",
                 format!(
-                    "There can be at most {} resources of the type {}",
-                    crate::quotas::limit(cx.state, self.kind),
-                    self.name()
+                    "There can be at most {limit} resources of the type {}",
+                    self.of.name()
                 ),
             ));
         }
@@ -227,17 +242,17 @@ impl ResourceType {
 
     pub(super) fn apply_tags(
         &self,
-        request: &Request,
-        record: &mut Stored,
+        specifications: &[TagSpecification],
+        record: &mut Record<T>,
     ) -> Result<(), Exception> {
-        for specification in request.list("TagSpecifications") {
-            if specification["ResourceType"] != self.name() {
-                let given = text(&specification["ResourceType"]);
+        for specification in specifications {
+            let given = specification.resource_type.or_empty();
+            if given != self.of.name() {
                 return Err(Exception::invalid_parameter(format!(
                     "'{given}' is not a valid taggable resource type for this operation."
                 )));
             }
-            record.tag(tag_pairs(items(&specification["Tags"])))?;
+            record.tag(pairs(&specification.tags))?;
         }
         Ok(())
     }
@@ -246,113 +261,79 @@ impl ResourceType {
     pub(super) fn delete(
         &self,
         cx: &Context<'_>,
-        record: &Stored,
+        record: &Record<T>,
         changes: &mut Changes,
-    ) -> Response {
+    ) -> Result<Empty, Exception> {
         if let Some(other) = cx.state.table().referrer(&record.key) {
             return Err(self.in_use(record, &other.id));
         }
         changes.delete(record);
-        Ok(json!({}))
+        Ok(Empty {})
     }
 
-    pub(super) fn in_use(&self, record: &Stored, user: &str) -> Exception {
+    pub(super) fn in_use(&self, record: &Record<T>, user: &str) -> Exception {
         error(
             "DependencyViolation",
             format!(
                 "The {} '{}' has a dependent object ({user}) and cannot be deleted.",
-                self.name(),
+                self.of.name(),
                 record.id()
             ),
         )
     }
 
-    fn missing(&self, id: &str) -> Exception {
-        error(
-            self.not_found,
-            format!("The {} ID '{id}' does not exist", self.name()),
-        )
-    }
-
     /// Answers a Describe call. `render` adds what is not stored.
-    pub(super) fn describe(
+    pub(super) fn describe<D: Serialize>(
         &self,
         cx: &Context<'_>,
-        request: &Request,
+        (mut ids, filters): (Vec<String>, Vec<Filter>),
         paging: &Paging,
-        render: impl Fn(&Stored) -> Value,
-    ) -> Response {
-        let mut ids = request.texts(self.ids_member);
+        render: impl Fn(Record<T>) -> D,
+    ) -> Result<Page<D>, Exception> {
         ids.sort_unstable();
         ids.dedup();
-        let records = match ids.is_empty() {
-            true => self.all(cx),
+        let records: Vec<_> = match ids.is_empty() {
+            true => self.all(cx).collect(),
             false => ids
                 .iter()
                 .map(|id| self.get(cx, id))
                 .collect::<Result<_, _>>()?,
         };
-        self.page(request, paging, records.iter().map(render))
-    }
-
-    /// The page of `rendered` that passes the request's filters. They come in id order. Without `MaxResults` there is one page.
-    pub(super) fn page(
-        &self,
-        request: &Request,
-        paging: &Paging,
-        rendered: impl Iterator<Item = Value>,
-    ) -> Response {
-        let filters = Filters::of(request, self.filters)?;
-        let (found, token) = paged(
-            request,
-            paging,
-            rendered.filter(|one| filters.pass(one)),
-            |one| text(&one[self.id_member]).to_owned(),
-        )?;
-        Ok(json!({self.list_member: found, "NextToken": token}))
+        let rendered = records
+            .into_iter()
+            .map(|record| (record.key.id.clone(), render(record)));
+        page(&Filters::of(&filters, self.filters)?, paging, rendered)
     }
 }
 
-pub(super) fn paged(
-    request: &Request,
+/// The page of the items that pass the filters. They come in the order of their keys. Without `MaxResults` there is one page.
+pub(super) fn page<D: Serialize>(
+    filters: &Filters,
     paging: &Paging,
-    all: impl Iterator<Item = Value>,
-    key: impl Fn(&Value) -> String,
-) -> Result<(Vec<Value>, Option<String>), Exception> {
-    let size = request.get("MaxResults").as_i64();
+    all: impl Iterator<Item = (String, D)>,
+) -> Result<Page<D>, Exception> {
+    let (size, found) = (
+        paging.max_results(),
+        all.filter(|(_, item)| filters.pass(item)),
+    );
     if let Some(size) = size.filter(|size| !(5..=1000).contains(size)) {
         return Err(Exception::invalid_parameter(format!(
             "Value ( {size} ) for parameter maxResults is invalid. Expecting a value between 5 and 1000."
         )));
     }
-    if size.is_none() && request.text("NextToken").is_none() {
-        return Ok((all.collect(), None));
-    }
-    paging
-        .clamped()
-        .page(Order::Ascending, all, key)
-        .map(|page| (page.items, page.next_token))
-}
-
-/// A record as a response shows it.
-pub(super) fn render(record: &Stored) -> Value {
-    let mut shown = record.data.clone();
-    if let Some(members) = shown.as_object_mut() {
-        members.retain(|name, _| name.starts_with(char::is_uppercase));
-    }
-    shown["Tags"] = render_tags(&record.tags);
-    shown
-}
-
-pub(super) fn render_tags(tags: &Tags) -> Value {
-    tags.iter()
-        .map(|tag| json!({"Key": tag.key, "Value": tag.value}))
-        .collect()
-}
-
-pub(super) fn tag_pairs(tags: &[Value]) -> impl Iterator<Item = (String, String)> {
-    tags.iter()
-        .map(|tag| (text(&tag["Key"]).to_owned(), text(&tag["Value"]).to_owned()))
+    let Page { items, next_token } = match size.is_some() || paging.is_continued() {
+        true => paging
+            .clamped()
+            .page(Order::Ascending, found, |(key, _)| key.clone())?,
+        false => Page {
+            items: found.collect(),
+            next_token: None,
+        },
+    };
+    Ok(Page {
+        items: items.into_iter().map(|(_, item)| item).collect(),
+        next_token,
+    })
 }
 
 /// Host bits are cleared, as EC2 does.
@@ -365,10 +346,7 @@ pub(super) fn parse_cidr(parameter: &str, given: &str) -> Result<Ipv4Net, Except
     })
 }
 
-/// The canonical text of an IPv6 range.
-pub(super) fn parse_cidr6(given: &str) -> Result<String, Exception> {
-    let parsed = given
-        .parse::<ipnet::Ipv6Net>()
-        .map(|cidr| cidr.trunc().to_string());
+pub(super) fn parse_cidr6(given: &str) -> Result<Ipv6Net, Exception> {
+    let parsed = given.parse::<Ipv6Net>().map(|cidr| cidr.trunc());
     parsed.map_err(|_| Exception::invalid_parameter(format!("CIDR block {given} is malformed")))
 }

@@ -3,13 +3,17 @@
 use quorate_aws::exception::Exception;
 use quorate_aws::input::check_at_most;
 use quorate_aws::paging::Paging;
-use serde_json::{Value, json};
+use quorate_core::table::RowKey;
+use quorate_resources::ec2::{Peer, ReferencedGroup, SecurityGroup, SecurityGroupRule, Traffic};
+use serde::Serialize;
+use serde_json::json;
 
-use super::groups::check_text;
-use super::resource::{GROUP, RULE, Stored, parse_cidr, parse_cidr6, render};
+use super::groups::{Group, check_text};
+use super::resource::{Described, GROUP, RULE, parse_cidr, parse_cidr6};
+use super::types::{CreateRouteResult as Succeeded, *};
 use crate::context::Context;
-use crate::records::Changes;
-use crate::untyped::{Request, Response, error, items, pick, text};
+use crate::records::{Changes, Record, refuse_members};
+use crate::request::{Given as _, error, members};
 
 /// In each direction. EC2's default quota is 60.
 const RULES_MAX: usize = 200;
@@ -20,19 +24,26 @@ const PROTOCOLS: [(&str, &str); 5] = [
     ("udp", "17"),
     ("icmpv6", "58"),
 ];
-/// Two rules of a group with these members equal are duplicates.
-const IDENTITY: [&str; 7] = [
-    "IsEgress",
-    "IpProtocol",
-    "FromPort",
-    "ToPort",
-    "CidrIpv4",
-    "CidrIpv6",
-    "ReferencedGroupInfo",
-];
 
-/// The member of a rule that names its peer, and its value.
-type Peer = (&'static str, Value);
+type Rule = Record<SecurityGroupRule>;
+/// What a rule allows, and its description.
+type Content = (Traffic, Option<String>);
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DescribedRule {
+    security_group_rule_arn: String,
+    #[serde(flatten)]
+    rule: Described<SecurityGroupRule>,
+}
+
+/// A request's short form of one permission.
+struct ShortForm {
+    cidr_ip: Option<String>,
+    ip_protocol: Option<String>,
+    from_port: Option<i64>,
+    to_port: Option<i64>,
+}
 
 /// A protocol as EC2 shows it in rules: `-1`, a well-known name, or a number.
 pub(super) fn protocol_name(given: &str) -> Result<String, Exception> {
@@ -59,142 +70,188 @@ pub(super) fn protocol_number(name: &str) -> &str {
         .map_or(name, |(_, number)| number)
 }
 
-pub(super) fn has_ports(rule: &Value) -> bool {
-    matches!(text(&rule["IpProtocol"]), "tcp" | "udp" | "icmp" | "icmpv6")
-}
-
-pub(super) fn reference(group: &Stored) -> Peer {
-    (
-        "ReferencedGroupInfo",
-        json!({"GroupId": group.id(), "UserId": group.data["OwnerId"]}),
-    )
+pub(super) fn reference(group: &SecurityGroup) -> Peer {
+    Peer::ReferencedGroupInfo(ReferencedGroup {
+        group_id: group.group_id.clone(),
+        user_id: group.owner_id.clone(),
+    })
 }
 
 /// A rule for every protocol.
-pub(super) fn everything(is_egress: bool, (member, peer): Peer) -> Value {
-    json!({"IsEgress": is_egress, "IpProtocol": "-1", "FromPort": -1, "ToPort": -1, member: peer})
+pub(super) fn everything(is_egress: bool, peer: Peer) -> Content {
+    (
+        Traffic {
+            is_egress,
+            ip_protocol: "-1".to_owned(),
+            from_port: -1,
+            to_port: -1,
+            peer,
+        },
+        None,
+    )
 }
 
 /// The `number`th rule that this request creates.
-pub(super) fn record(cx: &Context<'_>, group: &Stored, number: usize, data: Value) -> Stored {
-    let mut rule = RULE.record(format_args!("{} {number}", cx.request), json!({}), &[]);
-    set_data(&mut rule, group, data);
+pub(super) fn record(
+    cx: &Context<'_>,
+    group: &Group,
+    number: usize,
+    (traffic, description): Content,
+) -> Rule {
+    let mut rule = RULE.record(
+        format_args!("{} {number}", cx.request),
+        &[],
+        |security_group_rule_id| SecurityGroupRule {
+            security_group_rule_id,
+            group_id: group.data.group_id.clone(),
+            group_owner_id: group.data.owner_id.clone(),
+            description,
+            traffic,
+        },
+    );
+    refer_to_groups(&mut rule);
     rule
 }
 
-fn set_data(rule: &mut Stored, group: &Stored, mut data: Value) {
-    (data[RULE.id_member], data["GroupId"], data["GroupOwnerId"]) = (
-        rule.id().into(),
-        group.id().into(),
-        group.data["OwnerId"].clone(),
-    );
-    let peer = data["ReferencedGroupInfo"]["GroupId"]
-        .as_str()
-        .filter(|id| *id != group.id());
-    rule.references = [group.id()]
+fn refer_to_groups(rule: &mut Rule) {
+    let own = &rule.data.group_id;
+    let peer = match &rule.data.traffic.peer {
+        Peer::ReferencedGroupInfo(peer) if peer.group_id != *own => Some(&peer.group_id),
+        _ => None,
+    };
+    rule.references = [own]
         .into_iter()
         .chain(peer)
-        .map(|id| quorate_core::table::RowKey::new(GROUP.kind, id))
+        .map(|id| RowKey::new(GROUP.of.kind, id))
         .collect();
-    rule.data = data;
 }
 
-pub(super) fn of_group(cx: &Context<'_>, group: &Stored) -> Vec<Stored> {
-    let mut rules = RULE.of_owner(cx, &group.key);
-    rules.retain(|rule| rule.data["GroupId"] == group.id());
-    rules
+pub(super) fn of_group(cx: &Context<'_>, group: &Group) -> Vec<Rule> {
+    RULE.of_owner(cx, &group.key)
+        .filter(|rule| rule.data.group_id == group.id())
+        .collect()
 }
 
-/// One rule from the protocol and ports of `permission`.
 fn parse(
     is_egress: bool,
-    permission: &Value,
+    (protocol, from, to): (&str, Option<i64>, Option<i64>),
     peer: Peer,
-    description: &Value,
-) -> Result<Value, Exception> {
-    let mut rule = everything(is_egress, peer);
-    rule["IpProtocol"] = protocol_name(text(&permission["IpProtocol"]))?.into();
-    if has_ports(&rule) {
-        let is_icmp = text(&rule["IpProtocol"]).starts_with("icmp");
-        let port = |member: &str| permission[member].as_i64().or(is_icmp.then_some(-1));
+    description: &Option<String>,
+) -> Result<Content, Exception> {
+    let (mut traffic, _) = everything(is_egress, peer);
+    traffic.ip_protocol = protocol_name(protocol)?;
+    if traffic.has_ports() {
+        let is_icmp = traffic.ip_protocol.starts_with("icmp");
         let range = if is_icmp { -1..=255 } else { 0..=65535 };
-        match (port("FromPort"), port("ToPort")) {
-            (Some(from), Some(to))
-                if range.contains(&from)
-                    && range.contains(&to)
-                    && if is_icmp {
-                        from >= 0 || to < 0
-                    } else {
-                        from <= to
-                    } =>
-            {
-                (rule["FromPort"], rule["ToPort"]) = (from.into(), to.into());
+        let port = |given: Option<i64>| {
+            i32::try_from(given.or(is_icmp.then_some(-1))?)
+                .ok()
+                .filter(|port| range.contains(port))
+        };
+        let is_ordered = |(from, to): &(i32, i32)| {
+            if is_icmp {
+                *from >= 0 || *to < 0
+            } else {
+                from <= to
             }
-            _ => {
-                return Err(Exception::invalid_parameter(format!(
-                    "Invalid port range ({} to {}) for protocol {}.",
-                    permission["FromPort"], permission["ToPort"], rule["IpProtocol"]
-                )));
-            }
-        }
+        };
+        (traffic.from_port, traffic.to_port) =
+            port(from).zip(port(to)).filter(is_ordered).ok_or_else(|| {
+                Exception::invalid_parameter(format!(
+                    "Invalid port range ({} to {}) for protocol {:?}.",
+                    json!(from),
+                    json!(to),
+                    traffic.ip_protocol
+                ))
+            })?;
     }
-    if !text(description).is_empty() {
-        check_text("rule description", text(description))?;
-        rule["Description"] = description.clone();
-    }
-    Ok(rule)
+    check_text("rule description", description.or_empty())?;
+    Ok((traffic, description.given().map(str::to_owned)))
 }
 
-fn cidr_peer(given: &Value) -> Result<Peer, Exception> {
-    let cidr = parse_cidr("cidrIp", text(given)).map_err(|_| {
-        Exception::invalid_parameter(format!("CIDR block {} is malformed", text(given)))
-    })?;
-    Ok(("CidrIpv4", cidr.to_string().into()))
+fn cidr_peer(given: &str) -> Result<Peer, Exception> {
+    let cidr = parse_cidr("cidrIp", given).map(Peer::CidrIpv4);
+    cidr.map_err(|_| Exception::invalid_parameter(format!("CIDR block {given} is malformed")))
 }
 
-fn cidr6_peer(given: &Value) -> Result<Peer, Exception> {
-    Ok(("CidrIpv6", parse_cidr6(text(given))?.into()))
-}
-
-fn group_peer(cx: &Context<'_>, group: &Stored, id: &Value) -> Result<Peer, Exception> {
+fn group_peer(cx: &Context<'_>, group: &Group, id: Option<&str>) -> Result<Peer, Exception> {
     let peer = GROUP.get(
         cx,
-        id.as_str()
-            .ok_or_else(|| Exception::unsupported("A referenced group without GroupId"))?,
+        id.ok_or_else(|| Exception::unsupported("A referenced group without GroupId"))?,
     )?;
     if peer.references != group.references {
         return Err(error(
-            GROUP.not_found,
+            GROUP.of.not_found,
             "You have specified two resources that belong to different networks.",
         ));
     }
-    Ok(reference(&peer))
+    Ok(reference(&peer.data))
 }
 
-/// The rules that `IpPermissions`, or the request's own protocol, ports and range, describe.
-fn requested(cx: &Context<'_>, request: &Request, group: &Stored) -> Result<Vec<Value>, Exception> {
-    let (is_egress, mut permissions) = (is_egress(cx), request.list("IpPermissions").to_vec());
-    if let Some(cidr) = request.text("CidrIp") {
-        let [protocol, from, to] =
-            ["IpProtocol", "FromPort", "ToPort"].map(|member| request.get(member));
-        permissions.push(json!({"IpProtocol": protocol, "FromPort": from, "ToPort": to, "IpRanges": [{"CidrIp": cidr}]}));
+impl ShortForm {
+    fn permission(self) -> Result<Option<IpPermission>, Exception> {
+        let Self {
+            cidr_ip,
+            ip_protocol,
+            from_port,
+            to_port,
+        } = self;
+        if cidr_ip.given().is_some() {
+            let ip_ranges = vec![IpRange {
+                cidr_ip,
+                description: None,
+            }];
+            return Ok(Some(IpPermission {
+                ip_protocol,
+                from_port,
+                to_port,
+                ip_ranges,
+                ..IpPermission::default()
+            }));
+        }
+        refuse_members(&[
+            ("FromPort", from_port.is_some()),
+            ("IpProtocol", ip_protocol.given().is_some()),
+            ("ToPort", to_port.is_some()),
+        ])
+        .map(|()| None)
     }
+}
+
+/// The rules that permissions describe.
+fn requested(
+    cx: &Context<'_>,
+    group: &Group,
+    permissions: impl IntoIterator<Item = IpPermission>,
+) -> Result<Vec<Content>, Exception> {
     let mut rules = Vec::new();
-    for permission in &permissions {
-        if !items(&permission["PrefixListIds"]).is_empty() {
+    for permission in permissions {
+        if !permission.prefix_list_ids.is_empty() {
             return Err(Exception::unsupported("PrefixListIds"));
         }
-        let ranges = items(&permission["IpRanges"])
+        let ranges = permission
+            .ip_ranges
             .iter()
-            .map(|one| (one, cidr_peer(&one["CidrIp"])));
-        let ranges6 = items(&permission["Ipv6Ranges"])
-            .iter()
-            .map(|one| (one, cidr6_peer(&one["CidrIpv6"])));
-        let groups = items(&permission["UserIdGroupPairs"])
-            .iter()
-            .map(|one| (one, group_peer(cx, group, &one["GroupId"])));
-        for (given, peer) in ranges.chain(ranges6).chain(groups) {
-            rules.push(parse(is_egress, permission, peer?, &given["Description"])?);
+            .map(|one| (&one.description, cidr_peer(one.cidr_ip.or_empty())));
+        let ranges6 = permission.ipv6_ranges.iter().map(|one| {
+            (
+                &one.description,
+                parse_cidr6(one.cidr_ipv6.or_empty()).map(Peer::CidrIpv6),
+            )
+        });
+        let groups = permission.user_id_group_pairs.iter().map(|one| {
+            (
+                &one.description,
+                group_peer(cx, group, one.group_id.as_deref()),
+            )
+        });
+        let ports = (
+            permission.ip_protocol.or_empty(),
+            permission.from_port,
+            permission.to_port,
+        );
+        for (description, peer) in ranges.chain(ranges6).chain(groups) {
+            rules.push(parse(is_egress(cx), ports, peer?, description)?);
             check_at_most("The rules of a request", &rules, RULES_MAX)?;
         }
     }
@@ -205,8 +262,7 @@ fn is_egress(cx: &Context<'_>) -> bool {
     cx.operation.ends_with("Egress")
 }
 
-fn check_some<T>(request: &Request, rules: &[T]) -> Result<(), Exception> {
-    request.refuse_unread()?;
+fn check_some<T>(rules: &[T]) -> Result<(), Exception> {
     if rules.is_empty() {
         return Err(error(
             "MissingParameter",
@@ -216,44 +272,38 @@ fn check_some<T>(request: &Request, rules: &[T]) -> Result<(), Exception> {
     Ok(())
 }
 
-fn describe_rule(rule: &Value) -> String {
-    let peer = [
-        &rule["CidrIpv4"],
-        &rule["CidrIpv6"],
-        &rule["ReferencedGroupInfo"]["GroupId"],
-    ]
-    .map(text)
-    .concat();
+fn describe_rule(traffic: &Traffic) -> String {
+    let peer = match &traffic.peer {
+        Peer::CidrIpv4(cidr) => cidr.to_string(),
+        Peer::CidrIpv6(cidr) => cidr.to_string(),
+        Peer::ReferencedGroupInfo(peer) => peer.group_id.clone(),
+    };
     format!(
         "peer: {peer}, {}, from port: {}, to port: {}, ALLOW",
-        text(&rule["IpProtocol"]).to_uppercase(),
-        rule["FromPort"],
-        rule["ToPort"]
+        traffic.ip_protocol.to_uppercase(),
+        traffic.from_port,
+        traffic.to_port
     )
 }
 
 /// Checks all the rules that a group would have.
-fn check_all(rules: &[Stored]) -> Result<(), Exception> {
-    let mut seen = std::collections::BTreeSet::new();
-    if let Some(twice) = rules
+fn check_all(rules: &[Rule]) -> Result<(), Exception> {
+    let all = Vec::from_iter(rules.iter().map(|rule| &rule.data.traffic));
+    if let Some((_, twice)) = all
         .iter()
-        .find(|rule| !seen.insert(pick(&rule.data, &IDENTITY).to_string()))
+        .enumerate()
+        .find(|(place, traffic)| all[..*place].contains(traffic))
     {
         return Err(error(
             "InvalidPermission.Duplicate",
             format!(
                 "the specified rule \"{}\" already exists",
-                describe_rule(&twice.data)
+                describe_rule(twice)
             ),
         ));
     }
-    if [true, false].iter().any(|egress| {
-        rules
-            .iter()
-            .filter(|rule| rule.data["IsEgress"] == *egress)
-            .count()
-            > RULES_MAX
-    }) {
+    let egress = all.iter().filter(|traffic| traffic.is_egress).count();
+    if egress.max(all.len() - egress) > RULES_MAX {
         return Err(error(
             "RulesPerSecurityGroupLimitExceeded",
             format!("A security group can have at most {RULES_MAX} rules in each direction."),
@@ -262,48 +312,59 @@ fn check_all(rules: &[Stored]) -> Result<(), Exception> {
     Ok(())
 }
 
-fn render_rule(cx: &Context<'_>, rule: &Stored) -> Value {
-    let mut shown = render(rule);
-    shown["SecurityGroupRuleArn"] = RULE.arn(cx, rule.id()).into();
-    shown
+fn render(cx: &Context<'_>, rule: Rule) -> DescribedRule {
+    DescribedRule {
+        security_group_rule_arn: RULE.of.arn(cx, rule.id()),
+        rule: rule.into(),
+    }
 }
 
-pub(super) fn authorize(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let group = GROUP.named(cx, request)?;
+pub(super) fn authorize(
+    cx: &Context<'_>,
+    request: AuthorizeSecurityGroupIngressRequest,
+    changes: &mut Changes,
+) -> Result<AuthorizeSecurityGroupIngressResult, Exception> {
+    let group = GROUP.named(cx, &request.group_id)?;
     RULE.check_quota(cx)?;
+    let short =
+        members!(request => ShortForm { cidr_ip, ip_protocol, from_port, to_port }).permission()?;
     let mut rules = of_group(cx, &group);
     let existing = rules.len();
-    for (number, data) in requested(cx, request, &group)?.into_iter().enumerate() {
-        let mut rule = record(cx, &group, number, data);
-        RULE.apply_tags(request, &mut rule)?;
+    for (number, content) in requested(cx, &group, request.ip_permissions.into_iter().chain(short))?
+        .into_iter()
+        .enumerate()
+    {
+        let mut rule = record(cx, &group, number, content);
+        RULE.apply_tags(&request.tag_specifications, &mut rule)?;
         rules.push(rule);
     }
-    check_some(request, &rules[existing..])?;
+    check_some(&rules[existing..])?;
     check_all(&rules)?;
     changes.put(&group);
     rules[existing..].iter().for_each(|rule| changes.put(rule));
-    Ok(
-        json!({"Return": true, "SecurityGroupRules": rules[existing..].iter().map(|rule| render_rule(cx, rule)).collect::<Value>()}),
-    )
+    Ok(AuthorizeSecurityGroupIngressResult {
+        r#return: true,
+        security_group_rules: rules
+            .drain(existing..)
+            .map(|rule| render(cx, rule))
+            .collect(),
+    })
 }
 
 /// The position of the rule with this id.
-fn by_id(rules: &[Stored], id: &str) -> Result<usize, Exception> {
+fn by_id(rules: &[Rule], id: &str) -> Result<usize, Exception> {
     let found = rules.iter().position(|rule| rule.id() == id);
     found.ok_or_else(|| {
         error(
-            RULE.not_found,
+            RULE.of.not_found,
             format!("The security group rule ID '{id}' does not exist"),
         )
     })
 }
 
-/// The position of the rule that equals `wanted` but for its description.
-fn by_content(rules: &[Stored], wanted: &Value) -> Result<usize, Exception> {
-    let identity = pick(wanted, &IDENTITY);
-    let found = rules
-        .iter()
-        .position(|rule| pick(&rule.data, &IDENTITY) == identity);
+/// The position of the rule that allows this traffic.
+fn by_traffic(rules: &[Rule], wanted: &Traffic) -> Result<usize, Exception> {
+    let found = rules.iter().position(|rule| rule.data.traffic == *wanted);
     found.ok_or_else(|| {
         error(
             "InvalidPermission.NotFound",
@@ -313,95 +374,138 @@ fn by_content(rules: &[Stored], wanted: &Value) -> Result<usize, Exception> {
 }
 
 /// The group's rules in the direction of the operation.
-fn of_direction(cx: &Context<'_>, group: &Stored) -> Vec<Stored> {
-    of_group(cx, group)
-        .into_iter()
-        .filter(|rule| rule.data["IsEgress"] == is_egress(cx))
-        .collect()
+fn of_direction(cx: &Context<'_>, group: &Group) -> Vec<Rule> {
+    let mut rules = of_group(cx, group);
+    rules.retain(|rule| rule.data.traffic.is_egress == is_egress(cx));
+    rules
 }
 
-pub(super) fn revoke(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let group = GROUP.named(cx, request)?;
-    let (rules, wanted) = (of_direction(cx, &group), requested(cx, request, &group)?);
+pub(super) fn revoke(
+    cx: &Context<'_>,
+    request: RevokeSecurityGroupIngressRequest,
+    changes: &mut Changes,
+) -> Result<Succeeded, Exception> {
+    let group = GROUP.named(cx, &request.group_id)?;
+    let short =
+        members!(request => ShortForm { cidr_ip, ip_protocol, from_port, to_port }).permission()?;
+    let (rules, wanted) = (
+        of_direction(cx, &group),
+        requested(cx, &group, request.ip_permissions.into_iter().chain(short))?,
+    );
     let named = request
-        .texts("SecurityGroupRuleIds")
-        .into_iter()
+        .security_group_rule_ids
+        .iter()
         .map(|id| by_id(&rules, id));
     let places: Vec<usize> = named
-        .chain(wanted.iter().map(|one| by_content(&rules, one)))
+        .chain(
+            wanted
+                .iter()
+                .map(|(traffic, _)| by_traffic(&rules, traffic)),
+        )
         .collect::<Result<_, _>>()?;
-    check_some(request, &places)?;
+    check_some(&places)?;
     changes.put(&group);
     places
         .into_iter()
         .for_each(|place| changes.delete(&rules[place]));
-    Ok(json!({"Return": true}))
+    Ok(Succeeded { r#return: true })
 }
 
 pub(super) fn update_descriptions(
     cx: &Context<'_>,
-    request: &Request,
+    request: UpdateSecurityGroupRuleDescriptionsIngressRequest,
     changes: &mut Changes,
-) -> Response {
-    let group = GROUP.named(cx, request)?;
-    let (mut rules, wanted) = (of_direction(cx, &group), requested(cx, request, &group)?);
+) -> Result<Succeeded, Exception> {
+    let group = GROUP.named(cx, &request.group_id)?;
+    let (mut rules, wanted) = (
+        of_direction(cx, &group),
+        requested(cx, &group, request.ip_permissions)?,
+    );
     let named = request
-        .list("SecurityGroupRuleDescriptions")
-        .iter()
-        .map(|one| (one, by_id(&rules, text(&one["SecurityGroupRuleId"]))));
+        .security_group_rule_descriptions
+        .into_iter()
+        .map(|one| {
+            (
+                one.description,
+                by_id(&rules, one.security_group_rule_id.or_empty()),
+            )
+        });
     let updates: Vec<_> = named
-        .chain(wanted.iter().map(|one| (one, by_content(&rules, one))))
+        .chain(
+            wanted
+                .into_iter()
+                .map(|(traffic, description)| (description, by_traffic(&rules, &traffic))),
+        )
         .collect();
-    check_some(request, &updates)?;
-    for (given, place) in updates {
+    check_some(&updates)?;
+    for (description, place) in updates {
         let rule = &mut rules[place?];
-        check_text("rule description", text(&given["Description"]))?;
-        rule.data["Description"] = given["Description"].clone();
+        check_text("rule description", description.or_empty())?;
+        rule.data.description = description;
         changes.put(rule);
     }
-    Ok(json!({"Return": true}))
+    Ok(Succeeded { r#return: true })
 }
 
-pub(super) fn modify(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let (group, updates) = (
-        GROUP.named(cx, request)?,
-        request.list("SecurityGroupRules"),
-    );
-    check_at_most("SecurityGroupRules", updates, RULES_MAX)?;
+pub(super) fn modify(
+    cx: &Context<'_>,
+    request: ModifySecurityGroupRulesRequest,
+    changes: &mut Changes,
+) -> Result<Succeeded, Exception> {
+    let group = GROUP.named(cx, &request.group_id)?;
+    check_at_most(
+        "SecurityGroupRules",
+        &request.security_group_rules,
+        RULES_MAX,
+    )?;
     let mut rules = of_group(cx, &group);
-    for update in updates {
+    for update in request.security_group_rules {
         let (place, given) = (
-            by_id(&rules, text(&update["SecurityGroupRuleId"]))?,
-            &update["SecurityGroupRule"],
+            by_id(&rules, &update.security_group_rule_id)?,
+            update.security_group_rule.unwrap_or_default(),
         );
-        let peers: Vec<&str> = ["CidrIpv4", "CidrIpv6", "ReferencedGroupId", "PrefixListId"]
-            .into_iter()
-            .filter(|member| !given[member].is_null())
-            .collect();
-        let peer = match peers[..] {
-            ["CidrIpv4"] => cidr_peer(&given["CidrIpv4"])?,
-            ["CidrIpv6"] => cidr6_peer(&given["CidrIpv6"])?,
-            ["ReferencedGroupId"] => group_peer(cx, &group, &given["ReferencedGroupId"])?,
+        let peer = match (
+            &given.cidr_ipv4,
+            &given.cidr_ipv6,
+            &given.referenced_group_id,
+            &given.prefix_list_id,
+        ) {
+            (Some(cidr), None, None, None) => cidr_peer(cidr)?,
+            (None, Some(cidr), None, None) => Peer::CidrIpv6(parse_cidr6(cidr)?),
+            (None, None, Some(id), None) => group_peer(cx, &group, Some(id))?,
             _ => {
                 return Err(Exception::invalid_parameter(
                     "A rule needs exactly one of CidrIpv4, CidrIpv6 and ReferencedGroupId.",
                 ));
             }
         };
-        let data = parse(
-            rules[place].data["IsEgress"] == true,
-            given,
-            peer,
-            &given["Description"],
-        )?;
-        set_data(&mut rules[place], &group, data);
-        changes.put(&rules[place]);
+        let (rule, ports) = (
+            &mut rules[place],
+            (given.ip_protocol.or_empty(), given.from_port, given.to_port),
+        );
+        (rule.data.traffic, rule.data.description) =
+            parse(rule.data.traffic.is_egress, ports, peer, &given.description)?;
+        refer_to_groups(rule);
+        changes.put(rule);
     }
     check_all(&rules)?;
     changes.put(&group);
-    Ok(json!({"Return": true}))
+    Ok(Succeeded { r#return: true })
 }
 
-pub(super) fn describe(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    RULE.describe(cx, request, paging, |rule| render_rule(cx, rule))
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeSecurityGroupRulesRequest,
+    paging: &Paging,
+) -> Result<DescribeSecurityGroupRulesResult, Exception> {
+    let page = RULE.describe(
+        cx,
+        (request.security_group_rule_ids, request.filters),
+        paging,
+        |rule| render(cx, rule),
+    )?;
+    Ok(DescribeSecurityGroupRulesResult {
+        security_group_rules: page.items,
+        next_token: page.next_token,
+    })
 }

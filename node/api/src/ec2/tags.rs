@@ -3,13 +3,15 @@
 use quorate_aws::exception::Exception;
 use quorate_aws::input::check_list;
 use quorate_aws::paging::Paging;
-use serde_json::{Value, json};
+use quorate_resources::Empty;
 
 use super::filter::{Filters, Paths};
-use super::resource::{ResourceType, STORED, Stored, paged, tag_pairs};
+use super::resource::{Kind, STORED, page};
+use super::types::*;
 use crate::context::Context;
-use crate::records::Changes;
-use crate::untyped::{Request, Response, error, text};
+use crate::records::{Changes, Record, Unparsed};
+use crate::request::error;
+use crate::tags::pairs;
 
 /// Each resource is written whole, and they have to fit one log entry.
 const RESOURCES_MAX: usize = 20;
@@ -22,37 +24,44 @@ const FILTERS: Paths = &[
 
 fn change(
     cx: &Context<'_>,
-    request: &Request,
+    ids: &[String],
     changes: &mut Changes,
-    edit: impl Fn(&mut Stored) -> Result<(), Exception>,
-) -> Response {
-    let ids = request.texts("Resources");
-    check_list("Resources", &ids, RESOURCES_MAX)?;
+    edit: impl Fn(&mut Record<Unparsed>) -> Result<(), Exception>,
+) -> Result<Empty, Exception> {
+    check_list("Resources", ids, RESOURCES_MAX)?;
     for id in ids {
-        let mut record = ResourceType::of(id)
-            .ok_or_else(|| error("InvalidID", format!("The ID '{id}' is not valid")))?
-            .get(cx, id)?;
+        let kind = Kind::of_id(id)
+            .ok_or_else(|| error("InvalidID", format!("The ID '{id}' is not valid")))?;
+        let mut record = kind.get(cx, id)?;
         edit(&mut record)?;
         changes.put(&record);
     }
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
-pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    change(cx, request, changes, |record| {
-        record.tag(tag_pairs(request.list("Tags")))
+pub(super) fn create(
+    cx: &Context<'_>,
+    request: CreateTagsRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    change(cx, &request.resources, changes, |record| {
+        record.tag(pairs(&request.tags))
     })
 }
 
 /// Without tags it deletes all. A tag with a value is deleted only if it has that value.
-pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let given = request.list("Tags");
-    change(cx, request, changes, |record| {
-        let is_named = |key: &str, value: &str| {
-            given.iter().any(|one| {
-                one["Key"] == key && one["Value"].as_str().is_none_or(|wanted| wanted == value)
-            })
-        };
+pub(super) fn delete(
+    cx: &Context<'_>,
+    request: DeleteTagsRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let given = &request.tags;
+    let is_named = |key: &str, value: &str| {
+        given
+            .iter()
+            .any(|one| one.key == key && one.value.as_ref().is_none_or(|wanted| wanted == value))
+    };
+    change(cx, &request.resources, changes, |record| {
         record
             .tags
             .retain(|tag| !given.is_empty() && !is_named(&tag.key, &tag.value));
@@ -60,24 +69,29 @@ pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes)
     })
 }
 
-pub(super) fn describe(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    let filters = Filters::of(request, FILTERS)?;
-    let mut tags: Vec<Value> = Vec::new();
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeTagsRequest,
+    paging: &Paging,
+) -> Result<DescribeTagsResult, Exception> {
+    let (filters, mut all) = (Filters::of(&request.filters, FILTERS)?, Vec::new());
     for kind in STORED {
         for row in cx.state.table().resources(kind.kind, "") {
-            let shown = row.value.tags.iter().map(|tag| json!({"Key": tag.key, "Value": tag.value, "ResourceId": row.key.id, "ResourceType": kind.name()}));
-            tags.extend(shown.filter(|tag| filters.pass(&with_own_tag(tag))));
+            all.extend(row.value.tags.iter().map(|tag| {
+                let item = TagDescription {
+                    key: tag.key.clone(),
+                    value: tag.value.clone(),
+                    resource_id: row.key.id.clone(),
+                    resource_type: kind.name().to_owned(),
+                };
+                (format!("{} {}", row.key.id, tag.key), item)
+            }));
         }
     }
-    let key = |tag: &Value| format!("{} {}", text(&tag["ResourceId"]), text(&tag["Key"]));
-    tags.sort_by_cached_key(key);
-    let (tags, token) = paged(request, paging, tags.into_iter(), key)?;
-    Ok(json!({"Tags": tags, "NextToken": token}))
-}
-
-/// The form that the filter `tag:KEY` looks at.
-fn with_own_tag(tag: &Value) -> Value {
-    let mut subject = tag.clone();
-    subject["Tags"] = json!([tag]);
-    subject
+    all.sort_by(|(one, _), (other, _)| one.cmp(other));
+    let page = page(&filters, paging, all.into_iter())?;
+    Ok(DescribeTagsResult {
+        tags: page.items,
+        next_token: page.next_token,
+    })
 }

@@ -3,241 +3,341 @@
 use ipnet::Ipv4Net;
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;
-use serde_json::{Value, json};
+use quorate_resources::Empty;
+use quorate_resources::ec2::{
+    AssociationState, CidrAssociation, DEFAULT_GROUP, PrivateDnsNameOptions, Subnet, Vpc,
+};
+use serde::Serialize;
 
-use super::resource::{ACL, GROUP, ROUTE_TABLE, SUBNET, Stored, VPC, parse_cidr, render};
+use super::resource::{
+    ACL, Described, GROUP, INTERNET_GATEWAY, ROUTE_TABLE, SUBNET, VPC, parse_cidr,
+};
+use super::types::*;
 use super::{acls, groups, interfaces, routes, zones};
 use crate::context::Context;
-use crate::records::Changes;
-use crate::untyped::{Request, Response, derived_id, error, items, items_mut, text};
+use crate::records::{Changes, Record};
+use crate::request::{Given as _, derived_id, error};
 
 /// EC2's limits for the prefix length of a VPC or subnet.
 const PREFIXES: std::ops::RangeInclusive<u8> = 16..=28;
 /// Addresses that EC2 reserves in each subnet.
 const RESERVED_ADDRESSES: u32 = 5;
-/// The member of each attribute in requests and responses, its name in DescribeVpcAttribute and in the row, and its default.
-const ATTRIBUTES: [(&str, &str, bool); 3] = [
-    ("EnableDnsSupport", "enableDnsSupport", true),
-    ("EnableDnsHostnames", "enableDnsHostnames", false),
-    (
-        "EnableNetworkAddressUsageMetrics",
-        "enableNetworkAddressUsageMetrics",
-        false,
-    ),
-];
 
-pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let (given, tenancy) = (request.text("CidrBlock"), request.text("InstanceTenancy"));
-    if given.is_none() {
-        request.get("TagSpecifications");
-        request.refuse_unread()?;
-    }
-    let cidr = parse_cidr("cidrBlock", request.required("CidrBlock")?)?;
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DescribedSubnet {
+    subnet_arn: String,
+    #[serde(flatten)]
+    subnet: Described<Subnet>,
+}
+
+pub(super) fn create(
+    cx: &Context<'_>,
+    request: CreateVpcRequest,
+    changes: &mut Changes,
+) -> Result<CreateVpcResult, Exception> {
+    let cidr = parse_cidr("cidrBlock", request.cidr_block.required("CidrBlock")?)?;
     if !PREFIXES.contains(&cidr.prefix_len()) {
         return Err(error(
             "InvalidVpc.Range",
             format!("The CIDR '{cidr}' is invalid."),
         ));
     }
-    let vpc = VPC.create(
-        cx,
-        request,
-        new_vpc(cx, cidr, tenancy.unwrap_or("default")),
-        &[],
-    )?;
+    let tenancy = request.instance_tenancy.given().unwrap_or("default");
+    let vpc = VPC.create(cx, &request.tag_specifications, &[], |id| {
+        new_vpc(cx, id, cidr, tenancy)
+    })?;
     put_with_defaults(cx, &vpc, changes);
-    Ok(json!({"Vpc": render(&vpc)}))
+    Ok(CreateVpcResult { vpc: vpc.into() })
 }
 
 /// Its id is the same each time, so that two concurrent calls cannot both succeed.
-pub(super) fn create_default(cx: &Context<'_>, _: &Request, changes: &mut Changes) -> Response {
-    let cidr = parse_cidr("cidrBlock", "172.31.0.0/16")?;
-    let mut vpc = VPC.record(cx.cluster_id, new_vpc(cx, cidr, "default"), &[]);
-    if VPC
-        .all(cx)
-        .iter()
-        .any(|other| other.data["IsDefault"] == true)
-    {
+pub(super) fn create_default(
+    cx: &Context<'_>,
+    _: CreateDefaultVpcRequest,
+    changes: &mut Changes,
+) -> Result<CreateVpcResult, Exception> {
+    if VPC.all(cx).any(|other| other.data.is_default) {
         return Err(error(
             "DefaultVpcAlreadyExists",
             "A Default VPC already exists for this account in this region.",
         ));
     }
-    (vpc.data["IsDefault"], vpc.data["enableDnsHostnames"]) = (true.into(), true.into());
+    let cidr = parse_cidr("cidrBlock", "172.31.0.0/16")?;
+    let vpc = VPC.record(cx.cluster_id, &[], |id| Vpc {
+        is_default: true,
+        enable_dns_hostnames: Some(true),
+        ..new_vpc(cx, id, cidr, "default")
+    });
     put_with_defaults(cx, &vpc, changes);
     for (zone, cidr) in zones::names(cx)
         .iter()
         .zip(cidr.subnets(20).into_iter().flatten())
     {
-        let mut subnet = SUBNET.record(
-            format_args!("{} {zone}", cx.request),
-            new_subnet(cx, &vpc, cidr, zone),
-            &[&vpc],
-        );
-        (
-            subnet.data["DefaultForAz"],
-            subnet.data["MapPublicIpOnLaunch"],
-        ) = (true.into(), true.into());
-        changes.put(&subnet);
+        let subnet = |id| Subnet {
+            default_for_az: true,
+            map_public_ip_on_launch: true,
+            ..new_subnet(id, &vpc.data, cidr, zone)
+        };
+        changes.put(&SUBNET.record(format_args!("{} {zone}", cx.request), &[&vpc.key], subnet));
     }
-    Ok(json!({"Vpc": render(&vpc)}))
+    Ok(CreateVpcResult { vpc: vpc.into() })
 }
 
-fn new_vpc(cx: &Context<'_>, cidr: Ipv4Net, tenancy: &str) -> Value {
-    json!({
-        "CidrBlock": cidr, "InstanceTenancy": tenancy, "IsDefault": false, "OwnerId": cx.arn_scope.account, "State": "available", "DhcpOptionsId": "default",
-        "CidrBlockAssociationSet": [{"AssociationId": derived_id("vpc-cidr-assoc", cx.request), "CidrBlock": cidr, "CidrBlockState": {"State": "associated"}}],
-    })
+fn new_vpc(cx: &Context<'_>, vpc_id: String, cidr_block: Ipv4Net, tenancy: &str) -> Vpc {
+    let association = CidrAssociation {
+        association_id: derived_id("vpc-cidr-assoc", cx.request),
+        cidr_block,
+        cidr_block_state: AssociationState::associated(),
+    };
+    Vpc {
+        vpc_id,
+        cidr_block,
+        cidr_block_association_set: vec![association],
+        instance_tenancy: tenancy.to_owned(),
+        is_default: false,
+        owner_id: cx.arn_scope.account.clone(),
+        state: "available".to_owned(),
+        dhcp_options_id: "default".to_owned(),
+        enable_dns_support: None,
+        enable_dns_hostnames: None,
+        enable_network_address_usage_metrics: None,
+    }
 }
 
-fn put_with_defaults(cx: &Context<'_>, vpc: &Stored, changes: &mut Changes) {
+fn put_with_defaults(cx: &Context<'_>, vpc: &Record<Vpc>, changes: &mut Changes) {
     changes.put(vpc);
     changes.put(&routes::main_table(cx, vpc));
     changes.put(&acls::default_acl(cx, vpc));
     groups::put_default(cx, vpc, changes);
 }
 
-pub(super) fn describe(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    VPC.describe(cx, request, paging, render)
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeVpcsRequest,
+    paging: &Paging,
+) -> Result<DescribeVpcsResult, Exception> {
+    let page = VPC.describe(
+        cx,
+        (request.vpc_ids, request.filters),
+        paging,
+        Described::from,
+    )?;
+    Ok(DescribeVpcsResult {
+        vpcs: page.items,
+        next_token: page.next_token,
+    })
 }
 
-pub(super) fn describe_attribute(cx: &Context<'_>, request: &Request) -> Response {
-    let (vpc, wanted) = (VPC.named(cx, request)?, request.required("Attribute")?);
-    let (member, name, default) = ATTRIBUTES
-        .into_iter()
-        .find(|(_, name, _)| *name == wanted)
-        .ok_or_else(|| Exception::unsupported(wanted))?;
-    Ok(json!({"VpcId": vpc.id(), member: {"Value": vpc.data[name].as_bool().unwrap_or(default)}}))
+pub(super) fn describe_attribute(
+    cx: &Context<'_>,
+    request: DescribeVpcAttributeRequest,
+) -> Result<DescribeVpcAttributeResult, Exception> {
+    let vpc = VPC.named(cx, &request.vpc_id)?.data;
+    let mut result = DescribeVpcAttributeResult {
+        vpc_id: Some(vpc.vpc_id),
+        ..Default::default()
+    };
+    let (member, value) = match request.attribute.as_str() {
+        "enableDnsSupport" => (
+            &mut result.enable_dns_support,
+            vpc.enable_dns_support.unwrap_or(true),
+        ),
+        "enableDnsHostnames" => (
+            &mut result.enable_dns_hostnames,
+            vpc.enable_dns_hostnames.unwrap_or(false),
+        ),
+        "enableNetworkAddressUsageMetrics" => (
+            &mut result.enable_network_address_usage_metrics,
+            vpc.enable_network_address_usage_metrics.unwrap_or(false),
+        ),
+        other => return Err(Exception::unsupported(other)),
+    };
+    *member = Some(AttributeBooleanValue { value: Some(value) });
+    Ok(result)
 }
 
 pub(super) fn modify_attribute(
     cx: &Context<'_>,
-    request: &Request,
+    request: ModifyVpcAttributeRequest,
     changes: &mut Changes,
-) -> Response {
-    let mut vpc = VPC.named(cx, request)?;
-    for (member, name, _) in ATTRIBUTES {
-        if let Some(value) = request.get(member)["Value"].as_bool() {
-            vpc.data[name] = value.into();
-        }
+) -> Result<Empty, Exception> {
+    let mut vpc = VPC.named(cx, &request.vpc_id)?;
+    for (stored, given) in [
+        (&mut vpc.data.enable_dns_support, request.enable_dns_support),
+        (
+            &mut vpc.data.enable_dns_hostnames,
+            request.enable_dns_hostnames,
+        ),
+        (
+            &mut vpc.data.enable_network_address_usage_metrics,
+            request.enable_network_address_usage_metrics,
+        ),
+    ] {
+        *stored = given.and_then(|given| given.value).or(*stored);
     }
     changes.put(&vpc);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 /// Its default group, main route table and ACL go with it.
-pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let vpc = VPC.named(cx, request)?;
-    for kind in super::resource::STORED {
-        for record in kind.of_owner(cx, &vpc.key) {
-            let is_main = items(&record.data["Associations"])
-                .iter()
-                .any(|one| one["Main"] == true);
-            if kind.kind == GROUP.kind && record.data["GroupName"] == groups::DEFAULT {
-                groups::delete_with_rules(cx, &record, changes)?;
-            } else if kind.kind == ACL.kind || is_main {
-                changes.delete(&record);
-            } else {
-                return Err(VPC.in_use(&vpc, record.id()));
-            }
+pub(super) fn delete(
+    cx: &Context<'_>,
+    request: DeleteVpcRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let vpc = VPC.named(cx, &request.vpc_id)?;
+    if let Some(subnet) = SUBNET.of_owner(cx, &vpc.key).next() {
+        return Err(VPC.in_use(&vpc, subnet.id()));
+    }
+    for group in GROUP.of_owner(cx, &vpc.key) {
+        match group.data.group_name == DEFAULT_GROUP {
+            true => groups::delete_with_rules(cx, &group, changes)?,
+            false => return Err(VPC.in_use(&vpc, group.id())),
         }
     }
+    for table in ROUTE_TABLE.of_owner(cx, &vpc.key) {
+        match table.data.associations.iter().any(|one| one.main) {
+            true => changes.delete(&table),
+            false => return Err(VPC.in_use(&vpc, table.id())),
+        }
+    }
+    ACL.of_owner(cx, &vpc.key)
+        .for_each(|acl| changes.delete(&acl));
+    if let Some(gateway) = INTERNET_GATEWAY.of_owner(cx, &vpc.key).next() {
+        return Err(VPC.in_use(&vpc, gateway.id()));
+    }
     changes.delete(&vpc);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 pub(super) fn create_subnet(
     cx: &Context<'_>,
-    request: &Request,
+    request: CreateSubnetRequest,
     changes: &mut Changes,
-) -> Response {
-    let vpc = VPC.named(cx, request)?;
-    let cidr = parse_cidr("cidrBlock", request.required("CidrBlock")?)?;
-    let range = |record: &Stored| parse_cidr("cidrBlock", text(&record.data["CidrBlock"]));
-    if !PREFIXES.contains(&cidr.prefix_len()) || !range(&vpc)?.contains(&cidr) {
+) -> Result<CreateSubnetResult, Exception> {
+    let vpc = VPC.named(cx, &request.vpc_id)?;
+    let cidr = parse_cidr("cidrBlock", request.cidr_block.required("CidrBlock")?)?;
+    if !PREFIXES.contains(&cidr.prefix_len()) || !vpc.data.cidr_block.contains(&cidr) {
         return Err(error(
             "InvalidSubnet.Range",
             format!("The CIDR '{cidr}' is invalid."),
         ));
     }
-    for other in SUBNET.of_owner(cx, &vpc.key) {
-        if range(&other)?.contains(&cidr) || cidr.contains(&range(&other)?) {
-            return Err(error(
-                "InvalidSubnet.Conflict",
-                format!("The CIDR '{cidr}' conflicts with another subnet"),
-            ));
-        }
+    let mut others = SUBNET
+        .of_owner(cx, &vpc.key)
+        .map(|other| other.data.cidr_block);
+    if others.any(|other| other.contains(&cidr) || cidr.contains(&other)) {
+        return Err(error(
+            "InvalidSubnet.Conflict",
+            format!("The CIDR '{cidr}' conflicts with another subnet"),
+        ));
     }
     let zone = request
-        .text("AvailabilityZone")
-        .or(request.text("AvailabilityZoneId"));
+        .availability_zone
+        .given()
+        .or(request.availability_zone_id.given());
     let zone = zone
         .map(str::to_owned)
         .or_else(|| zones::names(cx).pop_first())
         .unwrap_or_default();
     zones::check(cx, &zone)?;
-    let subnet = SUBNET.create(cx, request, new_subnet(cx, &vpc, cidr, &zone), &[&vpc])?;
+    let subnet = SUBNET.create(cx, &request.tag_specifications, &[&vpc.key], |id| {
+        new_subnet(id, &vpc.data, cidr, &zone)
+    })?;
     // Writing the VPC orders concurrent calls, which could overlap each other.
     changes.put(&vpc);
     changes.put(&subnet);
-    Ok(json!({"Subnet": render_subnet(cx, &subnet)}))
-}
-
-fn new_subnet(cx: &Context<'_>, vpc: &Stored, cidr: Ipv4Net, zone: &str) -> Value {
-    json!({
-        "VpcId": vpc.id(), "CidrBlock": cidr, "AvailabilityZone": zone, "AvailabilityZoneId": zone, "OwnerId": cx.arn_scope.account, "State": "available",
-        "AvailableIpAddressCount": cidr.hostmask().to_bits() + 1 - RESERVED_ADDRESSES, "DefaultForAz": false, "MapPublicIpOnLaunch": false,
-        "AssignIpv6AddressOnCreation": false, "EnableDns64": false, "Ipv6Native": false,
-        "PrivateDnsNameOptionsOnLaunch": {"HostnameType": "ip-name", "EnableResourceNameDnsARecord": false, "EnableResourceNameDnsAAAARecord": false},
+    Ok(CreateSubnetResult {
+        subnet: render_subnet(cx, subnet),
     })
 }
 
-fn render_subnet(cx: &Context<'_>, subnet: &Stored) -> Value {
-    let mut shown = render(subnet);
-    shown["SubnetArn"] = SUBNET.arn(cx, subnet.id()).into();
-    shown
+fn new_subnet(subnet_id: String, vpc: &Vpc, cidr_block: Ipv4Net, zone: &str) -> Subnet {
+    Subnet {
+        subnet_id,
+        vpc_id: vpc.vpc_id.clone(),
+        cidr_block,
+        availability_zone: zone.to_owned(),
+        availability_zone_id: zone.to_owned(),
+        owner_id: vpc.owner_id.clone(),
+        state: "available".to_owned(),
+        available_ip_address_count: cidr_block.hostmask().to_bits() + 1 - RESERVED_ADDRESSES,
+        default_for_az: false,
+        map_public_ip_on_launch: false,
+        assign_ipv6_address_on_creation: false,
+        enable_dns64: false,
+        ipv6_native: false,
+        private_dns_name_options_on_launch: PrivateDnsNameOptions {
+            hostname_type: "ip-name".to_owned(),
+            enable_resource_name_dns_a_record: false,
+            enable_resource_name_dns_aaaa_record: false,
+        },
+    }
 }
 
-pub(super) fn describe_subnets(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    SUBNET.describe(cx, request, paging, |subnet| render_subnet(cx, subnet))
+fn render_subnet(cx: &Context<'_>, subnet: Record<Subnet>) -> DescribedSubnet {
+    DescribedSubnet {
+        subnet_arn: SUBNET.of.arn(cx, subnet.id()),
+        subnet: subnet.into(),
+    }
+}
+
+pub(super) fn describe_subnets(
+    cx: &Context<'_>,
+    request: DescribeSubnetsRequest,
+    paging: &Paging,
+) -> Result<DescribeSubnetsResult, Exception> {
+    let page = SUBNET.describe(cx, (request.subnet_ids, request.filters), paging, |one| {
+        render_subnet(cx, one)
+    })?;
+    Ok(DescribeSubnetsResult {
+        subnets: page.items,
+        next_token: page.next_token,
+    })
 }
 
 pub(super) fn modify_subnet(
     cx: &Context<'_>,
-    request: &Request,
+    request: ModifySubnetAttributeRequest,
     changes: &mut Changes,
-) -> Response {
-    let mut subnet = SUBNET.named(cx, request)?;
-    if let Some(value) = request.get("MapPublicIpOnLaunch")["Value"].as_bool() {
-        subnet.data["MapPublicIpOnLaunch"] = value.into();
+) -> Result<Empty, Exception> {
+    let mut subnet = SUBNET.named(cx, &request.subnet_id)?;
+    let options = &mut subnet.data.private_dns_name_options_on_launch;
+    for (stored, given) in [
+        (
+            &mut subnet.data.map_public_ip_on_launch,
+            request.map_public_ip_on_launch,
+        ),
+        (
+            &mut options.enable_resource_name_dns_a_record,
+            request.enable_resource_name_dns_a_record_on_launch,
+        ),
+    ] {
+        *stored = given.and_then(|given| given.value).unwrap_or(*stored);
     }
-    let options = &mut subnet.data["PrivateDnsNameOptionsOnLaunch"];
-    if let Some(value) = request.get("EnableResourceNameDnsARecordOnLaunch")["Value"].as_bool() {
-        options["EnableResourceNameDnsARecord"] = value.into();
-    }
-    if let Some(value) = request.text("PrivateDnsHostnameTypeOnLaunch") {
-        options["HostnameType"] = value.into();
+    if let Some(kind) = request.private_dns_hostname_type_on_launch {
+        options.hostname_type = kind;
     }
     changes.put(&subnet);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 pub(super) fn delete_subnet(
     cx: &Context<'_>,
-    request: &Request,
+    request: DeleteSubnetRequest,
     changes: &mut Changes,
-) -> Response {
-    let subnet = SUBNET.named(cx, request)?;
+) -> Result<Empty, Exception> {
+    let subnet = SUBNET.named(cx, &request.subnet_id)?;
     if let Some(task) = interfaces::user(cx, |network| network.subnet == subnet.id()) {
         return Err(SUBNET.in_use(&subnet, &task));
     }
     for mut table in ROUTE_TABLE.of_owner(cx, &subnet.references[0]) {
-        let associations = items_mut(&mut table.data["Associations"]);
-        if associations
-            .extract_if(.., |one| one["SubnetId"] == subnet.id())
-            .count()
-            > 0
-        {
+        let removed = table
+            .data
+            .associations
+            .extract_if(.., |one| one.subnet_id.as_deref() == Some(subnet.id()));
+        if removed.count() > 0 {
             changes.put(&table);
         }
     }

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use quorate_aws::exception::Exception;
-use serde_json::{Value, json};
 
 use super::filter::{Filters, Paths};
+use super::types::{
+    AvailabilityZone, DescribeAvailabilityZonesRequest, DescribeAvailabilityZonesResult,
+};
 use crate::context::Context;
 use crate::machines::instances;
-use crate::untyped::{Request, Response};
 
 /// Terraform configurations commonly take the first three.
 const ZONES_MIN: usize = 3;
@@ -47,25 +48,38 @@ pub(super) fn check(cx: &Context<'_>, zone: &str) -> Result<(), Exception> {
     )))
 }
 
-pub(super) fn describe(cx: &Context<'_>, request: &Request) -> Response {
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeAvailabilityZonesRequest,
+) -> Result<DescribeAvailabilityZonesResult, Exception> {
     // There are no zones to opt in to, so the list is the same either way.
-    request.get("AllAvailabilityZones");
-    let named = [request.texts("ZoneNames"), request.texts("ZoneIds")].concat();
+    let _ = request.all_availability_zones;
+    let named = [request.zone_names, request.zone_ids].concat();
     let mut zones = if named.is_empty() {
         names(cx)
     } else {
         BTreeSet::new()
     };
     for zone in BTreeSet::from_iter(named) {
-        check(cx, zone)?;
-        zones.insert(zone.to_owned());
+        check(cx, &zone)?;
+        zones.insert(zone);
     }
-    let (filters, region) = (Filters::of(request, FILTERS)?, &cx.arn_scope.region);
-    let zones = zones.iter().map(|name| {
-        json!({
-            "ZoneName": name, "ZoneId": name, "ZoneType": "availability-zone", "State": "available", "OptInStatus": "opt-in-not-required",
-            "RegionName": region, "GroupName": region, "NetworkBorderGroup": region, "Messages": [],
-        })
+    let (filters, region) = (
+        Filters::of(&request.filters, FILTERS)?,
+        &cx.arn_scope.region,
+    );
+    let zones = zones.into_iter().map(|name| AvailabilityZone {
+        zone_id: name.clone(),
+        zone_name: name,
+        zone_type: "availability-zone".to_owned(),
+        state: "available".to_owned(),
+        opt_in_status: "opt-in-not-required".to_owned(),
+        region_name: region.clone(),
+        group_name: region.clone(),
+        network_border_group: region.clone(),
+        messages: Vec::new(),
     });
-    Ok(json!({"AvailabilityZones": zones.filter(|zone| filters.pass(zone)).collect::<Value>()}))
+    Ok(DescribeAvailabilityZonesResult {
+        availability_zones: zones.filter(|zone| filters.pass(zone)).collect(),
+    })
 }

@@ -8,7 +8,6 @@ use super::{clusters, definitions};
 use crate::access::{texts, values_at};
 use crate::cloudmap::find_namespace;
 use crate::context::Context;
-use crate::untyped::text;
 
 type Input = Map<String, Value>;
 
@@ -72,9 +71,7 @@ pub(crate) fn namespace(cx: &Context<'_>, input: &Input) -> Vec<String> {
         .flat_map(|path| values_at(input, path))
         .find(|given| !given.is_empty())
         .or_else(|| is_enabled.then(of_cluster)?);
-    let arn = |given: String| {
-        find_namespace(cx, &given).map_or(given, |found| text(&found.data["Arn"]).to_owned())
-    };
+    let arn = |given: String| find_namespace(cx, &given).map_or(given, |found| found.data.arn);
     given.map(arn).into_iter().collect()
 }
 

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::{clusters, tasks};
 use crate::context::{Context, json_body};
 use crate::keychain::Keychain;
-use crate::untyped::derived_id;
+use crate::request::derived_id;
 
 /// The path of the data channel, which the session's id follows. The listener puts the address that the client used before it.
 pub const DATA_CHANNEL_PATH: &str = "/v1/data-channel/";

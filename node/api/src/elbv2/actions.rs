@@ -1,18 +1,20 @@
 //! Checks the actions of a listener or a rule, and brings them into the one form that proxies read.
 
-use quorate_core::balancing::rows::GROUP;
-use quorate_core::table::RowKey;
-
-use super::rows::{Stored, find, invalid, misconfigured};
 use quorate_aws::exception::Exception;
-use serde_json::{Value, json};
+use quorate_core::table::RowKey;
+use quorate_resources::elbv2::{
+    Action, ActionKind, FixedResponse, Forward, Protocol, Redirect, Stickiness, TargetGroup,
+    WeightedGroup,
+};
 
+use super::rows::{find, invalid, misconfigured};
+use super::types;
 use crate::context::Context;
-use crate::untyped::{error, items, pick, text};
+use crate::request::{Given as _, error};
 
 const GROUPS_MAX: usize = 5;
-const WEIGHT_MAX: u64 = 999;
-const STICKINESS_MAX_S: u64 = 604_800;
+const WEIGHT_MAX: u32 = 999;
+const STICKINESS_MAX_S: i64 = 604_800;
 const CONTENT_TYPES: [&str; 5] = [
     "text/plain",
     "text/css",
@@ -20,188 +22,214 @@ const CONTENT_TYPES: [&str; 5] = [
     "application/javascript",
     "application/json",
 ];
-/// Each part of a redirect with the value that leaves it as it is.
-const REDIRECT: [(&str, &str); 5] = [
-    ("Protocol", "#{protocol}"),
-    ("Host", "#{host}"),
-    ("Port", "#{port}"),
-    ("Path", "/#{path}"),
-    ("Query", "#{query}"),
-];
 
-/// The target groups that a listener or a rule forwards to, each with its weight.
-pub(crate) fn forwarded(record: &Stored) -> impl Iterator<Item = (&str, u64)> {
-    let actions = record
-        .data
-        .get("Actions")
-        .unwrap_or(&record.data["DefaultActions"]);
-    items(&actions[0]["ForwardConfig"]["TargetGroups"])
-        .iter()
-        .map(|one| {
-            (
-                text(&one["TargetGroupArn"]),
-                one["Weight"].as_u64().unwrap_or(0),
-            )
-        })
-}
-
-/// The actions as they are stored, and the groups that they refer to. `protocol` is the listener's.
-pub(super) fn parse(
-    cx: &Context<'_>,
-    given: &[Value],
-    protocol: &str,
-) -> Result<(Value, Vec<RowKey>), Exception> {
-    if let Some(other) = given
-        .iter()
-        .map(|one| text(&one["Type"]))
-        .find(|kind| !matches!(*kind, "forward" | "redirect" | "fixed-response"))
-    {
-        return Err(Exception::unsupported(&format!("The action {other}")));
+/// The actions as they are stored. [`check`] must follow.
+pub(super) fn parse(given: Vec<types::Action>) -> Result<Vec<Action>, Exception> {
+    let is_known = |kind: &str| matches!(kind, "forward" | "redirect" | "fixed-response");
+    if let Some(other) = given.iter().find(|one| !is_known(&one.r#type)) {
+        return Err(Exception::unsupported(&format!(
+            "The action {}",
+            other.r#type
+        )));
     }
-    let [given] = given else {
-        return Err(error(
-            "InvalidLoadBalancerActionException",
+    let Ok([given]) = <[_; 1]>::try_from(given) else {
+        return Err(invalid_action(
             "There must be exactly one action: forward, redirect or fixed-response.",
         ));
     };
-    let (mut action, mut groups) = (pick(given, &["Type", "Order"]), Vec::new());
-    match text(&given["Type"]) {
-        "forward" => groups = forward(cx, given, protocol, &mut action)?,
-        other if !protocol.starts_with("HTTP") => {
-            return Err(error(
-                "InvalidLoadBalancerActionException",
-                format!("The action type '{other}' is not valid with the protocol {protocol}"),
-            ));
-        }
-        "redirect" => action["RedirectConfig"] = redirect(&given["RedirectConfig"], protocol)?,
-        _ => action["FixedResponseConfig"] = fixed_response(&given["FixedResponseConfig"])?,
-    }
-    Ok((json!([action]), groups))
+    let kind = match given.r#type.as_str() {
+        "forward" => forward(
+            given.target_group_arn.given(),
+            given.forward_config.unwrap_or_default(),
+        )?,
+        "redirect" => ActionKind::Redirect {
+            redirect_config: redirect(given.redirect_config)?,
+        },
+        _ => ActionKind::FixedResponse {
+            fixed_response_config: fixed_response(given.fixed_response_config)?,
+        },
+    };
+    Ok(vec![Action {
+        order: given.order,
+        kind,
+    }])
 }
 
-fn forward(
+/// Checks actions against the protocol of their listener, and returns the groups that they refer to.
+pub(super) fn check(
     cx: &Context<'_>,
-    given: &Value,
-    protocol: &str,
-    action: &mut Value,
+    actions: &[Action],
+    protocol: Protocol,
 ) -> Result<Vec<RowKey>, Exception> {
-    let mut tuples = items(&given["ForwardConfig"]["TargetGroups"]).to_vec();
-    match (text(&given["TargetGroupArn"]), &tuples[..]) {
-        ("", _) => {}
-        (arn, []) => tuples.push(json!({"TargetGroupArn": arn})),
-        (arn, [only]) if only["TargetGroupArn"] == arn => {}
+    let name = match actions.first().map(|action| &action.kind) {
+        Some(ActionKind::Forward { forward_config, .. }) => {
+            return check_forward(cx, forward_config, protocol);
+        }
+        Some(ActionKind::Redirect { redirect_config })
+            if protocol == Protocol::Https && redirect_config.protocol == "HTTP" =>
+        {
+            return Err(misconfigured("You cannot redirect from HTTPS to HTTP."));
+        }
+        Some(ActionKind::Redirect { .. }) => "redirect",
+        _ => "fixed-response",
+    };
+    match protocol.is_http() {
+        true => Ok(Vec::new()),
+        false => Err(invalid_action(format!(
+            "The action type '{name}' is not valid with the protocol {protocol}"
+        ))),
+    }
+}
+
+fn invalid_action(message: impl Into<String>) -> Exception {
+    error("InvalidLoadBalancerActionException", message)
+}
+
+fn invalid_groups() -> Exception {
+    invalid(format!(
+        "Each target group is named once, with a weight between 0 and {WEIGHT_MAX}."
+    ))
+}
+
+fn forward(arn: Option<&str>, config: types::ForwardActionConfig) -> Result<ActionKind, Exception> {
+    let weighted = |tuple: &types::TargetGroupTuple| {
+        let weight = u32::try_from(tuple.weight.unwrap_or(1))
+            .ok()
+            .filter(|weight| *weight <= WEIGHT_MAX);
+        Ok(WeightedGroup {
+            target_group_arn: tuple.target_group_arn.or_empty().to_owned(),
+            weight: weight.ok_or_else(invalid_groups)?,
+        })
+    };
+    let mut groups = config
+        .target_groups
+        .iter()
+        .map(weighted)
+        .collect::<Result<Vec<_>, Exception>>()?;
+    match (arn, &groups[..]) {
+        (None, _) => {}
+        (Some(arn), []) => groups.push(WeightedGroup {
+            target_group_arn: arn.to_owned(),
+            weight: 1,
+        }),
+        (Some(arn), [only]) if only.target_group_arn == arn => {}
         _ => {
             return Err(invalid(
                 "You cannot specify both a target group ARN and a forward config with other target groups",
             ));
         }
     }
-    if !(1..=GROUPS_MAX).contains(&tuples.len()) {
+    if !(1..=GROUPS_MAX).contains(&groups.len()) {
         return Err(invalid(format!(
             "A forward action needs 1 to {GROUPS_MAX} target groups."
         )));
     }
+    let stickiness = config.target_group_stickiness_config.unwrap_or_default();
+    Ok(ActionKind::Forward {
+        target_group_arn: (groups.len() == 1).then(|| groups[0].target_group_arn.clone()),
+        forward_config: Forward {
+            target_groups: groups,
+            target_group_stickiness_config: Stickiness {
+                enabled: stickiness.enabled == Some(true),
+                duration_seconds: stickiness.duration_seconds,
+            },
+        },
+    })
+}
+
+fn check_forward(
+    cx: &Context<'_>,
+    forward: &Forward,
+    protocol: Protocol,
+) -> Result<Vec<RowKey>, Exception> {
+    use Protocol::{Http, Https, Tcp, TcpUdp, Tls, Udp};
     let mut keys = Vec::new();
-    for tuple in &mut tuples {
-        let group = find(cx, GROUP, text(&tuple["TargetGroupArn"]))?;
-        let own = text(&group.data["Protocol"]);
+    for WeightedGroup {
+        target_group_arn: arn,
+        ..
+    } in &forward.target_groups
+    {
+        let group = find::<TargetGroup>(cx, arn)?;
         if !matches!(
-            (protocol, own),
-            ("HTTP" | "HTTPS", "HTTP" | "HTTPS")
-                | ("TCP" | "TLS", "TCP" | "TLS")
-                | ("UDP", "UDP")
-                | ("TCP" | "UDP" | "TCP_UDP", "TCP_UDP")
+            (protocol, group.data.protocol),
+            (Http | Https, Http | Https)
+                | (Tcp | Tls, Tcp | Tls)
+                | (Udp, Udp)
+                | (Tcp | Udp | TcpUdp, TcpUdp)
         ) {
             return Err(error(
                 "IncompatibleProtocolsException",
                 format!(
-                    "The listener and the following target groups have incompatible protocols: {}",
-                    text(&tuple["TargetGroupArn"])
+                    "The listener and the following target groups have incompatible protocols: {arn}"
                 ),
             ));
         }
-        if tuple["Weight"].is_null() {
-            tuple["Weight"] = 1.into();
-        }
-        if tuple["Weight"]
-            .as_u64()
-            .is_none_or(|weight| weight > WEIGHT_MAX)
-            || keys.contains(&group.key)
-        {
-            return Err(invalid(format!(
-                "Each target group is named once, with a weight between 0 and {WEIGHT_MAX}."
-            )));
+        if keys.contains(&group.key) {
+            return Err(invalid_groups());
         }
         keys.push(group.key);
     }
-    let mut stickiness = pick(
-        &given["ForwardConfig"]["TargetGroupStickinessConfig"],
-        &["Enabled", "DurationSeconds"],
-    );
-    stickiness["Enabled"] = (stickiness["Enabled"] == true).into();
-    if stickiness["Enabled"] == true
-        && protocol.starts_with("HTTP")
-        && !stickiness["DurationSeconds"]
-            .as_u64()
-            .is_some_and(|seconds| (1..=STICKINESS_MAX_S).contains(&seconds))
+    let Stickiness {
+        enabled,
+        duration_seconds,
+    } = forward.target_group_stickiness_config;
+    if enabled
+        && protocol.is_http()
+        && !duration_seconds.is_some_and(|seconds| (1..=STICKINESS_MAX_S).contains(&seconds))
     {
         return Err(invalid(format!(
             "Target group stickiness needs DurationSeconds between 1 and {STICKINESS_MAX_S}."
         )));
     }
-    if let [only] = &tuples[..] {
-        action["TargetGroupArn"] = only["TargetGroupArn"].clone();
-    }
-    action["ForwardConfig"] =
-        json!({"TargetGroups": tuples, "TargetGroupStickinessConfig": stickiness});
     Ok(keys)
 }
 
-fn redirect(given: &Value, protocol: &str) -> Result<Value, Exception> {
-    if given.is_null() {
-        return Err(invalid("A redirect action needs a RedirectConfig."));
-    }
-    let mut config = pick(given, &["StatusCode"]);
-    for (member, unchanged) in REDIRECT {
-        let value = given[member].as_str().unwrap_or(unchanged);
-        let is_valid = value.bytes().all(|byte| byte.is_ascii_graphic())
-            && match member {
-                "Port" => value == unchanged || value.parse().is_ok_and(|port: u16| port > 0),
-                "Path" => value.starts_with('/'),
-                _ => true,
+fn redirect(given: Option<types::RedirectActionConfig>) -> Result<Redirect, Exception> {
+    let given = given.ok_or_else(|| invalid("A redirect action needs a RedirectConfig."))?;
+    let mut is_loop = true;
+    // `unchanged` is the value that leaves that part of the URL as it is.
+    let mut part =
+        |member: &str, given: Option<String>, unchanged: &str, is_valid: fn(&str) -> bool| {
+            let Some(value) = given.filter(|value| value != unchanged) else {
+                return Ok(unchanged.to_owned());
             };
-        if !is_valid {
-            return Err(invalid(format!(
-                "The {member} of the redirect is not valid in a URL."
-            )));
-        }
-        config[member] = value.into();
-    }
-    if REDIRECT[..4]
-        .iter()
-        .all(|(member, unchanged)| config[member] == *unchanged)
-    {
-        return Err(error(
-            "InvalidLoadBalancerActionException",
+            is_loop &= member == "Query";
+            match value.bytes().all(|byte| byte.is_ascii_graphic()) && is_valid(&value) {
+                true => Ok(value),
+                false => Err(invalid(format!(
+                    "The {member} of the redirect is not valid in a URL."
+                ))),
+            }
+        };
+    let config = Redirect {
+        protocol: part("Protocol", given.protocol, "#{protocol}", |_| true)?,
+        host: part("Host", given.host, "#{host}", |_| true)?,
+        port: part("Port", given.port, "#{port}", |port| {
+            port.parse().is_ok_and(|port: u16| port > 0)
+        })?,
+        path: part("Path", given.path, "/#{path}", |path| path.starts_with('/'))?,
+        query: part("Query", given.query, "#{query}", |_| true)?,
+        status_code: given.status_code,
+    };
+    match is_loop {
+        true => Err(invalid_action(
             "The redirect configuration is not valid because it creates a loop.",
-        ));
+        )),
+        false => Ok(config),
     }
-    if protocol == "HTTPS" && config["Protocol"] == "HTTP" {
-        return Err(misconfigured("You cannot redirect from HTTPS to HTTP."));
-    }
-    Ok(config)
 }
 
-fn fixed_response(given: &Value) -> Result<Value, Exception> {
-    if given.is_null()
-        || given["ContentType"]
-            .as_str()
-            .is_some_and(|kind| !CONTENT_TYPES.contains(&kind))
-    {
-        return Err(invalid(format!(
+fn fixed_response(given: Option<FixedResponse>) -> Result<FixedResponse, Exception> {
+    let is_valid = |given: &FixedResponse| {
+        given
+            .content_type
+            .as_deref()
+            .is_none_or(|kind| CONTENT_TYPES.contains(&kind))
+    };
+    given.filter(is_valid).ok_or_else(|| {
+        invalid(format!(
             "A fixed response needs a FixedResponseConfig, whose ContentType is one of {}.",
             CONTENT_TYPES.join(", ")
-        )));
-    }
-    Ok(given.clone())
+        ))
+    })
 }

@@ -1,19 +1,23 @@
 //! The attributes of balancers, target groups and listeners: their defaults, and the values that Quorate takes.
 
-use quorate_core::balancing::rows::{BALANCER, GROUP, LISTENER};
+use quorate_aws::exception::Exception;
+use quorate_resources::elbv2::{Attributes, BalancerType, Listener, LoadBalancer, TargetGroup};
 
 use self::Values::{Bool, Number, OneOf, Only, Text};
-use super::rows::{Stored, find, invalid};
-use quorate_aws::exception::Exception;
-use serde_json::{Value, json};
-
+use super::rows::{find, invalid};
+use super::types::{
+    DescribeListenerAttributesInput, DescribeLoadBalancerAttributesInput,
+    DescribeLoadBalancerAttributesOutput as Output, DescribeTargetGroupAttributesInput,
+    LoadBalancerAttribute, ModifyListenerAttributesInput, ModifyLoadBalancerAttributesInput,
+    ModifyTargetGroupAttributesInput,
+};
 use crate::context::Context;
-use crate::records::Changes;
-use crate::untyped::{Request, Response, text};
+use crate::records::{Changes, Resource};
+use crate::request::Given as _;
 
 const TEXT_MAX_BYTES: usize = 1024;
 
-enum Values {
+pub(super) enum Values {
     Bool,
     Number(u32, u32),
     OneOf(&'static [&'static str]),
@@ -98,70 +102,167 @@ const OF_NETWORK_GROUPS: &[Attribute] = &[
 const OF_HTTP_LISTENERS: &[Attribute] = &[("routing.http.response.server.enabled", "true", Bool)];
 const OF_NETWORK_LISTENERS: &[Attribute] = &[("tcp.idle_timeout.seconds", "350", Number(60, 6000))];
 
-fn known(record: &Stored) -> impl Iterator<Item = &'static Attribute> + use<> {
-    let is_http =
-        record.data["Type"] == "application" || text(&record.data["Protocol"]).starts_with("HTTP");
-    let lists: [&[Attribute]; 2] = match (record.key.kind.as_str(), is_http) {
-        (BALANCER, true) => [OF_BALANCERS, OF_APPLICATION_BALANCERS],
-        (BALANCER, false) => [OF_BALANCERS, OF_NETWORK_BALANCERS],
-        (GROUP, true) => [OF_GROUPS, OF_HTTP_GROUPS],
-        (GROUP, false) => [OF_GROUPS, OF_NETWORK_GROUPS],
-        (_, true) => [OF_HTTP_LISTENERS, &[]],
-        (_, false) => [OF_NETWORK_LISTENERS, &[]],
+pub(super) trait HasAttributes: Resource {
+    /// The lists of the attributes that it has, and their values.
+    fn attributes(&mut self) -> ([&'static [Attribute]; 2], &mut Attributes);
+
+    /// Stores the defaults in a new row, so that proxies need none of their own.
+    fn initialize_attributes(&mut self) {
+        let (known, values) = self.attributes();
+        values.0.extend(
+            known
+                .into_iter()
+                .flatten()
+                .map(|(name, default, _)| ((*name).to_owned(), (*default).to_owned())),
+        );
+    }
+}
+
+impl HasAttributes for LoadBalancer {
+    fn attributes(&mut self) -> ([&'static [Attribute]; 2], &mut Attributes) {
+        let of_type = match self.r#type {
+            BalancerType::Application => OF_APPLICATION_BALANCERS,
+            BalancerType::Network => OF_NETWORK_BALANCERS,
+        };
+        ([OF_BALANCERS, of_type], &mut self.attributes)
+    }
+}
+
+impl HasAttributes for TargetGroup {
+    fn attributes(&mut self) -> ([&'static [Attribute]; 2], &mut Attributes) {
+        let of_protocol = if self.protocol.is_http() {
+            OF_HTTP_GROUPS
+        } else {
+            OF_NETWORK_GROUPS
+        };
+        ([OF_GROUPS, of_protocol], &mut self.attributes)
+    }
+}
+
+impl HasAttributes for Listener {
+    fn attributes(&mut self) -> ([&'static [Attribute]; 2], &mut Attributes) {
+        let of_protocol = if self.protocol.is_http() {
+            OF_HTTP_LISTENERS
+        } else {
+            OF_NETWORK_LISTENERS
+        };
+        ([of_protocol, &[]], &mut self.attributes)
+    }
+}
+
+pub(super) fn describe_of_balancer(
+    cx: &Context<'_>,
+    request: DescribeLoadBalancerAttributesInput,
+) -> Result<Output, Exception> {
+    Ok(render(
+        &find::<LoadBalancer>(cx, request.load_balancer_arn.required("LoadBalancerArn")?)?
+            .data
+            .attributes,
+    ))
+}
+
+pub(super) fn modify_of_balancer(
+    cx: &Context<'_>,
+    request: ModifyLoadBalancerAttributesInput,
+    changes: &mut Changes,
+) -> Result<Output, Exception> {
+    modify::<LoadBalancer>(
+        cx,
+        request.load_balancer_arn.required("LoadBalancerArn")?,
+        &request.attributes,
+        changes,
+    )
+}
+
+pub(super) fn describe_of_group(
+    cx: &Context<'_>,
+    request: DescribeTargetGroupAttributesInput,
+) -> Result<Output, Exception> {
+    Ok(render(
+        &find::<TargetGroup>(cx, request.target_group_arn.required("TargetGroupArn")?)?
+            .data
+            .attributes,
+    ))
+}
+
+pub(super) fn modify_of_group(
+    cx: &Context<'_>,
+    request: ModifyTargetGroupAttributesInput,
+    changes: &mut Changes,
+) -> Result<Output, Exception> {
+    modify::<TargetGroup>(
+        cx,
+        request.target_group_arn.required("TargetGroupArn")?,
+        &request.attributes,
+        changes,
+    )
+}
+
+pub(super) fn describe_of_listener(
+    cx: &Context<'_>,
+    request: DescribeListenerAttributesInput,
+) -> Result<Output, Exception> {
+    Ok(render(
+        &find::<Listener>(cx, request.listener_arn.required("ListenerArn")?)?
+            .data
+            .attributes,
+    ))
+}
+
+pub(super) fn modify_of_listener(
+    cx: &Context<'_>,
+    request: ModifyListenerAttributesInput,
+    changes: &mut Changes,
+) -> Result<Output, Exception> {
+    modify::<Listener>(
+        cx,
+        request.listener_arn.required("ListenerArn")?,
+        &request.attributes,
+        changes,
+    )
+}
+
+fn render(attributes: &Attributes) -> Output {
+    let item = |(key, value): (&String, &String)| LoadBalancerAttribute {
+        key: Some(key.clone()),
+        value: Some(value.clone()),
     };
-    lists.into_iter().flatten()
+    Output {
+        attributes: attributes.0.iter().map(item).collect(),
+    }
 }
 
-/// Stores the defaults in a new row, so that proxies need none of their own.
-pub(super) fn initialize(record: &mut Stored) {
-    record.data["Attributes"] = known(record)
-        .map(|(name, default, _)| (*name, *default))
-        .collect();
-}
-
-fn requested(cx: &Context<'_>, request: &Request) -> Result<Stored, Exception> {
-    let (kind, member) = match cx.operation {
-        name if name.contains("LoadBalancer") => (BALANCER, "LoadBalancerArn"),
-        name if name.contains("TargetGroup") => (GROUP, "TargetGroupArn"),
-        _ => (LISTENER, "ListenerArn"),
-    };
-    find(cx, kind, request.required(member)?)
-}
-
-fn render(record: &Stored) -> Value {
-    let all = record.data["Attributes"].as_object().into_iter().flatten();
-    json!({"Attributes": all.map(|(key, value)| json!({"Key": key, "Value": value})).collect::<Value>()})
-}
-
-pub(super) fn describe(cx: &Context<'_>, request: &Request) -> Response {
-    Ok(render(&requested(cx, request)?))
-}
-
-pub(super) fn modify(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let mut record = requested(cx, request)?;
-    for given in request.list("Attributes") {
-        let (key, value) = (text(&given["Key"]), text(&given["Value"]));
-        match known(&record).find(|(name, ..)| *name == key) {
+fn modify<T: HasAttributes>(
+    cx: &Context<'_>,
+    arn: &str,
+    given: &[LoadBalancerAttribute],
+    changes: &mut Changes,
+) -> Result<Output, Exception> {
+    let mut record = find::<T>(cx, arn)?;
+    let (known, values) = record.data.attributes();
+    for (key, value) in given
+        .iter()
+        .map(|one| (one.key.or_empty(), one.value.or_empty()))
+    {
+        match known.into_iter().flatten().find(|(name, ..)| *name == key) {
             Some(attribute) => check(attribute, value)?,
             // Terraform sends every attribute of a listener, with no value for those that are not set.
             None if value.is_empty() => continue,
             None => return Err(Exception::unsupported(&format!("The attribute {key}"))),
         }
-        record.data["Attributes"][key] = value.into();
+        values.0.insert(key.to_owned(), value.to_owned());
     }
-    let value = |key: &str| text(&record.data["Attributes"][key]);
-    if (
-        value("stickiness.enabled"),
-        value("stickiness.type"),
-        value("stickiness.app_cookie.cookie_name"),
-    ) == ("true", "app_cookie", "")
+    if values.is_on("stickiness.enabled")
+        && values.text("stickiness.type") == "app_cookie"
+        && values.text("stickiness.app_cookie.cookie_name").is_empty()
     {
         return Err(invalid(
             "Stickiness of type app_cookie needs stickiness.app_cookie.cookie_name.",
         ));
     }
+    let output = render(values);
     changes.put(&record);
-    Ok(render(&record))
+    Ok(output)
 }
 
 fn check((key, default, values): &Attribute, value: &str) -> Result<(), Exception> {

@@ -2,18 +2,24 @@
 
 use std::net::Ipv4Addr;
 
-use super::rows::{self, Stored, find, invalid, misconfigured};
-use super::settings::Settings;
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;
-use quorate_core::balancing::rows::{BALANCER, LISTENER, RULE, ports_of};
-use quorate_core::network::rows as network;
+use quorate_core::balancing::rows::{BALANCER, ports_of};
+use quorate_core::network::{ADDRESS_ATTRIBUTE, rows as network};
 use quorate_core::table::RowKey;
-use serde_json::{Value, json};
+use quorate_resources::Empty;
+use quorate_resources::elbv2::{
+    Attributes, BalancerType, Listener, LoadBalancer, Rule, Scheme, Zone,
+};
+use serde::Serialize;
 
+use super::attributes::HasAttributes as _;
+use super::rows::{self, find, invalid, misconfigured};
+use super::settings::Settings;
+use super::types::*;
 use crate::context::Context;
-use crate::records::Changes;
-use crate::untyped::{Request, Response, error, text};
+use crate::records::{Changes, Record};
+use crate::request::{Given, error};
 
 const SUBNETS_MAX: usize = 16;
 const GROUPS_MAX: usize = 5;
@@ -23,120 +29,152 @@ const PROBLEMS_SHOWN: usize = 10;
 /// A tag, because Terraform can set no other kind of setting that AWS lacks.
 const FLOATING_TAG: &str = "quorate:floating-address";
 
-pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let (name, kind) = (
-        request.required("Name")?,
-        request.text("Type").unwrap_or("application"),
-    );
-    rows::check_name(name)?;
-    let prefix = match kind {
-        "application" => "app",
-        "network" => "net",
-        other => {
-            return Err(Exception::unsupported(&format!(
-                "The load balancer type {other}"
-            )));
-        }
-    };
-    let data = json!({
-        "LoadBalancerName": name, "Type": kind, "Scheme": request.text("Scheme").unwrap_or("internet-facing"), "IpAddressType": "ipv4",
-        "CanonicalHostedZoneId": "ZQUORATEELB", "CreatedTime": cx.now.as_epoch_seconds(),
-    });
-    let mut balancer = rows::create(
-        cx,
-        request,
-        (BALANCER, "LoadBalancerArn"),
-        &format!("{prefix}/{name}"),
-        data,
-    )?;
-    let suffix = &balancer.id()[balancer.id().len() - 8..];
-    balancer.data["DNSName"] = format!(
-        "{}-{suffix}.{}",
-        name.to_lowercase(),
-        Settings::of(cx.state).domain()
-    )
-    .into();
-    super::attributes::initialize(&mut balancer);
-    place(cx, request, &mut balancer)?;
-    attach(cx, &request.texts("SecurityGroups"), &mut balancer)?;
-    let others = rows::all(cx, BALANCER, "");
-    match others
-        .iter()
-        .find(|one| one.data["LoadBalancerName"] == name)
-    {
-        Some(same)
-            if ["Type", "Scheme", "AvailabilityZones", "SecurityGroups"]
-                .iter()
-                .all(|member| same.data[member] == balancer.data[member])
-                && floating_tag(same) == floating_tag(&balancer) =>
-        {
-            return Ok(json!({"LoadBalancers": [render(cx, same)]}));
-        }
-        Some(_) => {
-            return Err(error(
-                "DuplicateLoadBalancerNameException",
-                format!(
-                    "A load balancer with the same name '{name}' exists, but with different settings"
-                ),
-            ));
-        }
-        None => rows::check_limit(
-            others.len() + 1,
-            crate::quotas::limit(cx.state, BALANCER),
-            "TooManyLoadBalancersException",
-            "load balancers",
-        )?,
-    }
-    apply_floating_tag(cx, &mut balancer)?;
-    changes.put(&rows::name_lock(cx));
-    changes.put(&balancer);
-    Ok(json!({"LoadBalancers": [render(cx, &balancer)]}))
+type Balancer = Record<LoadBalancer>;
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Described {
+    #[serde(flatten)]
+    balancer: LoadBalancer,
+    state: BalancerState,
 }
 
-fn floating_tag(balancer: &Stored) -> Option<String> {
+#[derive(Serialize)]
+#[serde(tag = "Code", content = "Reason", rename_all = "snake_case")]
+enum BalancerState {
+    Active(Option<String>),
+    ActiveImpaired(String),
+}
+
+pub(super) fn create(
+    cx: &Context<'_>,
+    request: CreateLoadBalancerInput,
+    changes: &mut Changes,
+) -> Result<CreateLoadBalancerOutput, Exception> {
+    let (name, kind) = (
+        request.name.required("Name")?,
+        request.r#type.given().unwrap_or("application"),
+    );
+    rows::check_name(name)?;
+    let r#type = BalancerType::parse(kind)
+        .ok_or_else(|| Exception::unsupported(&format!("The load balancer type {kind}")))?;
+    let parent = format!("{}/{name}", &kind[..3]);
+    let mut balancer = rows::create(cx, &parent, &request.tags, |arn| LoadBalancer {
+        dns_name: format!(
+            "{}-{}.{}",
+            name.to_lowercase(),
+            &arn[arn.len() - 8..],
+            Settings::of(cx.state).domain()
+        ),
+        load_balancer_arn: arn,
+        load_balancer_name: name.to_owned(),
+        r#type,
+        scheme: Scheme::parse(request.scheme.or_empty()).unwrap_or(Scheme::InternetFacing),
+        ip_address_type: "ipv4".to_owned(),
+        canonical_hosted_zone_id: "ZQUORATEELB".to_owned(),
+        created_time: cx.now.as_epoch_seconds(),
+        vpc_id: None,
+        availability_zones: Vec::new(),
+        security_groups: Vec::new(),
+        enforce_security_group_inbound_rules_on_private_link_traffic: None,
+        floating_address: None,
+        attributes: Attributes::default(),
+    })?;
+    balancer.data.initialize_attributes();
+    check_ipv4(
+        &request.ip_address_type,
+        &request.enable_prefix_for_ipv6_source_nat,
+    )?;
+    place(cx, request.subnets, &request.subnet_mappings, &mut balancer)?;
+    attach(cx, request.security_groups, &mut balancer)?;
+    let settings = |one: &Balancer| {
+        let data = one.data.clone();
+        (
+            data.r#type,
+            data.scheme,
+            data.availability_zones,
+            data.security_groups,
+            floating_tag(one),
+        )
+    };
+    match Balancer::list(cx.state, "").find(|one| one.data.load_balancer_name == name) {
+        Some(same) if settings(&same) == settings(&balancer) => balancer = same,
+        Some(_) => {
+            let message = format!(
+                "A load balancer with the same name '{name}' exists, but with different settings"
+            );
+            return Err(error("DuplicateLoadBalancerNameException", message));
+        }
+        None => {
+            let (count, limit) = (
+                cx.state.table().count(BALANCER) + 1,
+                crate::quotas::limit(cx.state, BALANCER),
+            );
+            rows::check_limit(
+                count,
+                limit,
+                "TooManyLoadBalancersException",
+                "load balancers",
+            )?;
+            apply_floating_tag(cx, &mut balancer)?;
+            rows::lock_names(cx, changes);
+            changes.put(&balancer);
+        }
+    }
+    Ok(CreateLoadBalancerOutput {
+        load_balancers: vec![render(cx, balancer)],
+    })
+}
+
+fn floating_tag(balancer: &Balancer) -> Option<String> {
     let tag = balancer.tags.iter().find(|tag| tag.key == FLOATING_TAG)?;
     Some(tag.value.clone())
 }
 
+fn check_ipv4(
+    address_type: &Option<String>,
+    ipv6_source_nat: &Option<String>,
+) -> Result<(), Exception> {
+    rows::only("IpAddressType", address_type, "ipv4")?;
+    rows::only("EnablePrefixForIpv6SourceNat", ipv6_source_nat, "off")
+}
+
 /// Sets the subnets. They decide which security group rules admit the balancer, not where it runs, and need not exist.
-fn place(cx: &Context<'_>, request: &Request, balancer: &mut Stored) -> Result<(), Exception> {
-    rows::only(request, "IpAddressType", "ipv4")?;
-    rows::only(request, "EnablePrefixForIpv6SourceNat", "off")?;
-    let mut ids = request.texts("Subnets");
-    for mapping in request.list("SubnetMappings") {
-        if let Some(member) = mapping
-            .as_object()
-            .and_then(|all| all.keys().find(|name| *name != "SubnetId"))
-        {
+fn place(
+    cx: &Context<'_>,
+    mut ids: Vec<String>,
+    mappings: &[SubnetMapping],
+    balancer: &mut Balancer,
+) -> Result<(), Exception> {
+    for mapping in mappings {
+        if let Some(member) = mapping.others.first() {
             return Err(Exception::unsupported(&format!(
                 "SubnetMappings.{member} (use the tag {FLOATING_TAG} for a fixed address)"
             )));
         }
-        ids.push(text(&mapping["SubnetId"]));
+        ids.push(mapping.subnet_id.or_empty().to_owned());
     }
     check_ids(&ids, SUBNETS_MAX, "subnets")?;
     let mut vpcs = ids
         .iter()
-        .filter_map(|id| network::subnet(cx.state, id))
-        .map(|subnet| subnet.vpc_id);
+        .filter_map(|id| Some(network::subnet(cx.state, id)?.vpc_id));
     let vpc = vpcs.next();
     if vpcs.any(|other| Some(&other) != vpc.as_ref()) {
         return Err(misconfigured("The subnets must belong to the same VPC."));
     }
-    let zone = |id: &&str| match network::subnet(cx.state, id) {
-        Some(subnet) => {
-            json!({"SubnetId": id, "ZoneName": subnet.availability_zone, "LoadBalancerAddresses": []})
-        }
-        None => json!({"SubnetId": id, "LoadBalancerAddresses": []}),
-    };
-    (balancer.data["VpcId"], balancer.data["AvailabilityZones"]) =
-        (vpc.into(), ids.iter().map(zone).collect());
     refer(cx, balancer, network::SUBNET, &ids);
+    let zone = |subnet_id: String| Zone {
+        zone_name: network::subnet(cx.state, &subnet_id).map(|subnet| subnet.availability_zone),
+        subnet_id,
+        load_balancer_addresses: Vec::new(),
+    };
+    (balancer.data.vpc_id, balancer.data.availability_zones) =
+        (vpc, ids.into_iter().map(zone).collect());
     Ok(())
 }
 
-fn attach(cx: &Context<'_>, groups: &[&str], balancer: &mut Stored) -> Result<(), Exception> {
-    check_ids(groups, GROUPS_MAX, "security groups")?;
+fn attach(cx: &Context<'_>, groups: Vec<String>, balancer: &mut Balancer) -> Result<(), Exception> {
+    check_ids(&groups, GROUPS_MAX, "security groups")?;
     if let Some(unknown) = groups
         .iter()
         .find(|id| network::vpc_of_group(cx.state, id).is_none())
@@ -146,12 +184,12 @@ fn attach(cx: &Context<'_>, groups: &[&str], balancer: &mut Stored) -> Result<()
             format!("The security group '{unknown}' does not exist."),
         ));
     }
-    balancer.data["SecurityGroups"] = groups.into();
-    refer(cx, balancer, network::GROUP, groups);
+    refer(cx, balancer, network::GROUP, &groups);
+    balancer.data.security_groups = groups;
     Ok(())
 }
 
-fn check_ids(ids: &[&str], max: usize, what: &str) -> Result<(), Exception> {
+fn check_ids(ids: &[String], max: usize, what: &str) -> Result<(), Exception> {
     if ids.len() > max || ids.iter().any(|id| id.len() > ID_MAX_BYTES) {
         return Err(invalid(format!(
             "A load balancer has at most {max} {what}, with ids of at most {ID_MAX_BYTES} characters."
@@ -161,7 +199,7 @@ fn check_ids(ids: &[&str], max: usize, what: &str) -> Result<(), Exception> {
 }
 
 /// Replaces the references of one kind, so that EC2 refuses to delete what the balancer uses.
-fn refer(cx: &Context<'_>, balancer: &mut Stored, kind: &str, ids: &[&str]) {
+fn refer(cx: &Context<'_>, balancer: &mut Balancer, kind: &str, ids: &[String]) {
     balancer.references.retain(|key| key.kind != kind);
     balancer.references.extend(
         ids.iter()
@@ -171,28 +209,32 @@ fn refer(cx: &Context<'_>, balancer: &mut Stored, kind: &str, ids: &[&str]) {
 }
 
 /// Copies the tag into the row, which is all that proxies get.
-pub(super) fn apply_floating_tag(cx: &Context<'_>, balancer: &mut Stored) -> Result<(), Exception> {
-    let tag = floating_tag(balancer);
-    if let Some(given) = &tag {
-        if !given.parse().is_ok_and(is_routable) {
-            return Err(invalid(format!(
-                "The tag {FLOATING_TAG} must be an unused IPv4 address of the ingress instances' network."
-            )));
-        }
-        let is_taken = rows::all(cx, BALANCER, "")
-            .iter()
-            .any(|other| other.key != balancer.key && other.data["FloatingAddress"] == *given)
-            || cx
-                .state
-                .instances()
-                .any(|one| one.attribute(quorate_core::network::ADDRESS_ATTRIBUTE) == Some(given));
-        if is_taken {
-            return Err(misconfigured(format!(
-                "{given} belongs to an instance or to another load balancer."
-            )));
-        }
+pub(super) fn apply_floating_tag(
+    cx: &Context<'_>,
+    balancer: &mut Balancer,
+) -> Result<(), Exception> {
+    balancer.data.floating_address = None;
+    let Some(given) = floating_tag(balancer) else {
+        return Ok(());
+    };
+    let address = given.parse().ok().filter(|address| is_routable(*address));
+    if address.is_none() {
+        return Err(invalid(format!(
+            "The tag {FLOATING_TAG} must be an unused IPv4 address of the ingress instances' network."
+        )));
     }
-    balancer.data["FloatingAddress"] = tag.into();
+    if Balancer::list(cx.state, "")
+        .any(|other| other.key != balancer.key && other.data.floating_address == address)
+        || cx
+            .state
+            .instances()
+            .any(|one| one.attribute(ADDRESS_ATTRIBUTE) == Some(&given))
+    {
+        return Err(misconfigured(format!(
+            "{given} belongs to an instance or to another load balancer."
+        )));
+    }
+    balancer.data.floating_address = address;
     Ok(())
 }
 
@@ -201,9 +243,15 @@ pub(super) fn is_routable(address: Ipv4Addr) -> bool {
     !address.is_loopback() && !address.is_link_local() && (1..224).contains(&address.octets()[0])
 }
 
-fn render(cx: &Context<'_>, balancer: &Stored) -> Value {
-    let mut shown = rows::shown(balancer);
-    let ports: Vec<_> = rows::children(cx, LISTENER, balancer)
+fn render(cx: &Context<'_>, balancer: Balancer) -> Described {
+    Described {
+        state: state(cx, &balancer),
+        balancer: balancer.data,
+    }
+}
+
+fn state(cx: &Context<'_>, balancer: &Balancer) -> BalancerState {
+    let ports: Vec<_> = rows::children::<Listener>(cx, &balancer.key)
         .iter()
         .flat_map(|one| ports_of(&one.data))
         .collect();
@@ -213,7 +261,7 @@ fn render(cx: &Context<'_>, balancer: &Stored) -> Value {
         .ingress_instances()
         .filter_map(|one| Some((one, one.proxy.as_ref()?)))
     {
-        let reported = ["", text(&balancer.data["LoadBalancerArn"])]
+        let reported = ["", &balancer.data.load_balancer_arn]
             .into_iter()
             .filter_map(|key| proxy.status.problems.get(key).cloned());
         let contested = instance
@@ -232,98 +280,140 @@ fn render(cx: &Context<'_>, balancer: &Stored) -> Value {
                 .map(|problem| format!("{} ({}): {problem}", instance.id, instance.hostname)),
         );
         let holds = proxy.status.floating.iter().find(|address| {
-            instance.connected && balancer.data["FloatingAddress"] == address.to_string()
+            instance.connected && balancer.data.floating_address == Some(**address)
         });
         holder = holder.or(holds
             .map(|address| format!("{address} is on {} ({}).", instance.id, instance.hostname)));
     }
     problems.truncate(PROBLEMS_SHOWN);
     // Terraform waits for `active`, and a stack may be applied before any machine has joined.
-    shown["State"] = match cx.state.ingress_instances().next() {
-        None => {
-            json!({"Code": "active", "Reason": "No container instance serves load balancers yet."})
-        }
-        Some(_) if problems.is_empty() => json!({"Code": "active", "Reason": holder}),
-        Some(_) => json!({"Code": "active_impaired", "Reason": problems.join("; ")}),
-    };
-    shown
+    match cx.state.ingress_instances().next() {
+        None => BalancerState::Active(Some(
+            "No container instance serves load balancers yet.".to_owned(),
+        )),
+        Some(_) if problems.is_empty() => BalancerState::Active(holder),
+        Some(_) => BalancerState::ActiveImpaired(problems.join("; ")),
+    }
 }
 
 /// The name of each balancer that is `active_impaired`, with the reason.
 pub(crate) fn impaired(cx: &Context<'_>) -> Vec<(String, String)> {
-    let balancers = rows::all(cx, BALANCER, "");
-    let shown = balancers.iter().map(|one| render(cx, one));
-    let impaired = shown.filter(|one| one["State"]["Code"] == "active_impaired");
-    impaired
-        .map(|one| {
-            (
-                text(&one["LoadBalancerName"]).to_owned(),
-                text(&one["State"]["Reason"]).to_owned(),
-            )
-        })
-        .collect()
-}
-
-fn requested(cx: &Context<'_>, request: &Request) -> Result<Stored, Exception> {
-    find(cx, BALANCER, request.required("LoadBalancerArn")?)
-}
-
-pub(super) fn describe(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    let found = rows::named(cx, request, BALANCER, "LoadBalancerArns")?
-        .unwrap_or_else(|| rows::all(cx, BALANCER, ""));
-    rows::page(paging, "LoadBalancers", found, |one| render(cx, one))
-}
-
-pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    // AWS's call succeeds for a balancer that does not exist.
-    let Some(balancer) = rows::unless_missing(requested(cx, request))? else {
-        return Ok(json!({}));
+    let impaired = |one: Balancer| match state(cx, &one) {
+        BalancerState::ActiveImpaired(reason) => Some((one.data.load_balancer_name, reason)),
+        BalancerState::Active(_) => None,
     };
-    if balancer.data["Attributes"]["deletion_protection.enabled"] == "true" {
-        return Err(error(
-            "OperationNotPermittedException",
-            format!(
-                "Load balancer '{}' cannot be deleted because deletion protection is enabled",
-                text(&balancer.data["LoadBalancerArn"])
-            ),
-        ));
+    Balancer::list(cx.state, "").filter_map(impaired).collect()
+}
+
+pub(super) fn requested(cx: &Context<'_>, arn: &impl Given) -> Result<Balancer, Exception> {
+    find(cx, arn.required("LoadBalancerArn")?)
+}
+
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeLoadBalancersInput,
+    paging: &Paging,
+) -> Result<DescribeLoadBalancersOutput, Exception> {
+    let found = rows::named(cx, &request.load_balancer_arns, &request.names)?;
+    let page = rows::page(
+        paging,
+        found.unwrap_or_else(|| Balancer::list(cx.state, "").collect()),
+    )?;
+    Ok(DescribeLoadBalancersOutput {
+        load_balancers: page.items.into_iter().map(|one| render(cx, one)).collect(),
+        next_marker: page.next_token,
+    })
+}
+
+pub(super) fn delete(
+    cx: &Context<'_>,
+    request: DeleteLoadBalancerInput,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    // AWS's call succeeds for a balancer that does not exist.
+    let Some(balancer) = rows::unless_missing(requested(cx, &request.load_balancer_arn))? else {
+        return Ok(Empty {});
+    };
+    if balancer
+        .data
+        .attributes
+        .is_on("deletion_protection.enabled")
+    {
+        let message = format!(
+            "Load balancer '{}' cannot be deleted because deletion protection is enabled",
+            request.load_balancer_arn
+        );
+        return Err(error("OperationNotPermittedException", message));
     }
-    [RULE, LISTENER]
-        .into_iter()
-        .flat_map(|kind| rows::children(cx, kind, &balancer))
-        .for_each(|child| changes.delete(&child));
+    rows::children::<Rule>(cx, &balancer.key)
+        .iter()
+        .for_each(|rule| changes.delete(rule));
+    rows::children::<Listener>(cx, &balancer.key)
+        .iter()
+        .for_each(|listener| changes.delete(listener));
     changes.delete(&balancer);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 pub(super) fn set_security_groups(
     cx: &Context<'_>,
-    request: &Request,
+    request: SetSecurityGroupsInput,
     changes: &mut Changes,
-) -> Response {
-    let mut balancer = requested(cx, request)?;
-    attach(cx, &request.texts("SecurityGroups"), &mut balancer)?;
+) -> Result<SetSecurityGroupsOutput, Exception> {
+    let mut balancer = requested(cx, &request.load_balancer_arn)?;
+    attach(cx, request.security_groups, &mut balancer)?;
     // There is no PrivateLink traffic, so both values hold.
-    const PRIVATE_LINK: &str = "EnforceSecurityGroupInboundRulesOnPrivateLinkTraffic";
-    balancer.data[PRIVATE_LINK] = request.get(PRIVATE_LINK).clone();
+    balancer
+        .data
+        .enforce_security_group_inbound_rules_on_private_link_traffic =
+        request.enforce_security_group_inbound_rules_on_private_link_traffic;
     changes.put(&balancer);
-    Ok(json!({"SecurityGroupIds": balancer.data["SecurityGroups"]}))
+    Ok(SetSecurityGroupsOutput {
+        security_group_ids: balancer.data.security_groups,
+    })
 }
 
-pub(super) fn set_subnets(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let mut balancer = requested(cx, request)?;
-    place(cx, request, &mut balancer)?;
+pub(super) fn set_subnets(
+    cx: &Context<'_>,
+    request: SetSubnetsInput,
+    changes: &mut Changes,
+) -> Result<SetSubnetsOutput, Exception> {
+    let mut balancer = requested(cx, &request.load_balancer_arn)?;
+    check_ipv4(
+        &request.ip_address_type,
+        &request.enable_prefix_for_ipv6_source_nat,
+    )?;
+    place(cx, request.subnets, &request.subnet_mappings, &mut balancer)?;
     changes.put(&balancer);
-    Ok(json!({"AvailabilityZones": balancer.data["AvailabilityZones"], "IpAddressType": "ipv4"}))
+    let LoadBalancer {
+        availability_zones,
+        ip_address_type,
+        ..
+    } = balancer.data;
+    Ok(SetSubnetsOutput {
+        availability_zones,
+        ip_address_type,
+    })
 }
 
-pub(super) fn set_address_type(cx: &Context<'_>, request: &Request, _: &mut Changes) -> Response {
-    requested(cx, request)?;
-    rows::only(request, "IpAddressType", "ipv4")?;
-    Ok(json!({"IpAddressType": "ipv4"}))
+pub(super) fn set_address_type(
+    cx: &Context<'_>,
+    request: SetIpAddressTypeInput,
+    _: &mut Changes,
+) -> Result<SetIpAddressTypeOutput, Exception> {
+    let ip_address_type = requested(cx, &request.load_balancer_arn)?
+        .data
+        .ip_address_type;
+    rows::only("IpAddressType", &request.ip_address_type, &ip_address_type)?;
+    Ok(SetIpAddressTypeOutput { ip_address_type })
 }
 
-pub(super) fn describe_reservation(cx: &Context<'_>, request: &Request) -> Response {
-    requested(cx, request)?;
-    Ok(json!({"CapacityReservationState": []}))
+pub(super) fn describe_reservation(
+    cx: &Context<'_>,
+    request: DescribeCapacityReservationInput,
+) -> Result<DescribeCapacityReservationOutput, Exception> {
+    requested(cx, &request.load_balancer_arn)?;
+    Ok(DescribeCapacityReservationOutput {
+        capacity_reservation_state: Vec::new(),
+    })
 }

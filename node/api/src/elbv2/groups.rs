@@ -1,154 +1,227 @@
 //! Target groups and their health checks.
 
-use quorate_aws::paging::Paging;
-use quorate_core::balancing::rows::{BALANCER, GROUP, TARGET};
-
-use super::rows::{self, Stored, find, invalid};
 use quorate_aws::exception::Exception;
-use serde_json::{Value, json};
+use quorate_aws::paging::Paging;
+use quorate_core::balancing::rows::{GROUP, RegisteredTarget};
+use quorate_resources::Empty;
+use quorate_resources::elbv2::{
+    Attributes, LoadBalancer, Matcher, Protocol, ProtocolVersion, TargetGroup, TargetType,
+};
+use serde::Serialize;
 
+use super::attributes::HasAttributes as _;
+use super::rows::{self, find, invalid};
+use super::types::*;
 use crate::context::Context;
-use crate::records::Changes;
-use crate::untyped::{Request, Response, error, text};
+use crate::records::{Changes, Record};
+use crate::request::{Given, error, members};
 
-const CHECK_MEMBERS: [&str; 9] = [
-    "HealthCheckProtocol",
-    "HealthCheckPort",
-    "HealthCheckPath",
-    "HealthCheckEnabled",
-    "HealthCheckIntervalSeconds",
-    "HealthCheckTimeoutSeconds",
-    "HealthyThresholdCount",
-    "UnhealthyThresholdCount",
-    "Matcher",
-];
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Described {
+    #[serde(flatten)]
+    group: TargetGroup,
+    load_balancer_arns: Vec<String>,
+}
 
-pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
+/// What CreateTargetGroup and ModifyTargetGroup set. What is absent stays. The model limits the numbers.
+struct HealthCheck {
+    health_check_enabled: Option<bool>,
+    health_check_protocol: Option<String>,
+    health_check_port: Option<String>,
+    health_check_path: Option<String>,
+    health_check_interval_seconds: Option<i64>,
+    health_check_timeout_seconds: Option<i64>,
+    healthy_threshold_count: Option<i64>,
+    unhealthy_threshold_count: Option<i64>,
+    matcher: Option<Matcher>,
+}
+
+macro_rules! health_check {
+    ($request:expr) => {
+        members!($request => HealthCheck {
+            health_check_enabled, health_check_protocol, health_check_port, health_check_path, health_check_interval_seconds,
+            health_check_timeout_seconds, healthy_threshold_count, unhealthy_threshold_count, matcher,
+        })
+    };
+}
+
+pub(super) fn create(
+    cx: &Context<'_>,
+    request: CreateTargetGroupInput,
+    changes: &mut Changes,
+) -> Result<CreateTargetGroupOutput, Exception> {
     let (name, kind) = (
-        request.required("Name")?,
-        request.text("TargetType").unwrap_or("instance"),
+        request.name.required("Name")?,
+        request.target_type.given().unwrap_or("instance"),
     );
     rows::check_name(name)?;
-    rows::only(request, "IpAddressType", "ipv4")?;
-    if !matches!(kind, "instance" | "ip") {
-        return Err(Exception::unsupported(&format!("The target type {kind}")));
-    }
-    let (Some(protocol), Some(port)) = (request.text("Protocol"), request.get("Port").as_u64())
+    rows::only("IpAddressType", &request.ip_address_type, "ipv4")?;
+    let target_type = TargetType::parse(kind)
+        .ok_or_else(|| Exception::unsupported(&format!("The target type {kind}")))?;
+    let (Some(protocol), Some(Ok(port))) =
+        (request.protocol.given(), request.port.map(u16::try_from))
     else {
         return Err(invalid("A protocol and a port must be specified"));
     };
-    let is_http = protocol.starts_with("HTTP");
-    let version = request
-        .text("ProtocolVersion")
-        .map(str::to_uppercase)
-        .or(is_http.then(|| "HTTP1".to_owned()));
-    match (protocol, version.as_deref()) {
-        ("HTTP" | "HTTPS", Some("HTTP1" | "HTTP2" | "GRPC"))
-        | ("TCP" | "TLS" | "UDP" | "TCP_UDP", None) => {}
-        (_, None) => return Err(Exception::unsupported(&format!("The protocol {protocol}"))),
-        _ => {
-            return Err(invalid(
-                "ProtocolVersion is HTTP1, HTTP2 or GRPC, and only for the protocols HTTP and HTTPS.",
-            ));
-        }
-    }
-    let vpc = request.text("VpcId");
-    if vpc.is_some_and(|id| id.len() > 255) {
+    let (protocol, protocol_version) = protocols(protocol, request.protocol_version.given())?;
+    if request.vpc_id.or_empty().len() > 255 {
         return Err(invalid("VpcId has at most 255 characters."));
     }
-    let data = json!({
-        "TargetGroupName": name, "Protocol": protocol, "ProtocolVersion": version, "Port": port, "VpcId": vpc, "TargetType": kind, "IpAddressType": "ipv4",
-        "HealthCheckProtocol": if is_http { "HTTP" } else { "TCP" }, "HealthCheckPort": "traffic-port", "HealthCheckEnabled": true,
-        "HealthCheckIntervalSeconds": 30, "HealthyThresholdCount": 5, "UnhealthyThresholdCount": 2,
-    });
-    let mut group = rows::create(cx, request, (GROUP, "TargetGroupArn"), name, data)?;
-    set_check(request, &mut group.data)?;
-    super::attributes::initialize(&mut group);
-    match rows::all(cx, GROUP, &format!("{name}/")).pop() {
-        Some(same)
-            if ["Protocol", "ProtocolVersion", "Port", "VpcId", "TargetType"]
-                .iter()
-                .chain(&CHECK_MEMBERS)
-                .all(|member| same.data[member] == group.data[member]) =>
-        {
-            group = same;
-        }
+    let mut group = rows::create(cx, name, &request.tags, |target_group_arn| TargetGroup {
+        target_group_arn,
+        target_group_name: name.to_owned(),
+        protocol,
+        protocol_version,
+        port,
+        vpc_id: request.vpc_id.given().map(str::to_owned),
+        target_type,
+        ip_address_type: "ipv4".to_owned(),
+        health_check_enabled: true,
+        health_check_protocol: if protocol.is_http() {
+            Protocol::Http
+        } else {
+            Protocol::Tcp
+        },
+        health_check_port: "traffic-port".to_owned(),
+        health_check_path: None,
+        health_check_interval_seconds: 30,
+        health_check_timeout_seconds: request
+            .health_check_interval_seconds
+            .map_or(30, i64::unsigned_abs)
+            .min(if protocol.is_http() { 5 } else { 10 }),
+        healthy_threshold_count: 5,
+        unhealthy_threshold_count: 2,
+        matcher: None,
+        attributes: Attributes::default(),
+    })?;
+    health_check!(request).apply(&mut group.data)?;
+    group.data.initialize_attributes();
+    let settings = |group: &TargetGroup| TargetGroup {
+        target_group_arn: String::new(),
+        attributes: Attributes::default(),
+        ..group.clone()
+    };
+    match Record::<TargetGroup>::list(cx.state, &format!("{name}/")).last() {
+        Some(same) if settings(&same.data) == settings(&group.data) => group = same,
         Some(_) => {
-            return Err(error(
-                "DuplicateTargetGroupNameException",
-                format!(
-                    "A target group with the same name '{name}' exists, but with different settings"
-                ),
-            ));
+            let message = format!(
+                "A target group with the same name '{name}' exists, but with different settings"
+            );
+            return Err(error("DuplicateTargetGroupNameException", message));
         }
         None => {
-            rows::check_limit(
+            let (count, limit) = (
                 cx.state.table().count(GROUP) + 1,
                 crate::quotas::limit(cx.state, GROUP),
+            );
+            rows::check_limit(
+                count,
+                limit,
                 "TooManyTargetGroupsException",
                 "target groups",
             )?;
-            changes.put(&rows::name_lock(cx));
+            rows::lock_names(cx, changes);
             changes.put(&group);
         }
     }
-    Ok(json!({"TargetGroups": [render(cx, &group)]}))
+    Ok(CreateTargetGroupOutput {
+        target_groups: vec![render(cx, group)],
+    })
 }
 
-/// Takes the request's members of the health check, and fills in the defaults that depend on its protocol.
-fn set_check(request: &Request, group: &mut Value) -> Result<(), Exception> {
-    for member in CHECK_MEMBERS
-        .into_iter()
-        .filter(|member| !request.get(member).is_null() && request.get(member) != "")
-    {
-        group[member] = request.get(member).clone();
+fn protocols(
+    name: &str,
+    version: Option<&str>,
+) -> Result<(Protocol, Option<ProtocolVersion>), Exception> {
+    let version = version.map(|version| ProtocolVersion::parse(&version.to_uppercase()));
+    match (Protocol::parse(name), version) {
+        (Some(protocol), None) => Ok((
+            protocol,
+            protocol.is_http().then_some(ProtocolVersion::Http1),
+        )),
+        (Some(protocol), Some(version @ Some(_))) if protocol.is_http() => Ok((protocol, version)),
+        (None, None) => Err(Exception::unsupported(&format!("The protocol {name}"))),
+        _ => Err(invalid(
+            "ProtocolVersion is HTTP1, HTTP2 or GRPC, and only for the protocols HTTP and HTTPS.",
+        )),
     }
-    let (is_grpc, is_network) = (
-        group["ProtocolVersion"] == "GRPC",
-        group["ProtocolVersion"].is_null(),
-    );
-    let interval = group["HealthCheckIntervalSeconds"].as_u64().unwrap_or(0);
-    let timeout = group["HealthCheckTimeoutSeconds"]
-        .as_u64()
-        .unwrap_or(interval.min(if is_network { 10 } else { 5 }));
-    group["HealthCheckTimeoutSeconds"] = timeout.into();
-    if timeout > interval {
-        return Err(invalid(format!(
-            "Health check timeout '{timeout}' must be smaller than the interval '{interval}'"
-        )));
-    }
-    if group["HealthCheckEnabled"] != true {
-        return Err(invalid(
-            "Health check enabled must be true for target groups with the target types 'instance' and 'ip'",
-        ));
-    }
-    if group["HealthCheckPort"] != "traffic-port"
-        && !text(&group["HealthCheckPort"])
-            .parse()
-            .is_ok_and(|port: u16| port > 0)
-    {
-        return Err(invalid(
-            "HealthCheckPort must be 'traffic-port' or a port number.",
-        ));
-    }
-    match text(&group["HealthCheckProtocol"]) {
-        "HTTP" | "HTTPS" => {}
-        "TCP" if is_network => {
-            (group["HealthCheckPath"], group["Matcher"]) = (Value::Null, Value::Null);
-            return Ok(());
-        }
-        other => {
+}
+
+impl HealthCheck {
+    /// Also fills in the defaults that depend on the check's protocol.
+    fn apply(self, group: &mut TargetGroup) -> Result<(), Exception> {
+        let interval = self
+            .health_check_interval_seconds
+            .map_or(group.health_check_interval_seconds, i64::unsigned_abs);
+        let timeout = self
+            .health_check_timeout_seconds
+            .map_or(group.health_check_timeout_seconds, i64::unsigned_abs);
+        if timeout > interval {
             return Err(invalid(format!(
-                "Health check protocol '{other}' is not supported for this target group"
+                "Health check timeout '{timeout}' must be smaller than the interval '{interval}'"
             )));
         }
+        (
+            group.health_check_interval_seconds,
+            group.health_check_timeout_seconds,
+        ) = (interval, timeout);
+        let count =
+            |given: Option<i64>, old| given.and_then(|count| count.try_into().ok()).unwrap_or(old);
+        group.healthy_threshold_count =
+            count(self.healthy_threshold_count, group.healthy_threshold_count);
+        group.unhealthy_threshold_count = count(
+            self.unhealthy_threshold_count,
+            group.unhealthy_threshold_count,
+        );
+        if self.health_check_enabled == Some(false) {
+            return Err(invalid(
+                "Health check enabled must be true for target groups with the target types 'instance' and 'ip'",
+            ));
+        }
+        if let Some(port) = self.health_check_port.given() {
+            if port != "traffic-port" && !port.parse().is_ok_and(|port: u16| port > 0) {
+                return Err(invalid(
+                    "HealthCheckPort must be 'traffic-port' or a port number.",
+                ));
+            }
+            port.clone_into(&mut group.health_check_port);
+        }
+        let name = self
+            .health_check_protocol
+            .given()
+            .unwrap_or(group.health_check_protocol.as_str());
+        let protocol = Protocol::parse(name)
+            .filter(|one| one.is_http() || *one == Protocol::Tcp && !group.protocol.is_http());
+        group.health_check_protocol = protocol.ok_or_else(|| {
+            invalid(format!(
+                "Health check protocol '{name}' is not supported for this target group"
+            ))
+        })?;
+        let (path, matcher) = (group.health_check_path.take(), group.matcher.take());
+        match group.health_check_protocol.is_http() {
+            true => set_http_check(
+                group,
+                self.health_check_path.given().or(path.given()),
+                self.matcher.or(matcher),
+            ),
+            false => Ok(()),
+        }
     }
-    let (path, member, codes, range) = match (is_grpc, is_network) {
-        (true, _) => ("/AWS.ALB/healthcheck", "GrpcCode", "12", 0..=99),
-        (_, true) => ("/", "HttpCode", "200-399", 200..=599),
-        _ => ("/", "HttpCode", "200", 200..=499),
+}
+
+fn set_http_check(
+    group: &mut TargetGroup,
+    path: Option<&str>,
+    matcher: Option<Matcher>,
+) -> Result<(), Exception> {
+    let is_grpc = group.protocol_version == Some(ProtocolVersion::Grpc);
+    let (default_path, member, default_codes, range) = match group.protocol_version {
+        _ if is_grpc => ("/AWS.ALB/healthcheck", "GrpcCode", "12", 0..=99),
+        None => ("/", "HttpCode", "200-399", 200..=599),
+        Some(_) => ("/", "HttpCode", "200", 200..=499),
     };
-    let path = group["HealthCheckPath"].as_str().unwrap_or(path).to_owned();
+    let path = path.unwrap_or(default_path);
     if !path.starts_with('/')
         || !path
             .bytes()
@@ -158,21 +231,19 @@ fn set_check(request: &Request, group: &mut Value) -> Result<(), Exception> {
             "HealthCheckPath must begin with '/' and contain only the characters of a URL.",
         ));
     }
-    let codes = if group["Matcher"].is_null() {
-        codes
-    } else {
-        text(&group["Matcher"][member])
-    }
-    .to_owned();
+    let given =
+        matcher.map(|it| if is_grpc { it.grpc_code } else { it.http_code }.unwrap_or_default());
+    let codes = given.unwrap_or_else(|| default_codes.to_owned());
+    let is_valid = |code: &str| {
+        code.trim()
+            .parse()
+            .is_ok_and(|code: u16| range.contains(&code))
+    };
     if codes.len() > 255
         || !codes
             .split(',')
             .flat_map(|part| part.splitn(2, '-'))
-            .all(|code| {
-                code.trim()
-                    .parse()
-                    .is_ok_and(|code: u16| range.contains(&code))
-            })
+            .all(is_valid)
     {
         return Err(invalid(format!(
             "Matcher.{member} must be codes or ranges between {} and {}, such as {0},{1}.",
@@ -180,40 +251,68 @@ fn set_check(request: &Request, group: &mut Value) -> Result<(), Exception> {
             range.end()
         )));
     }
-    (group["HealthCheckPath"], group["Matcher"]) = (path.into(), json!({member: codes}));
+    group.health_check_path = Some(path.to_owned());
+    group.matcher = Some(Matcher {
+        http_code: (!is_grpc).then(|| codes.clone()),
+        grpc_code: is_grpc.then_some(codes),
+    });
     Ok(())
 }
 
-fn render(cx: &Context<'_>, group: &Stored) -> Value {
-    let mut shown = rows::shown(group);
-    shown["LoadBalancerArns"] = rows::balancers_of(cx.state, &group.key)
-        .iter()
-        .map(|key| rows::arn_of(cx, key))
-        .collect();
-    shown
+fn render(cx: &Context<'_>, group: Record<TargetGroup>) -> Described {
+    let balancers = rows::balancers_of(cx.state, &group.key);
+    Described {
+        group: group.data,
+        load_balancer_arns: balancers.iter().map(|key| rows::arn_of(cx, key)).collect(),
+    }
 }
 
-pub(super) fn describe(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    let mut found = rows::named(cx, request, GROUP, "TargetGroupArns")?
-        .unwrap_or_else(|| rows::all(cx, GROUP, ""));
-    if let Some(arn) = request.text("LoadBalancerArn") {
-        let balancer = find(cx, BALANCER, arn)?;
+pub(super) fn requested(
+    cx: &Context<'_>,
+    arn: &impl Given,
+) -> Result<Record<TargetGroup>, Exception> {
+    find(cx, arn.required("TargetGroupArn")?)
+}
+
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeTargetGroupsInput,
+    paging: &Paging,
+) -> Result<DescribeTargetGroupsOutput, Exception> {
+    let found = rows::named(cx, &request.target_group_arns, &request.names)?;
+    let mut found = found.unwrap_or_else(|| Record::list(cx.state, "").collect());
+    if let Some(arn) = request.load_balancer_arn.given() {
+        let balancer = find::<LoadBalancer>(cx, arn)?;
         found.retain(|group| rows::balancers_of(cx.state, &group.key).contains(&balancer.key));
     }
-    rows::page(paging, "TargetGroups", found, |one| render(cx, one))
+    let page = rows::page(paging, found)?;
+    Ok(DescribeTargetGroupsOutput {
+        target_groups: page.items.into_iter().map(|one| render(cx, one)).collect(),
+        next_marker: page.next_token,
+    })
 }
 
-pub(super) fn modify(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let mut group = find(cx, GROUP, request.required("TargetGroupArn")?)?;
-    set_check(request, &mut group.data)?;
+pub(super) fn modify(
+    cx: &Context<'_>,
+    request: ModifyTargetGroupInput,
+    changes: &mut Changes,
+) -> Result<CreateTargetGroupOutput, Exception> {
+    let mut group = requested(cx, &request.target_group_arn)?;
+    health_check!(request).apply(&mut group.data)?;
     changes.put(&group);
-    Ok(json!({"TargetGroups": [render(cx, &group)]}))
+    Ok(CreateTargetGroupOutput {
+        target_groups: vec![render(cx, group)],
+    })
 }
 
-pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let arn = request.required("TargetGroupArn")?;
-    let Some(group) = rows::unless_missing(find(cx, GROUP, arn))? else {
-        return Ok(json!({}));
+pub(super) fn delete(
+    cx: &Context<'_>,
+    request: DeleteTargetGroupInput,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let arn = &request.target_group_arn;
+    let Some(group) = rows::unless_missing(requested(cx, arn))? else {
+        return Ok(Empty {});
     };
     if !rows::balancers_of(cx.state, &group.key).is_empty() {
         return Err(error(
@@ -221,9 +320,9 @@ pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes)
             format!("Target group '{arn}' is currently in use by a listener or a rule"),
         ));
     }
-    rows::children(cx, TARGET, &group)
+    rows::children::<RegisteredTarget>(cx, &group.key)
         .iter()
         .for_each(|target| changes.delete(target));
     changes.delete(&group);
-    Ok(json!({}))
+    Ok(Empty {})
 }

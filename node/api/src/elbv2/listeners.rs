@@ -1,46 +1,159 @@
 //! Listeners and their certificates.
 
-use quorate_aws::paging::Paging;
-use quorate_core::balancing::rows::{BALANCER, CERTIFICATE, LISTENER, RULE, ports_of};
-
-use super::actions;
-use super::rows::{self, Stored, find, invalid, misconfigured};
 use quorate_aws::exception::Exception;
-use serde_json::{Value, json};
+use quorate_aws::paging::Paging;
+use quorate_core::balancing::rows::{CERTIFICATE, ports_of};
+use quorate_resources::Empty;
+use quorate_resources::elbv2::{
+    Attributes, BalancerType, CertificateArn, Listener, LoadBalancer, Protocol, Rule,
+};
 
+use super::attributes::HasAttributes as _;
+use super::rows::{self, find, invalid, misconfigured};
+use super::types::*;
+use super::{actions, balancers};
 use crate::context::Context;
-use crate::records::Changes;
-use crate::untyped::{Request, Response, error, items, text};
+use crate::records::{Changes, Record, Unparsed};
+use crate::request::{Given, error, members};
 
 const LISTENERS_MAX: usize = 50;
 const CERTIFICATES_MAX: usize = 25;
 const DEFAULT_POLICY: &str = "ELBSecurityPolicy-2016-08";
+const ALPN_POLICIES: [&str; 5] = [
+    "HTTP1Only",
+    "HTTP2Only",
+    "HTTP2Optional",
+    "HTTP2Preferred",
+    "None",
+];
 
-pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let balancer = find(cx, BALANCER, request.required("LoadBalancerArn")?)?;
-    let data = json!({"LoadBalancerArn": balancer.data["LoadBalancerArn"], "CreatedAt": cx.state.applied_index()});
-    let mut listener = rows::create(cx, request, (LISTENER, "ListenerArn"), balancer.id(), data)?;
-    configure(cx, request, &balancer, &mut listener)?;
-    super::attributes::initialize(&mut listener);
-    let others = rows::children(cx, LISTENER, &balancer);
-    let settings = |one: &Stored| {
-        crate::records::object(&crate::untyped::pick(
-            &one.data,
-            &[
-                "Port",
-                "Protocol",
-                "DefaultActions",
-                "Certificates",
-                "SslPolicy",
-                "AlpnPolicy",
-            ],
-        ))
+/// What CreateListener and ModifyListener set. What is absent stays.
+struct Change {
+    port: Option<i64>,
+    protocol: Option<String>,
+    default_actions: Vec<Action>,
+    certificates: Vec<Certificate>,
+    ssl_policy: Option<String>,
+    alpn_policy: Vec<String>,
+    mutual_authentication: Option<MutualAuthenticationAttributes>,
+}
+
+impl Change {
+    /// The port and the protocol that the listener will have.
+    fn socket(
+        &self,
+        balancer: &LoadBalancer,
+        old: Option<&Listener>,
+    ) -> Result<(u16, Protocol), Exception> {
+        if self
+            .mutual_authentication
+            .as_ref()
+            .is_some_and(|it| it.mode.as_deref().is_some_and(|mode| mode != "off"))
+        {
+            return Err(Exception::unsupported("MutualAuthentication"));
+        }
+        let port = self
+            .port
+            .map_or(old.map(|old| old.port), |port| port.try_into().ok());
+        let protocol = self
+            .protocol
+            .given()
+            .map_or(old.map(|old| old.protocol), Protocol::parse);
+        let is_http = balancer.r#type == BalancerType::Application;
+        port.zip(protocol.filter(|protocol| protocol.is_http() == is_http)).ok_or_else(|| {
+            let allowed = if is_http { "HTTP, HTTPS" } else { "TCP, TLS, UDP, TCP_UDP" };
+            invalid(format!("A listener of this load balancer needs a port, and one of the protocols {allowed}."))
+        })
+    }
+
+    /// Sets all but the port and the protocol, and checks the result.
+    fn apply(
+        self,
+        cx: &Context<'_>,
+        balancer: &Record<LoadBalancer>,
+        listener: &mut Record<Listener>,
+    ) -> Result<(), Exception> {
+        let data = &mut listener.data;
+        if data.protocol.has_tls() {
+            if !self.certificates.is_empty() {
+                data.certificates = arns(&self.certificates).collect();
+            }
+            if !self.alpn_policy.is_empty() {
+                data.alpn_policy = self.alpn_policy;
+            }
+            let policy = self.ssl_policy.given().or(data.ssl_policy.as_deref());
+            data.ssl_policy = Some(policy.unwrap_or(DEFAULT_POLICY).to_owned());
+            check_tls(data)?;
+        } else if self.certificates.is_empty() {
+            (
+                data.certificates,
+                data.more_certificates,
+                data.ssl_policy,
+                data.alpn_policy,
+            ) = Default::default();
+        } else {
+            return Err(invalid(format!(
+                "A certificate cannot be specified for {} listeners",
+                data.protocol
+            )));
+        }
+        if !self.default_actions.is_empty() || data.default_actions.is_empty() {
+            data.default_actions = actions::parse(self.default_actions)?;
+        }
+        listener.references = actions::check(cx, &data.default_actions, data.protocol)?;
+        listener.references.push(balancer.key.clone());
+        refer_to_certificates(cx, listener)
+    }
+}
+
+fn arns(certificates: &[Certificate]) -> impl Iterator<Item = CertificateArn> {
+    certificates.iter().map(|one| CertificateArn {
+        certificate_arn: one.certificate_arn.or_empty().to_owned(),
+    })
+}
+
+pub(super) fn create(
+    cx: &Context<'_>,
+    request: CreateListenerInput,
+    changes: &mut Changes,
+) -> Result<CreateListenerOutput, Exception> {
+    let balancer = balancers::requested(cx, &request.load_balancer_arn)?;
+    let change = members!(request => Change { port, protocol, default_actions, certificates, ssl_policy, alpn_policy, mutual_authentication });
+    let (port, protocol) = change.socket(&balancer.data, None)?;
+    let mut listener = rows::create(cx, balancer.id(), &request.tags, |listener_arn| Listener {
+        listener_arn,
+        load_balancer_arn: request.load_balancer_arn,
+        port,
+        protocol,
+        default_actions: Vec::new(),
+        certificates: Vec::new(),
+        more_certificates: Vec::new(),
+        ssl_policy: None,
+        alpn_policy: Vec::new(),
+        created_at: cx.state.applied_index(),
+        attributes: Attributes::default(),
+    })?;
+    change.apply(cx, &balancer, &mut listener)?;
+    listener.data.initialize_attributes();
+    let others = rows::children::<Listener>(cx, &balancer.key);
+    let settings = |one: Listener| {
+        (
+            one.port,
+            one.protocol,
+            one.default_actions,
+            one.certificates,
+            one.ssl_policy,
+            one.alpn_policy,
+        )
     };
+    let wanted = settings(listener.data.clone());
     if let Some(same) = others
         .iter()
-        .find(|other| settings(other) == settings(&listener))
+        .find(|other| settings(other.data.clone()) == wanted)
     {
-        return Ok(json!({"Listeners": [rows::shown(same)]}));
+        return Ok(CreateListenerOutput {
+            listeners: vec![same.data.clone()],
+        });
     }
     rows::check_limit(
         others.len() + 1,
@@ -48,17 +161,40 @@ pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes)
         "TooManyListenersException",
         "listeners on a load balancer",
     )?;
-    save(cx, &balancer, &listener, changes)
+    save(cx, &balancer, listener, changes)
 }
 
-fn save(cx: &Context<'_>, balancer: &Stored, listener: &Stored, changes: &mut Changes) -> Response {
+pub(super) fn modify(
+    cx: &Context<'_>,
+    request: ModifyListenerInput,
+    changes: &mut Changes,
+) -> Result<CreateListenerOutput, Exception> {
+    let mut listener = requested(cx, &request.listener_arn)?;
+    let balancer = find::<LoadBalancer>(cx, &listener.data.load_balancer_arn)?;
+    let change = members!(request => Change { port, protocol, default_actions, certificates, ssl_policy, alpn_policy, mutual_authentication });
+    let (port, protocol) = change.socket(&balancer.data, Some(&listener.data))?;
+    if port != listener.data.port {
+        listener.data.created_at = cx.state.applied_index();
+    }
+    (listener.data.port, listener.data.protocol) = (port, protocol);
+    change.apply(cx, &balancer, &mut listener)?;
+    save(cx, &balancer, listener, changes)
+}
+
+fn save(
+    cx: &Context<'_>,
+    balancer: &Record<LoadBalancer>,
+    listener: Record<Listener>,
+    changes: &mut Changes,
+) -> Result<CreateListenerOutput, Exception> {
     let ports = ports_of(&listener.data);
-    if rows::children(cx, LISTENER, balancer).iter().any(|other| {
+    let conflicts = |other: &Record<Listener>| {
         other.key != listener.key
             && ports_of(&other.data)
                 .iter()
                 .any(|port| ports.contains(port))
-    }) {
+    };
+    if rows::children(cx, &balancer.key).iter().any(conflicts) {
         return Err(error(
             "DuplicateListenerException",
             "A listener already exists on this port for this load balancer",
@@ -66,82 +202,19 @@ fn save(cx: &Context<'_>, balancer: &Stored, listener: &Stored, changes: &mut Ch
     }
     // Writing the balancer orders concurrent calls, which could use one port.
     changes.put(balancer);
-    changes.put(listener);
-    Ok(json!({"Listeners": [rows::shown(listener)]}))
+    changes.put(&listener);
+    Ok(CreateListenerOutput {
+        listeners: vec![listener.data],
+    })
 }
 
-/// Takes the request's members, and checks the result.
-fn configure(
-    cx: &Context<'_>,
-    request: &Request,
-    balancer: &Stored,
-    listener: &mut Stored,
-) -> Result<(), Exception> {
-    let data = &mut listener.data;
-    for member in [
-        "Port",
-        "Protocol",
-        "DefaultActions",
-        "Certificates",
-        "SslPolicy",
-        "AlpnPolicy",
-    ] {
-        let value = request.get(member);
-        if !value.is_null() && value != "" && *value != json!([]) {
-            data[member] = value.clone();
-        }
-    }
-    if request.get("MutualAuthentication")["Mode"]
-        .as_str()
-        .is_some_and(|mode| mode != "off")
-    {
-        return Err(Exception::unsupported("MutualAuthentication"));
-    }
-    let protocol = text(&data["Protocol"]).to_owned();
-    let allowed: &[&str] = if balancer.data["Type"] == "application" {
-        &["HTTP", "HTTPS"]
-    } else {
-        &["TCP", "TLS", "UDP", "TCP_UDP"]
-    };
-    if data["Port"].is_null() || !allowed.contains(&protocol.as_str()) {
-        return Err(invalid(format!(
-            "A listener of this load balancer needs a port, and one of the protocols {}.",
-            allowed.join(", ")
-        )));
-    }
-    if matches!(protocol.as_str(), "HTTPS" | "TLS") {
-        check_tls(data)?;
-    } else if !request.list("Certificates").is_empty() {
-        return Err(invalid(format!(
-            "A certificate cannot be specified for {protocol} listeners"
-        )));
-    } else {
-        [
-            "Certificates",
-            "MoreCertificates",
-            "SslPolicy",
-            "AlpnPolicy",
-        ]
-        .into_iter()
-        .for_each(|member| data[member] = Value::Null);
-    }
-    (data["DefaultActions"], listener.references) =
-        actions::parse(cx, items(&data["DefaultActions"]), &protocol)?;
-    listener.references.push(balancer.key.clone());
-    refer_to_certificates(cx, listener)
-}
-
-fn check_tls(data: &mut Value) -> Result<(), Exception> {
-    let [only] = items(&data["Certificates"]) else {
+fn check_tls(listener: &Listener) -> Result<(), Exception> {
+    if listener.certificates.len() != 1 {
         return Err(misconfigured(
             "An HTTPS or TLS listener needs exactly one default certificate. Add others with AddListenerCertificates.",
         ));
-    };
-    data["Certificates"] = json!([{"CertificateArn": only["CertificateArn"]}]);
-    let policy = data["SslPolicy"]
-        .as_str()
-        .unwrap_or(DEFAULT_POLICY)
-        .to_owned();
+    }
+    let policy = listener.ssl_policy.or_empty();
     if !policy.starts_with("ELBSecurityPolicy-") || policy.len() > 100 {
         return Err(error(
             "SSLPolicyNotFoundException",
@@ -151,20 +224,9 @@ fn check_tls(data: &mut Value) -> Result<(), Exception> {
     if policy.contains("FIPS") {
         return Err(Exception::unsupported("A FIPS policy"));
     }
-    data["SslPolicy"] = policy.into();
-    match items(&data["AlpnPolicy"]) {
+    match &listener.alpn_policy[..] {
         [] => Ok(()),
-        [only]
-            if data["Protocol"] == "TLS"
-                && [
-                    "HTTP1Only",
-                    "HTTP2Only",
-                    "HTTP2Optional",
-                    "HTTP2Preferred",
-                    "None",
-                ]
-                .contains(&text(only)) =>
-        {
+        [only] if listener.protocol == Protocol::Tls && ALPN_POLICIES.contains(&only.as_str()) => {
             Ok(())
         }
         _ => Err(error(
@@ -174,135 +236,141 @@ fn check_tls(data: &mut Value) -> Result<(), Exception> {
     }
 }
 
-fn refer_to_certificates(cx: &Context<'_>, listener: &mut Stored) -> Result<(), Exception> {
+fn refer_to_certificates(
+    cx: &Context<'_>,
+    listener: &mut Record<Listener>,
+) -> Result<(), Exception> {
     listener.references.retain(|key| key.kind != CERTIFICATE);
-    for one in ["Certificates", "MoreCertificates"]
+    for CertificateArn {
+        certificate_arn: arn,
+    } in listener
+        .data
+        .certificates
         .iter()
-        .flat_map(|member| items(&listener.data[member]))
+        .chain(&listener.data.more_certificates)
     {
-        let arn = text(&one["CertificateArn"]);
-        listener.references.push(
-            find(cx, CERTIFICATE, arn)
-                .map_err(|_| rows::not_found(CERTIFICATE, arn))?
-                .key,
-        );
+        let found = rows::find_as::<Unparsed>(cx, CERTIFICATE, arn);
+        listener
+            .references
+            .push(found.map_err(|_| rows::not_found(CERTIFICATE, arn))?.key);
     }
     Ok(())
 }
 
-pub(super) fn requested(cx: &Context<'_>, request: &Request) -> Result<Stored, Exception> {
-    find(cx, LISTENER, request.required("ListenerArn")?)
+pub(super) fn requested(cx: &Context<'_>, arn: &impl Given) -> Result<Record<Listener>, Exception> {
+    find(cx, arn.required("ListenerArn")?)
 }
 
-pub(super) fn describe(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeListenersInput,
+    paging: &Paging,
+) -> Result<DescribeListenersOutput, Exception> {
     let found = match (
-        rows::named(cx, request, LISTENER, "ListenerArns")?,
-        request.text("LoadBalancerArn"),
+        rows::named(cx, &request.listener_arns, &[])?,
+        request.load_balancer_arn.given(),
     ) {
         (Some(found), None) => found,
-        (None, Some(arn)) => rows::children(cx, LISTENER, &find(cx, BALANCER, arn)?),
+        (None, Some(arn)) => rows::children(cx, &find::<LoadBalancer>(cx, arn)?.key),
         _ => {
             return Err(invalid(
                 "You must specify either listener ARNs or a load balancer ARN",
             ));
         }
     };
-    rows::page(paging, "Listeners", found, rows::shown)
+    let page = rows::page(paging, found)?;
+    Ok(DescribeListenersOutput {
+        listeners: page.items.into_iter().map(|one| one.data).collect(),
+        next_marker: page.next_token,
+    })
 }
 
-pub(super) fn modify(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let mut listener = requested(cx, request)?;
-    let balancer = find(cx, BALANCER, text(&listener.data["LoadBalancerArn"]))?;
-    if request
-        .get("Port")
-        .as_u64()
-        .is_some_and(|port| listener.data["Port"] != port)
-    {
-        // Of two balancers that want a port, the one that had it first keeps it.
-        listener.data["CreatedAt"] = cx.state.applied_index().into();
-    }
-    configure(cx, request, &balancer, &mut listener)?;
-    save(cx, &balancer, &listener, changes)
-}
-
-pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let listener = requested(cx, request)?;
-    rows::children(cx, RULE, &listener)
+pub(super) fn delete(
+    cx: &Context<'_>,
+    request: DeleteListenerInput,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let listener = requested(cx, &request.listener_arn)?;
+    rows::children::<Rule>(cx, &listener.key)
         .iter()
         .for_each(|rule| changes.delete(rule));
     changes.delete(&listener);
-    Ok(json!({}))
+    Ok(Empty {})
+}
+
+fn shown(
+    arns: impl IntoIterator<Item = CertificateArn>,
+    is_default: bool,
+) -> impl Iterator<Item = Certificate> {
+    arns.into_iter().map(move |one| Certificate {
+        certificate_arn: Some(one.certificate_arn),
+        is_default: Some(is_default),
+    })
 }
 
 pub(super) fn add_certificates(
     cx: &Context<'_>,
-    request: &Request,
+    request: AddListenerCertificatesInput,
     changes: &mut Changes,
-) -> Response {
-    change_certificates(cx, request, changes, true)?;
-    Ok(
-        json!({"Certificates": request.list("Certificates").iter().map(|one| json!({"CertificateArn": one["CertificateArn"], "IsDefault": false})).collect::<Value>()}),
-    )
+) -> Result<AddListenerCertificatesOutput, Exception> {
+    change_certificates(cx, &request, changes, true)?;
+    Ok(AddListenerCertificatesOutput {
+        certificates: shown(arns(&request.certificates), false).collect(),
+    })
 }
 
 pub(super) fn remove_certificates(
     cx: &Context<'_>,
-    request: &Request,
+    request: AddListenerCertificatesInput,
     changes: &mut Changes,
-) -> Response {
-    change_certificates(cx, request, changes, false).map(|()| json!({}))
+) -> Result<Empty, Exception> {
+    change_certificates(cx, &request, changes, false).map(|()| Empty {})
 }
 
 fn change_certificates(
     cx: &Context<'_>,
-    request: &Request,
+    request: &AddListenerCertificatesInput,
     changes: &mut Changes,
     is_added: bool,
 ) -> Result<(), Exception> {
-    let mut listener = requested(cx, request)?;
-    if listener.data["Certificates"].is_null() {
+    let mut listener = requested(cx, &request.listener_arn)?;
+    let Listener {
+        certificates,
+        more_certificates: more,
+        ..
+    } = &mut listener.data;
+    if certificates.is_empty() {
         return Err(invalid("Only HTTPS and TLS listeners have certificates."));
     }
-    let mut arns: Vec<&Value> = items(&listener.data["MoreCertificates"])
-        .iter()
-        .map(|one| &one["CertificateArn"])
-        .collect();
-    for given in request
-        .list("Certificates")
-        .iter()
-        .map(|one| &one["CertificateArn"])
-    {
-        if !is_added
-            && !arns.contains(&given)
-            && listener.data["Certificates"][0]["CertificateArn"] == *given
-        {
+    for given in arns(&request.certificates) {
+        if !is_added && !more.contains(&given) && certificates.contains(&given) {
             return Err(error(
                 "OperationNotPermittedException",
                 "The default certificate cannot be removed.",
             ));
         }
-        arns.retain(|arn| *arn != given);
-        arns.extend(is_added.then_some(given));
+        more.retain(|arn| *arn != given);
+        more.extend(is_added.then_some(given));
         rows::check_limit(
-            arns.len(),
+            more.len(),
             CERTIFICATES_MAX,
             "TooManyCertificatesException",
             "further certificates on a listener",
         )?;
     }
-    listener.data["MoreCertificates"] = arns
-        .into_iter()
-        .map(|arn| json!({"CertificateArn": arn}))
-        .collect();
     refer_to_certificates(cx, &mut listener)?;
     changes.put(&listener);
     Ok(())
 }
 
-pub(super) fn describe_certificates(cx: &Context<'_>, request: &Request, _: &Paging) -> Response {
-    let listener = requested(cx, request)?;
-    let all = [("Certificates", true), ("MoreCertificates", false)].into_iter().flat_map(|(member, is_default)| {
-        items(&listener.data[member]).iter().map(move |one| json!({"CertificateArn": one["CertificateArn"], "IsDefault": is_default}))
-    });
-    Ok(json!({"Certificates": all.collect::<Value>()}))
+pub(super) fn describe_certificates(
+    cx: &Context<'_>,
+    request: DescribeListenerCertificatesInput,
+    _: &Paging,
+) -> Result<DescribeListenerCertificatesOutput, Exception> {
+    let listener = requested(cx, &request.listener_arn)?.data;
+    let all = shown(listener.certificates, true).chain(shown(listener.more_certificates, false));
+    Ok(DescribeListenerCertificatesOutput {
+        certificates: all.collect(),
+    })
 }

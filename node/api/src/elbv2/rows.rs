@@ -2,26 +2,18 @@
 
 use quorate_aws::arn;
 use quorate_aws::exception::Exception;
-use quorate_aws::paging::{Order, Paging};
+use quorate_aws::paging::{Order, Page, Paging};
 use quorate_core::balancing::rows::{self, BALANCER, CERTIFICATE, GROUP, LISTENER, RULE};
 use quorate_core::table::RowKey;
-use serde_json::{Map, Value, json};
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
 
-use crate::access::{LIST_MAX, Need, each_named};
+use crate::access::{LIST_MAX, Need, each_named, values_at};
 use crate::context::Context;
 use crate::operation::Operation;
-use crate::records::Record;
-use crate::untyped::{Request, Response, derived_id, error, items, text};
-
-/// Members of a row that no response shows.
-const INTERNAL: [&str; 4] = [
-    "Attributes",
-    "FloatingAddress",
-    "MoreCertificates",
-    "CreatedAt",
-];
-
-pub(crate) type Stored = Record<Value>;
+use crate::records::{Changes, Record, Resource};
+use crate::request::{Given, derived_id, error};
+use crate::tags::{TagItem, pairs};
 
 pub(super) fn invalid(message: impl Into<String>) -> Exception {
     error("ValidationError", message)
@@ -48,7 +40,15 @@ pub(super) fn not_found(kind: &str, given: &str) -> Exception {
     error(code, format!("{what} '[{given}]' not found"))
 }
 
-pub(crate) fn find(cx: &Context<'_>, kind: &str, arn: &str) -> Result<Stored, Exception> {
+pub(crate) fn find<T: Resource>(cx: &Context<'_>, arn: &str) -> Result<Record<T>, Exception> {
+    find_as(cx, T::KIND, arn)
+}
+
+pub(super) fn find_as<T: DeserializeOwned>(
+    cx: &Context<'_>,
+    kind: &str,
+    arn: &str,
+) -> Result<Record<T>, Exception> {
     let Some(key) = rows::key(arn).filter(|key| key.kind == kind) else {
         return Err(invalid(format!(
             "'{arn}' is not a valid {} ARN",
@@ -61,27 +61,16 @@ pub(crate) fn find(cx: &Context<'_>, kind: &str, arn: &str) -> Result<Stored, Ex
 }
 
 /// `None` for a well-formed ARN that names nothing.
-pub(super) fn unless_missing(
-    found: Result<Stored, Exception>,
-) -> Result<Option<Stored>, Exception> {
+pub(super) fn unless_missing<T>(found: Result<T, Exception>) -> Result<Option<T>, Exception> {
     match found {
         Err(error) if error.kind().name().ends_with("NotFoundException") => Ok(None),
         other => other.map(Some),
     }
 }
 
-/// The resources of a kind whose id starts with `prefix`.
-pub(super) fn all(cx: &Context<'_>, kind: &str, prefix: &str) -> Vec<Stored> {
-    cx.state
-        .table()
-        .resources(kind, prefix)
-        .map(Record::of)
-        .collect()
-}
-
 /// The listeners of a balancer, the rules of either, or the registered targets of a group.
-pub(super) fn children(cx: &Context<'_>, kind: &str, parent: &Stored) -> Vec<Stored> {
-    all(cx, kind, &format!("{}/", parent.id()))
+pub(super) fn children<T: Resource>(cx: &Context<'_>, parent: &RowKey) -> Vec<Record<T>> {
+    Record::list(cx.state, &format!("{}/", parent.id)).collect()
 }
 
 /// The balancer of a listener or a rule.
@@ -104,28 +93,25 @@ pub(crate) fn balancers_of(state: &quorate_core::State, group: &RowKey) -> Vec<R
         .collect()
 }
 
-/// A new row with the request's tags. `member` gets its ARN.
-pub(super) fn create(
+/// A new row with these tags. `data` gets its ARN.
+pub(super) fn create<T: Resource>(
     cx: &Context<'_>,
-    request: &Request,
-    (kind, member): (&str, &str),
     parent: &str,
-    mut data: Value,
-) -> Result<Stored, Exception> {
+    tags: &[TagItem],
+    data: impl FnOnce(String) -> T,
+) -> Result<Record<T>, Exception> {
     let key = RowKey::new(
-        kind,
+        T::KIND,
         &format!("{parent}/{}", &derived_id("", cx.request)[1..17]),
     );
-    data[member] = arn_of(cx, &key).into();
-    let mut record = Record::with_key(key, data);
-    record.tag(request.tags())?;
+    let mut record = Record::with_key(key.clone(), data(arn_of(cx, &key)));
+    record.tag(pairs(tags))?;
     Ok(record)
 }
 
-/// A row that every creation of a named resource writes, so that concurrent calls cannot take one name.
-pub(super) fn name_lock(cx: &Context<'_>) -> Stored {
-    let key = RowKey::new("elasticloadbalancing:names", "all");
-    Record::at(cx.state, &key).unwrap_or_else(|| Record::with_key(key, json!({})))
+/// Keeps concurrent creations from taking one name.
+pub(super) fn lock_names(cx: &Context<'_>, changes: &mut Changes) {
+    changes.serialize_on(cx.state, RowKey::new("elasticloadbalancing:names", "all"));
 }
 
 pub(super) fn check_name(name: &str) -> Result<(), Exception> {
@@ -158,65 +144,51 @@ pub(super) fn check_limit(
 }
 
 /// Refuses a member unless it is absent or has the only value that works here.
-pub(super) fn only(request: &Request, member: &'static str, value: &str) -> Result<(), Exception> {
-    match request.text(member).filter(|given| *given != value) {
+pub(super) fn only(member: &str, given: &impl Given, value: &str) -> Result<(), Exception> {
+    match given.given().filter(|given| *given != value) {
         Some(other) => Err(Exception::unsupported(&format!("{member} {other}"))),
         None => Ok(()),
     }
 }
 
-pub(super) fn shown(record: &Stored) -> Value {
-    let members = record.data.as_object().into_iter().flatten();
-    members
-        .filter(|(name, _)| !INTERNAL.contains(&name.as_str()))
-        .map(|(name, value)| (name.clone(), value.clone()))
-        .collect()
-}
-
 /// The resources that a Describe call names by ARN or by name; `None` if it names none.
-pub(super) fn named(
+pub(super) fn named<T: Resource>(
     cx: &Context<'_>,
-    request: &Request,
-    kind: &str,
-    arns: &'static str,
-) -> Result<Option<Vec<Stored>>, Exception> {
-    let by_name = |name: &str| {
-        let prefixes = if kind == BALANCER {
-            vec![format!("app/{name}/"), format!("net/{name}/")]
+    arns: &[String],
+    names: &[String],
+) -> Result<Option<Vec<Record<T>>>, Exception> {
+    let by_name = |name: &String| {
+        let types: &[&str] = if T::KIND == BALANCER {
+            &["app/", "net/"]
         } else {
-            vec![format!("{name}/")]
+            &[""]
         };
-        prefixes
+        let last = |kind: &&str| Record::list(cx.state, &format!("{kind}{name}/")).last();
+        types
             .iter()
-            .find_map(|prefix| all(cx, kind, prefix).pop())
-            .ok_or_else(|| not_found(kind, name))
+            .find_map(last)
+            .ok_or_else(|| not_found(T::KIND, name))
     };
-    let found = request
-        .texts(arns)
-        .into_iter()
-        .map(|arn| find(cx, kind, arn))
-        .chain(request.texts("Names").into_iter().map(by_name));
-    let mut found: Vec<Stored> = found.collect::<Result<_, _>>()?;
+    let found = arns
+        .iter()
+        .map(|arn| find(cx, arn))
+        .chain(names.iter().map(by_name));
+    let mut found: Vec<Record<T>> = found.collect::<Result<_, _>>()?;
     found.sort_by(|one, other| one.key.cmp(&other.key));
     found.dedup_by(|one, other| one.key == other.key);
     Ok(Some(found).filter(|found| !found.is_empty()))
 }
 
 /// One page of rows that are in id order.
-pub(super) fn page(
+pub(super) fn page<T: Resource>(
     paging: &Paging,
-    member: &str,
-    found: Vec<Stored>,
-    render: impl Fn(&Stored) -> Value,
-) -> Response {
-    let page = paging
+    found: Vec<Record<T>>,
+) -> Result<Page<Record<T>>, Exception> {
+    paging
         .clamped()
         .page(Order::Ascending, found.into_iter(), |one| {
             one.id().to_owned()
-        })?;
-    Ok(
-        json!({member: page.items.iter().map(render).collect::<Value>(), "NextMarker": page.next_token}),
-    )
+        })
 }
 
 pub(super) fn needs(
@@ -239,16 +211,13 @@ pub(super) fn needs(
             arn::regional(cx.arn_scope, super::NAME, &format!("{kind}/{given}/*")),
         )
     };
-    match input
-        .get("RulePriorities")
-        .map(items)
-        .filter(|pairs| !pairs.is_empty() && operation.name == "SetRulePriorities")
-    {
-        Some(pairs) => pairs
-            .iter()
-            .take(LIST_MAX)
-            .map(|pair| resolve(operation.action(), text(&pair["RuleArn"])))
-            .collect(),
-        None => each_named(operation, input, "*", resolve),
+    let rules = values_at(input, "RulePriorities.RuleArn");
+    if rules.is_empty() {
+        return each_named(operation, input, "*", resolve);
     }
+    rules
+        .iter()
+        .take(LIST_MAX)
+        .map(|arn| resolve(operation.action(), arn))
+        .collect()
 }

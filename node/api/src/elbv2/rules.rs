@@ -2,42 +2,49 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_aws::paging::{Order, Paging};
-use quorate_core::balancing::rows::{LISTENER, RULE, key};
-use quorate_core::table::RowKey;
-
-use super::rows::{self, Stored, find, invalid};
-use super::{actions, conditions, listeners};
 use quorate_aws::exception::Exception;
-use serde_json::{Value, json};
+use quorate_aws::paging::{Order, Paging};
+use quorate_core::balancing::rows::{RULE, key};
+use quorate_core::table::RowKey;
+use quorate_resources::Empty;
+use quorate_resources::elbv2::{Listener, Rule};
 
+use super::rows::{self, find, invalid};
+use super::types::*;
+use super::{actions, conditions, listeners};
 use crate::context::Context;
 use crate::records::{Changes, Record};
-use crate::untyped::{Request, Response, error, text};
+use crate::request::{Given as _, error};
 
 const RULES_MAX: usize = 1000;
 /// The last part of a default rule's id.
 const DEFAULT_ID: &str = "0000000000000000";
 
 /// The listener of a rule's ARN.
-fn listener_of(cx: &Context<'_>, arn: &str) -> Option<Stored> {
+fn listener_of(cx: &Context<'_>, arn: &str) -> Option<Record<Listener>> {
     let key = key(arn).filter(|key| key.kind == RULE && rows::arn_of(cx, key) == arn)?;
-    Record::at(cx.state, &RowKey::new(LISTENER, key.id.rsplit_once('/')?.0))
+    Record::get(cx.state, key.id.rsplit_once('/')?.0)
 }
 
 /// The listener whose default rule has this ARN.
-pub(crate) fn listener_of_default(cx: &Context<'_>, arn: &str) -> Option<Stored> {
+pub(crate) fn listener_of_default(cx: &Context<'_>, arn: &str) -> Option<Record<Listener>> {
     listener_of(cx, arn).filter(|_| arn.ends_with(DEFAULT_ID))
 }
 
-fn default_rule(cx: &Context<'_>, listener: &Stored) -> Stored {
+fn default_rule(cx: &Context<'_>, listener: Record<Listener>) -> Record<Rule> {
     let key = RowKey::new(RULE, &format!("{}/{DEFAULT_ID}", listener.id()));
-    let data = json!({"RuleArn": rows::arn_of(cx, &key), "Priority": "default", "Conditions": [], "Actions": listener.data["DefaultActions"], "IsDefault": true});
-    Record::with_key(key, data)
+    let rule = Rule {
+        rule_arn: rows::arn_of(cx, &key),
+        priority: "default".to_owned(),
+        is_default: true,
+        conditions: Vec::new(),
+        actions: listener.data.default_actions,
+    };
+    Record::with_key(key, rule)
 }
 
 /// A rule that can be changed, and its listener.
-fn changeable(cx: &Context<'_>, arn: &str) -> Result<(Stored, Stored), Exception> {
+fn changeable(cx: &Context<'_>, arn: &str) -> Result<(Record<Rule>, Record<Listener>), Exception> {
     if listener_of_default(cx, arn).is_some() {
         return Err(error(
             "OperationNotPermittedException",
@@ -45,47 +52,58 @@ fn changeable(cx: &Context<'_>, arn: &str) -> Result<(Stored, Stored), Exception
         ));
     }
     Ok((
-        find(cx, RULE, arn)?,
+        find(cx, arn)?,
         listener_of(cx, arn).ok_or_else(|| rows::not_found(RULE, arn))?,
     ))
 }
 
-fn priority_in_use(priority: &Value) -> Exception {
+fn priority_in_use(priority: &str) -> Exception {
     error(
         "PriorityInUseException",
-        format!("Priority '{}' is currently in use", text(priority)),
+        format!("Priority '{priority}' is currently in use"),
     )
 }
 
 fn set_actions(
     cx: &Context<'_>,
-    request: &Request,
-    listener: &Stored,
-    rule: &mut Stored,
+    given: Vec<Action>,
+    listener: &Record<Listener>,
+    rule: &mut Record<Rule>,
 ) -> Result<(), Exception> {
-    (rule.data["Actions"], rule.references) = actions::parse(
-        cx,
-        request.list("Actions"),
-        text(&listener.data["Protocol"]),
-    )?;
+    rule.data.actions = actions::parse(given)?;
+    rule.references = actions::check(cx, &rule.data.actions, listener.data.protocol)?;
     rule.references.push(listener.key.clone());
     Ok(())
 }
 
-pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let listener = listeners::requested(cx, request)?;
-    if !text(&listener.data["Protocol"]).starts_with("HTTP") {
+pub(super) fn create(
+    cx: &Context<'_>,
+    request: CreateRuleInput,
+    changes: &mut Changes,
+) -> Result<CreateRuleOutput, Exception> {
+    let listener = listeners::requested(cx, &request.listener_arn)?;
+    if !listener.data.protocol.is_http() {
         return Err(Exception::unsupported("A rule on a network load balancer"));
     }
-    let data = json!({"Priority": request.get("Priority").to_string(), "Conditions": conditions::parse(request.list("Conditions"))?, "IsDefault": false});
-    let mut rule = rows::create(cx, request, (RULE, "RuleArn"), listener.id(), data)?;
-    set_actions(cx, request, &listener, &mut rule)?;
-    let others = rows::children(cx, RULE, &listener);
+    let (priority, conditions) = (
+        request.priority.to_string(),
+        conditions::parse(request.conditions)?,
+    );
+    let new = |rule_arn| Rule {
+        rule_arn,
+        priority,
+        is_default: false,
+        conditions,
+        actions: Vec::new(),
+    };
+    let mut rule = rows::create(cx, listener.id(), &request.tags, new)?;
+    set_actions(cx, request.actions, &listener, &mut rule)?;
+    let others = rows::children::<Rule>(cx, &listener.key);
     if others
         .iter()
-        .any(|other| other.data["Priority"] == rule.data["Priority"])
+        .any(|other| other.data.priority == rule.data.priority)
     {
-        return Err(priority_in_use(&rule.data["Priority"]));
+        return Err(priority_in_use(&rule.data.priority));
     }
     rows::check_limit(
         others.len() + 1,
@@ -96,26 +114,30 @@ pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes)
     // Writing the listener orders concurrent calls, which could use one priority.
     changes.put(&listener);
     changes.put(&rule);
-    Ok(json!({"Rules": [rule.data]}))
+    Ok(CreateRuleOutput {
+        rules: vec![rule.data],
+    })
 }
 
-pub(super) fn describe(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    let by_arn = |arn: &str| {
-        listener_of_default(cx, arn).map_or_else(
-            || find(cx, RULE, arn),
-            |listener| Ok(default_rule(cx, &listener)),
-        )
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeRulesInput,
+    paging: &Paging,
+) -> Result<DescribeRulesOutput, Exception> {
+    let by_arn = |arn: &String| {
+        listener_of_default(cx, arn)
+            .map_or_else(|| find(cx, arn), |listener| Ok(default_rule(cx, listener)))
     };
-    let mut found: Vec<Stored> = request
-        .texts("RuleArns")
-        .into_iter()
+    let mut found: Vec<Record<Rule>> = request
+        .rule_arns
+        .iter()
         .map(by_arn)
         .collect::<Result<_, _>>()?;
-    match request.text("ListenerArn") {
+    match request.listener_arn.given() {
         Some(arn) if found.is_empty() => {
-            let listener = find(cx, LISTENER, arn)?;
-            found = rows::children(cx, RULE, &listener);
-            found.push(default_rule(cx, &listener));
+            let listener = find::<Listener>(cx, arn)?;
+            found = rows::children(cx, &listener.key);
+            found.push(default_rule(cx, listener));
         }
         None if !found.is_empty() => {}
         _ => {
@@ -124,69 +146,79 @@ pub(super) fn describe(cx: &Context<'_>, request: &Request, paging: &Paging) -> 
             ));
         }
     }
-    let order = |rule: &Stored| format!("{:0>7} {}", text(&rule.data["Priority"]), rule.id());
+    let order = |rule: &Record<Rule>| format!("{:0>7} {}", rule.data.priority, rule.id());
     found.sort_by_cached_key(order);
     let page = paging
         .clamped()
         .page(Order::Ascending, found.into_iter(), order)?;
-    Ok(
-        json!({"Rules": page.items.into_iter().map(|rule| rule.data).collect::<Value>(), "NextMarker": page.next_token}),
-    )
+    Ok(DescribeRulesOutput {
+        rules: page.items.into_iter().map(|rule| rule.data).collect(),
+        next_marker: page.next_token,
+    })
 }
 
-pub(super) fn modify(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let (mut rule, listener) = changeable(cx, request.required("RuleArn")?)?;
+pub(super) fn modify(
+    cx: &Context<'_>,
+    request: ModifyRuleInput,
+    changes: &mut Changes,
+) -> Result<CreateRuleOutput, Exception> {
+    let (mut rule, listener) = changeable(cx, request.rule_arn.required("RuleArn")?)?;
     // No rule has transforms to reset.
-    request.get("ResetTransforms");
-    if !request.list("Conditions").is_empty() {
-        rule.data["Conditions"] = conditions::parse(request.list("Conditions"))?;
+    let _ = request.reset_transforms;
+    if !request.conditions.is_empty() {
+        rule.data.conditions = conditions::parse(request.conditions)?;
     }
-    if !request.list("Actions").is_empty() {
-        set_actions(cx, request, &listener, &mut rule)?;
+    if !request.actions.is_empty() {
+        set_actions(cx, request.actions, &listener, &mut rule)?;
     }
     changes.put(&rule);
-    Ok(json!({"Rules": [rule.data]}))
+    Ok(CreateRuleOutput {
+        rules: vec![rule.data],
+    })
 }
 
 pub(super) fn set_priorities(
     cx: &Context<'_>,
-    request: &Request,
+    request: SetRulePrioritiesInput,
     changes: &mut Changes,
-) -> Response {
+) -> Result<CreateRuleOutput, Exception> {
     let (mut changed, mut listeners) = (BTreeMap::new(), BTreeMap::new());
     rows::check_limit(
-        request.list("RulePriorities").len(),
+        request.rule_priorities.len(),
         crate::access::LIST_MAX,
         "ValidationError",
         "rules in one call",
     )?;
-    for pair in request.list("RulePriorities") {
-        let (mut rule, listener) = changeable(cx, text(&pair["RuleArn"]))?;
-        rule.data["Priority"] = pair["Priority"]
-            .as_u64()
+    for pair in request.rule_priorities {
+        let (mut rule, listener) = changeable(cx, pair.rule_arn.or_empty())?;
+        rule.data.priority = pair
+            .priority
             .ok_or_else(|| invalid("A priority must be specified"))?
-            .to_string()
-            .into();
+            .to_string();
         changed.insert(rule.key.clone(), rule);
         listeners.insert(listener.key.clone(), listener);
     }
     for listener in listeners.values() {
         let mut taken = BTreeSet::new();
-        for rule in rows::children(cx, RULE, listener) {
-            let priority = &changed.get(&rule.key).unwrap_or(&rule).data["Priority"];
-            if !taken.insert(priority.to_string()) {
+        for rule in rows::children::<Rule>(cx, &listener.key) {
+            let priority = &changed.get(&rule.key).unwrap_or(&rule).data.priority;
+            if !taken.insert(priority.clone()) {
                 return Err(priority_in_use(priority));
             }
         }
+        changes.put(listener);
     }
-    listeners
-        .values()
-        .chain(changed.values())
-        .for_each(|record| changes.put(record));
-    Ok(json!({"Rules": changed.into_values().map(|rule| rule.data).collect::<Value>()}))
+    changed.values().for_each(|rule| changes.put(rule));
+    Ok(CreateRuleOutput {
+        rules: changed.into_values().map(|rule| rule.data).collect(),
+    })
 }
 
-pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    changes.delete(&changeable(cx, request.required("RuleArn")?)?.0);
-    Ok(json!({}))
+pub(super) fn delete(
+    cx: &Context<'_>,
+    request: DeleteRuleInput,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    changes.delete(&changeable(cx, request.rule_arn.required("RuleArn")?)?.0);
+    Ok(Empty {})
 }

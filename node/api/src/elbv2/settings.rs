@@ -9,7 +9,6 @@ use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::records::{Changes, Record, Resource};
-use crate::untyped::Response;
 
 const ID: &str = "cluster";
 const DEFAULT_DOMAIN: &str = "elb.internal";
@@ -45,7 +44,11 @@ impl Settings {
     }
 }
 
-pub(crate) fn configure(cx: &Context<'_>, given: Settings, changes: &mut Changes) -> Response {
+pub(crate) fn configure(
+    cx: &Context<'_>,
+    given: Settings,
+    changes: &mut Changes,
+) -> Result<Value, Exception> {
     let mut record =
         Record::get(cx.state, ID).unwrap_or_else(|| Record::new(ID, Settings::default()));
     let settings = &mut record.data;
@@ -80,7 +83,7 @@ pub(crate) fn configure(cx: &Context<'_>, given: Settings, changes: &mut Changes
     Err(Exception::invalid_parameter(wrong))
 }
 
-pub(crate) fn describe(cx: &Context<'_>, _: Value) -> Response {
+pub(crate) fn describe(cx: &Context<'_>, _: Value) -> Result<Value, Exception> {
     Ok(render(cx, &Settings::of(cx.state)))
 }
 

@@ -1,20 +1,22 @@
 //! AddTags, RemoveTags and DescribeTags, which take several resources at once.
 
+use std::collections::BTreeSet;
+
+use quorate_aws::exception::Exception;
 use quorate_core::balancing::rows::{BALANCER, GROUP, LISTENER, RULE, key};
+use quorate_resources::Empty;
+use quorate_resources::elbv2::LoadBalancer;
 
 use super::balancers::apply_floating_tag;
-use super::rows::{self, Stored, find};
-use quorate_aws::exception::Exception;
-use serde_json::{Value, json};
-
+use super::rows;
+use super::types::*;
 use crate::context::Context;
-use crate::records::Changes;
-use crate::untyped::{Request, Response};
+use crate::records::{Changes, Record, Unparsed};
+use crate::tags::{TagItem, pairs};
 
 const RESOURCES_MAX: usize = 20;
 
-fn requested(cx: &Context<'_>, request: &Request) -> Result<Vec<Stored>, Exception> {
-    let arns = request.texts("ResourceArns");
+fn requested(cx: &Context<'_>, arns: &[String]) -> Result<Vec<Record<Unparsed>>, Exception> {
     rows::check_limit(
         arns.len(),
         RESOURCES_MAX,
@@ -26,62 +28,74 @@ fn requested(cx: &Context<'_>, request: &Request) -> Result<Vec<Stored>, Excepti
             .into_iter()
             .find(|kind| key(arn).is_some_and(|key| key.kind == *kind))
     };
-    arns.into_iter()
-        .map(|arn| find(cx, kind(arn).unwrap_or(BALANCER), arn))
+    arns.iter()
+        .map(|arn| rows::find_as(cx, kind(arn).unwrap_or(BALANCER), arn))
         .collect()
 }
 
 fn change(
     cx: &Context<'_>,
-    request: &Request,
+    arns: &[String],
     changes: &mut Changes,
-    edit: impl Fn(&mut Stored) -> Result<(), Exception>,
-) -> Response {
-    let mut floating = std::collections::BTreeSet::new();
-    for mut record in requested(cx, request)? {
+    edit: impl Fn(&mut Record<Unparsed>) -> Result<(), Exception>,
+) -> Result<Empty, Exception> {
+    let mut floating = BTreeSet::new();
+    for (arn, mut record) in arns.iter().zip(requested(cx, arns)?) {
         edit(&mut record)?;
-        if record.key.kind == BALANCER {
-            apply_floating_tag(cx, &mut record)?;
-            if record.data["FloatingAddress"]
-                .as_str()
-                .is_some_and(|address| !floating.insert(address.to_owned()))
-            {
-                return Err(rows::misconfigured(
-                    "Two load balancers cannot have the same floating address.",
-                ));
-            }
+        if record.key.kind != BALANCER {
+            changes.put(&record);
+            continue;
         }
-        changes.put(&record);
+        let mut balancer = rows::find::<LoadBalancer>(cx, arn)?;
+        balancer.tags = record.tags;
+        apply_floating_tag(cx, &mut balancer)?;
+        if balancer
+            .data
+            .floating_address
+            .is_some_and(|address| !floating.insert(address))
+        {
+            return Err(rows::misconfigured(
+                "Two load balancers cannot have the same floating address.",
+            ));
+        }
+        changes.put(&balancer);
     }
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
-pub(super) fn add(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let tags = request.tags();
-    change(cx, request, changes, |record| record.tag(tags.clone()))
+pub(super) fn add(
+    cx: &Context<'_>,
+    request: AddTagsInput,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    change(cx, &request.resource_arns, changes, |record| {
+        record.tag(pairs(&request.tags))
+    })
 }
 
-pub(super) fn remove(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let keys: Vec<String> = request
-        .texts("TagKeys")
-        .into_iter()
-        .map(str::to_owned)
-        .collect();
-    change(cx, request, changes, |record| {
-        record.untag(&keys);
+pub(super) fn remove(
+    cx: &Context<'_>,
+    request: RemoveTagsInput,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    change(cx, &request.resource_arns, changes, |record| {
+        record.untag(&request.tag_keys);
         Ok(())
     })
 }
 
-pub(super) fn describe(cx: &Context<'_>, request: &Request) -> Response {
-    let render = |record: Stored| {
-        let tags = record
-            .tags
-            .iter()
-            .map(|tag| json!({"Key": tag.key, "Value": tag.value}));
-        json!({"ResourceArn": rows::arn_of(cx, &record.key), "Tags": tags.collect::<Value>()})
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeTagsInput,
+) -> Result<DescribeTagsOutput, Exception> {
+    let render = |record: &Record<Unparsed>| TagDescription {
+        resource_arn: rows::arn_of(cx, &record.key),
+        tags: TagItem::all(&record.tags),
     };
-    Ok(
-        json!({"TagDescriptions": requested(cx, request)?.into_iter().map(render).collect::<Value>()}),
-    )
+    Ok(DescribeTagsOutput {
+        tag_descriptions: requested(cx, &request.resource_arns)?
+            .iter()
+            .map(render)
+            .collect(),
+    })
 }

@@ -1,52 +1,61 @@
 //! Targets that callers register, and the health of all targets. A service's tasks are targets without being stored as such.
 
-use quorate_core::balancing::rows::{GROUP, RegisteredTarget, TARGET, drain_ms};
+use std::collections::BTreeSet;
+
+use quorate_core::balancing::rows::{RegisteredTarget, TARGET, drain_ms};
 use quorate_core::balancing::{Target, TargetHealth};
 use quorate_core::network::Endpoint;
 use quorate_core::state::{DesiredStatus, Health, InstanceStatus, Task, TaskStatus};
 use quorate_core::table::RowKey;
 
-use super::balancers::is_routable;
-use super::rows::{self, Stored, find};
-use serde_json::{Value, json};
+use quorate_aws::exception::Exception;
+use quorate_resources::Empty;
+use quorate_resources::elbv2::{TargetGroup, TargetType};
 
+use super::balancers::is_routable;
+use super::types::{
+    self, DescribeTargetHealthInput, DescribeTargetHealthOutput, RegisterTargetsInput,
+    TargetDescription, TargetHealthDescription,
+};
+use super::{groups, rows};
 use crate::context::Context;
 use crate::records::{Changes, Record};
-use crate::untyped::{Request, Response, error, text};
+use crate::request::error;
 
 const REGISTERED_MAX: usize = 1000;
 
 /// The id and the port of each target in the request, without repeats.
 fn requested<'a>(
-    request: &'a Request,
-    group: &Stored,
-) -> std::collections::BTreeSet<(&'a str, u16)> {
-    let port = |one: &Value| {
-        one["Port"]
-            .as_u64()
-            .or(group.data["Port"].as_u64())
+    targets: &'a [TargetDescription],
+    group: &TargetGroup,
+) -> BTreeSet<(&'a str, u16)> {
+    let port = |one: &TargetDescription| {
+        one.port
             .and_then(|port| port.try_into().ok())
-            .unwrap_or(0)
+            .unwrap_or(group.port)
     };
-    request
-        .list("Targets")
+    targets
         .iter()
-        .map(|one| (text(&one["Id"]), port(one)))
+        .map(|one| (one.id.as_str(), port(one)))
         .collect()
 }
 
-fn key(group: &Stored, (id, port): (&str, u16)) -> RowKey {
+fn key(group: &Record<TargetGroup>, (id, port): (&str, u16)) -> RowKey {
     RowKey::new(TARGET, &format!("{}/{id}:{port}", group.id()))
 }
 
-pub(super) fn register(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let arn = request.required("TargetGroupArn")?;
-    let group = find(cx, GROUP, arn)?;
-    let mut count = rows::children(cx, TARGET, &group).len();
-    for (id, port) in requested(request, &group) {
-        let is_valid = match text(&group.data["TargetType"]) {
-            "ip" => id.parse().is_ok_and(is_routable),
-            _ => id
+pub(super) fn register(
+    cx: &Context<'_>,
+    request: RegisterTargetsInput,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let arn = &request.target_group_arn;
+    let group = groups::requested(cx, arn)?;
+    let mut count = rows::children::<RegisteredTarget>(cx, &group.key).len();
+    for (id, port) in requested(&request.targets, &group.data) {
+        let is_valid = match group.data.target_type {
+            TargetType::Ip => id.parse().is_ok_and(is_routable),
+            TargetType::Instance => id
                 .parse()
                 .ok()
                 .and_then(|id| cx.state.instance(&id))
@@ -84,14 +93,18 @@ pub(super) fn register(cx: &Context<'_>, request: &Request, changes: &mut Change
         )?;
         changes.put(&record);
     }
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
-pub(super) fn deregister(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let arn = request.required("TargetGroupArn")?;
-    let group = find(cx, GROUP, arn)?;
+pub(super) fn deregister(
+    cx: &Context<'_>,
+    request: RegisterTargetsInput,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let arn = &request.target_group_arn;
+    let group = groups::requested(cx, arn)?;
     let of_tasks = of_tasks(cx, &group);
-    for (id, port) in requested(request, &group) {
+    for (id, port) in requested(&request.targets, &group.data) {
         if of_tasks
             .iter()
             .any(|one| (one.id.as_str(), one.port) == (id, port))
@@ -110,7 +123,7 @@ pub(super) fn deregister(cx: &Context<'_>, request: &Request, changes: &mut Chan
             changes.put(&record);
         }
     }
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 struct Described {
@@ -120,8 +133,8 @@ struct Described {
     is_draining: bool,
 }
 
-fn of_tasks(cx: &Context<'_>, group: &Stored) -> Vec<Described> {
-    let arn = text(&group.data["TargetGroupArn"]);
+fn of_tasks(cx: &Context<'_>, group: &Record<TargetGroup>) -> Vec<Described> {
+    let arn = group.data.target_group_arn.as_str();
     let is_member = |task: &&Task| {
         task.last == TaskStatus::Running && task.desired == DesiredStatus::Running
             || task.is_draining()
@@ -142,7 +155,7 @@ fn of_tasks(cx: &Context<'_>, group: &Stored) -> Vec<Described> {
     let described = |task: &Task| {
         let target = task.targets.iter().find(|one| one.spec.group == arn)?;
         let found = Target::of(&Endpoint::of_any_task(cx.state, task)?, target)?;
-        let id = if group.data["TargetType"] == "ip" {
+        let id = if group.data.target_type == TargetType::Ip {
             found.address.to_string()
         } else {
             task.instance.to_string()
@@ -161,14 +174,14 @@ fn of_tasks(cx: &Context<'_>, group: &Stored) -> Vec<Described> {
         .collect()
 }
 
-pub(super) fn describe_health(cx: &Context<'_>, request: &Request) -> Response {
-    let group = find(cx, GROUP, request.required("TargetGroupArn")?)?;
-    let prefix = format!("{}/", group.id());
-    let registered = cx
-        .state
-        .table()
-        .resources(TARGET, &prefix)
-        .map(|row| Record::<RegisteredTarget>::of(row).data);
+pub(super) fn describe_health(
+    cx: &Context<'_>,
+    request: DescribeTargetHealthInput,
+) -> Result<DescribeTargetHealthOutput, Exception> {
+    let group = groups::requested(cx, &request.target_group_arn)?;
+    let registered = rows::children::<RegisteredTarget>(cx, &group.key)
+        .into_iter()
+        .map(|one| one.data);
     let mut all = of_tasks(cx, &group);
     all.extend(
         registered
@@ -180,13 +193,19 @@ pub(super) fn describe_health(cx: &Context<'_>, request: &Request) -> Response {
                 health: one.health,
             }),
     );
-    let render = |(id, port): (&str, u16), found: Option<&Described>| {
-        let check_port =
-            Some(text(&group.data["HealthCheckPort"])).filter(|port| *port != "traffic-port");
-        json!({"Target": {"Id": id, "Port": port}, "HealthCheckPort": check_port.map_or(port.to_string(), str::to_owned), "TargetHealth": health(cx, found)})
+    let render = |(id, port): (&str, u16), found: Option<&Described>| TargetHealthDescription {
+        target: TargetDescription {
+            id: id.to_owned(),
+            port: Some(port.into()),
+        },
+        health_check_port: group
+            .data
+            .health_check_port
+            .replace("traffic-port", &port.to_string()),
+        target_health: health(cx, found),
     };
-    let asked = requested(request, &group);
-    let shown: Value = match asked.is_empty() {
+    let asked = requested(&request.targets, &group.data);
+    let shown = match asked.is_empty() {
         true => all
             .iter()
             .map(|one| render((&one.id, one.port), Some(one)))
@@ -201,10 +220,12 @@ pub(super) fn describe_health(cx: &Context<'_>, request: &Request) -> Response {
             })
             .collect(),
     };
-    Ok(json!({"TargetHealthDescriptions": shown}))
+    Ok(DescribeTargetHealthOutput {
+        target_health_descriptions: shown,
+    })
 }
 
-fn health(cx: &Context<'_>, target: Option<&Described>) -> Value {
+fn health(cx: &Context<'_>, target: Option<&Described>) -> types::TargetHealth {
     let failure = target.and_then(|one| one.health.failure());
     let (state, reason, description) = match target.map(|one| (one.is_draining, one.health.status))
     {
@@ -218,7 +239,7 @@ fn health(cx: &Context<'_>, target: Option<&Described>) -> Value {
             "Target.DeregistrationInProgress",
             "Target deregistration is in progress",
         ),
-        Some((_, Health::Healthy)) => return json!({"State": "healthy"}),
+        Some((_, Health::Healthy)) => ("healthy", "", ""),
         Some((_, Health::Unknown)) if cx.state.ingress_instances().next().is_none() => (
             "initial",
             "Elb.RegistrationInProgress",
@@ -238,5 +259,10 @@ fn health(cx: &Context<'_>, target: Option<&Described>) -> Value {
             |one| ("unhealthy", &one.reason, &one.description),
         ),
     };
-    json!({"State": state, "Reason": reason, "Description": description})
+    let unless_healthy = |text: &str| (state != "healthy").then(|| text.to_owned());
+    types::TargetHealth {
+        state: state.to_owned(),
+        reason: unless_healthy(reason),
+        description: unless_healthy(description),
+    }
 }

@@ -5,25 +5,25 @@ use base64::engine::general_purpose::STANDARD;
 use http::{HeaderName, HeaderValue};
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::{Order, Paging};
+use quorate_resources::Document;
+use quorate_resources::events::{self, ApiKeyAuth, AuthParameters, BasicAuth};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
-use super::destinations::{TIMES, find, new_record};
+use super::named::{find, new_arn};
+use super::types::*;
 use crate::context::Context;
 use crate::records::{Changes, Encrypted, Record, Resource};
-use crate::untyped::{
-    Request, Response, check_size, items, items_mut, pick, refuse_others, text, validation,
-};
+use crate::request::{Given as _, check_size, refuse_others, validation};
 
 const AUTH_BYTES_MAX: usize = 16 << 10;
+const AUTHORIZED: &str = "AUTHORIZED";
 
 /// Its id is its name.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Connection {
-    /// Without secrets.
-    pub(super) shown: Value,
-    /// `AuthParameters` in JSON.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Connection {
+    #[serde(rename = "shown")]
+    pub(super) settings: events::Connection,
+    /// [`AuthParameters`] in JSON.
     auth: Option<Encrypted>,
 }
 
@@ -31,7 +31,7 @@ impl Resource for Connection {
     const KIND: &'static str = "events:connection";
 }
 
-fn auth_of(cx: &Context<'_>, connection: &Record<Connection>) -> Result<Value, Exception> {
+fn auth_of(cx: &Context<'_>, connection: &Record<Connection>) -> Result<AuthParameters, Exception> {
     let text = connection
         .data
         .auth
@@ -65,129 +65,190 @@ pub(super) fn headers(
     connection: &Record<Connection>,
 ) -> Result<Vec<(HeaderName, HeaderValue)>, Exception> {
     let auth = auth_of(cx, connection)?;
-    let (basic, key) = (&auth["BasicAuthParameters"], &auth["ApiKeyAuthParameters"]);
+    let (basic, key) = (
+        auth.basic_auth_parameters.unwrap_or_default(),
+        auth.api_key_auth_parameters.unwrap_or_default(),
+    );
     let credentials = match (
-        text(&connection.data.shown["AuthorizationType"]),
-        basic["Password"].as_str(),
-        key["ApiKeyValue"].as_str(),
+        connection.data.settings.authorization_type.as_str(),
+        basic.password,
+        key.api_key_value,
     ) {
         ("BASIC", Some(password), _) => header(
             "authorization",
             &format!(
                 "Basic {}",
-                STANDARD.encode(format!("{}:{password}", text(&basic["Username"])))
+                STANDARD.encode(format!("{}:{password}", basic.username.or_empty()))
             ),
         ),
-        ("API_KEY", _, Some(value)) => header(text(&key["ApiKeyName"]), value),
+        ("API_KEY", _, Some(value)) => header(key.api_key_name.or_empty(), &value),
         ("OAUTH_CLIENT_CREDENTIALS", ..) => Err(Exception::unsupported("OAuth")),
         _ => Err(validation(
             "AuthParameters must have the parameters of the AuthorizationType.",
         )),
     };
-    let others = items(&auth["InvocationHttpParameters"]["HeaderParameters"])
+    let others = auth
+        .invocation_http_parameters
+        .and_then(|one| one.header_parameters)
+        .unwrap_or_default();
+    others
         .iter()
-        .map(|one| header(text(&one["Key"]), text(&one["Value"])));
-    others.chain([credentials]).collect()
+        .map(|one| header(one.key.or_empty(), one.value.or_empty()))
+        .chain([credentials])
+        .collect()
 }
 
-pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let connection = new_record(cx, request, "ConnectionArn", |mut shown| {
-        shown["ConnectionState"] = "AUTHORIZED".into();
-        Connection { shown, auth: None }
-    })?;
-    save(cx, request, connection, changes)
+/// The model has checked that the members which only an update may leave out are there.
+pub(super) fn create(
+    cx: &Context<'_>,
+    request: UpdateConnectionRequest,
+    changes: &mut Changes,
+) -> Result<events::Connection, Exception> {
+    let now = cx.now.as_epoch_seconds();
+    let settings = events::Connection {
+        name: request.name.clone(),
+        connection_arn: new_arn::<Connection>(cx, &request.name)?,
+        description: None,
+        connection_state: AUTHORIZED.to_owned(),
+        authorization_type: String::new(),
+        auth_parameters: AuthParameters::default(),
+        creation_time: now,
+        last_modified_time: now,
+    };
+    save(
+        cx,
+        Record::new(
+            &request.name,
+            Connection {
+                settings,
+                auth: None,
+            },
+        ),
+        request,
+        changes,
+    )
 }
 
-pub(super) fn update(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    save(cx, request, find(cx, text(request.get("Name")))?, changes)
+pub(super) fn update(
+    cx: &Context<'_>,
+    request: UpdateConnectionRequest,
+    changes: &mut Changes,
+) -> Result<events::Connection, Exception> {
+    save(cx, find(cx, &request.name)?, request, changes)
 }
 
 /// What the request leaves out stays.
 fn save(
     cx: &Context<'_>,
-    request: &Request,
     mut connection: Record<Connection>,
+    request: UpdateConnectionRequest,
     changes: &mut Changes,
-) -> Response {
-    let (mut auth, given) = (auth_of(cx, &connection)?, request.get("AuthParameters"));
-    refuse_others(
-        given,
-        &[
-            "BasicAuthParameters",
-            "ApiKeyAuthParameters",
-            "InvocationHttpParameters",
-        ],
-    )?;
-    refuse_others(&given["InvocationHttpParameters"], &["HeaderParameters"])?;
-    for (group, members) in given.as_object().into_iter().flatten() {
-        for (name, value) in members.as_object().into_iter().flatten() {
-            auth[group][name] = value.clone();
-        }
-    }
+) -> Result<events::Connection, Exception> {
+    let mut auth = auth_of(cx, &connection)?;
+    merge(&mut auth, request.auth_parameters.unwrap_or_default())?;
     check_size("AuthParameters", &auth, AUTH_BYTES_MAX)?;
     connection.data.auth = Some(Encrypted::new(
         cx.keychain,
         &connection.key,
-        &auth.to_string(),
+        Document::of(&auth).text(),
     ));
-    let shown = &mut connection.data.shown;
-    for member in ["Description", "AuthorizationType"]
-        .into_iter()
-        .filter(|member| !request.get(member).is_null())
-    {
-        shown[member] = request.get(member).clone();
+    let settings = &mut connection.data.settings;
+    settings.description = request.description.or(settings.description.take());
+    if let Some(kind) = request.authorization_type {
+        settings.authorization_type = kind;
     }
-    shown["AuthParameters"] = without_secrets(auth, shown["AuthorizationType"] == "BASIC");
-    shown["LastModifiedTime"] = cx.now.as_epoch_seconds().into();
+    settings.auth_parameters = without_secrets(auth, settings.authorization_type == "BASIC");
+    settings.last_modified_time = cx.now.as_epoch_seconds();
     headers(cx, &connection)?;
     changes.put(&connection);
-    Ok(summary(&connection, &[]))
+    Ok(connection.data.settings)
 }
 
-fn without_secrets(mut auth: Value, is_basic: bool) -> Value {
-    let mut shown = if is_basic {
-        json!({"BasicAuthParameters": pick(&auth["BasicAuthParameters"], &["Username"])})
-    } else {
-        json!({"ApiKeyAuthParameters": pick(&auth["ApiKeyAuthParameters"], &["ApiKeyName"])})
-    };
-    let mut parameters = auth["InvocationHttpParameters"].take();
-    if !parameters.is_null() {
-        let secret = items_mut(&mut parameters["HeaderParameters"])
-            .iter_mut()
-            .filter(|one| one["IsValueSecret"] != false);
-        secret.for_each(|one| one["Value"] = Value::Null);
+fn merge(auth: &mut AuthParameters, given: AuthParameters) -> Result<(), Exception> {
+    refuse_others(&given.others)?;
+    if let Some(new) = given.basic_auth_parameters {
+        let old = auth.basic_auth_parameters.take().unwrap_or_default();
+        auth.basic_auth_parameters = Some(BasicAuth {
+            username: new.username.or(old.username),
+            password: new.password.or(old.password),
+        });
     }
-    shown["InvocationHttpParameters"] = parameters;
-    shown
+    if let Some(new) = given.api_key_auth_parameters {
+        let old = auth.api_key_auth_parameters.take().unwrap_or_default();
+        auth.api_key_auth_parameters = Some(ApiKeyAuth {
+            api_key_name: new.api_key_name.or(old.api_key_name),
+            api_key_value: new.api_key_value.or(old.api_key_value),
+        });
+    }
+    if let Some(new) = given
+        .invocation_http_parameters
+        .filter(|new| *new != Default::default())
+    {
+        refuse_others(&new.others)?;
+        let kept = auth.invocation_http_parameters.get_or_insert_default();
+        kept.header_parameters = new.header_parameters.or(kept.header_parameters.take());
+        kept.others.extend(new.others);
+    }
+    Ok(())
 }
 
-fn summary(connection: &Record<Connection>, more: &[&str]) -> Value {
-    pick(
-        &connection.data.shown,
-        &[&["ConnectionArn", "ConnectionState"], &TIMES[..], more].concat(),
-    )
+fn without_secrets(auth: AuthParameters, is_basic: bool) -> AuthParameters {
+    let mut parameters = auth.invocation_http_parameters;
+    let headers = parameters
+        .iter_mut()
+        .flat_map(|one| one.header_parameters.get_or_insert_default());
+    headers
+        .filter(|one| one.is_value_secret != Some(false))
+        .for_each(|one| one.value = None);
+    AuthParameters {
+        basic_auth_parameters: is_basic.then(|| BasicAuth {
+            password: None,
+            ..auth.basic_auth_parameters.unwrap_or_default()
+        }),
+        api_key_auth_parameters: (!is_basic).then(|| ApiKeyAuth {
+            api_key_value: None,
+            ..auth.api_key_auth_parameters.unwrap_or_default()
+        }),
+        invocation_http_parameters: parameters,
+        ..AuthParameters::default()
+    }
 }
 
-pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let connection = find(cx, text(request.get("Name")))?;
+pub(super) fn delete(
+    cx: &Context<'_>,
+    request: DescribeConnectionRequest,
+    changes: &mut Changes,
+) -> Result<events::Connection, Exception> {
+    let connection = find::<Connection>(cx, &request.name)?;
     changes.delete(&connection);
-    Ok(summary(&connection, &[]))
+    Ok(connection.data.settings)
 }
 
-pub(super) fn describe(cx: &Context<'_>, request: &Request) -> Response {
-    Ok(find::<Connection>(cx, text(request.get("Name")))?
-        .data
-        .shown)
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeConnectionRequest,
+) -> Result<events::Connection, Exception> {
+    Ok(find::<Connection>(cx, &request.name)?.data.settings)
 }
 
-pub(super) fn list(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
+pub(super) fn list(
+    cx: &Context<'_>,
+    request: ListConnectionsRequest,
+    paging: &Paging,
+) -> Result<ListConnectionsResponse, Exception> {
     let is_wanted = request
-        .text("ConnectionState")
-        .is_none_or(|state| state == "AUTHORIZED");
+        .connection_state
+        .given()
+        .is_none_or(|state| state == AUTHORIZED);
     let found =
-        Record::<Connection>::list(cx.state, text(request.get("NamePrefix"))).filter(|_| is_wanted);
-    let page = paging.page(Order::Ascending, found, |one| one.id().to_owned())?;
-    Ok(
-        json!({"Connections": page.items.iter().map(|one| summary(one, &["Name", "AuthorizationType"])).collect::<Vec<_>>(), "NextToken": page.next_token}),
-    )
+        Record::<Connection>::list(cx.state, request.name_prefix.or_empty()).filter(|_| is_wanted);
+    let page = paging.page(
+        Order::Ascending,
+        found.map(|one| one.data.settings),
+        |one| one.name.clone(),
+    )?;
+    Ok(ListConnectionsResponse {
+        connections: page.items,
+        next_token: page.next_token,
+    })
 }

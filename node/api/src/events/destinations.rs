@@ -5,33 +5,44 @@ use http::Uri;
 use http::header::{CONTENT_TYPE, HeaderValue, USER_AGENT};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use quorate_aws::arn;
-use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::exception::Exception;
 use quorate_aws::paging::{Order, Paging};
 use quorate_core::Millis;
+use quorate_resources::Empty;
+use quorate_resources::events::{ApiDestination, HttpParameters};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::connections::{self, Connection};
+use super::named::{find, new_arn, not_found};
+use super::types::*;
 use crate::access::{Need, texts};
 use crate::context::Context;
 use crate::operation::Operation;
 use crate::records::{Changes, Record, Resource};
-use crate::untyped::{Request, Response, derived_id, error, items, pick, text, validation};
+use crate::request::{Given as _, validation};
 
 const RATE_DEFAULT: u64 = 300;
-pub(super) const TIMES: [&str; 2] = ["CreationTime", "LastModifiedTime"];
 
 /// Its id is its name.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Serialize, Deserialize)]
 pub(crate) struct Destination {
-    shown: Value,
+    #[serde(rename = "shown")]
+    settings: ApiDestination,
     /// When its rate limit allows the next call.
     next_slot: Millis,
 }
 
 impl Resource for Destination {
     const KIND: &'static str = "events:api-destination";
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Described {
+    #[serde(flatten)]
+    settings: ApiDestination,
+    api_destination_state: &'static str,
 }
 
 impl Destination {
@@ -43,35 +54,33 @@ impl Destination {
         } else {
             self.next_slot.max(now)
         };
-        self.next_slot = slot.plus_ms(
-            1000 / self.shown["InvocationRateLimitPerSecond"]
-                .as_u64()
-                .unwrap_or(RATE_DEFAULT)
-                .max(1),
-        );
+        self.next_slot = slot.plus_ms(1000 / self.settings.invocation_rate_limit_per_second.max(1));
         slot
     }
 
-    /// `parameters` are a target's `HttpParameters`.
     pub(crate) fn request(
         &self,
         cx: &Context<'_>,
-        parameters: &Value,
+        parameters: Option<&HttpParameters>,
         body: &str,
     ) -> Result<http::Request<Bytes>, Exception> {
-        let pairs = |member: &str| parameters[member].as_object().into_iter().flatten();
-        let mut values = items(&parameters["PathParameterValues"]).iter().chain(
-            ["HeaderParameters", "QueryStringParameters"]
-                .into_iter()
-                .flat_map(pairs)
-                .map(|(_, value)| value),
+        let parameters = parameters.cloned().unwrap_or_default();
+        let (in_path, own, query) = (
+            parameters.path_parameter_values.unwrap_or_default(),
+            parameters.header_parameters.unwrap_or_default(),
+            parameters.query_string_parameters.unwrap_or_default(),
         );
-        if values.any(|value| text(value).starts_with("$.")) {
+        if in_path
+            .iter()
+            .chain(own.values())
+            .chain(query.values())
+            .any(|value| value.starts_with("$."))
+        {
             return Err(Exception::unsupported("A JSON path in HttpParameters"));
         }
         let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
-        let mut url = text(&self.shown["InvocationEndpoint"]).to_owned();
-        for value in items(&parameters["PathParameterValues"]) {
+        let mut url = self.settings.invocation_endpoint.clone();
+        for value in &in_path {
             let path_at = url
                 .match_indices('/')
                 .nth(2)
@@ -79,14 +88,14 @@ impl Destination {
             let star = url[path_at..].find('*').ok_or_else(|| {
                 validation("There are more PathParameterValues than * in the path of the endpoint.")
             })?;
-            url.replace_range(path_at + star..=path_at + star, &encode(text(value)));
+            url.replace_range(path_at + star..=path_at + star, &encode(value));
         }
-        for (name, value) in pairs("QueryStringParameters") {
+        for (name, value) in &query {
             url = format!(
                 "{url}{}{}={}",
                 if url.contains('?') { '&' } else { '?' },
                 encode(name),
-                encode(text(value))
+                encode(value)
             );
         }
         let uri = url.parse::<Uri>().ok().filter(|uri| {
@@ -98,7 +107,7 @@ impl Destination {
         let uri = uri.ok_or_else(|| {
             validation("InvocationEndpoint must be an http or https URL without a user name.")
         })?;
-        let method = text(&self.shown["HttpMethod"]);
+        let method = self.settings.http_method.as_str();
         let body = if matches!(method, "GET" | "HEAD") {
             Bytes::new()
         } else {
@@ -118,8 +127,9 @@ impl Destination {
             USER_AGENT,
             HeaderValue::from_static("Quorate/EventBridge/ApiDestinations"),
         );
-        let own = pairs("HeaderParameters")
-            .map(|(name, value)| connections::header(name, text(value)))
+        let own = own
+            .iter()
+            .map(|(name, value)| connections::header(name, value))
             .collect::<Result<Vec<_>, _>>()?;
         for (name, value) in own
             .into_iter()
@@ -131,22 +141,23 @@ impl Destination {
     }
 
     fn connection(&self, cx: &Context<'_>) -> Result<Record<Connection>, Exception> {
-        let arn = text(&self.shown["ConnectionArn"]);
+        let arn = &self.settings.connection_arn;
         find::<Connection>(cx, name_in(arn))
             .ok()
-            .filter(|one| one.data.shown["ConnectionArn"] == arn)
+            .filter(|one| one.data.settings.connection_arn == *arn)
             .ok_or_else(|| not_found(arn))
     }
 
-    fn render(self, cx: &Context<'_>) -> Value {
+    fn render(self, cx: &Context<'_>) -> Described {
         let state = if self.connection(cx).is_ok() {
             "ACTIVE"
         } else {
             "INACTIVE"
         };
-        let mut shown = self.shown;
-        shown["ApiDestinationState"] = state.into();
-        shown
+        Described {
+            settings: self.settings,
+            api_destination_state: state,
+        }
     }
 }
 
@@ -171,150 +182,133 @@ pub(super) fn connection_need(
     input: &serde_json::Map<String, Value>,
 ) -> Option<Need> {
     let stored = Record::<Destination>::get(cx.state, texts(input, "Name").next()?);
-    let is_kept = |member| {
-        texts(input, member).all(|given| {
-            stored
-                .as_ref()
-                .is_some_and(|it| it.data.shown[member] == given)
-        })
+    let stored = stored.as_ref().map(|stored| &stored.data.settings);
+    let is_kept = |member, stored: Option<&String>| {
+        texts(input, member).all(|given| stored.is_some_and(|stored| stored == given))
     };
     // AWS asks nothing of an update. One that sends the credentials elsewhere needs them here.
     if operation.name == "UpdateApiDestination"
-        && is_kept("ConnectionArn")
-        && is_kept("InvocationEndpoint")
+        && is_kept("ConnectionArn", stored.map(|it| &it.connection_arn))
+        && is_kept(
+            "InvocationEndpoint",
+            stored.map(|it| &it.invocation_endpoint),
+        )
     {
         return None;
     }
     let arn = texts(input, "ConnectionArn")
         .next()
-        .or_else(|| stored.as_ref()?.data.shown["ConnectionArn"].as_str())?;
+        .or_else(|| Some(&stored?.connection_arn))?;
     Some(Need::new(
         operation.action(),
         in_policies(cx, "connection", arn),
     ))
 }
 
-fn not_found(what: &str) -> Exception {
-    Exception::new(Kind::ResourceNotFound, format!("{what} does not exist."))
-}
-
-/// A destination or a connection.
-pub(super) fn find<T: Resource>(cx: &Context<'_>, name: &str) -> Result<Record<T>, Exception> {
-    Record::get(cx.state, name).ok_or_else(|| {
-        not_found(&format!(
-            "The {} {name}",
-            T::KIND.trim_start_matches("events:")
-        ))
-    })
-}
-
-/// A destination or a connection that the request names, from an object with its name, its ARN and its creation time.
-pub(super) fn new_record<T: Resource>(
-    cx: &Context<'_>,
-    request: &Request,
-    arn_member: &str,
-    make: impl FnOnce(Value) -> T,
-) -> Result<Record<T>, Exception> {
-    let (name, kind) = (
-        text(request.get("Name")),
-        T::KIND.trim_start_matches("events:"),
-    );
-    if find::<T>(cx, name).is_ok() {
-        return Err(error(
-            "ResourceAlreadyExistsException",
-            format!("The {kind} {name} already exists."),
-        ));
-    }
-    if cx.state.table().count(T::KIND) >= crate::quotas::limit(cx.state, T::KIND) {
-        return Err(error(
-            "LimitExceededException",
-            format!(
-                "An account can have at most {} of the type {kind}.",
-                crate::quotas::limit(cx.state, T::KIND)
-            ),
-        ));
-    }
-    let arn = arn::regional(
-        cx.arn_scope,
-        super::NAME,
-        &format!("{kind}/{name}/{}", derived_id("id", cx.request)),
-    );
-    Ok(Record::new(
-        name,
-        make(json!({"Name": name, arn_member: arn, "CreationTime": cx.now.as_epoch_seconds()})),
-    ))
-}
-
 pub(crate) fn with_arn(cx: &Context<'_>, arn: &str) -> Result<Record<Destination>, Exception> {
     find::<Destination>(cx, name_in(arn))
         .ok()
-        .filter(|one| one.data.shown["ApiDestinationArn"] == arn)
+        .filter(|one| one.data.settings.api_destination_arn == arn)
         .ok_or_else(|| not_found(arn))
 }
 
-pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let destination = new_record(cx, request, "ApiDestinationArn", |mut shown| {
-        shown["InvocationRateLimitPerSecond"] = RATE_DEFAULT.into();
-        Destination {
-            shown,
-            ..Destination::default()
-        }
-    })?;
-    save(cx, request, destination, changes)
+/// The model has checked that the members which only an update may leave out are there.
+pub(super) fn create(
+    cx: &Context<'_>,
+    request: UpdateApiDestinationRequest,
+    changes: &mut Changes,
+) -> Result<Described, Exception> {
+    let now = cx.now.as_epoch_seconds();
+    let settings = ApiDestination {
+        name: request.name.clone(),
+        api_destination_arn: new_arn::<Destination>(cx, &request.name)?,
+        description: None,
+        connection_arn: String::new(),
+        invocation_endpoint: String::new(),
+        http_method: String::new(),
+        invocation_rate_limit_per_second: RATE_DEFAULT,
+        creation_time: now,
+        last_modified_time: now,
+    };
+    save(
+        cx,
+        Record::new(
+            &request.name,
+            Destination {
+                settings,
+                next_slot: Millis(0),
+            },
+        ),
+        request,
+        changes,
+    )
 }
 
-pub(super) fn update(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    save(cx, request, find(cx, text(request.get("Name")))?, changes)
+pub(super) fn update(
+    cx: &Context<'_>,
+    request: UpdateApiDestinationRequest,
+    changes: &mut Changes,
+) -> Result<Described, Exception> {
+    save(cx, find(cx, &request.name)?, request, changes)
 }
 
+/// What the request leaves out stays.
 fn save(
     cx: &Context<'_>,
-    request: &Request,
     mut destination: Record<Destination>,
+    request: UpdateApiDestinationRequest,
     changes: &mut Changes,
-) -> Response {
-    let members = [
-        "Description",
-        "ConnectionArn",
-        "InvocationEndpoint",
-        "HttpMethod",
-        "InvocationRateLimitPerSecond",
-    ];
-    for member in members
-        .into_iter()
-        .filter(|member| !request.get(member).is_null())
-    {
-        destination.data.shown[member] = request.get(member).clone();
-    }
-    destination.data.shown["LastModifiedTime"] = cx.now.as_epoch_seconds().into();
-    destination.data.request(cx, &Value::Null, "")?;
+) -> Result<Described, Exception> {
+    let old = destination.data.settings;
+    destination.data.settings = ApiDestination {
+        description: request.description.or(old.description),
+        connection_arn: request.connection_arn.unwrap_or(old.connection_arn),
+        invocation_endpoint: request
+            .invocation_endpoint
+            .unwrap_or(old.invocation_endpoint),
+        http_method: request.http_method.unwrap_or(old.http_method),
+        invocation_rate_limit_per_second: request
+            .invocation_rate_limit_per_second
+            .map_or(old.invocation_rate_limit_per_second, i64::unsigned_abs),
+        last_modified_time: cx.now.as_epoch_seconds(),
+        ..old
+    };
+    destination.data.request(cx, None, "")?;
     changes.put(&destination);
-    Ok(pick(
-        &destination.data.render(cx),
-        &[["ApiDestinationArn", "ApiDestinationState"], TIMES].concat(),
-    ))
+    Ok(destination.data.render(cx))
 }
 
-pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    changes.delete(&find::<Destination>(cx, text(request.get("Name")))?);
-    Ok(json!({}))
+pub(super) fn delete(
+    cx: &Context<'_>,
+    request: DescribeApiDestinationRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    changes.delete(&find::<Destination>(cx, &request.name)?);
+    Ok(Empty {})
 }
 
-pub(super) fn describe(cx: &Context<'_>, request: &Request) -> Response {
-    Ok(find::<Destination>(cx, text(request.get("Name")))?
-        .data
-        .render(cx))
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeApiDestinationRequest,
+) -> Result<Described, Exception> {
+    Ok(find::<Destination>(cx, &request.name)?.data.render(cx))
 }
 
-pub(super) fn list(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    let connection = request.text("ConnectionArn");
-    let found = Record::<Destination>::list(cx.state, text(request.get("NamePrefix")))
-        .filter(|one| connection.is_none_or(|arn| one.data.shown["ConnectionArn"] == arn));
+pub(super) fn list(
+    cx: &Context<'_>,
+    request: ListApiDestinationsRequest,
+    paging: &Paging,
+) -> Result<ListApiDestinationsResponse, Exception> {
+    let connection = request.connection_arn.given();
+    let found = Record::<Destination>::list(cx.state, request.name_prefix.or_empty())
+        .filter(|one| connection.is_none_or(|arn| one.data.settings.connection_arn == arn));
     let page = paging.page(Order::Ascending, found, |one| one.id().to_owned())?;
-    let summaries = page.items.into_iter().map(|one| {
-        let mut shown = one.data.render(cx);
-        shown["Description"] = Value::Null;
-        shown
-    });
-    Ok(json!({"ApiDestinations": summaries.collect::<Vec<_>>(), "NextToken": page.next_token}))
+    Ok(ListApiDestinationsResponse {
+        api_destinations: page
+            .items
+            .into_iter()
+            .map(|one| one.data.render(cx))
+            .collect(),
+        next_token: page.next_token,
+    })
 }

@@ -1,9 +1,10 @@
 //! What a target gets of an event: `Input`, `InputPath` or `InputTransformer`. Pure.
 
 use quorate_aws::exception::Exception;
+use quorate_resources::events::Target;
 use serde_json::Value;
 
-use crate::untyped::{text, validation};
+use crate::request::{Given as _, validation};
 
 /// A longer input is cut, and then fails as JSON.
 const INPUT_BYTES_MAX: usize = 128 << 10;
@@ -30,29 +31,31 @@ fn select<'a>(event: &'a Value, path: &str) -> &'a Value {
         .unwrap_or(&Value::Null)
 }
 
-pub(super) fn check(target: &Value) -> Result<(), Exception> {
-    let given = ["Input", "InputPath", "InputTransformer"]
-        .iter()
-        .filter(|member| !target[member].is_null() && target[member] != "");
-    if given.count() > 1 {
+pub(super) fn check(target: &Target) -> Result<(), Exception> {
+    let given = [
+        target.input.given().is_some(),
+        target.input_path.given().is_some(),
+        target.input_transformer.is_some(),
+    ];
+    if given.into_iter().filter(|is_given| *is_given).count() > 1 {
         return Err(validation(
             "Only one of Input, InputPath and InputTransformer can be provided for a target.",
         ));
     }
-    let input = text(&target["Input"]);
+    let input = target.input.or_empty();
     if !input.is_empty() && serde_json::from_str::<Value>(input).is_err() {
         return Err(validation(format!(
             "JSON syntax error in input for target {}.",
-            text(&target["Id"])
+            target.id.or_empty()
         )));
     }
-    let paths = target["InputTransformer"]["InputPathsMap"]
-        .as_object()
-        .into_iter()
+    let paths = target
+        .input_transformer
+        .iter()
+        .flat_map(|one| &one.input_paths_map)
         .flat_map(|paths| paths.values());
     match paths
-        .chain([&target["InputPath"]])
-        .map(text)
+        .chain(&target.input_path)
         .find(|path| !path.is_empty() && pointer(path).is_none())
     {
         Some(path) => Err(validation(format!(
@@ -63,25 +66,23 @@ pub(super) fn check(target: &Value) -> Result<(), Exception> {
 }
 
 /// Without any of the three, an HTTP endpoint gets the event and a task gets no overrides.
-pub(super) fn of(target: &Value, event: &Value, rule: &Value) -> String {
-    let (input, path, transformer) = (
-        text(&target["Input"]),
-        text(&target["InputPath"]),
-        &target["InputTransformer"],
-    );
-    let mut input = if !path.is_empty() {
+pub(super) fn of(target: &Target, event: &Value, rule_arn: &str, rule_name: &str) -> String {
+    let input = target.input.or_empty();
+    let mut input = if let Some(path) = target.input_path.given() {
         select(event, path).to_string()
-    } else if !transformer.is_null() {
-        fill(text(&transformer["InputTemplate"]), |name| match name {
-            "aws.events.rule-arn" => Some(&rule["Arn"]),
-            "aws.events.rule-name" => Some(&rule["Name"]),
+    } else if let Some(transformer) = &target.input_transformer {
+        let (rule_arn, rule_name) = (Value::from(rule_arn), Value::from(rule_name));
+        fill(&transformer.input_template, |name| match name {
+            "aws.events.rule-arn" => Some(&rule_arn),
+            "aws.events.rule-name" => Some(&rule_name),
             "aws.events.event.ingestion-time" => Some(&event["time"]),
             "aws.events.event" | "aws.events.event.json" => Some(event),
-            _ => transformer["InputPathsMap"][name]
-                .as_str()
-                .map(|path| select(event, path)),
+            _ => Some(select(
+                event,
+                transformer.input_paths_map.as_ref()?.get(name)?,
+            )),
         })
-    } else if input.is_empty() && target["EcsParameters"].is_null() {
+    } else if input.is_empty() && target.ecs_parameters.is_none() {
         event.to_string()
     } else {
         input.to_owned()
@@ -131,19 +132,26 @@ mod tests {
     #[test]
     fn the_text_of_an_event_stays_text_in_a_template() {
         let event = json!({"detail": {"reason": "a\", \"b\": \"<n>", "codes": [3]}});
-        let target = json!({"InputTransformer": {
+        let with_path = |path: &str| Target {
+            input_path: Some(path.to_owned()),
+            ..Target::default()
+        };
+        let target = json!({"Arn": "", "InputTransformer": {
             "InputPathsMap": {"why": "$.detail.reason", "n": "$.detail.codes[0]", "none": "$.x"},
             "InputTemplate": r#"{"text": "\"<why>\" <n><none> <b>", "why": <why>, "n": <n>, "rule": <aws.events.rule-name>}"#,
         }});
         assert_eq!(
-            serde_json::from_str::<Value>(&of(&target, &event, &json!({"Name": "r"}))).ok(),
+            serde_json::from_str::<Value>(&of(
+                &serde_json::from_value(target).unwrap(),
+                &event,
+                "",
+                "r"
+            ))
+            .ok(),
             Some(
                 json!({"text": "\"a\", \"b\": \"<n>\" 3 <b>", "why": event["detail"]["reason"], "n": 3, "rule": "r"})
             )
         );
-        assert!(
-            check(&json!({"InputPath": "$..a"})).is_err()
-                && check(&json!({"InputPath": "$.a[*]"})).is_err()
-        );
+        assert!(check(&with_path("$..a")).is_err() && check(&with_path("$.a[*]")).is_err());
     }
 }

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_core::documents::Document;
 use quorate_core::events::{Event, Point};
 use quorate_core::{Command, State};
 use serde::{Deserialize, Serialize};
@@ -19,7 +20,7 @@ use crate::records::{Changes, Record, Resource};
 const COMMAND_BYTES: usize = 128 << 10;
 
 #[derive(Default, Serialize, Deserialize)]
-struct Cursor {
+pub(crate) struct Cursor {
     index: u64,
     place: u32,
     /// The runs of the next event that are already queued.
@@ -110,7 +111,7 @@ impl Matcher {
                     }
                     let invocation = rule.data.invocation(target, &shown);
                     (bytes, queued) = (
-                        bytes + invocation.input.len() + target.to_string().len(),
+                        bytes + invocation.input.len() + Document::of(target).text().len(),
                         queued + 1,
                     );
                     let history = histories.entry(rule.id()).or_insert_with(|| {

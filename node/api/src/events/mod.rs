@@ -1,12 +1,14 @@
 //! Amazon EventBridge: rules on the default bus that start a task or call an API destination, on a schedule or for ECS's events.
 
-mod connections;
+pub(crate) mod connections;
 pub(crate) mod destinations;
 mod input;
-mod matching;
+pub(crate) mod matching;
+mod named;
 mod pattern;
 pub(crate) mod rules;
 mod targets;
+mod types;
 
 use quorate_aws::codec::Protocol;
 use quorate_aws::exception::Kind;
@@ -15,7 +17,6 @@ use quorate_core::StateVersion;
 pub use self::matching::Matcher;
 use crate::operation::{ServiceDefinition, embedded_model};
 use crate::typed::operation;
-use crate::untyped::json_operation as row;
 
 const NAME: &str = "events";
 const SINCE: StateVersion = StateVersion::AUTOMATION;
@@ -28,28 +29,28 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
     model: embedded_model!(Kind::VALIDATION),
     needs: rules::needs,
     operations: &[
-        row!(NAME, write, "PutRule", "rule/{Name}", rules::put).since(SINCE),
-        row!(NAME, write, "DeleteRule", "rule/{Name}", rules::delete).since(SINCE),
-        row!(NAME, write, "EnableRule", "rule/{Name}", rules::switch).since(SINCE),
-        row!(NAME, write, "DisableRule", "rule/{Name}", rules::switch).since(SINCE),
-        row!(NAME, read, "DescribeRule", "rule/{Name}", rules::describe),
-        row!(NAME, list, "ListRules", "*", rules::list),
-        row!(NAME, read, "DescribeEventBus", "event-bus/{Name}", rules::describe_bus),
-        row!(NAME, read, "TestEventPattern", "*", pattern::test),
-        row!(NAME, write, "PutTargets", "rule/{Rule}", targets::put).since(SINCE),
-        row!(NAME, write, "RemoveTargets", "rule/{Rule}", targets::remove).since(SINCE),
-        row!(NAME, list, "ListTargetsByRule", "rule/{Rule}", targets::list),
-        row!(NAME, list, "ListRuleNamesByTarget", "*", targets::list_rules),
-        row!(NAME, write, "CreateConnection", "connection/{Name}", connections::create).since(SINCE),
-        row!(NAME, write, "UpdateConnection", "connection/{Name}", connections::update).since(SINCE),
-        row!(NAME, write, "DeleteConnection", "connection/{Name}", connections::delete).since(SINCE),
-        row!(NAME, read, "DescribeConnection", "connection/{Name}", connections::describe),
-        row!(NAME, list, "ListConnections", "*", connections::list),
-        row!(NAME, write, "CreateApiDestination", "api-destination/{Name}", destinations::create).since(SINCE).also(&["connection/*"]),
-        row!(NAME, write, "UpdateApiDestination", "api-destination/{Name}", destinations::update).since(SINCE).also(&["connection/*"]),
-        row!(NAME, write, "DeleteApiDestination", "api-destination/{Name}", destinations::delete).since(SINCE),
-        row!(NAME, read, "DescribeApiDestination", "api-destination/{Name}", destinations::describe).also(&["connection/*"]),
-        row!(NAME, list, "ListApiDestinations", "*", destinations::list),
+        operation!(NAME, write, "PutRule", "rule/{Name}", rules::put).since(SINCE),
+        operation!(NAME, write, "DeleteRule", "rule/{Name}", rules::delete).since(SINCE),
+        operation!(NAME, write, "EnableRule", "rule/{Name}", rules::switch).since(SINCE),
+        operation!(NAME, write, "DisableRule", "rule/{Name}", rules::switch).since(SINCE),
+        operation!(NAME, read, "DescribeRule", "rule/{Name}", rules::describe),
+        operation!(NAME, list, "ListRules", "*", rules::list),
+        operation!(NAME, read, "DescribeEventBus", "event-bus/{Name}", rules::describe_bus),
+        operation!(NAME, read, "TestEventPattern", "*", pattern::test),
+        operation!(NAME, write, "PutTargets", "rule/{Rule}", targets::put).since(SINCE),
+        operation!(NAME, write, "RemoveTargets", "rule/{Rule}", targets::remove).since(SINCE),
+        operation!(NAME, list, "ListTargetsByRule", "rule/{Rule}", targets::list),
+        operation!(NAME, list, "ListRuleNamesByTarget", "*", targets::list_rules),
+        operation!(NAME, write, "CreateConnection", "connection/{Name}", connections::create).since(SINCE),
+        operation!(NAME, write, "UpdateConnection", "connection/{Name}", connections::update).since(SINCE),
+        operation!(NAME, write, "DeleteConnection", "connection/{Name}", connections::delete).since(SINCE),
+        operation!(NAME, read, "DescribeConnection", "connection/{Name}", connections::describe),
+        operation!(NAME, list, "ListConnections", "*", connections::list),
+        operation!(NAME, write, "CreateApiDestination", "api-destination/{Name}", destinations::create).since(SINCE).also(&["connection/*"]),
+        operation!(NAME, write, "UpdateApiDestination", "api-destination/{Name}", destinations::update).since(SINCE).also(&["connection/*"]),
+        operation!(NAME, write, "DeleteApiDestination", "api-destination/{Name}", destinations::delete).since(SINCE),
+        operation!(NAME, read, "DescribeApiDestination", "api-destination/{Name}", destinations::describe).also(&["connection/*"]),
+        operation!(NAME, list, "ListApiDestinations", "*", destinations::list),
         operation!(NAME, list_tags, "ListTagsForResource", "{ResourceARN}", rules::find_tagged),
         operation!(NAME, tag, "TagResource", "{ResourceARN}", rules::find_tagged).since(SINCE),
         operation!(NAME, untag, "UntagResource", "{ResourceARN}", rules::find_tagged).since(SINCE),

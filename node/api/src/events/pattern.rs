@@ -6,8 +6,9 @@ use ipnet::IpNet;
 use quorate_aws::exception::Exception;
 use serde_json::{Map, Value, json};
 
+use super::types::*;
 use crate::context::Context;
-use crate::untyped::{Request, Response, error, validation};
+use crate::request::{Given as _, error, validation};
 
 /// Conditions on an object, all of which must hold.
 pub(super) struct Pattern(Vec<Condition>);
@@ -230,10 +231,16 @@ fn has_parts(text: &str, parts: &[String]) -> bool {
 }
 
 /// TestEventPattern.
-pub(super) fn test(_: &Context<'_>, request: &Request) -> Response {
-    let event: Map<String, Value> = serde_json::from_str(request.required("Event")?)
+pub(super) fn test(
+    _: &Context<'_>,
+    request: TestEventPatternRequest,
+) -> Result<TestEventPatternResponse, Exception> {
+    let event: Map<String, Value> = serde_json::from_str(request.event.required("Event")?)
         .map_err(|_| validation("Parameter Event is not valid."))?;
-    Ok(json!({"Result": Pattern::parse(request.required("EventPattern")?)?.matches(&event.into())}))
+    Ok(TestEventPatternResponse {
+        result: Pattern::parse(request.event_pattern.required("EventPattern")?)?
+            .matches(&event.into()),
+    })
 }
 
 #[cfg(test)]

@@ -6,10 +6,13 @@ use quorate_aws::paging::{Order, Paging};
 use quorate_aws::time::timestamp;
 use quorate_core::Millis;
 use quorate_core::table::RowKey;
+use quorate_resources::Empty;
+use quorate_resources::events::{self, Enablement, Target};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::pattern::Pattern;
+use super::types::*;
 use super::{NAME, input};
 use crate::access::{Need, by_template};
 use crate::automation::runs::{self, RunHistory};
@@ -18,19 +21,21 @@ use crate::automation::timer::{Timer, Timing};
 use crate::automation::{Step, occur};
 use crate::context::Context;
 use crate::iam::task_roles::pass_role_to;
+use crate::json::{items, text};
 use crate::operation::Operation;
 use crate::records::{Changes, Record, Resource};
-use crate::untyped::{Request, Response, derived_id, error, items, text, validation};
+use crate::request::{Given as _, derived_id, error, validation};
+use crate::tags::pairs;
 
 const PRINCIPAL: &str = "events.amazonaws.com";
 const BUS: &str = "default";
 
 /// Its id is its name.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Serialize, Deserialize)]
 pub(crate) struct Rule {
-    pub(crate) shown: Value,
-    pub(crate) targets: Vec<Value>,
+    #[serde(rename = "shown")]
+    pub(crate) settings: events::Rule,
+    pub(crate) targets: Vec<Target>,
     pub(crate) timer: Option<Timer>,
     /// Its pattern applies to the events of later log entries.
     pub(super) since_index: u64,
@@ -40,35 +45,44 @@ impl Resource for Rule {
     const KIND: &'static str = "events:rule";
 }
 
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Described {
+    #[serde(flatten)]
+    rule: events::Rule,
+    created_by: String,
+}
+
 impl Rule {
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.settings.state == Enablement::Enabled
+    }
+
     /// `None` while it is disabled.
     pub(super) fn active_pattern(&self) -> Option<&str> {
-        self.shown["EventPattern"]
-            .as_str()
-            .filter(|_| self.shown["State"] != "DISABLED")
+        self.settings
+            .event_pattern
+            .as_deref()
+            .filter(|_| self.is_enabled())
     }
 
     /// Of the tasks that it starts.
     pub(super) fn started_by(&self) -> String {
-        format!("events-rule/{}", text(&self.shown["Name"]))
+        format!("events-rule/{}", self.settings.name)
     }
 
-    pub(super) fn invocation(&self, target: &Value, event: &Value) -> Invocation {
+    pub(super) fn invocation(&self, target: &Target, event: &Value) -> Invocation {
         Invocation {
-            input: input::of(target, event, &self.shown),
-            target: crate::untyped::pick(
-                target,
-                &[
-                    "Id",
-                    "Arn",
-                    "RoleArn",
-                    "EcsParameters",
-                    "HttpParameters",
-                    "RetryPolicy",
-                ],
-            ),
+            input: input::of(target, event, &self.settings.arn, &self.settings.name),
+            target: Target {
+                input: None,
+                input_path: None,
+                input_transformer: None,
+                others: Map::new(),
+                ..target.clone()
+            },
             principal: PRINCIPAL.to_owned(),
-            source_arn: text(&self.shown["Arn"]).to_owned(),
+            source_arn: self.settings.arn.clone(),
             started_by: self.started_by(),
         }
     }
@@ -84,8 +98,8 @@ impl Rule {
     /// What its targets get for the occurrence at `at`.
     pub(crate) fn scheduled_event(&self, cx: &Context<'_>, at: Millis) -> Value {
         json!({
-            "version": "0", "id": derived_id("run", format!("{} {at}", self.shown["Arn"])), "detail-type": "Scheduled Event", "source": "aws.events",
-            "account": cx.arn_scope.account, "time": format!("{:.0}", timestamp(at)), "region": cx.arn_scope.region, "resources": [self.shown["Arn"]], "detail": {},
+            "version": "0", "id": derived_id("run", format!("{} {at}", json!(self.settings.arn))), "detail-type": "Scheduled Event", "source": "aws.events",
+            "account": cx.arn_scope.account, "time": format!("{:.0}", timestamp(at)), "region": cx.arn_scope.region, "resources": [self.settings.arn], "detail": {},
         })
     }
 }
@@ -153,9 +167,15 @@ pub(super) fn check_bus(cx: &Context<'_>, name: Option<&str>) -> Result<(), Exce
     }
 }
 
-pub(super) fn describe_bus(cx: &Context<'_>, request: &Request) -> Response {
-    check_bus(cx, request.text("Name"))?;
-    Ok(json!({"Name": BUS, "Arn": bus_arn(cx)}))
+pub(super) fn describe_bus(
+    cx: &Context<'_>,
+    request: DescribeEventBusRequest,
+) -> Result<DescribeEventBusResponse, Exception> {
+    check_bus(cx, request.name.given())?;
+    Ok(DescribeEventBusResponse {
+        name: BUS.to_owned(),
+        arn: bus_arn(cx),
+    })
 }
 
 fn named(cx: &Context<'_>, name: &str) -> Result<Record<Rule>, Exception> {
@@ -167,14 +187,13 @@ fn named(cx: &Context<'_>, name: &str) -> Result<Record<Rule>, Exception> {
     })
 }
 
-/// The rule that `member` names.
 pub(super) fn find(
     cx: &Context<'_>,
-    request: &Request,
-    member: &'static str,
+    bus: Option<&str>,
+    name: &str,
 ) -> Result<Record<Rule>, Exception> {
-    check_bus(cx, request.text("EventBusName"))?;
-    named(cx, text(request.get(member)))
+    check_bus(cx, bus)?;
+    named(cx, name)
 }
 
 pub(super) fn find_tagged(
@@ -195,50 +214,72 @@ pub(super) fn find_tagged(
         })
 }
 
-pub(super) fn put(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    check_bus(cx, request.text("EventBusName"))?;
-    let (name, tags) = (text(request.get("Name")), request.tags());
-    let mut shown = json!({"Name": name, "Arn": arn::regional(cx.arn_scope, NAME, &source(name)), "EventBusName": BUS, "State": request.text("State").unwrap_or("ENABLED")});
-    for member in [
-        "ScheduleExpression",
-        "EventPattern",
-        "Description",
-        "RoleArn",
-    ] {
-        shown[member] = request.text(member).into();
-    }
-    if shown["State"] == "ENABLED_WITH_ALL_CLOUDTRAIL_MANAGEMENT_EVENTS" {
-        return Err(Exception::unsupported("A rule for CloudTrail's events"));
-    }
+pub(super) fn put(
+    cx: &Context<'_>,
+    request: PutRuleRequest,
+    changes: &mut Changes,
+) -> Result<PutRuleResponse, Exception> {
+    check_bus(cx, request.event_bus_name.given())?;
+    let (name, given) = (&request.name, |member: Option<String>| {
+        member.filter(|text| !text.is_empty())
+    });
+    let state = request
+        .state
+        .given()
+        .map_or(Some(Enablement::Enabled), Enablement::parse);
+    let settings = events::Rule {
+        name: name.clone(),
+        arn: arn::regional(cx.arn_scope, NAME, &source(name)),
+        event_bus_name: BUS.to_owned(),
+        description: given(request.description),
+        state: state.ok_or_else(|| Exception::unsupported("A rule for CloudTrail's events"))?,
+        schedule_expression: given(request.schedule_expression),
+        event_pattern: given(request.event_pattern),
+        role_arn: given(request.role_arn),
+    };
+    let limit = crate::quotas::limit(cx.state, Rule::KIND);
     // As in EventBridge, an update keeps the tags.
     let mut rule = match named(cx, name) {
         Ok(rule) => rule,
-        Err(_)
-            if cx.state.table().count(Rule::KIND) >= crate::quotas::limit(cx.state, Rule::KIND) =>
-        {
+        Err(_) if cx.state.table().count(Rule::KIND) >= limit => {
             return Err(error(
                 "LimitExceededException",
-                format!(
-                    "An account can have at most {} rules.",
-                    crate::quotas::limit(cx.state, Rule::KIND)
-                ),
+                format!("An account can have at most {limit} rules."),
             ));
         }
         Err(_) => {
-            let mut rule = Record::new(name, Rule::default());
-            rule.tag(tags)?;
+            let settings = events::Rule {
+                state: Enablement::Disabled,
+                ..settings.clone()
+            };
+            let mut rule = Record::new(
+                name,
+                Rule {
+                    settings,
+                    targets: Vec::new(),
+                    timer: None,
+                    since_index: 0,
+                },
+            );
+            rule.tag(pairs(&request.tags))?;
             rule
         }
     };
-    configure(cx, &mut rule, shown)?;
+    configure(cx, &mut rule, settings)?;
     changes.put(&rule);
-    Ok(json!({"RuleArn": rule.data.shown["Arn"]}))
+    Ok(PutRuleResponse {
+        rule_arn: rule.data.settings.arn,
+    })
 }
 
-fn configure(cx: &Context<'_>, rule: &mut Record<Rule>, shown: Value) -> Result<(), Exception> {
+fn configure(
+    cx: &Context<'_>,
+    rule: &mut Record<Rule>,
+    settings: events::Rule,
+) -> Result<(), Exception> {
     let (expression, pattern) = (
-        shown["ScheduleExpression"].as_str(),
-        shown["EventPattern"].as_str(),
+        settings.schedule_expression.as_deref(),
+        settings.event_pattern.as_deref(),
     );
     if expression.is_none() && pattern.is_none() {
         return Err(validation(
@@ -264,7 +305,7 @@ fn configure(cx: &Context<'_>, rule: &mut Record<Rule>, shown: Value) -> Result<
                 expression: expression.to_owned(),
                 ..Timing::default()
             },
-            shown["State"] != "DISABLED",
+            settings.state == Enablement::Enabled,
             Some(&old),
             cx.wall,
         )
@@ -274,53 +315,71 @@ fn configure(cx: &Context<'_>, rule: &mut Record<Rule>, shown: Value) -> Result<
     if rule.data.active_pattern() != pattern {
         rule.data.since_index = cx.state.applied_index();
     }
-    rule.data.shown = shown;
+    rule.data.settings = settings;
     Ok(())
 }
 
 /// EnableRule and DisableRule.
-pub(super) fn switch(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let mut rule = find(cx, request, "Name")?;
-    let mut shown = rule.data.shown.clone();
-    shown["State"] = if cx.operation == "EnableRule" {
-        "ENABLED"
+pub(super) fn switch(
+    cx: &Context<'_>,
+    request: DescribeRuleRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let mut rule = find(cx, request.event_bus_name.given(), &request.name)?;
+    let state = if cx.operation == "EnableRule" {
+        Enablement::Enabled
     } else {
-        "DISABLED"
-    }
-    .into();
-    configure(cx, &mut rule, shown)?;
+        Enablement::Disabled
+    };
+    let settings = events::Rule {
+        state,
+        ..rule.data.settings.clone()
+    };
+    configure(cx, &mut rule, settings)?;
     changes.put(&rule);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
-/// `Force` concerns only rules that AWS manages.
-pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    check_bus(cx, request.text("EventBusName"))?;
-    request.get("Force");
-    if let Ok(rule) = find(cx, request, "Name") {
+pub(super) fn delete(
+    cx: &Context<'_>,
+    request: DeleteRuleRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let _concerns_only_rules_that_aws_manages = request.force;
+    check_bus(cx, request.event_bus_name.given())?;
+    if let Ok(rule) = named(cx, &request.name) {
         if !rule.data.targets.is_empty() {
             return Err(validation("Rule can't be deleted since it has targets."));
         }
         runs::delete_all(cx.state, &source(rule.id()), true, changes);
         changes.delete(&rule);
     }
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
-pub(super) fn describe(cx: &Context<'_>, request: &Request) -> Response {
-    let mut shown = find(cx, request, "Name")?.data.shown;
-    shown["CreatedBy"] = cx.arn_scope.account.as_str().into();
-    Ok(shown)
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeRuleRequest,
+) -> Result<Described, Exception> {
+    Ok(Described {
+        rule: find(cx, request.event_bus_name.given(), &request.name)?
+            .data
+            .settings,
+        created_by: cx.arn_scope.account.clone(),
+    })
 }
 
-pub(super) fn list(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    check_bus(cx, request.text("EventBusName"))?;
-    let page = paging.page(
-        Order::Ascending,
-        Record::<Rule>::list(cx.state, text(request.get("NamePrefix"))),
-        |rule| rule.id().to_owned(),
-    )?;
-    Ok(
-        json!({"Rules": page.items.into_iter().map(|rule| rule.data.shown).collect::<Vec<_>>(), "NextToken": page.next_token}),
-    )
+pub(super) fn list(
+    cx: &Context<'_>,
+    request: ListRulesRequest,
+    paging: &Paging,
+) -> Result<ListRulesResponse, Exception> {
+    check_bus(cx, request.event_bus_name.given())?;
+    let rules = Record::<Rule>::list(cx.state, request.name_prefix.or_empty())
+        .map(|rule| rule.data.settings);
+    let page = paging.page(Order::Ascending, rules, |rule| rule.name.clone())?;
+    Ok(ListRulesResponse {
+        rules: page.items,
+        next_token: page.next_token,
+    })
 }

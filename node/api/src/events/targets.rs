@@ -2,29 +2,36 @@
 
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::{Order, Paging};
-use serde_json::{Value, json};
+use quorate_resources::events::Target;
+use quorate_resources::object;
+use serde_json::Value;
 
 use super::rules::{self, Rule};
+use super::types::*;
 use super::{destinations, input};
 use crate::automation::target::{Invocation, TARGET_BYTES_MAX};
 use crate::context::Context;
 use crate::records::{Changes, Record};
-use crate::untyped::{Request, Response, check_size, error, refuse_others, text, validation};
+use crate::request::{Given as _, check_size, error, refuse_others, validation};
 
 /// AWS's quota.
 const TARGETS_MAX: usize = 5;
-
-fn all_succeeded() -> Value {
-    json!({"FailedEntryCount": 0, "FailedEntries": []})
-}
+const ALL_SUCCEEDED: PutTargetsResponse = PutTargetsResponse {
+    failed_entry_count: 0,
+    failed_entries: Vec::new(),
+};
 
 /// All of them or none.
-pub(super) fn put(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let mut rule = rules::find(cx, request, "Rule")?;
-    for target in request.list("Targets") {
-        check(cx, &rule.data, target)?;
-        rule.data.targets.retain(|old| old["Id"] != target["Id"]);
-        rule.data.targets.push(target.clone());
+pub(super) fn put(
+    cx: &Context<'_>,
+    request: PutTargetsRequest,
+    changes: &mut Changes,
+) -> Result<PutTargetsResponse, Exception> {
+    let mut rule = rules::find(cx, request.event_bus_name.given(), &request.rule)?;
+    for target in request.targets {
+        check(cx, &rule.data, &target)?;
+        rule.data.targets.retain(|old| old.id != target.id);
+        rule.data.targets.push(target);
     }
     if rule.data.targets.len() > TARGETS_MAX {
         return Err(error(
@@ -32,18 +39,15 @@ pub(super) fn put(cx: &Context<'_>, request: &Request, changes: &mut Changes) ->
             format!("A rule can have at most {TARGETS_MAX} targets."),
         ));
     }
-    rule.data
-        .targets
-        .sort_by(|a, b| text(&a["Id"]).cmp(text(&b["Id"])));
+    rule.data.targets.sort_by(|a, b| a.id.cmp(&b.id));
     changes.put(&rule);
-    Ok(all_succeeded())
+    Ok(ALL_SUCCEEDED)
 }
 
-fn check(cx: &Context<'_>, rule: &Rule, target: &Value) -> Result<(), Exception> {
-    let (arn, id) = (text(&target["Arn"]), text(&target["Id"]));
-    let parameters = match arn.split(':').nth(2) {
-        Some("ecs") => "EcsParameters",
-        Some("events") if arn.contains(":api-destination/") => "HttpParameters",
+fn check(cx: &Context<'_>, rule: &Rule, target: &Target) -> Result<(), Exception> {
+    let is_task = match target.arn.split(':').nth(2) {
+        Some("ecs") => true,
+        Some("events") if target.arn.contains(":api-destination/") => false,
         _ => {
             return Err(Exception::unsupported(
                 "A target that is neither an ECS cluster nor an API destination",
@@ -51,63 +55,84 @@ fn check(cx: &Context<'_>, rule: &Rule, target: &Value) -> Result<(), Exception>
         }
     };
     check_size("A target", target, TARGET_BYTES_MAX)?;
-    refuse_others(
-        target,
-        &[
-            "Id",
-            "Arn",
-            "RoleArn",
-            "Input",
-            "InputPath",
-            "InputTransformer",
-            "RetryPolicy",
-            parameters,
-        ],
-    )?;
-    if target["RoleArn"].is_null() {
-        return Err(validation(format!("RoleArn is required for target {id}.")));
+    refuse_others(&target.others)?;
+    match (&target.ecs_parameters, &target.http_parameters) {
+        (Some(_), _) if !is_task => return Err(Exception::unsupported("EcsParameters")),
+        (_, Some(http)) if is_task && !object(http).is_empty() => {
+            return Err(Exception::unsupported("HttpParameters"));
+        }
+        _ => {}
+    }
+    if target.role_arn.is_none() {
+        return Err(validation(format!(
+            "RoleArn is required for target {}.",
+            target.id.or_empty()
+        )));
     }
     input::check(target)?;
-    if parameters == "HttpParameters" {
-        return destinations::with_arn(cx, arn)?
+    if !is_task {
+        return destinations::with_arn(cx, &target.arn)?
             .data
-            .request(cx, &target[parameters], "")
+            .request(cx, target.http_parameters.as_ref(), "")
             .map(drop);
     }
     Invocation {
-        input: text(&target["Input"]).to_owned(),
+        input: target.input.or_empty().to_owned(),
         ..rule.invocation(target, &Value::Null)
     }
     .check_task(cx)
 }
 
-pub(super) fn remove(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    request.get("Force");
-    let (mut rule, ids) = (rules::find(cx, request, "Rule")?, request.list("Ids"));
+pub(super) fn remove(
+    cx: &Context<'_>,
+    request: RemoveTargetsRequest,
+    changes: &mut Changes,
+) -> Result<PutTargetsResponse, Exception> {
+    let _concerns_only_rules_that_aws_manages = request.force;
+    let mut rule = rules::find(cx, request.event_bus_name.given(), &request.rule)?;
     rule.data
         .targets
-        .retain(|target| !ids.contains(&target["Id"]));
+        .retain(|target| request.ids.iter().all(|id| id != target.id.or_empty()));
     changes.put(&rule);
-    Ok(all_succeeded())
+    Ok(ALL_SUCCEEDED)
 }
 
-pub(super) fn list(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    let targets = rules::find(cx, request, "Rule")?.data.targets;
+pub(super) fn list(
+    cx: &Context<'_>,
+    request: ListTargetsByRuleRequest,
+    paging: &Paging,
+) -> Result<ListTargetsByRuleResponse, Exception> {
+    let targets = rules::find(cx, request.event_bus_name.given(), &request.rule)?
+        .data
+        .targets;
     let page = paging.page(Order::Ascending, targets.into_iter(), |target| {
-        text(&target["Id"]).to_owned()
+        target.id.or_empty().to_owned()
     })?;
-    Ok(json!({"Targets": page.items, "NextToken": page.next_token}))
+    Ok(ListTargetsByRuleResponse {
+        targets: page.items,
+        next_token: page.next_token,
+    })
 }
 
-pub(super) fn list_rules(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    rules::check_bus(cx, request.text("EventBusName"))?;
-    let arn = request.get("TargetArn");
-    let found = Record::<Rule>::list(cx.state, "")
-        .filter(|rule| rule.data.targets.iter().any(|target| target["Arn"] == *arn));
+pub(super) fn list_rules(
+    cx: &Context<'_>,
+    request: ListRuleNamesByTargetRequest,
+    paging: &Paging,
+) -> Result<ListRuleNamesByTargetResponse, Exception> {
+    rules::check_bus(cx, request.event_bus_name.given())?;
+    let found = Record::<Rule>::list(cx.state, "").filter(|rule| {
+        rule.data
+            .targets
+            .iter()
+            .any(|target| target.arn == request.target_arn)
+    });
     let page = paging.page(
         Order::Ascending,
         found.map(|rule| rule.key.id),
         Clone::clone,
     )?;
-    Ok(json!({"RuleNames": page.items, "NextToken": page.next_token}))
+    Ok(ListRuleNamesByTargetResponse {
+        rule_names: page.items,
+        next_token: page.next_token,
+    })
 }

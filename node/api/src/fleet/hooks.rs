@@ -23,7 +23,7 @@ const KEPT_MS: u64 = 7 * 86_400_000;
 
 /// An instance's latest run. The row's id is the instance's.
 #[derive(Serialize, Deserialize)]
-pub(super) struct HookRun {
+pub(crate) struct HookRun {
     /// Differs from that of every earlier run on the instance.
     id: String,
     name: String,

@@ -28,7 +28,7 @@ const DRAIN_MAX_MS: u64 = 3_600_000;
 
 /// The row's id is `PROVIDER/TOKEN-ID`.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Machine {
+pub(crate) struct Machine {
     pub(super) provider: ProviderName,
     pub(super) cluster: ClusterName,
     pub(super) group: String,

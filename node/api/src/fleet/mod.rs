@@ -5,7 +5,7 @@
 
 mod demand;
 pub mod hooks;
-mod machines;
+pub(crate) mod machines;
 pub(crate) mod roll;
 pub(crate) mod roll_operations;
 pub(crate) mod scaling;

@@ -17,7 +17,7 @@ use crate::records::{Record, Resource};
 
 /// A cluster's latest roll. The row's id is the cluster's name.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Roll {
+pub(crate) struct Roll {
     pub(super) cluster: ClusterName,
     pub(super) hook: String,
     pub(super) at_once: usize,

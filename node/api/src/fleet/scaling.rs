@@ -50,7 +50,7 @@ pub(super) struct Policy {
 
 /// What scaling remembers about a provider. The row's id is the provider's name, and its version orders all decisions about it.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-struct Scaling {
+pub(crate) struct Scaling {
     desired: usize,
     surplus_since: Option<Millis>,
     /// Machines in a row that never joined.

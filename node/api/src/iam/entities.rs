@@ -200,7 +200,11 @@ pub(super) fn list_tags(
 }
 
 /// Quorate has no instance profiles. Terraform asks before it deletes a role.
-pub(super) fn instance_profiles(cx: &Context<'_>, request: Request) -> Result<Value, Exception> {
+pub(super) fn instance_profiles(
+    cx: &Context<'_>,
+    request: Request,
+    _: &Paging,
+) -> Result<Value, Exception> {
     request
         .entity(cx)
         .map(|_| json!({"InstanceProfiles": [], "IsTruncated": false}))

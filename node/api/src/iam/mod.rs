@@ -10,7 +10,7 @@ mod needs;
 mod policies;
 pub(crate) mod presets;
 mod request;
-mod rows;
+pub(crate) mod rows;
 mod simulate;
 pub(crate) mod task_roles;
 #[cfg(test)]
@@ -21,7 +21,8 @@ use quorate_aws::exception::Kind;
 use quorate_core::StateVersion;
 
 pub(crate) use self::rows::{
-    ADMINISTRATOR, Entity, EntityKind, default_document, parse_policy, with_ineffective_deny,
+    ADMINISTRATOR, DENY_ALL, Entity, EntityKind, default_document, parse_policy,
+    with_ineffective_deny,
 };
 use crate::operation::{Handler, Operation, ServiceDefinition, embedded_model};
 
@@ -106,7 +107,7 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
         row!(write, "AttachRolePolicy", ROLE, attachments::attach),
         row!(list, "ListAttachedRolePolicies", ROLE, attachments::list_attached),
         row!(write, "DetachRolePolicy", ROLE, attachments::detach),
-        row!(read, "ListInstanceProfilesForRole", ROLE, entities::instance_profiles),
+        row!(list, "ListInstanceProfilesForRole", ROLE, entities::instance_profiles),
 
         row!(write, "CreatePolicy", "policy/{PolicyName}", policies::create),
         row!(read, "GetPolicy", POLICY, policies::get),

@@ -16,10 +16,13 @@ use super::request::no_such_entity;
 use crate::access::conditions::{ineffective_deny, unavailable};
 use crate::admin::access_keys::{is_iam_name, user_id};
 use crate::context::Context;
-use crate::records::{Record, Resource};
+use crate::records::{Record, Resource, is_unreadable};
 
 const AWS_POLICY: &str = "arn:aws:iam::aws:policy";
 pub(crate) const ADMINISTRATOR: &str = "arn:aws:iam::aws:policy/AdministratorAccess";
+
+/// Stands in for the policies of a row that cannot be read, since they may deny anything.
+pub(crate) const DENY_ALL: &str = r#"{"Version": "2012-10-17", "Statement": [{"Effect": "Deny", "Action": "*", "Resource": "*"}]}"#;
 
 /// The statements of each AWS managed policy, by path and name.
 static AWS_POLICIES: LazyLock<BTreeMap<String, Value>> =
@@ -70,7 +73,7 @@ impl EntityKind {
         }
     }
 
-    fn row_kind(self) -> &'static str {
+    pub(crate) const fn row_kind(self) -> &'static str {
         match self {
             Self::User => "iam:user",
             Self::Group => "iam:group",
@@ -85,7 +88,9 @@ impl EntityKind {
     /// A user who has an administrator's key and no row exists too. The first change to it stores its row.
     pub(crate) fn get(self, state: &State, name: &str) -> Option<Record<Entity>> {
         Record::at(state, &self.key(name)).or_else(|| {
-            let mut keys = state.access_keys().filter(|_| self == Self::User);
+            let mut keys = state
+                .access_keys()
+                .filter(|_| self == Self::User && state.table().get(&self.key(name)).is_none());
             let key = keys.find(|key| !key.is_limited && key.user.eq_ignore_ascii_case(name))?;
             let user = Entity {
                 name: key.user.clone(),
@@ -176,7 +181,7 @@ impl Record<Entity> {
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct ManagedPolicy {
+pub(crate) struct ManagedPolicy {
     pub(super) name: String,
     pub(super) path: String,
     pub(super) id: String,
@@ -250,6 +255,10 @@ impl Record<ManagedPolicy> {
 
 /// The document in force of the managed policy with this ARN.
 pub(crate) fn default_document(state: &State, arn_scope: &ArnScope, arn: &str) -> Option<String> {
+    let key = RowKey::new(ManagedPolicy::KIND, &last_name(arn).to_ascii_lowercase());
+    if !arn.starts_with(AWS_POLICY) && is_unreadable::<ManagedPolicy>(state, &key) {
+        return Some(DENY_ALL.to_owned());
+    }
     let mut policy = Record::<ManagedPolicy>::find(state, arn_scope, arn)
         .ok()?
         .data;
@@ -274,7 +283,7 @@ pub(crate) fn with_ineffective_deny(state: &State) -> Vec<(String, String)> {
     };
     let mut documents = Vec::new();
     for kind in EntityKind::ALL {
-        for entity in suspects(kind.row_kind()).map(|row| Record::<Entity>::of(row).data) {
+        for entity in suspects(kind.row_kind()).filter_map(|row| row.read::<Entity>()) {
             let owner = format!("{} {}", kind.word(), entity.name);
             let inline = entity.inline.into_iter();
             documents
@@ -288,8 +297,7 @@ pub(crate) fn with_ineffective_deny(state: &State) -> Vec<(String, String)> {
             );
         }
     }
-    for mut policy in suspects(ManagedPolicy::KIND).map(|row| Record::<ManagedPolicy>::of(row).data)
-    {
+    for mut policy in suspects(ManagedPolicy::KIND).filter_map(|row| row.read::<ManagedPolicy>()) {
         let version = policy.versions.remove(&policy.default_version);
         documents.extend(version.map(|it| (policy.name, it.document, PolicyKind::Identity)));
     }

@@ -3,15 +3,15 @@
 use quorate_aws::exception::Exception;
 use quorate_logstore::{BlockBuilder, Line, Pattern};
 use quorate_proto::monitoring::{Event, EventKey, LogQuery, Source};
-use serde_json::{Value, json};
 
 use super::rows::{self, DAY_MS, Group, Stream};
 use super::scan::{scan, source_of};
 use super::streams;
+use super::types::*;
 use crate::context::Context;
 use crate::monitoring::Monitoring;
 use crate::records::Record;
-use crate::untyped::{Request, Response, text};
+use crate::request::{Given as _, members};
 
 /// CloudWatch's limits of a batch.
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -22,25 +22,27 @@ const FUTURE_MS_MAX: i64 = 2 * 3_600_000;
 /// long, by when that of all instances has arrived.
 const HOLDBACK_MS: i64 = 2_000;
 
-pub(super) fn put(cx: &Context<'_>, nodes: &dyn Monitoring, request: &Request) -> Response {
-    let (group, name) = (rows::find(cx, request)?, request.required("logStreamName")?);
+pub(super) fn put(
+    cx: &Context<'_>,
+    nodes: &dyn Monitoring,
+    request: PutLogEventsRequest,
+) -> Result<PutLogEventsResponse, Exception> {
+    let (group, name) = (
+        rows::find(cx, &request.log_group_name)?,
+        request.log_stream_name.required("logStreamName")?,
+    );
     let stream = group
         .part::<Stream>(cx.state, name)
         .filter(|stream| stream.created_at.is_some())
         .ok_or_else(|| rows::not_found("stream"))?;
-    let events: Vec<(i64, &str)> = request
-        .list("logEvents")
-        .iter()
-        .map(|event| {
-            (
-                event["timestamp"].as_i64().unwrap_or(0),
-                text(&event["message"]),
-            )
-        })
-        .collect();
+    let events = Vec::from_iter(
+        request
+            .log_events
+            .iter()
+            .map(|event| (event.timestamp, event.message.as_str())),
+    );
     // CloudWatch ignores the token too.
-    request.get("sequenceToken");
-    request.refuse_unread()?;
+    let _ = request.sequence_token;
     check_batch(&events)?;
     let now_ms = cx.now.0 as i64;
     let before = |time_ms: i64| events.partition_point(|(time, _)| *time < time_ms);
@@ -73,13 +75,15 @@ pub(super) fn put(cx: &Context<'_>, nodes: &dyn Monitoring, request: &Request) -
         };
         nodes.append(block.finish(source, now_ms))?;
     }
-    let rejected = json!({
-        "tooOldLogEventEndIndex": (too_old > 0).then_some(too_old), "expiredLogEventEndIndex": (expired > 0).then_some(expired),
-        "tooNewLogEventStartIndex": (too_new < events.len()).then_some(too_new),
-    });
-    Ok(
-        json!({"nextSequenceToken": first_seq.to_string(), "rejectedLogEventsInfo": (accepted.len() < events.len()).then_some(rejected)}),
-    )
+    let rejected = RejectedLogEventsInfo {
+        too_old_log_event_end_index: (too_old > 0).then_some(too_old as i64),
+        expired_log_event_end_index: (expired > 0).then_some(expired as i64),
+        too_new_log_event_start_index: (too_new < events.len()).then_some(too_new as i64),
+    };
+    Ok(PutLogEventsResponse {
+        next_sequence_token: first_seq.to_string(),
+        rejected_log_events_info: (accepted.len() < events.len()).then_some(rejected),
+    })
 }
 
 fn check_batch(events: &[(i64, &str)]) -> Result<(), Exception> {
@@ -136,23 +140,31 @@ fn token(is_backward: bool, key: EventKey) -> String {
 }
 
 /// What both reads have in common.
+struct Range {
+    next_token: Option<String>,
+    start_from_head: Option<bool>,
+    start_time: Option<i64>,
+    end_time: Option<i64>,
+    limit: Option<i64>,
+    unmask: Option<bool>,
+}
+
 fn query(
     group: &Record<Group>,
-    request: &Request,
+    request: Range,
     is_backward_by_default: bool,
 ) -> Result<LogQuery, Exception> {
-    let token = request.text("nextToken").map(parse_token).transpose()?;
+    let token = request.next_token.given().map(parse_token).transpose()?;
     let is_backward = request
-        .get("startFromHead")
-        .as_bool()
+        .start_from_head
         .map_or(is_backward_by_default, |from_head| !from_head);
     // Nothing is masked.
-    request.get("unmask");
+    let _ = request.unmask;
     Ok(LogQuery {
         group_id: group.data.id,
-        start_ms: request.get("startTime").as_i64().unwrap_or(0),
-        end_ms: request.get("endTime").as_i64(),
-        limit: request.get("limit").as_u64().unwrap_or(0) as u32,
+        start_ms: request.start_time.unwrap_or(0),
+        end_ms: request.end_time,
+        limit: request.limit.unwrap_or(0) as u32,
         backward: token.map_or(is_backward, |(is_backward, _)| is_backward),
         after: token.map(|(_, key)| key),
         ..LogQuery::default()
@@ -160,16 +172,29 @@ fn query(
 }
 
 /// CloudWatch has no empty messages.
-fn render(event: &Event) -> Option<Value> {
+fn render(event: &Event) -> Option<OutputLogEvent> {
     let time_ms = event.key.filter(|_| !event.message.is_empty())?.time_ms;
-    Some(
-        json!({"timestamp": time_ms, "message": event.message, "ingestionTime": event.ingested_ms}),
-    )
+    Some(OutputLogEvent {
+        timestamp: time_ms,
+        message: event.message.clone(),
+        ingestion_time: event.ingested_ms,
+    })
 }
 
-pub(super) fn get(cx: &Context<'_>, nodes: &dyn Monitoring, request: &Request) -> Response {
-    let (group, name) = (rows::find(cx, request)?, request.required("logStreamName")?);
-    let mut query = query(&group, request, true)?;
+pub(super) fn get(
+    cx: &Context<'_>,
+    nodes: &dyn Monitoring,
+    request: GetLogEventsRequest,
+) -> Result<GetLogEventsResponse, Exception> {
+    let (group, name) = (
+        rows::find_either(cx, &request.log_group_name, &request.log_group_identifier)?,
+        request.log_stream_name.required("logStreamName")?,
+    );
+    let mut query = query(
+        &group,
+        members!(request => Range { next_token, start_from_head, start_time, end_time, limit, unmask }),
+        true,
+    )?;
     (query.streams, query.end_ms) = (vec![name.to_owned()], query.end_ms.map(|end| end - 1));
     let mut page = scan(nodes, &query, None)?;
     if page.events.is_empty() && !streams::list(cx, nodes, &group, name)?.contains_key(name) {
@@ -198,25 +223,29 @@ pub(super) fn get(cx: &Context<'_>, nodes: &dyn Monitoring, request: &Request) -
     if query.backward {
         page.events.reverse();
     }
-    Ok(
-        json!({"events": page.events.iter().filter_map(render).collect::<Vec<_>>(), "nextForwardToken": token(false, forward), "nextBackwardToken": token(true, backward)}),
-    )
+    Ok(GetLogEventsResponse {
+        events: page.events.iter().filter_map(render).collect(),
+        next_forward_token: token(false, forward),
+        next_backward_token: token(true, backward),
+    })
 }
 
-pub(super) fn filter(cx: &Context<'_>, nodes: &dyn Monitoring, request: &Request) -> Response {
+pub(super) fn filter(
+    cx: &Context<'_>,
+    nodes: &dyn Monitoring,
+    request: FilterLogEventsRequest,
+) -> Result<FilterLogEventsResponse, Exception> {
+    let group = rows::find_either(cx, &request.log_group_name, &request.log_group_identifier)?;
+    let range = members!(request => Range { next_token, start_from_head, start_time, end_time, limit, unmask });
     let query = LogQuery {
-        streams: request
-            .texts("logStreamNames")
-            .into_iter()
-            .map(str::to_owned)
-            .collect(),
-        stream_prefix: text(request.get("logStreamNamePrefix")).to_owned(),
-        pattern: text(request.get("filterPattern")).to_owned(),
+        streams: request.log_stream_names,
+        stream_prefix: request.log_stream_name_prefix.unwrap_or_default(),
+        pattern: request.filter_pattern.unwrap_or_default(),
         task_end_ms: Some(cx.now.0 as i64 - HOLDBACK_MS),
-        ..query(&rows::find(cx, request)?, request, false)?
+        ..query(&group, range, false)?
     };
     // Events are always interleaved.
-    request.get("interleaved");
+    let _ = request.interleaved;
     if !query.streams.is_empty() && !query.stream_prefix.is_empty() {
         return Err(Exception::invalid_parameter(
             "Cannot specify both logStreamNames and logStreamNamePrefix.",
@@ -226,14 +255,25 @@ pub(super) fn filter(cx: &Context<'_>, nodes: &dyn Monitoring, request: &Request
         .map_err(|why| Exception::invalid_parameter(format!("Invalid filter pattern: {why}")))?;
     let page = scan(nodes, &query, None)?;
     let events = page.events.iter().filter_map(|event| {
-        let (mut shown, key) = (render(event)?, event.key?);
-        (shown["eventId"], shown["logStreamName"]) = (
-            key_text(key).into(),
-            source_of(&page, key)?.stream.as_str().into(),
-        );
-        Some(shown)
+        let (
+            OutputLogEvent {
+                timestamp,
+                message,
+                ingestion_time,
+            },
+            key,
+        ) = (render(event)?, event.key?);
+        Some(FilteredLogEvent {
+            timestamp,
+            message,
+            ingestion_time,
+            event_id: key_text(key),
+            log_stream_name: source_of(&page, key)?.stream.clone(),
+        })
     });
-    Ok(
-        json!({"events": events.collect::<Vec<_>>(), "searchedLogStreams": [], "nextToken": page.resume_after.map(|key| token(query.backward, key))}),
-    )
+    Ok(FilterLogEventsResponse {
+        events: events.collect(),
+        searched_log_streams: Vec::new(),
+        next_token: page.resume_after.map(|key| token(query.backward, key)),
+    })
 }

@@ -4,15 +4,15 @@ use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::paging::{Order, Paging};
 use quorate_core::monitoring::LOG_GROUP;
 use quorate_core::{Millis, State};
-use quorate_proto::monitoring::Empty;
 use quorate_proto::monitoring::node_request::Kind as Ask;
-use serde_json::json;
+use quorate_resources::Empty;
 
 use super::rows::{self, Group};
+use super::types::*;
 use crate::context::Context;
 use crate::monitoring::Monitoring;
 use crate::records::{Changes, Record};
-use crate::untyped::{Request, Response, error, text};
+use crate::request::{Given as _, error};
 
 const RETENTION_DAYS: [i64; 22] = [
     1, 3, 5, 7, 14, 30, 60, 90, 120, 150, 180, 365, 400, 545, 731, 1096, 1827, 2192, 2557, 2922,
@@ -47,8 +47,12 @@ pub(super) fn new(name: &str, unique: &str, now: Millis) -> Record<Group> {
     )
 }
 
-pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let name = request.required("logGroupName")?;
+pub(super) fn create(
+    cx: &Context<'_>,
+    request: CreateLogGroupRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let name = request.log_group_name.required("logGroupName")?;
     if Record::<Group>::get(cx.state, name).is_some() {
         return Err(error(
             "ResourceAlreadyExistsException",
@@ -56,7 +60,8 @@ pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes)
         ));
     }
     if request
-        .text("logGroupClass")
+        .log_group_class
+        .given()
         .is_some_and(|class| class != "STANDARD")
     {
         return Err(Exception::unsupported(
@@ -65,21 +70,18 @@ pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes)
     }
     check_room(cx.state)?;
     let mut group = new(name, &cx.request.to_string(), cx.now);
-    group.data.is_protected = *request.get("deletionProtectionEnabled") == true;
-    group.tag(
-        request
-            .get("tags")
-            .as_object()
-            .into_iter()
-            .flatten()
-            .map(|(key, value)| (key.clone(), text(value).to_owned())),
-    )?;
+    group.data.is_protected = request.deletion_protection_enabled == Some(true);
+    group.tag(request.tags)?;
     changes.put(&group);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
-pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let group = rows::find(cx, request)?;
+pub(super) fn delete(
+    cx: &Context<'_>,
+    request: DeleteLogGroupRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let group = rows::find(cx, &request.log_group_name)?;
     if group.data.is_protected {
         return Err(Exception::new(
             Kind::VALIDATION,
@@ -87,62 +89,67 @@ pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes)
         ));
     }
     changes.delete(&group);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 pub(super) fn set_protection(
     cx: &Context<'_>,
-    request: &Request,
+    request: PutLogGroupDeletionProtectionRequest,
     changes: &mut Changes,
-) -> Response {
-    let mut group = rows::find(cx, request)?;
-    group.data.is_protected = *request.get("deletionProtectionEnabled") == true;
+) -> Result<Empty, Exception> {
+    let mut group = rows::find(cx, &request.log_group_identifier)?;
+    group.data.is_protected = request.deletion_protection_enabled;
     changes.put(&group);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
-/// PutRetentionPolicy, and DeleteRetentionPolicy, which has no `retentionInDays`.
 pub(super) fn set_retention(
     cx: &Context<'_>,
-    request: &Request,
+    request: PutRetentionPolicyRequest,
     changes: &mut Changes,
-) -> Response {
-    let (mut group, days) = (
-        rows::find(cx, request)?,
-        request.get("retentionInDays").as_i64(),
-    );
-    if days.is_some_and(|days| !RETENTION_DAYS.contains(&days)) {
+) -> Result<Empty, Exception> {
+    let mut group = rows::find(cx, &request.log_group_name)?;
+    if !RETENTION_DAYS.contains(&request.retention_in_days) {
         return Err(Exception::invalid_parameter(format!(
             "Invalid retention value. Valid values are: {RETENTION_DAYS:?}"
         )));
     }
-    group.data.retention_days = days;
+    group.data.retention_days = Some(request.retention_in_days);
     changes.put(&group);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
-pub(super) fn untag(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let mut group = rows::find(cx, request)?;
-    group.untag(
-        &request
-            .texts("tags")
-            .into_iter()
-            .map(str::to_owned)
-            .collect::<Vec<_>>(),
-    );
+pub(super) fn delete_retention(
+    cx: &Context<'_>,
+    request: DeleteRetentionPolicyRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let mut group = rows::find(cx, &request.log_group_name)?;
+    group.data.retention_days = None;
     changes.put(&group);
-    Ok(json!({}))
+    Ok(Empty {})
+}
+
+pub(super) fn untag(
+    cx: &Context<'_>,
+    request: UntagLogGroupRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let mut group = rows::find(cx, &request.log_group_name)?;
+    group.untag(&request.tags);
+    changes.put(&group);
+    Ok(Empty {})
 }
 
 pub(super) fn describe(
     cx: &Context<'_>,
     nodes: &dyn Monitoring,
-    request: &Request,
+    request: DescribeLogGroupsRequest,
     paging: &Paging,
-) -> Response {
+) -> Result<DescribeLogGroupsResponse, Exception> {
     let (prefix, pattern) = (
-        request.text("logGroupNamePrefix"),
-        request.text("logGroupNamePattern"),
+        request.log_group_name_prefix.given(),
+        request.log_group_name_pattern.given(),
     );
     if prefix.is_some() && pattern.is_some() {
         return Err(Exception::invalid_parameter(
@@ -150,12 +157,13 @@ pub(super) fn describe(
         ));
     }
     let named: Vec<&str> = request
-        .texts("logGroupIdentifiers")
-        .into_iter()
+        .log_group_identifiers
+        .iter()
         .map(|one| rows::group_name(cx, one))
         .collect();
     let is_standard = request
-        .text("logGroupClass")
+        .log_group_class
+        .given()
         .is_none_or(|class| class == "STANDARD");
     let found = cx
         .state
@@ -169,17 +177,32 @@ pub(super) fn describe(
     let page = paging.page_of(PAGE_DEFAULT, Order::Ascending, found, |row| {
         row.key.id.clone()
     })?;
-    let sizes = nodes.ask_all(Ask::GroupSizes(Empty {})).replies;
+    let sizes = nodes.ask_all(Ask::GroupSizes(Default::default())).replies;
     let render = |group: Record<Group>| {
         let arn = rows::group_arn(cx.arn_scope, group.id());
-        json!({
-            "logGroupName": group.id(), "creationTime": group.data.created_at.0, "retentionInDays": group.data.retention_days,
-            "metricFilterCount": 0, "arn": format!("{arn}:*"), "logGroupArn": arn, "logGroupClass": "STANDARD",
-            "storedBytes": sizes.iter().filter_map(|reply| reply.group_bytes.get(&group.data.id)).sum::<u64>(),
-            "deletionProtectionEnabled": group.data.is_protected,
-        })
+        let bytes: u64 = sizes
+            .iter()
+            .filter_map(|reply| reply.group_bytes.get(&group.data.id))
+            .sum();
+        LogGroup {
+            log_group_name: group.key.id,
+            creation_time: group.data.created_at.0.cast_signed(),
+            retention_in_days: group.data.retention_days,
+            metric_filter_count: 0,
+            arn: format!("{arn}:*"),
+            log_group_arn: arn,
+            log_group_class: "STANDARD".to_owned(),
+            stored_bytes: bytes.cast_signed(),
+            deletion_protection_enabled: group.data.is_protected,
+        }
     };
-    Ok(
-        json!({"logGroups": page.items.into_iter().map(Record::of).map(render).collect::<Vec<_>>(), "nextToken": page.next_token}),
-    )
+    Ok(DescribeLogGroupsResponse {
+        log_groups: page
+            .items
+            .into_iter()
+            .filter_map(Record::of)
+            .map(render)
+            .collect(),
+        next_token: page.next_token,
+    })
 }

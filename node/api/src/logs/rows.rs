@@ -17,13 +17,13 @@ use crate::access::{Need, texts};
 use crate::context::Context;
 use crate::operation::Operation;
 use crate::records::{Record, Resource};
-use crate::untyped::Request;
+use crate::request::Given;
 
 pub(super) const DAY_MS: i64 = 86_400_000;
 pub(super) const NAME_BYTES_MAX: usize = 512;
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Group {
+pub(crate) struct Group {
     /// Names its directory in the log stores. Never 0.
     pub(super) id: u64,
     pub(super) created_at: Millis,
@@ -46,7 +46,7 @@ impl Group {
 
 /// A part of its group. The streams of tasks have no row unless they were deleted.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Stream {
+pub(crate) struct Stream {
     /// `None` if it is deleted.
     pub(super) created_at: Option<Millis>,
     /// Events that were written with a lower generation are deleted.
@@ -93,11 +93,16 @@ pub(super) fn not_found(what: &str) -> Exception {
 }
 
 /// The group that a request names.
-pub(super) fn find(cx: &Context<'_>, request: &Request) -> Result<Record<Group>, Exception> {
-    match (
-        request.text("logGroupName"),
-        request.text("logGroupIdentifier"),
-    ) {
+pub(super) fn find(cx: &Context<'_>, name: &impl Given) -> Result<Record<Group>, Exception> {
+    find_either(cx, name, &None)
+}
+
+pub(super) fn find_either(
+    cx: &Context<'_>,
+    name: &impl Given,
+    identifier: &Option<String>,
+) -> Result<Record<Group>, Exception> {
+    match (name.given(), identifier.given()) {
         (Some(name), None) | (None, Some(name)) => {
             Record::get(cx.state, group_name(cx, name)).ok_or_else(|| not_found("group"))
         }

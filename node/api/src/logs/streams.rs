@@ -7,14 +7,15 @@ use quorate_aws::paging::{Order, Paging};
 use quorate_logstore::merge_streams;
 use quorate_proto::monitoring::node_request::Kind as Ask;
 use quorate_proto::monitoring::{StreamQuery, StreamSummary};
-use serde_json::json;
+use quorate_resources::Empty;
 
 use super::groups::PAGE_DEFAULT;
 use super::rows::{self, DAY_MS, Group, Stream};
+use super::types::*;
 use crate::context::Context;
 use crate::monitoring::Monitoring;
 use crate::records::{Changes, Record};
-use crate::untyped::{Request, Response, error};
+use crate::request::{Given as _, error};
 
 /// Rows of one group, including those of deleted streams.
 const STREAMS_MAX: usize = 10_000;
@@ -24,12 +25,14 @@ const TOMBSTONE_MS: u64 = 30 * DAY_MS as u64;
 /// The row of the request's stream, or a new one. The request fails if the group changes meanwhile.
 fn row(
     cx: &Context<'_>,
-    request: &Request,
+    request: &CreateLogStreamRequest,
     changes: &mut Changes,
 ) -> Result<Record<Stream>, Exception> {
-    let group = rows::find(cx, request)?;
+    let group = rows::find(cx, &request.log_group_name)?;
     changes.expect(&group);
-    let key = group.key.part(request.required("logStreamName")?);
+    let key = group
+        .key
+        .part(request.log_stream_name.required("logStreamName")?);
     match Record::at(cx.state, &key) {
         Some(stream) => Ok(stream),
         None if cx.state.table().parts(&group.key, "").count() < STREAMS_MAX => {
@@ -44,8 +47,12 @@ fn row(
     }
 }
 
-pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let mut stream = row(cx, request, changes)?;
+pub(super) fn create(
+    cx: &Context<'_>,
+    request: CreateLogStreamRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let mut stream = row(cx, &request, changes)?;
     if stream.data.created_at.is_some() {
         return Err(error(
             "ResourceAlreadyExistsException",
@@ -54,19 +61,23 @@ pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes)
     }
     (stream.data.created_at, stream.expires_at) = (Some(cx.now), None);
     changes.put(&stream);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 /// The leader cannot tell from the state whether a task has written a stream, so deleting one that does not exist succeeds.
-pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let mut stream = row(cx, request, changes)?;
+pub(super) fn delete(
+    cx: &Context<'_>,
+    request: CreateLogStreamRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let mut stream = row(cx, &request, changes)?;
     stream.data = Stream {
         created_at: None,
         generation: cx.now.0.max(stream.data.generation + 1),
     };
     stream.expires_at = Some(cx.now.plus_ms(TOMBSTONE_MS));
     changes.put(&stream);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 /// By name, each stream's creation time and what the stores hold of it.
@@ -91,7 +102,7 @@ pub(super) fn list(
         .state
         .table()
         .parts(&group.key, prefix)
-        .map(Record::<Stream>::of)
+        .filter_map(Record::<Stream>::of)
     {
         if let Some(created_at) = row.data.created_at {
             streams.entry(row.key.part).or_default().0 = created_at.0 as i64;
@@ -103,40 +114,55 @@ pub(super) fn list(
 pub(super) fn describe(
     cx: &Context<'_>,
     nodes: &dyn Monitoring,
-    request: &Request,
+    request: DescribeLogStreamsRequest,
     paging: &Paging,
-) -> Response {
+) -> Result<DescribeLogStreamsResponse, Exception> {
     let (group, prefix) = (
-        rows::find(cx, request)?,
-        request.text("logStreamNamePrefix"),
+        rows::find_either(cx, &request.log_group_name, &request.log_group_identifier)?,
+        request.log_stream_name_prefix.given(),
     );
-    let is_by_time = request.text("orderBy") == Some("LastEventTime");
+    let is_by_time = request.order_by.given() == Some("LastEventTime");
     if is_by_time && prefix.is_some() {
         return Err(Exception::invalid_parameter(
             "Cannot order by LastEventTime with a logStreamNamePrefix.",
         ));
     }
     let arn = rows::group_arn(cx.arn_scope, group.id());
-    let keyed = list(cx, nodes, &group, prefix.unwrap_or_default())?.into_iter().map(|(name, (created_ms, summary))| {
-        let of_events = |time_ms: i64| summary.has_events.then_some(time_ms);
-        let shown = json!({
-            "logStreamName": name, "creationTime": created_ms, "arn": format!("{arn}:log-stream:{name}"), "storedBytes": 0,
-            "firstEventTimestamp": of_events(summary.first_ms), "lastEventTimestamp": of_events(summary.last_ms), "lastIngestionTime": of_events(summary.ingested_ms),
+    let keyed = list(cx, nodes, &group, prefix.unwrap_or_default())?
+        .into_iter()
+        .map(|(name, (created_ms, summary))| {
+            let of_events = |time_ms: i64| summary.has_events.then_some(time_ms);
+            let shown = LogStream {
+                log_stream_name: name.clone(),
+                creation_time: created_ms,
+                arn: format!("{arn}:log-stream:{name}"),
+                stored_bytes: 0,
+                first_event_timestamp: of_events(summary.first_ms),
+                last_event_timestamp: of_events(summary.last_ms),
+                last_ingestion_time: of_events(summary.ingested_ms),
+            };
+            (
+                if is_by_time {
+                    format!("{:020} {name}", summary.last_ms.max(0))
+                } else {
+                    name
+                },
+                shown,
+            )
         });
-        (if is_by_time { format!("{:020} {name}", summary.last_ms.max(0)) } else { name }, shown)
-    });
     let (mut keyed, mut order): (Vec<_>, _) = (
         keyed.collect::<BTreeMap<_, _>>().into_iter().collect(),
         Order::Ascending,
     );
-    if *request.get("descending") == true {
+    if request.descending == Some(true) {
         keyed.reverse();
         order = Order::Descending;
     }
     let page = paging.page_of(PAGE_DEFAULT, order, keyed.into_iter(), |(key, _)| {
         key.clone()
     })?;
-    Ok(
-        json!({"logStreams": page.items.into_iter().map(|(_, shown)| shown).collect::<Vec<_>>(), "nextToken": page.next_token}),
-    )
+    Ok(DescribeLogStreamsResponse {
+        log_streams: page.items.into_iter().map(|(_, shown)| shown).collect(),
+        next_token: page.next_token,
+    })
 }

@@ -62,7 +62,7 @@ const QUOTAS: &[(&str, usize, &str)] = &[
 
 /// A quota that was changed. Its id is the quota's name.
 #[derive(Serialize, Deserialize)]
-struct Changed {
+pub(crate) struct Changed {
     value: usize,
 }
 

@@ -5,17 +5,20 @@ use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::paging::{Order, Paging};
 use quorate_core::Millis;
 use quorate_core::table::RowKey;
+use quorate_resources::Empty;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
+use super::types::*;
 use crate::context::Context;
 use crate::records::{Changes, Record, Resource};
-use crate::untyped::{Request, Response, text};
+use crate::request::Given as _;
+use crate::tags::pairs;
 
 pub(super) const DEFAULT: &str = "default";
 
 #[derive(Default, Serialize, Deserialize)]
-struct Group {
+pub(crate) struct Group {
     created_at: Option<Millis>,
     /// The `ClientToken` of CreateScheduleGroup.
     token: Option<String>,
@@ -25,13 +28,15 @@ impl Resource for Group {
     const KIND: &'static str = "scheduler:schedule-group";
 }
 
-pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let (name, token, tags) = (
-        text(request.get("Name")),
-        request.text("ClientToken"),
-        request.tags(),
-    );
-    let response = json!({"ScheduleGroupArn": group_arn(cx, name)});
+pub(super) fn create(
+    cx: &Context<'_>,
+    request: CreateScheduleGroupInput,
+    changes: &mut Changes,
+) -> Result<CreateScheduleGroupOutput, Exception> {
+    let (name, token) = (&request.name, request.client_token.given());
+    let response = CreateScheduleGroupOutput {
+        schedule_group_arn: group_arn(cx, name),
+    };
     if let Ok(existing) = find(cx, name) {
         if token.is_some() && existing.data.token.as_deref() == token {
             return Ok(response);
@@ -57,24 +62,35 @@ pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes)
             token: token.map(str::to_owned),
         },
     );
-    group.tag(tags)?;
+    group.tag(pairs(&request.tags))?;
     changes.put(&group);
     Ok(response)
 }
 
-pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let group = find_stored(cx, text(request.get("Name")))?;
+pub(super) fn delete(
+    cx: &Context<'_>,
+    request: DeleteScheduleGroupInput,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let group = find_stored(cx, &request.name)?;
     super::schedules::delete_group(cx, group.id(), changes)?;
     changes.delete(&group);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
-pub(super) fn get(cx: &Context<'_>, request: &Request) -> Response {
-    Ok(summary(cx, &find(cx, text(request.get("Name")))?))
+pub(super) fn get(
+    cx: &Context<'_>,
+    request: GetScheduleGroupInput,
+) -> Result<ScheduleGroupSummary, Exception> {
+    Ok(summary(cx, &find(cx, &request.name)?))
 }
 
-pub(super) fn list(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
-    let prefix = text(request.get("NamePrefix"));
+pub(super) fn list(
+    cx: &Context<'_>,
+    request: ListScheduleGroupsInput,
+    paging: &Paging,
+) -> Result<ListScheduleGroupsOutput, Exception> {
+    let prefix = request.name_prefix.or_empty();
     let mut groups: Vec<Record<Group>> = Record::list(cx.state, prefix).collect();
     groups.extend(
         DEFAULT
@@ -85,9 +101,14 @@ pub(super) fn list(cx: &Context<'_>, request: &Request, paging: &Paging) -> Resp
     let page = paging.page(Order::Ascending, groups.iter(), |group| {
         group.id().to_owned()
     })?;
-    Ok(
-        json!({"ScheduleGroups": page.items.into_iter().map(|group| summary(cx, group)).collect::<Vec<_>>(), "NextToken": page.next_token}),
-    )
+    Ok(ListScheduleGroupsOutput {
+        schedule_groups: page
+            .items
+            .into_iter()
+            .map(|group| summary(cx, group))
+            .collect(),
+        next_token: page.next_token,
+    })
 }
 
 pub(super) fn find_tagged(
@@ -129,7 +150,13 @@ pub(super) fn group_arn(cx: &Context<'_>, name: &str) -> String {
     arn::regional(cx.arn_scope, super::NAME, &format!("schedule-group/{name}"))
 }
 
-fn summary(cx: &Context<'_>, group: &Record<Group>) -> Value {
+fn summary(cx: &Context<'_>, group: &Record<Group>) -> ScheduleGroupSummary {
     let created = group.data.created_at.map(Millis::as_epoch_seconds);
-    json!({"Arn": group_arn(cx, group.id()), "CreationDate": created, "LastModificationDate": created, "Name": group.id(), "State": "ACTIVE"})
+    ScheduleGroupSummary {
+        arn: group_arn(cx, group.id()),
+        creation_date: created,
+        last_modification_date: created,
+        name: group.id().to_owned(),
+        state: "ACTIVE".to_owned(),
+    }
 }

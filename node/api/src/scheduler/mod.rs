@@ -1,7 +1,8 @@
 //! Amazon EventBridge Scheduler: schedules that start tasks, and their groups.
 
-mod groups;
+pub(crate) mod groups;
 pub(crate) mod schedules;
+mod types;
 
 use quorate_aws::codec::Protocol;
 use quorate_aws::exception::Kind;
@@ -9,7 +10,6 @@ use quorate_core::StateVersion;
 
 use crate::operation::{ServiceDefinition, embedded_model};
 use crate::typed::operation;
-use crate::untyped::json_operation as row;
 
 const NAME: &str = "scheduler";
 const SINCE: StateVersion = StateVersion::AUTOMATION;
@@ -22,15 +22,15 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
     model: embedded_model!(Kind::VALIDATION),
     needs: schedules::needs,
     operations: &[
-        row!(NAME, write, "CreateSchedule", "schedule/{GroupName}/{Name}", schedules::create).since(SINCE),
-        row!(NAME, write, "UpdateSchedule", "schedule/{GroupName}/{Name}", schedules::update).since(SINCE),
-        row!(NAME, write, "DeleteSchedule", "schedule/{GroupName}/{Name}", schedules::delete).since(SINCE),
-        row!(NAME, read, "GetSchedule", "schedule/{GroupName}/{Name}", schedules::get),
-        row!(NAME, list, "ListSchedules", "*", schedules::list),
-        row!(NAME, write, "CreateScheduleGroup", "schedule-group/{Name}", groups::create),
-        row!(NAME, write, "DeleteScheduleGroup", "schedule-group/{Name}", groups::delete),
-        row!(NAME, read, "GetScheduleGroup", "schedule-group/{Name}", groups::get),
-        row!(NAME, list, "ListScheduleGroups", "*", groups::list),
+        operation!(NAME, write, "CreateSchedule", "schedule/{GroupName}/{Name}", schedules::create).since(SINCE),
+        operation!(NAME, write, "UpdateSchedule", "schedule/{GroupName}/{Name}", schedules::update).since(SINCE),
+        operation!(NAME, write, "DeleteSchedule", "schedule/{GroupName}/{Name}", schedules::delete).since(SINCE),
+        operation!(NAME, read, "GetSchedule", "schedule/{GroupName}/{Name}", schedules::get),
+        operation!(NAME, list, "ListSchedules", "*", schedules::list),
+        operation!(NAME, write, "CreateScheduleGroup", "schedule-group/{Name}", groups::create).since(StateVersion::NETWORK),
+        operation!(NAME, write, "DeleteScheduleGroup", "schedule-group/{Name}", groups::delete).since(StateVersion::NETWORK),
+        operation!(NAME, read, "GetScheduleGroup", "schedule-group/{Name}", groups::get),
+        operation!(NAME, list, "ListScheduleGroups", "*", groups::list),
         operation!(NAME, list_tags, "ListTagsForResource", "{ResourceArn}", groups::find_tagged),
         operation!(NAME, tag, "TagResource", "{ResourceArn}", groups::find_tagged),
         operation!(NAME, untag, "UntagResource", "{ResourceArn}", groups::find_tagged),

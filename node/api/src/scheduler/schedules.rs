@@ -5,9 +5,12 @@ use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::paging::{Order, Paging};
 use quorate_aws::time::timestamp;
 use quorate_core::Millis;
+use quorate_resources::Empty;
+use quorate_resources::events::{self, Enablement};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
+use super::types::*;
 use super::{NAME, groups};
 use crate::access::{Need, by_template, texts};
 use crate::automation::runs::{self, RunHistory};
@@ -16,31 +19,20 @@ use crate::automation::timer::{Timer, Timing, time_of};
 use crate::automation::{Step, occur};
 use crate::context::Context;
 use crate::iam::task_roles::pass_role_to;
+use crate::json::text;
 use crate::operation::Operation;
 use crate::records::{Changes, Record, Resource};
-use crate::untyped::{Request, Response, derived_id, error, pick, refuse_others, text, validation};
+use crate::request::{Given as _, derived_id, error, refuse_others, validation};
 
 const PRINCIPAL: &str = "scheduler.amazonaws.com";
 /// A group is deleted with its schedules in one log entry.
 const DELETED_WITH_GROUP_MAX: usize = 1000;
-const MEMBERS: [&str; 10] = [
-    "Name",
-    "ScheduleExpression",
-    "ScheduleExpressionTimezone",
-    "StartDate",
-    "EndDate",
-    "Description",
-    "State",
-    "Target",
-    "FlexibleTimeWindow",
-    "ActionAfterCompletion",
-];
 
 /// Its id is `GROUP/NAME`.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Serialize, Deserialize)]
 pub(crate) struct Schedule {
-    pub(crate) shown: Value,
+    #[serde(rename = "shown")]
+    pub(crate) settings: events::Schedule,
     pub(crate) timer: Timer,
     /// The `ClientToken` of CreateSchedule.
     token: Option<String>,
@@ -51,10 +43,17 @@ impl Resource for Schedule {
 }
 
 impl Schedule {
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.settings.state == Enablement::Enabled
+    }
+
     /// Its target, for the occurrence at `at`.
     pub(crate) fn invocation(&self, cx: &Context<'_>, at: Millis) -> Invocation {
-        let (mut target, schedule_arn) = (self.shown["Target"].clone(), text(&self.shown["Arn"]));
-        let input = text(&target["Input"].take())
+        let (mut target, schedule_arn) = (self.settings.target.clone(), &self.settings.arn);
+        let input = target
+            .input
+            .take()
+            .unwrap_or_default()
             .replace("<aws.scheduler.schedule-arn>", schedule_arn)
             .replace(
                 "<aws.scheduler.scheduled-time>",
@@ -69,8 +68,8 @@ impl Schedule {
             target,
             input,
             principal: PRINCIPAL.to_owned(),
-            source_arn: groups::group_arn(cx, text(&self.shown["GroupName"])),
-            started_by: format!("chronos-schedule/{}", text(&self.shown["Name"])),
+            source_arn: groups::group_arn(cx, &self.settings.group_name),
+            started_by: format!("chronos-schedule/{}", self.settings.name),
         }
     }
 }
@@ -93,7 +92,7 @@ pub(crate) fn fire(cx: &Context<'_>, mut schedule: Record<Schedule>, step: &mut 
         );
     }
     schedule.due_at = schedule.data.timer.due_at(&id);
-    if schedule.due_at.is_none() && schedule.data.shown["ActionAfterCompletion"] == "DELETE" {
+    if schedule.due_at.is_none() && schedule.data.settings.action_after_completion == "DELETE" {
         step.changes.delete(&schedule);
     } else {
         step.changes.put(&schedule);
@@ -136,134 +135,176 @@ pub(super) fn needs(
     .collect()
 }
 
-fn group_of(request: &Request) -> &str {
-    request.text("GroupName").unwrap_or(groups::DEFAULT)
+fn id_of(group: Option<&str>, name: &str) -> String {
+    format!("{}/{name}", group.unwrap_or(groups::DEFAULT))
 }
 
-fn id_of(request: &Request) -> String {
-    format!("{}/{}", group_of(request), text(request.get("Name")))
-}
-
-fn find(cx: &Context<'_>, request: &Request) -> Result<Record<Schedule>, Exception> {
-    Record::get(cx.state, &id_of(request)).ok_or_else(|| {
+fn find(cx: &Context<'_>, group: Option<&str>, name: &str) -> Result<Record<Schedule>, Exception> {
+    Record::get(cx.state, &id_of(group, name)).ok_or_else(|| {
         Exception::new(
             Kind::ResourceNotFound,
-            format!("Schedule {} does not exist.", text(request.get("Name"))),
+            format!("Schedule {name} does not exist."),
         )
     })
 }
 
-pub(super) fn create(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    let (mut schedule, token) = (
-        Record::new(&id_of(request), Schedule::default()),
-        request.text("ClientToken"),
+pub(super) fn create(
+    cx: &Context<'_>,
+    request: CreateScheduleInput,
+    changes: &mut Changes,
+) -> Result<CreateScheduleOutput, Exception> {
+    let group = groups::key_of(cx, request.group_name.given().unwrap_or(groups::DEFAULT))?;
+    let (existing, limit) = (
+        find(cx, request.group_name.given(), &request.name),
+        crate::quotas::limit(cx.state, Schedule::KIND),
     );
-    schedule
-        .references
-        .extend(groups::key_of(cx, group_of(request))?);
-    let response = configure(cx, request, &mut schedule)?;
-    match find(cx, request) {
-        Ok(existing) if token.is_some() && existing.data.token.as_deref() == token => {}
+    let mut schedule = configure(cx, request, None)?;
+    match existing {
+        Ok(existing)
+            if schedule.data.token.is_some() && existing.data.token == schedule.data.token => {}
         Ok(_) => {
             return Err(error(
                 "ConflictException",
-                format!("Schedule {} already exists.", text(request.get("Name"))),
+                format!("Schedule {} already exists.", schedule.data.settings.name),
             ));
         }
-        Err(_)
-            if cx.state.table().count(Schedule::KIND)
-                >= crate::quotas::limit(cx.state, Schedule::KIND) =>
-        {
+        Err(_) if cx.state.table().count(Schedule::KIND) >= limit => {
             return Err(error(
                 "ServiceQuotaExceededException",
-                format!(
-                    "An account can have at most {} schedules.",
-                    crate::quotas::limit(cx.state, Schedule::KIND)
-                ),
+                format!("An account can have at most {limit} schedules."),
             ));
         }
         Err(_) => {
-            schedule.data.token = token.map(str::to_owned);
+            schedule.references.extend(group);
             changes.put(&schedule);
         }
     }
-    Ok(response)
+    Ok(CreateScheduleOutput {
+        schedule_arn: schedule.data.settings.arn,
+    })
 }
 
 /// Repeating an update changes nothing, so its token is not needed.
-pub(super) fn update(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    request.get("ClientToken");
-    let mut schedule = find(cx, request)?;
-    let response = configure(cx, request, &mut schedule)?;
+pub(super) fn update(
+    cx: &Context<'_>,
+    request: CreateScheduleInput,
+    changes: &mut Changes,
+) -> Result<CreateScheduleOutput, Exception> {
+    let old = find(cx, request.group_name.given(), &request.name)?;
+    let schedule = configure(cx, request, Some(old))?;
     changes.put(&schedule);
-    Ok(response)
+    Ok(CreateScheduleOutput {
+        schedule_arn: schedule.data.settings.arn,
+    })
 }
 
 /// Replaces everything that a request can set.
-fn configure(cx: &Context<'_>, request: &Request, schedule: &mut Record<Schedule>) -> Response {
-    let (mut shown, now) = (request.pick(&MEMBERS), json!(cx.now.as_epoch_seconds()));
-    shown["CreationDate"] = schedule.data.shown["CreationDate"].clone();
-    for (member, default) in [
-        ("State", json!("ENABLED")),
-        ("ScheduleExpressionTimezone", json!("UTC")),
-        ("ActionAfterCompletion", json!("NONE")),
-        ("CreationDate", now.clone()),
-    ] {
-        if shown[member].is_null() {
-            shown[member] = default;
-        }
-    }
-    shown["Arn"] = arn::regional(cx.arn_scope, NAME, &source(schedule.id())).into();
-    (shown["GroupName"], shown["LastModificationDate"]) = (group_of(request).into(), now);
-    refuse_others(
-        &shown["Target"],
-        &["Arn", "RoleArn", "Input", "EcsParameters", "RetryPolicy"],
-    )?;
-    schedule.data.timer = Timer::new(
-        timing(&shown)?,
-        shown["State"] == "ENABLED",
-        Some(&schedule.data.timer),
+fn configure(
+    cx: &Context<'_>,
+    request: CreateScheduleInput,
+    old: Option<Record<Schedule>>,
+) -> Result<Record<Schedule>, Exception> {
+    let (id, now) = (
+        id_of(request.group_name.given(), &request.name),
+        cx.now.as_epoch_seconds(),
+    );
+    refuse_others(&request.target.others)?;
+    let settings = events::Schedule {
+        arn: arn::regional(cx.arn_scope, NAME, &source(&id)),
+        group_name: request
+            .group_name
+            .given()
+            .unwrap_or(groups::DEFAULT)
+            .to_owned(),
+        name: request.name,
+        description: request.description,
+        state: request
+            .state
+            .as_deref()
+            .and_then(Enablement::parse)
+            .unwrap_or(Enablement::Enabled),
+        schedule_expression: request.schedule_expression,
+        schedule_expression_timezone: request
+            .schedule_expression_timezone
+            .unwrap_or_else(|| "UTC".to_owned()),
+        start_date: request.start_date,
+        end_date: request.end_date,
+        flexible_time_window: request.flexible_time_window,
+        action_after_completion: request
+            .action_after_completion
+            .unwrap_or_else(|| "NONE".to_owned()),
+        target: request.target,
+        creation_date: old
+            .as_ref()
+            .map_or(now, |old| old.data.settings.creation_date),
+        last_modification_date: now,
+    };
+    let timer = Timer::new(
+        timing(&settings)?,
+        settings.state == Enablement::Enabled,
+        old.as_ref().map(|old| &old.data.timer),
         cx.wall,
     )?;
-    (schedule.due_at, schedule.data.shown) = (schedule.data.timer.due_at(schedule.id()), shown);
+    let token = old.as_ref().map_or_else(
+        || request.client_token.given().map(str::to_owned),
+        |old| old.data.token.clone(),
+    );
+    let data = Schedule {
+        settings,
+        timer,
+        token,
+    };
+    let mut schedule = match old {
+        Some(old) => old.replaced(data),
+        None => Record::new(&id, data),
+    };
+    schedule.due_at = schedule.data.timer.due_at(&id);
     let invocation = schedule.data.invocation(cx, cx.now);
     invocation.check_task(cx)?;
     // A schedule whose role is gone can still be paused.
-    if schedule.data.shown["State"] == "ENABLED" {
+    if schedule.data.is_enabled() {
         invocation.assume_role(cx).map_err(|why| {
             validation(format!("The execution role you provide must allow AWS EventBridge Scheduler to assume the role. {}", why.message()))
         })?;
     }
-    Ok(json!({"ScheduleArn": schedule.data.shown["Arn"]}))
+    Ok(schedule)
 }
 
-fn timing(shown: &Value) -> Result<Timing, Exception> {
-    let window = &shown["FlexibleTimeWindow"];
-    let minutes = window["MaximumWindowInMinutes"].as_u64();
-    if minutes.is_some() != (window["Mode"] == "FLEXIBLE") {
+fn timing(settings: &events::Schedule) -> Result<Timing, Exception> {
+    let minutes = settings.flexible_time_window.maximum_window_in_minutes;
+    if minutes.is_some() != (settings.flexible_time_window.mode == "FLEXIBLE") {
         return Err(validation(
             "MaximumWindowInMinutes must be given if the Mode of FlexibleTimeWindow is FLEXIBLE, and only then.",
         ));
     }
     Ok(Timing {
-        expression: text(&shown["ScheduleExpression"]).to_owned(),
-        zone: Some(text(&shown["ScheduleExpressionTimezone"]).to_owned()),
-        start: time_of(&shown["StartDate"]),
-        end: time_of(&shown["EndDate"]),
+        expression: settings.schedule_expression.clone(),
+        zone: Some(settings.schedule_expression_timezone.clone()),
+        start: settings.start_date.map(time_of),
+        end: settings.end_date.map(time_of),
         window_ms: minutes.unwrap_or(0) * 60_000,
     })
 }
 
-pub(super) fn get(cx: &Context<'_>, request: &Request) -> Response {
-    Ok(find(cx, request)?.data.shown)
+pub(super) fn get(
+    cx: &Context<'_>,
+    request: GetScheduleInput,
+) -> Result<events::Schedule, Exception> {
+    Ok(find(cx, request.group_name.given(), &request.name)?
+        .data
+        .settings)
 }
 
-pub(super) fn delete(cx: &Context<'_>, request: &Request, changes: &mut Changes) -> Response {
-    request.get("ClientToken");
-    let schedule = find(cx, request)?;
+pub(super) fn delete(
+    cx: &Context<'_>,
+    request: DeleteScheduleInput,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let _repeats_find_nothing = request.client_token;
+    let schedule = find(cx, request.group_name.given(), &request.name)?;
     runs::delete_all(cx.state, &source(schedule.id()), true, changes);
     changes.delete(&schedule);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 /// Their finished runs are left to expire.
@@ -289,11 +330,15 @@ pub(super) fn delete_group(
     Ok(())
 }
 
-pub(super) fn list(cx: &Context<'_>, request: &Request, paging: &Paging) -> Response {
+pub(super) fn list(
+    cx: &Context<'_>,
+    request: ListSchedulesInput,
+    paging: &Paging,
+) -> Result<ListSchedulesOutput, Exception> {
     let (group, prefix, state) = (
-        request.text("GroupName"),
-        text(request.get("NamePrefix")),
-        request.text("State"),
+        request.group_name.given(),
+        request.name_prefix.or_empty(),
+        request.state.given(),
     );
     group.map(|group| groups::key_of(cx, group)).transpose()?;
     let of_group = group.map(|group| format!("{group}/")).unwrap_or_default();
@@ -306,25 +351,18 @@ pub(super) fn list(cx: &Context<'_>, request: &Request, paging: &Paging) -> Resp
                 .id
                 .split_once('/')
                 .is_some_and(|(_, name)| name.starts_with(prefix))
-                && state
-                    .is_none_or(|state| Record::<Schedule>::of(row).data.shown["State"] == state)
+                && state.is_none_or(|state| {
+                    row.read::<Schedule>()
+                        .is_some_and(|one| one.settings.state.as_str() == state)
+                })
         });
     let page = paging.page(Order::Ascending, rows, |row| row.key.id.clone())?;
-    let summaries = page.items.into_iter().map(|row| {
-        let shown = Record::<Schedule>::of(row).data.shown;
-        let mut summary = pick(
-            &shown,
-            &[
-                "Arn",
-                "Name",
-                "GroupName",
-                "State",
-                "CreationDate",
-                "LastModificationDate",
-            ],
-        );
-        summary["Target"] = pick(&shown["Target"], &["Arn"]);
-        summary
-    });
-    Ok(json!({"Schedules": summaries.collect::<Vec<_>>(), "NextToken": page.next_token}))
+    let schedules = page
+        .items
+        .into_iter()
+        .filter_map(|row| Some(row.read::<Schedule>()?.settings));
+    Ok(ListSchedulesOutput {
+        schedules: schedules.collect(),
+        next_token: page.next_token,
+    })
 }

@@ -2,7 +2,7 @@
 
 mod listing;
 mod password;
-mod rows;
+pub(crate) mod rows;
 mod secret;
 #[cfg(test)]
 mod tests;

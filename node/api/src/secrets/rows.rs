@@ -17,7 +17,7 @@ pub(super) const CURRENT: &str = "AWSCURRENT";
 pub(super) const PREVIOUS: &str = "AWSPREVIOUS";
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Secret {
+pub(crate) struct Secret {
     /// The six characters that follow the name in its ARN.
     pub(super) suffix: String,
     pub(super) description: Option<String>,
@@ -41,7 +41,7 @@ pub(super) struct Version {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct StoredValue {
+pub(crate) struct StoredValue {
     /// The value is the base64 of `SecretBinary`.
     pub(super) is_binary: bool,
     pub(super) value: Encrypted,

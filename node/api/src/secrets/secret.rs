@@ -22,13 +22,13 @@ pub(super) fn create(
     changes: &mut Changes,
 ) -> Result<CreateSecretResponse, Exception> {
     refuse_members(&[
-        ("AddReplicaRegions", !request.add_replica_regions.is_empty()),
         (
             "CrossAccountPrimaryArn",
             request.cross_account_primary_arn.is_some(),
         ),
         ("Type", request.r#type.is_some()),
     ])?;
+    let _concerns_only_replicas = request.force_overwrite_replica_secret;
     let (name, token) = (request.name, request.client_request_token);
     if !name
         .bytes()

@@ -38,6 +38,9 @@ pub struct Settings {
     /// Each key of the key file that was put into use by a rotation, and when; the oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     keys: Vec<(String, Millis)>,
+    /// The row cannot be read, so the cluster counts as closed and its CA is unknown.
+    #[serde(skip)]
+    is_unreadable: bool,
 }
 
 impl Resource for Settings {
@@ -72,6 +75,11 @@ impl Settings {
 
     /// The CA. Fails if the key file is another cluster's.
     pub fn authorities(&self, keychain: &Keychain) -> Result<Authorities, Exception> {
+        if self.is_unreadable {
+            return Err(Exception::server(
+                "The record of the cluster's security settings cannot be read.",
+            ));
+        }
         let seed = |encrypted: &Encrypted| {
             let seed = hex::FromHex::from_hex(encrypted.decrypt(keychain, &Self::key())?);
             seed.map_err(|_| Exception::server("The key of the CA is damaged."))
@@ -94,7 +102,14 @@ impl Settings {
     }
 
     fn record(state: &State) -> Record<Self> {
-        Record::get(state, ID).unwrap_or_else(|| Record::new(ID, Self::default()))
+        let absent = || match state.table().get(&Self::key()) {
+            Some(_) => Self {
+                is_unreadable: true,
+                ..Self::founded()
+            },
+            None => Self::default(),
+        };
+        Record::get(state, ID).unwrap_or_else(|| Record::new(ID, absent()))
     }
 
     fn is_rotating(&self) -> bool {

@@ -32,7 +32,7 @@ const KEPT_MS: u64 = 7 * 86_400_000;
 const ADVICE: &str = "make a new one: quorate token create";
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Token {
+pub(crate) struct Token {
     /// The cluster of an agent's token; `None` in a node's.
     pub(super) cluster: Option<ClusterName>,
     /// The node that leaves when the new one can vote.

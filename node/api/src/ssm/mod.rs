@@ -3,7 +3,7 @@
 mod instances;
 mod listing;
 mod parameters;
-mod rows;
+pub(crate) mod rows;
 #[cfg(test)]
 mod tests;
 mod types;

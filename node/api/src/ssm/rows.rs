@@ -19,7 +19,7 @@ use crate::records::{Encrypted, Record, Resource};
 pub(super) const SECURE: &str = "SecureString";
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct StoredParameter {
+pub(crate) struct StoredParameter {
     /// As its author wrote it. The row's id has no leading slash, because `a` and `/a` are one parameter.
     pub(super) name: String,
     /// The number of the newest version.
@@ -43,7 +43,7 @@ pub(super) struct Details {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct StoredVersion {
+pub(crate) struct StoredVersion {
     pub(super) details: Details,
     pub(super) value: Encrypted,
 }

@@ -46,6 +46,7 @@ pub(super) fn assume_role(
     cx: &Context<'_>,
     request: AssumeRoleRequest,
 ) -> Result<AssumeRoleResponse, Exception> {
+    let _checked_by_the_trust_policy = &request.external_id;
     let name = role_name(cx, &request.role_arn)?;
     if !access_keys::is_iam_name(&request.role_session_name, 2..=64) {
         return Err(Exception::invalid_parameter(

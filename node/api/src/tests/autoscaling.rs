@@ -4,8 +4,8 @@ use quorate_proto::monitoring::SeriesQuery;
 use quorate_proto::monitoring::node_request::Kind as Ask;
 
 use super::*;
+use crate::json::{items, text};
 use crate::monitoring::Monitoring as _;
-use crate::untyped::{items, text};
 
 fn call(api: &mut TestApi, operation: &str, mut input: Value) -> Result<Value, Exception> {
     for (member, value) in [

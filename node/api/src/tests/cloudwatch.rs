@@ -5,8 +5,8 @@ use quorate_proto::monitoring::node_request::Kind as Ask;
 
 use super::*;
 use crate::cloudwatch::Evaluation;
+use crate::json::{items, text};
 use crate::monitoring::Monitoring as _;
-use crate::untyped::{items, text};
 
 fn call(api: &mut TestApi, operation: &str, input: Value) -> Result<Value, Exception> {
     api.call_service("cloudwatch", operation, input)
@@ -57,7 +57,7 @@ fn samples_are_combined_by_period() {
     .unwrap();
     assert_eq!(
         found["Datapoints"][0],
-        json!({"Timestamp": start, "Unit": "None", "SampleCount": 4.0, "Average": 3.25, "Sum": 13.0, "Minimum": 1.0, "Maximum": 5.0})
+        json!({"Timestamp": start as f64, "Unit": "None", "SampleCount": 4.0, "Average": 3.25, "Sum": 13.0, "Minimum": 1.0, "Maximum": 5.0})
     );
 
     let query = |id: &str, period: u64| json!({"Id": id, "MetricStat": {"Metric": metric(), "Period": period, "Stat": "Sum"}});

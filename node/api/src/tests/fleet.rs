@@ -6,7 +6,7 @@ use quorate_proto::agent::HookReport;
 
 use super::*;
 use crate::fleet::{self, GroupLimits, ProviderCall, hooks};
-use crate::untyped::{items, text};
+use crate::json::{items, text};
 
 const LIMITS: GroupLimits = GroupLimits {
     min: 0,

@@ -2,7 +2,7 @@
 
 use super::schedules::ECS;
 use super::*;
-use crate::untyped::text;
+use crate::json::text;
 
 /// It is in what team `b` has, and in no name that a caller could send.
 const MARKER: &str = "MARKER-B";

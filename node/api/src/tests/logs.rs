@@ -4,9 +4,9 @@ use quorate_logstore::{BlockBuilder, Line};
 use quorate_proto::monitoring::Source;
 
 use super::*;
+use crate::json::{items, text};
 use crate::logs::{Destination, MissingGroup};
 use crate::monitoring::Monitoring as _;
-use crate::untyped::{items, text};
 
 const DAY_MS: u64 = 86_400_000;
 

@@ -44,6 +44,7 @@ mod tags;
 mod task_network;
 mod task_sets;
 mod tasks;
+mod unreadable;
 mod vpcs;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -174,6 +175,16 @@ impl TestApi {
         self.endpoints.follow(&before, &self.state);
         assert_eq!(self.endpoints, EndpointTable::of(&self.state));
         assert_eq!(self.state.check(), []);
+        for row in self
+            .state
+            .table()
+            .rows()
+            .filter(|row| row.version > before.table().revision())
+        {
+            let has_type =
+                crate::attention::rows::check(row).is_some() || row.value.body.object().is_empty();
+            assert!(has_type, "{} is missing in attention/rows.rs", row.key.kind);
+        }
         outcome
     }
 

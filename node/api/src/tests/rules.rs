@@ -5,7 +5,7 @@ use quorate_core::events::{Action, Event, Point, ServiceAction, What};
 use super::schedules::{ECS, ROLE};
 use super::*;
 use crate::events::Matcher;
-use crate::untyped::text;
+use crate::json::text;
 
 fn call(api: &mut TestApi, operation: &str, input: Value) -> Value {
     api.call_service("events", operation, input).unwrap()

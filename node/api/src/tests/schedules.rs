@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::automation::HttpCall;
-use crate::untyped::{items, text};
+use crate::json::{items, text};
 
 pub(super) const ROLE: &str = "arn:aws:iam::000000000000:role/timers";
 pub(super) const ECS: &str = "arn:aws:ecs:us-east-1:000000000000";
@@ -92,14 +92,14 @@ impl TestApi {
 
 const JOB: &str = "schedule/default/job";
 
-fn job(expression: &str, tags: &Value) -> Value {
+pub(super) fn job(expression: &str, tags: &Value) -> Value {
     json!({
         "Name": "job", "ScheduleExpression": expression, "FlexibleTimeWindow": {"Mode": "OFF"},
         "Target": {"Arn": format!("{ECS}:cluster/default"), "RoleArn": ROLE, "EcsParameters": {"TaskDefinitionArn": format!("{ECS}:task-definition/web"), "Tags": tags}},
     })
 }
 
-fn created(schedule: Value) -> TestApi {
+pub(super) fn created(schedule: Value) -> TestApi {
     let mut api = TestApi::with_timers();
     api.call_service("scheduler", "CreateSchedule", schedule)
         .unwrap();

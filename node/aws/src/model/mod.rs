@@ -131,6 +131,13 @@ impl Model {
         }
     }
 
+    /// The same for an output, which may come from a row that holds more.
+    pub fn prune_output(&self, operation: &str, output: &mut Value) {
+        if let Some(operation) = self.operations.get(operation) {
+            self.shapes.prune(operation.output, output);
+        }
+    }
+
     /// The first member of `input` that the model does not know: its path, and the members that are known there.
     pub fn unknown_member(&self, operation: &str, input: &Value) -> Option<(String, Vec<&str>)> {
         self.shapes

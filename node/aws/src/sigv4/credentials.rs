@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use quorate_core::Millis;
+use quorate_resources::Millis;
 use serde::{Deserialize, Serialize};
 
 /// A key pair that may call. Its secret is never printed.

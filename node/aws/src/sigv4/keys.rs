@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use hmac::{Hmac, KeyInit, Mac};
 use parking_lot::RwLock;
-use quorate_core::Millis;
+use quorate_resources::Millis;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 

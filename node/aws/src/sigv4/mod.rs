@@ -19,7 +19,7 @@ mod tests;
 use std::collections::BTreeSet;
 
 use jiff::{SignedDuration, Timestamp};
-use quorate_core::Millis;
+use quorate_resources::Millis;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 

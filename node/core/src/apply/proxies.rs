@@ -9,7 +9,6 @@ use crate::balancing::rows::{self, RegisteredTarget};
 use crate::balancing::{Drain, ProxyRole, TargetHealth};
 use crate::command::{Change, ProxyAssignment, ProxyReport, Rejection, Reply};
 use crate::ids::{InstanceId, TaskId};
-use crate::network::rows::parse;
 use crate::state::health::is_healthy;
 use crate::state::{Task, TaskStatus};
 use crate::table::RowKey;
@@ -104,7 +103,7 @@ impl Applier<'_> {
             .get(&RowKey::new(rows::TARGET, owner))
             .cloned()
         {
-            if let Some(mut target) = parse::<RegisteredTarget>(&row) {
+            if let Some(mut target) = row.read::<RegisteredTarget>() {
                 change(&target.group, &mut target.health);
                 rows::rewrite(self.state, &row, &target, std::iter::empty());
             }

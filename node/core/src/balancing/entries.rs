@@ -145,7 +145,8 @@ pub(crate) fn of_row(state: &State, row: &Row) -> Option<Entry> {
             is_used: state.table().referrer(&row.key).is_some(),
         }),
         rows::TARGET => {
-            let one = crate::network::rows::parse::<RegisteredTarget>(row)
+            let one = row
+                .read::<RegisteredTarget>()
                 .filter(|one| one.drains_until.is_none())?;
             let of_instance = || host_address(state.instance(&one.id.parse().ok()?)?);
             let address = one.id.parse().ok().or_else(of_instance)?;

@@ -1,25 +1,28 @@
-//! The rows of the generic table that load balancing acts on. The ELBv2 and ACM handlers write them, with the member names of their responses.
+//! The rows of the generic table that load balancing acts on.
 
 use std::collections::BTreeSet;
 
+use quorate_resources::Resource;
+use quorate_resources::elbv2::{
+    self, Action, ActionKind, Listener, LoadBalancer, Rule, TargetGroup, WeightedGroup,
+};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{TargetHealth, WHOLE};
 use crate::documents::{Document, Protocol};
-use crate::network::rows::parse;
 use crate::state::{HostPort, State};
 use crate::table::{Row, RowKey, RowValue, Transaction};
 use crate::time::Millis;
 
 /// The kind of a load balancer.
-pub const BALANCER: &str = "elasticloadbalancing:loadbalancer";
+pub const BALANCER: &str = LoadBalancer::KIND;
 /// The kind of a listener.
-pub const LISTENER: &str = "elasticloadbalancing:listener";
+pub const LISTENER: &str = Listener::KIND;
 /// The kind of a listener's rule.
-pub const RULE: &str = "elasticloadbalancing:listener-rule";
+pub const RULE: &str = Rule::KIND;
 /// The kind of a target group.
-pub const GROUP: &str = "elasticloadbalancing:targetgroup";
+pub const GROUP: &str = TargetGroup::KIND;
 /// The kind of a target of `RegisterTargets`. Its id starts with that of its group.
 pub const TARGET: &str = "elasticloadbalancing:target";
 /// The kind of a certificate.
@@ -42,6 +45,10 @@ pub struct RegisteredTarget {
     pub health: TargetHealth,
     /// Set once it is deregistered.
     pub drains_until: Option<Millis>,
+}
+
+impl Resource for RegisteredTarget {
+    const KIND: &'static str = TARGET;
 }
 
 /// The row that an ARN names, whatever its region and account.
@@ -73,36 +80,37 @@ pub(crate) fn has_any(state: &State) -> bool {
 #[must_use]
 pub fn drain_ms(state: &State, group: &str) -> u64 {
     let stated = || {
-        parse::<Value>(row(state, group)?)?["Attributes"]["deregistration_delay.timeout_seconds"]
-            .as_str()?
-            .parse()
-            .ok()
+        row(state, group)?
+            .read::<TargetGroup>()?
+            .deregistration_delay_s()
     };
     stated().unwrap_or(CONNECT_DRAIN_S) * 1000
 }
 
+/// The transport protocols of a listener or a target group.
+pub fn transports(protocol: elbv2::Protocol) -> impl Iterator<Item = Protocol> {
+    let each = protocol.transports().iter();
+    each.map(|is_udp| {
+        if *is_udp {
+            Protocol::Udp
+        } else {
+            Protocol::Tcp
+        }
+    })
+}
+
 /// The host ports that a listener binds.
 #[must_use]
-pub fn ports_of(listener: &Value) -> Vec<HostPort> {
-    let protocols: &[Protocol] = match listener["Protocol"].as_str() {
-        Some("UDP") => &[Protocol::Udp],
-        Some("TCP_UDP") => &[Protocol::Tcp, Protocol::Udp],
-        _ => &[Protocol::Tcp],
-    };
-    let port = u16::deserialize(&listener["Port"]).unwrap_or(0);
-    protocols
-        .iter()
-        .map(|&protocol| HostPort { protocol, port })
+pub fn ports_of(listener: &Listener) -> Vec<HostPort> {
+    let port = listener.port;
+    transports(listener.protocol)
+        .map(|protocol| HostPort { protocol, port })
         .collect()
 }
 
 pub(crate) fn listener_ports(state: &State) -> BTreeSet<HostPort> {
-    state
-        .table()
-        .resources(LISTENER, "")
-        .filter_map(parse::<Value>)
-        .flat_map(|listener| ports_of(&listener))
-        .collect()
+    let listeners = state.table().resources(LISTENER, "").filter_map(Row::read);
+    listeners.flat_map(|listener| ports_of(&listener)).collect()
 }
 
 /// Writes a row again with another body and more references. Does nothing if one of those is gone.
@@ -112,7 +120,7 @@ pub(crate) fn rewrite(
     body: &impl Serialize,
     references: impl Iterator<Item = RowKey>,
 ) {
-    let Ok(Value::Object(body)) = serde_json::to_value(body) else {
+    let Ok(serde_json::Value::Object(body)) = serde_json::to_value(body) else {
         return;
     };
     let references: BTreeSet<RowKey> = row
@@ -133,48 +141,61 @@ pub(crate) fn rewrite(
     });
 }
 
-fn action_pointer(row: &Row) -> &'static str {
-    if row.key.kind == RULE {
-        "/Actions/0"
-    } else {
-        "/DefaultActions/0"
+/// The actions of a rule, or the default actions of a listener.
+#[must_use]
+pub fn actions_of(row: &Row) -> Option<Vec<Action>> {
+    match row.key.kind.as_str() {
+        RULE => Some(row.read::<Rule>()?.actions),
+        _ => Some(row.read::<Listener>()?.default_actions),
     }
 }
 
 /// Whether a rule or listener exists and its action is `forward`.
 pub(crate) fn forwards(state: &State, rule: &str) -> bool {
-    let of = |row: &Row| {
-        Some(parse::<Value>(row)?.pointer(action_pointer(row))?["ForwardConfig"].is_object())
-    };
-    row(state, rule).and_then(of) == Some(true)
+    let actions = row(state, rule).and_then(actions_of);
+    actions.is_some_and(|actions| !elbv2::forwarded(&actions).is_empty())
 }
 
 /// Makes a rule or listener forward `share` thousandths to `group`, and the rest to `other`. One that does not forward is left alone.
 pub(crate) fn set_weights(state: &mut State, rule: &str, (group, other): (&str, &str), share: u16) {
-    let Some((row, mut body)) =
-        row(state, rule).and_then(|row| Some((row.clone(), parse::<Value>(row)?)))
+    let Some((row, mut actions)) =
+        row(state, rule).and_then(|row| Some((row.clone(), actions_of(row)?)))
     else {
         return;
     };
-    let Some(Value::Object(action)) = body.pointer_mut(action_pointer(&row)) else {
-        return;
-    };
-    let Some(Value::Array(groups)) = action
-        .get_mut("ForwardConfig")
-        .and_then(|config| config.get_mut("TargetGroups"))
+    let Some(ActionKind::Forward {
+        target_group_arn,
+        forward_config,
+    }) = actions.first_mut().map(|action| &mut action.kind)
     else {
         return;
     };
     // A weight is at most 999.
-    let unit = if share.is_multiple_of(10) { 10 } else { 1 };
+    let (unit, groups) = (
+        if share.is_multiple_of(10) { 10 } else { 1 },
+        &mut forward_config.target_groups,
+    );
     for (arn, weight) in [(other, WHOLE - share), (group, share)] {
-        let entry = json!({"TargetGroupArn": arn, "Weight": weight / unit});
-        match groups.iter_mut().find(|one| one["TargetGroupArn"] == arn) {
+        let entry = WeightedGroup {
+            target_group_arn: arn.to_owned(),
+            weight: (weight / unit).into(),
+        };
+        match groups.iter_mut().find(|one| one.target_group_arn == arn) {
             Some(listed) => *listed = entry,
             None => groups.push(entry),
         }
     }
-    action.remove("TargetGroupArn");
+    *target_group_arn = None;
+    // Replicas of every release must store the same bytes, so the other members are not parsed and written again.
+    let (mut body, member) = (
+        row.value.body.object(),
+        if row.key.kind == RULE {
+            "Actions"
+        } else {
+            "DefaultActions"
+        },
+    );
+    body.extend(quorate_resources::object(&json!({member: actions})));
     rewrite(
         state,
         &row,

@@ -1,11 +1,11 @@
 //! An endpoint: where a task, or an instance that was registered with Cloud Map, can be reached, and the services that it belongs to.
 
-use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
+use quorate_resources::cloudmap;
 use serde::Deserialize;
 
-use super::{ADDRESS_ATTRIBUTE, rows};
+use super::ADDRESS_ATTRIBUTE;
 use crate::documents::{Document, NetworkMode, Protocol};
 use crate::state::{DesiredStatus, Health, Instance, State, Task, TaskDefinition, TaskStatus};
 use crate::table::Row;
@@ -150,23 +150,18 @@ impl Endpoint {
 
     /// That of an instance of `RegisterInstance`, if it has an IPv4 address.
     pub(super) fn of_row(row: &Row) -> Option<Self> {
-        #[derive(Deserialize)]
-        #[serde(rename_all = "PascalCase")]
-        struct Registered {
-            attributes: BTreeMap<String, String>,
-            is_healthy: bool,
-        }
-        let Registered {
+        let cloudmap::Instance {
             attributes,
             is_healthy,
-        } = rows::parse(row)?;
+            ..
+        } = row.read()?;
         let (service, id) = row.key.id.split_once('/')?;
         let port = attributes
-            .get("AWS_INSTANCE_PORT")
+            .get(cloudmap::PORT_ATTRIBUTE)
             .and_then(|port| port.parse().ok());
         Some(Self {
             id: id.to_owned(),
-            address: attributes.get("AWS_INSTANCE_IPV4")?.parse().ok()?,
+            address: attributes.get(cloudmap::IPV4_ATTRIBUTE)?.parse().ok()?,
             is_healthy,
             ports: Vec::new(),
             services: vec![Registration {

@@ -10,7 +10,9 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use ipnet::Ipv4Net;
-use serde_json::Value;
+use quorate_resources::NetworkCheck;
+use quorate_resources::cloudmap::{self, Namespace};
+use quorate_resources::ec2::{Peer, SecurityGroupRule, Subnet, Vpc};
 
 use super::endpoint::{Endpoint, host_address};
 use super::{NetworkOffer, rows};
@@ -304,43 +306,34 @@ fn default_name(service: &Service) -> Option<Entry> {
 
 fn of_row(state: &State, row: &Row) -> Option<Entry> {
     match row.key.kind.as_str() {
-        rows::RULE => rule(state, &rows::parse(row)?).map(Entry::Rule),
+        rows::RULE => rule(state, row.read()?).map(Entry::Rule),
         rows::INSTANCE => Endpoint::of_row(row).map(Entry::Endpoint),
-        rows::SERVICE => cloud_map_name(state, &rows::parse(row)?).map(Entry::Name),
-        rows::NAMESPACE => zone(&rows::parse(row)?).map(Entry::Zone),
-        rows::CHECK => Some(Entry::CheckRound(
-            rows::parse::<Value>(row)?["round"].as_u64()?,
-        )),
+        rows::SERVICE => cloud_map_name(state, &row.read()?).map(Entry::Name),
+        rows::NAMESPACE => row.read::<Namespace>()?.zone().map(Entry::Zone),
+        rows::CHECK => Some(Entry::CheckRound(row.read::<NetworkCheck>()?.round)),
         _ => entries::of_row(state, row),
     }
 }
 
-fn zone(namespace: &Value) -> Option<String> {
-    namespace["Name"]
-        .as_str()
-        .filter(|_| namespace["Type"] == "DNS_PRIVATE")
-        .map(str::to_lowercase)
-}
-
-fn cloud_map_name(state: &State, service: &Value) -> Option<Name> {
-    let zone = zone(&rows::get(
-        state,
-        rows::NAMESPACE,
-        service["NamespaceId"].as_str()?,
-    )?)?;
-    let records = service["DnsConfig"]["DnsRecords"].as_array()?;
+fn cloud_map_name(state: &State, service: &cloudmap::Service) -> Option<Name> {
+    let zone = state
+        .table()
+        .read::<Namespace>(&service.namespace_id)?
+        .zone()?;
+    let config = service.dns_config.as_ref()?;
     let ttl = |kind: &str| {
-        records.iter().find(|record| record["Type"] == kind)?["TTL"]
-            .as_u64()?
-            .try_into()
-            .ok()
+        let record = config
+            .dns_records
+            .iter()
+            .find(|record| record.r#type == kind)?;
+        record.ttl.try_into().ok()
     };
     Some(Name {
-        service: service["Id"].as_str()?.to_owned(),
-        name: format!("{}.{zone}", service["Name"].as_str()?.to_lowercase()),
+        service: service.id.clone(),
+        name: format!("{}.{zone}", service.name.to_lowercase()),
         a_ttl_s: ttl("A"),
         srv_ttl_s: ttl("SRV"),
-        answers_max: if service["DnsConfig"]["RoutingPolicy"] == "WEIGHTED" {
+        answers_max: if config.routing_policy == "WEIGHTED" {
             1
         } else {
             MULTIVALUE_ANSWERS
@@ -350,12 +343,16 @@ fn cloud_map_name(state: &State, service: &Value) -> Option<Name> {
 }
 
 /// `None` for an IPv6 rule, because tasks have no IPv6 address.
-fn rule(state: &State, stored: &Value) -> Option<Rule> {
-    let number = |member: &str| stored[member].as_u64()?.try_into().ok();
+fn rule(
+    state: &State,
+    SecurityGroupRule {
+        group_id, traffic, ..
+    }: SecurityGroupRule,
+) -> Option<Rule> {
     let mut rule = Rule {
-        group: stored["GroupId"].as_str()?.to_owned(),
-        is_egress: stored["IsEgress"].as_bool()?,
-        protocol: match stored["IpProtocol"].as_str()? {
+        group: group_id,
+        is_egress: traffic.is_egress,
+        protocol: match traffic.ip_protocol.as_str() {
             "-1" => None,
             "icmp" => Some(1),
             "tcp" => Some(6),
@@ -363,29 +360,28 @@ fn rule(state: &State, stored: &Value) -> Option<Rule> {
             "icmpv6" => return None,
             other => Some(other.parse().ok()?),
         },
-        from: number("FromPort"),
-        to: number("ToPort"),
+        from: traffic.from_port.try_into().ok(),
+        to: traffic.to_port.try_into().ok(),
         cidr: None,
         labels: Vec::new(),
         includes_instances: false,
     };
-    if let Some(peer) = stored["ReferencedGroupInfo"]["GroupId"].as_str() {
-        rule.labels.push(peer.to_owned());
-        return Some(rule);
-    }
-    let cidr: Ipv4Net = stored["CidrIpv4"].as_str()?.parse().ok()?;
+    let cidr = match traffic.peer {
+        Peer::CidrIpv4(cidr) => cidr,
+        Peer::CidrIpv6(_) => return None,
+        Peer::ReferencedGroupInfo(peer) => {
+            rule.labels.push(peer.group_id);
+            return Some(rule);
+        }
+    };
     rule.cidr = Some(cidr);
     // 0.0.0.0/0 matches every real address already.
     if cidr.prefix_len() > 0 {
         let vpc = rows::vpc_of_group(state, &rule.group)?;
-        rule.includes_instances =
-            cidr.contains(&rows::get::<rows::Vpc>(state, rows::VPC, &vpc)?.cidr_block);
-        let subnets = rows::in_vpc::<rows::Subnet>(state, &vpc, rows::SUBNET).into_iter();
-        rule.labels.extend(
-            subnets
-                .filter(|(_, subnet)| cidr.contains(&subnet.cidr_block))
-                .map(|(id, _)| id),
-        );
+        rule.includes_instances = cidr.contains(&state.table().read::<Vpc>(&vpc)?.cidr_block);
+        let subnets =
+            rows::in_vpc::<Subnet>(state, &vpc).filter(|subnet| cidr.contains(&subnet.cidr_block));
+        rule.labels.extend(subnets.map(|subnet| subnet.subnet_id));
     }
     Some(rule)
 }

@@ -9,10 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderValue, StatusCode};
 use quorate_proto::agent as wire;
+use quorate_resources::elbv2::{self, ActionKind, Scheme};
 use tokio_rustls::TlsAcceptor;
 
 use super::group::{Group, evenly, hash};
-use super::records::{self, Balancer, Listener, Records, Redirect};
+use super::records::{Balancer, Listener, Records, Redirect};
 use super::rules::{Condition, Router};
 use super::targets::Targets;
 use super::tls::{self, HTTP1, HTTP2};
@@ -132,7 +133,7 @@ impl Compiler<'_> {
         let (attributes, records, is_http) = (
             &balancer.attributes,
             self.records,
-            listener.protocol.starts_with("HTTP"),
+            listener.protocol.is_http(),
         );
         let subnets = balancer
             .availability_zones
@@ -149,7 +150,7 @@ impl Compiler<'_> {
             Some((
                 rule.conditions
                     .iter()
-                    .map(Condition::parse)
+                    .map(Condition::compile)
                     .collect::<Option<_>>()?,
                 self.action(&rule.actions, &party),
             ))
@@ -196,8 +197,13 @@ impl Compiler<'_> {
             port: listener.port,
             is_http,
             has_http2,
-            tls: (!listener.certificates.is_empty())
-                .then(|| tls::acceptor(certificates, &listener.ssl_policy, alpn)),
+            tls: (!listener.certificates.is_empty()).then(|| {
+                tls::acceptor(
+                    certificates,
+                    listener.ssl_policy.as_deref().unwrap_or_default(),
+                    alpn,
+                )
+            }),
             idle_limit: Duration::from_secs(idle_s.unwrap_or(60)),
             request_limit: Duration::ZERO,
             age_limit: Duration::from_secs(
@@ -206,7 +212,7 @@ impl Compiler<'_> {
             router,
             ingress: Some(Ingress {
                 party,
-                is_internal: balancer.scheme == "internal",
+                is_internal: balancer.scheme == Scheme::Internal,
                 forwarded_for: match attributes.text("routing.http.xff_header_processing.mode") {
                     "preserve" => ForwardedFor::Preserve,
                     "remove" => ForwardedFor::Remove,
@@ -224,15 +230,13 @@ impl Compiler<'_> {
         (frontend, problem)
     }
 
-    fn action(&mut self, actions: &[records::Action], party: &Party) -> Action {
-        match actions.first() {
-            Some(records::Action {
-                redirect_config: Some(redirect),
-                ..
-            }) => Action::Redirect(redirect.clone()),
-            Some(records::Action {
-                fixed_response_config: Some(fixed),
-                ..
+    fn action(&mut self, actions: &[elbv2::Action], party: &Party) -> Action {
+        match actions.first().map(|action| &action.kind) {
+            Some(ActionKind::Redirect { redirect_config }) => {
+                Action::Redirect(redirect_config.clone())
+            }
+            Some(ActionKind::FixedResponse {
+                fixed_response_config: fixed,
             }) => Action::Fixed(
                 fixed
                     .status_code
@@ -243,10 +247,10 @@ impl Compiler<'_> {
                     .as_ref()
                     .and_then(|kind| format!("{kind}; charset=utf-8").parse().ok())
                     .unwrap_or(HeaderValue::from_static("text/plain; charset=utf-8")),
-                fixed.message_body.clone().into(),
+                fixed.message_body.clone().unwrap_or_default().into(),
             ),
-            Some(records::Action {
-                forward_config: Some(forward),
+            Some(ActionKind::Forward {
+                forward_config: forward,
                 ..
             }) => {
                 self.users.extend(
@@ -261,10 +265,16 @@ impl Compiler<'_> {
                 );
                 Action::Forward(Forward::new(
                     groups.map(|one| (self.targets.group(&one.target_group_arn), one.weight)),
-                    stickiness.enabled.then_some(stickiness.duration_seconds),
+                    stickiness.enabled.then(|| {
+                        stickiness
+                            .duration_seconds
+                            .unwrap_or(0)
+                            .try_into()
+                            .unwrap_or(0)
+                    }),
                 ))
             }
-            _ => Action::Forward(Forward::default()),
+            None => Action::Forward(Forward::default()),
         }
     }
 }

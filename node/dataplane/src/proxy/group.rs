@@ -16,6 +16,7 @@ use super::pool::Pool;
 use super::records::TargetGroup;
 use super::telemetry::GroupMetrics;
 use crate::security::Party;
+use quorate_resources::elbv2::ProtocolVersion;
 
 /// How long a target that could not be connected to is passed over, while there are others.
 const EJECTION: Duration = Duration::from_secs(5);
@@ -64,8 +65,10 @@ impl Settings {
         };
         Self {
             balancer,
-            is_tls: matches!(record.protocol.as_str(), "HTTPS" | "TLS"),
-            is_http2: matches!(record.protocol_version.as_str(), "HTTP2" | "GRPC"),
+            is_tls: record.protocol.has_tls(),
+            is_http2: record
+                .protocol_version
+                .is_some_and(|version| version != ProtocolVersion::Http1),
             sends_proxy_header: attributes.is_on("proxy_protocol_v2.enabled"),
             stickiness: match attributes.text("stickiness.type") {
                 _ if !attributes.is_on("stickiness.enabled") => Stickiness::None,
@@ -97,11 +100,10 @@ impl Settings {
     }
 
     pub(super) fn drain_limit(&self) -> Duration {
-        let stated = self.record.as_ref().and_then(|record| {
-            record
-                .attributes
-                .get("deregistration_delay.timeout_seconds")
-        });
+        let stated = self
+            .record
+            .as_ref()
+            .and_then(TargetGroup::deregistration_delay_s);
         Duration::from_secs(stated.unwrap_or(CONNECT_DRAIN_S))
     }
 }

@@ -14,6 +14,7 @@ use super::dial::{self, Origin};
 use super::group::{Backend, Settings};
 use super::pool::{Payload, Sender};
 use super::records::TargetGroup;
+use quorate_resources::elbv2::Protocol;
 
 /// A target that was never healthy is checked this often, so that a deployment does not wait a whole interval for each task.
 const FIRST_CHECKS_EVERY: Duration = Duration::from_secs(1);
@@ -134,7 +135,7 @@ async fn probe(
         )
     };
     let how = dial::Options {
-        is_tls: group.health_check_protocol == "HTTPS",
+        is_tls: group.health_check_protocol == Protocol::Https,
         ..dial::Options::of(settings)
     };
     let origin = Origin {
@@ -144,13 +145,17 @@ async fn probe(
     let stream = dial::connect(shared, address, &origin, how)
         .await
         .map_err(|error| failed(&error))?;
-    if group.health_check_protocol == "TCP" {
+    if group.health_check_protocol == Protocol::Tcp {
         return Ok(());
     }
     let mut sender = Sender::handshake(stream, settings.is_http2)
         .await
         .map_err(|error| failed(&error))?;
-    let (path, grpc_codes) = (&group.health_check_path, group.matcher.get("GrpcCode"));
+    let (path, matcher) = (
+        group.health_check_path.as_deref().unwrap_or_default(),
+        group.matcher.as_ref(),
+    );
+    let grpc_codes = matcher.and_then(|it| it.grpc_code.as_ref());
     let mut request = Request::builder().header(USER_AGENT, "ELB-HealthChecker/2.0");
     request = match settings.is_http2 {
         true => request.version(Version::HTTP_2).uri(format!(
@@ -184,7 +189,10 @@ async fn probe(
             .and_then(|value| value.to_str().ok()?.parse().ok())
             .unwrap_or(code);
     }
-    match group.matcher.values().any(|codes| is_among(code, codes)) {
+    match grpc_codes
+        .or(matcher.and_then(|it| it.http_code.as_ref()))
+        .is_some_and(|codes| is_among(code, codes))
+    {
         true => Ok(()),
         false => Err((
             "Target.ResponseCodeMismatch",
@@ -209,10 +217,24 @@ mod tests {
     /// The verdict after each result, with checks as early as they are due: `+` healthy, `-` unhealthy, `?` none.
     fn verdicts(results: &str) -> String {
         let group = TargetGroup {
+            target_group_arn: String::new(),
+            target_group_name: String::new(),
+            protocol: Protocol::Tcp,
+            protocol_version: None,
+            port: 80,
+            vpc_id: None,
+            target_type: quorate_resources::elbv2::TargetType::Ip,
+            ip_address_type: String::new(),
+            health_check_enabled: true,
+            health_check_protocol: Protocol::Tcp,
+            health_check_port: String::new(),
+            health_check_path: None,
             health_check_interval_seconds: 2,
+            health_check_timeout_seconds: 2,
             healthy_threshold_count: 3,
             unhealthy_threshold_count: 2,
-            ..TargetGroup::default()
+            matcher: None,
+            attributes: Default::default(),
         };
         let mut checks = Checks::new(false, Instant::now());
         let next = |result| {

@@ -244,7 +244,7 @@ impl Proxy {
         {
             let (frontend, mut problem) = compiler.listener(balancer, listener);
             let purpose = Purpose::Listener(balancer.load_balancer_arn.clone(), Arc::new(frontend));
-            for is_udp in listener.transports() {
+            for &is_udp in listener.protocol.transports() {
                 for address in addresses.of_listener(balancer, is_udp) {
                     match wanted
                         .entry(Port {
@@ -266,6 +266,9 @@ impl Proxy {
             self.problems
                 .extend(problem.map(|problem| (balancer.load_balancer_arn.clone(), problem)));
         }
+        let unreadable = records.unreadable.first().map(|key| format!("the record {key} does not parse, so its last version stays in use; upgrade this agent"));
+        self.problems
+            .extend(unreadable.map(|problem| (String::new(), problem)));
         let mut users = compiler.users;
         let mut stale: BTreeMap<String, _> = self
             .targets

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use http::{HeaderMap, HeaderName, Method};
 use ipnet::IpNet;
 use percent_encoding::percent_decode_str;
-use serde_json::Value;
+use quorate_resources::elbv2::Condition as Stored;
 
 /// What conditions look at.
 pub(super) struct Facts<'a> {
@@ -35,48 +35,47 @@ pub(super) enum Condition {
 }
 
 impl Condition {
-    /// `None` for a condition that this program does not know.
-    pub(super) fn parse(json: &Value) -> Option<Self> {
-        let values = |config: &str| json[config]["Values"].as_array().into_iter().flatten();
-        let texts = |config| values(config).filter_map(Value::as_str).map(str::to_owned);
-        let lower = |config| {
-            texts(config)
-                .map(|text| text.to_ascii_lowercase())
-                .collect()
-        };
-        let part = |pair: &Value, member: &str| {
-            pair[member]
-                .as_str()
+    /// `None` if the name of its header is not valid.
+    pub(super) fn compile(stored: &Stored) -> Option<Self> {
+        let lower = |texts: &[String]| texts.iter().map(|text| text.to_ascii_lowercase()).collect();
+        let part = |text: &Option<String>| {
+            text.as_deref()
                 .filter(|text| !text.is_empty())
                 .unwrap_or("*")
                 .to_ascii_lowercase()
         };
-        Some(match json["Field"].as_str()? {
-            "host-header" => Self::Host(lower("HostHeaderConfig")),
-            "path-pattern" => Self::Path(
-                texts("PathPatternConfig")
-                    .map(|path| normalized(&path).into_owned())
+        Some(match stored {
+            Stored::HostHeader { values, .. } => Self::Host(lower(values)),
+            Stored::PathPattern { values, .. } => Self::Path(
+                values
+                    .iter()
+                    .map(|path| normalized(path).into_owned())
                     .collect(),
             ),
-            "http-header" => Self::Header(
-                json["HttpHeaderConfig"]["HttpHeaderName"]
-                    .as_str()?
-                    .parse()
-                    .ok()?,
-                lower("HttpHeaderConfig"),
-            ),
-            "http-request-method" => Self::Method(texts("HttpRequestMethodConfig").collect()),
-            "query-string" => Self::Query(
-                values("QueryStringConfig")
-                    .map(|pair| (part(pair, "Key"), part(pair, "Value")))
+            Stored::HttpHeader {
+                http_header_config: config,
+            } => Self::Header(config.http_header_name.parse().ok()?, lower(&config.values)),
+            Stored::HttpRequestMethod {
+                http_request_method_config: config,
+            } => Self::Method(config.values.clone()),
+            Stored::QueryString {
+                query_string_config: config,
+            } => Self::Query(
+                config
+                    .values
+                    .iter()
+                    .map(|pair| (part(&pair.key), part(&pair.value)))
                     .collect(),
             ),
-            "source-ip" => Self::Source(
-                texts("SourceIpConfig")
+            Stored::SourceIp {
+                source_ip_config: config,
+            } => Self::Source(
+                config
+                    .values
+                    .iter()
                     .filter_map(|text| text.parse().ok())
                     .collect(),
             ),
-            _ => return None,
         })
     }
 

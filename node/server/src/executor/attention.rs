@@ -1,5 +1,6 @@
 //! What needs attention, as a response and as a metric. The list itself is made in `quorate_api::attention`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_api::Operation;
@@ -30,8 +31,9 @@ impl Executor {
         self.expensive_read(operation, read, request, input).await
     }
 
-    /// Keeps `quorate_attention_items` current, until it is dropped.
+    /// Keeps `quorate_attention_items` current and logs each unreadable record once, until it is dropped.
     pub(crate) async fn count_attention(self) {
+        let mut unreadable = BTreeSet::new();
         loop {
             let (nodes, this) = (
                 nodes::reports(&self, Instant::now() + COUNT_EVERY).await,
@@ -41,6 +43,11 @@ impl Executor {
                 this.with_context(&this.consensus.state(), |cx| attention::list(cx, &nodes))
             };
             if let Ok(items) = self.consensus.spawn_blocking(list).await {
+                for item in items.iter().filter(|item| item.kind == Kind::Record) {
+                    if unreadable.insert(item.name.clone()) {
+                        tracing::error!(record = item.name, "{}", item.condition.detail);
+                    }
+                }
                 for kind in Kind::ALL {
                     let count = items.iter().filter(|item| item.kind == kind).count();
                     metrics::gauge!("quorate_attention_items", "kind" => kind.as_str())

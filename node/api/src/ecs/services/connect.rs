@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use crate::cloudmap::{find_namespace, is_dns_name};
 use crate::context::Context;
-use crate::untyped::{items, text};
+use crate::json::{items, text};
 
 pub(super) const MEMBER: &str = "serviceConnectConfiguration";
 const ALIASES_MAX: usize = 20;
@@ -30,7 +30,7 @@ pub(crate) fn namespace_name(cx: &Context<'_>, given: &str) -> Result<String, Ex
             format!("The namespace {given} was not found."),
         )
     })?;
-    Ok(text(&found.data["Name"]).to_lowercase())
+    Ok(found.data.name.to_lowercase())
 }
 
 /// Adds the namespace, the aliases and their targets.

@@ -1,17 +1,19 @@
 //! `loadBalancers`: the target groups of a revision's tasks, and which of two a traffic shift uses.
 
 use quorate_aws::exception::Exception;
-use quorate_core::balancing::rows::{GROUP, LISTENER, RULE};
+use quorate_core::balancing::rows::transports;
 use quorate_core::balancing::{Balancing, Route, ShiftPlan, TargetSpec};
-use quorate_core::documents::{NetworkMode, Protocol};
+use quorate_core::documents::NetworkMode;
 use quorate_core::ids::ServiceKey;
 use quorate_core::state::{ServiceStatus, TaskDefinition};
+use quorate_resources::elbv2::{Action, Listener, Rule, TargetGroup, TargetType, forwarded};
 use serde_json::{Map, Value};
 
 use super::connect;
 use crate::context::Context;
-use crate::elbv2::{self, Stored};
-use crate::untyped::{items, text};
+use crate::elbv2;
+use crate::json::{items, text};
+use crate::records::Record;
 
 pub(super) const MEMBER: &str = "loadBalancers";
 const GROUPS_MAX: usize = 5;
@@ -106,8 +108,10 @@ fn check_has_traffic(
         .flat_map(|one| &one.targets)
         .filter_map(|one| one.route.as_ref());
     let is_idle = |route: &Route| {
-        rule(cx, &route.production).is_ok_and(|rule| {
-            elbv2::forwarded(&rule).any(|(group, weight)| group == target.group && weight == 0)
+        rule(cx, &route.production).is_ok_and(|(_, actions)| {
+            forwarded(&actions)
+                .iter()
+                .any(|one| one.target_group_arn == target.group && one.weight == 0)
         })
     };
     if target.route.is_none() && routes.any(is_idle) {
@@ -130,9 +134,9 @@ fn live_group(cx: &Context<'_>, blue: Option<&Balancing>, primary: &str, route: 
     let rule = rule(cx, &route.production).ok();
     let weight = |group: &&str| {
         rule.iter()
-            .flat_map(elbv2::forwarded)
-            .find(|(arn, _)| arn == group)
-            .map(|(_, weight)| weight)
+            .flat_map(|(_, actions)| forwarded(actions))
+            .find(|one| one.target_group_arn == *group)
+            .map(|one| one.weight)
     };
     of_blue
         .or(pair.into_iter().max_by_key(weight))
@@ -140,23 +144,29 @@ fn live_group(cx: &Context<'_>, blue: Option<&Balancing>, primary: &str, route: 
         .to_owned()
 }
 
-/// A rule, or the listener of a default rule.
-fn rule(cx: &Context<'_>, arn: &str) -> Result<Stored, Exception> {
-    let found = elbv2::listener_of_default(cx, arn).or_else(|| {
-        [RULE, LISTENER]
-            .iter()
-            .find_map(|kind| elbv2::find(cx, kind, arn).ok())
-    });
+/// The ARN and the actions of a rule, or of the listener of a default rule.
+fn rule(cx: &Context<'_>, arn: &str) -> Result<(String, Vec<Action>), Exception> {
+    let listener =
+        elbv2::listener_of_default(cx, arn).or_else(|| elbv2::find::<Listener>(cx, arn).ok());
+    let of_rule = || {
+        elbv2::find::<Rule>(cx, arn)
+            .ok()
+            .map(|rule| (rule.data.rule_arn, rule.data.actions))
+    };
+    let found = listener
+        .map(|one| (one.data.listener_arn, one.data.default_actions))
+        .or_else(of_rule);
     found.ok_or_else(|| invalid(format!("The listener rule {arn} does not exist.")))
 }
 
-fn group(cx: &Context<'_>, definition: &TaskDefinition, arn: &str) -> Result<Stored, Exception> {
-    let group = elbv2::find(cx, GROUP, arn).map_err(|_| invalid(format!("Unable to assume role and validate the specified targetGroupArn. The target group {arn} does not exist.")))?;
-    let (kind, mode) = (
-        text(&group.data["TargetType"]),
-        definition.spec.network_mode,
-    );
-    if mode == NetworkMode::None || (kind == "ip") != (mode == NetworkMode::Awsvpc) {
+fn group(
+    cx: &Context<'_>,
+    definition: &TaskDefinition,
+    arn: &str,
+) -> Result<Record<TargetGroup>, Exception> {
+    let group = elbv2::find::<TargetGroup>(cx, arn).map_err(|_| invalid(format!("Unable to assume role and validate the specified targetGroupArn. The target group {arn} does not exist.")))?;
+    let (kind, mode) = (group.data.target_type, definition.spec.network_mode);
+    if mode == NetworkMode::None || (kind == TargetType::Ip) != (mode == NetworkMode::Awsvpc) {
         return Err(invalid(format!(
             "The provided target group {arn} has target type {kind}, which is incompatible with the {} network mode specified in the task definition.",
             mode.as_str()
@@ -187,11 +197,7 @@ fn target(
             "The container {name} does not exist in the task definition."
         ))
     })?;
-    let protocols: &[Protocol] = match text(&primary.data["Protocol"]) {
-        "UDP" => &[Protocol::Udp],
-        "TCP_UDP" => &[Protocol::Tcp, Protocol::Udp],
-        _ => &[Protocol::Tcp],
-    };
+    let protocols = Vec::from_iter(transports(primary.data.protocol));
     let mapping = container.ports.iter().find(|one| {
         item["containerPort"] == one.container_port && protocols.contains(&one.protocol)
     });
@@ -222,7 +228,7 @@ fn target(
 fn route(
     cx: &Context<'_>,
     definition: &TaskDefinition,
-    primary: &Stored,
+    primary: &Record<TargetGroup>,
     given: &Value,
 ) -> Result<Route, Exception> {
     let (other_group, production) = (
@@ -236,27 +242,23 @@ fn route(
         ));
     }
     let other = group(cx, definition, other_group)?;
-    if other.key == primary.key || other.data["Protocol"] != primary.data["Protocol"] {
+    if other.key == primary.key || other.data.protocol != primary.data.protocol {
         return Err(invalid(
             "alternateTargetGroupArn must be another target group with the same protocol."
                 .to_owned(),
         ));
     }
     let resolve = |arn: &str| {
-        let rule = rule(cx, arn)?;
-        if !elbv2::forwarded(&rule)
-            .any(|(group, _)| group == other_group || primary.data["TargetGroupArn"] == group)
-        {
+        let (resolved, actions) = rule(cx, arn)?;
+        if !forwarded(&actions).iter().any(|one| {
+            one.target_group_arn == other_group
+                || one.target_group_arn == primary.data.target_group_arn
+        }) {
             return Err(invalid(format!(
                 "The listener rule {arn} forwards to neither of the service's target groups."
             )));
         }
-        Ok(text(
-            rule.data
-                .get("RuleArn")
-                .unwrap_or(&rule.data["ListenerArn"]),
-        )
-        .to_owned())
+        Ok(resolved)
     };
     let test = Some(text(&given["testListenerRule"])).filter(|arn| !arn.is_empty());
     let route = Route {

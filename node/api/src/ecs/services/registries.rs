@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 
 use crate::cloudmap::{find_namespace, find_service};
 use crate::context::{Context, json_body};
+use crate::json::{items, text};
 use crate::records::object;
-use crate::untyped::{items, text};
 
 pub(super) const MEMBER: &str = "serviceRegistries";
 /// ECS: services on a page, unless the caller says otherwise.
@@ -33,7 +33,7 @@ pub(super) fn check(
     };
     let Some(service) = find_service(cx, &registry.registry_arn)
         .ok()
-        .filter(|one| one.data["Arn"] == registry.registry_arn)
+        .filter(|one| one.data.arn == registry.registry_arn)
     else {
         return invalid(&format!(
             "The service registry {} was not found.",
@@ -55,9 +55,11 @@ pub(super) fn check(
         .any(|one| one.container_port == port);
     let (has_port, has_srv) = (
         registry.port.is_some_and(|port| port > 0),
-        items(&service.data["DnsConfig"]["DnsRecords"])
+        service
+            .data
+            .records()
             .iter()
-            .any(|record| record["Type"] == "SRV"),
+            .any(|record| record.r#type == "SRV"),
     );
     match definition.spec.network_mode {
         NetworkMode::None => invalid("Service discovery is not supported with networkMode none."),
@@ -97,10 +99,8 @@ pub(crate) fn list_by_namespace(cx: &Context<'_>, input: Input) -> Result<Bytes,
         let mut connects = revisions
             .clone()
             .filter_map(|one| one.spec.balancing.connect.as_ref());
-        let is_connected = connects.any(|one| {
-            one.namespace
-                .eq_ignore_ascii_case(text(&namespace.data["Name"]))
-        });
+        let is_connected =
+            connects.any(|one| one.namespace.eq_ignore_ascii_case(&namespace.data.name));
         let mut registries =
             revisions.flat_map(|revision| Registry::of_revision(&revision.document));
         service.status == ServiceStatus::Active

@@ -1,0 +1,119 @@
+//! Finds the rows that are not of their kind's type. Readers pass over such a row, and no request overwrites it.
+
+use quorate_core::balancing::rows::{RegisteredTarget, TARGET};
+use quorate_core::table::Row;
+use quorate_resources::{NetworkCheck, Resource, autoscaling, cloudmap, cloudwatch, ec2, elbv2};
+use serde::de::DeserializeOwned;
+
+use super::{Condition, Item, Kind};
+use crate::admin::key_times;
+use crate::context::Context;
+use crate::iam::{Entity, EntityKind};
+use crate::{
+    acm, admin, automation, events, fleet, iam, logs, quotas, scheduler, secrets, security, ssm,
+};
+
+type Parse = fn(&Row) -> serde_json::Result<()>;
+
+struct RowType {
+    kind: &'static str,
+    resource: Parse,
+    part: Parse,
+}
+
+fn parse<T: DeserializeOwned>(row: &Row) -> serde_json::Result<()> {
+    row.value.body.read::<T>().map(drop)
+}
+
+const fn of_kind<T: DeserializeOwned>(kind: &'static str) -> RowType {
+    RowType {
+        kind,
+        resource: parse::<T>,
+        part: parse::<T>,
+    }
+}
+
+const fn of<T: Resource>() -> RowType {
+    of_kind::<T>(T::KIND)
+}
+
+const fn with_parts<T: Resource, Part: DeserializeOwned>() -> RowType {
+    RowType {
+        part: parse::<Part>,
+        ..of::<T>()
+    }
+}
+
+/// Every kind whose rows have content. The tests of the API check that none is missing.
+const TYPES: &[RowType] = &[
+    of::<NetworkCheck>(),
+    of::<acm::rows::Certificate>(),
+    of::<admin::network::Report>(),
+    of::<automation::outcome::RunningTask>(),
+    of::<automation::runs::Run>(),
+    of::<cloudmap::Instance>(),
+    of::<cloudmap::Namespace>(),
+    of::<cloudmap::Operation>(),
+    of::<cloudmap::Service>(),
+    of::<cloudwatch::Alarm>(),
+    of::<crate::elbv2::settings::Settings>(),
+    of::<ec2::Address>(),
+    of::<ec2::InternetGateway>(),
+    of::<ec2::NatGateway>(),
+    of::<ec2::NetworkAcl>(),
+    of::<ec2::RouteTable>(),
+    of::<ec2::SecurityGroup>(),
+    of::<ec2::SecurityGroupRule>(),
+    of::<ec2::Subnet>(),
+    of::<ec2::Vpc>(),
+    of::<elbv2::Listener>(),
+    of::<elbv2::LoadBalancer>(),
+    of::<elbv2::Rule>(),
+    of::<elbv2::TargetGroup>(),
+    of::<events::connections::Connection>(),
+    of::<events::destinations::Destination>(),
+    of::<events::matching::Cursor>(),
+    of::<events::rules::Rule>(),
+    of::<fleet::hooks::HookRun>(),
+    of::<fleet::machines::Machine>(),
+    of::<fleet::roll::Roll>(),
+    of::<fleet::scaling::Scaling>(),
+    of::<iam::rows::ManagedPolicy>(),
+    of::<quotas::Changed>(),
+    of::<scheduler::groups::Group>(),
+    of::<scheduler::schedules::Schedule>(),
+    of::<security::Machine>(),
+    of::<security::Settings>(),
+    of::<security::tokens::Token>(),
+    of_kind::<Entity>(EntityKind::Group.row_kind()),
+    of_kind::<Entity>(EntityKind::Role.row_kind()),
+    of_kind::<Entity>(EntityKind::User.row_kind()),
+    of_kind::<RegisteredTarget>(TARGET),
+    of_kind::<key_times::Time>(key_times::EXPIRY),
+    of_kind::<key_times::Time>(key_times::LAST_USE),
+    with_parts::<crate::autoscaling::targets::Target, autoscaling::Activity>(),
+    with_parts::<logs::rows::Group, logs::rows::Stream>(),
+    with_parts::<secrets::rows::Secret, secrets::rows::StoredValue>(),
+    with_parts::<ssm::rows::StoredParameter, ssm::rows::StoredVersion>(),
+];
+
+/// `None` for a kind without a type.
+pub(crate) fn check(row: &Row) -> Option<serde_json::Result<()>> {
+    let found = TYPES.iter().find(|one| one.kind == row.key.kind)?;
+    Some(if row.key.part.is_empty() {
+        found.resource
+    } else {
+        found.part
+    }(row))
+}
+
+/// The parser's message could quote a stored value, so only the place is shown.
+pub(super) fn items(cx: &Context<'_>) -> impl Iterator<Item = Item> {
+    cx.state.table().rows().filter_map(|row| {
+        let column = check(row)?.err()?.column();
+        let detail = format!(
+            "This version cannot read the stored record (at byte {column}), so it has no effect and cannot be changed. Run the version that wrote it, or restore a backup."
+        );
+        Some(Item::new(Kind::Record, row.key.to_string(), Condition::problem("Unreadable", detail)))
+    })
+}

@@ -1,0 +1,13 @@
+//! Reads JSON that has no Rust type: the documents of ECS, and a request that is being authorized.
+
+use serde_json::Value;
+
+/// The items of a list; none of anything else.
+pub(crate) fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// A string; empty for anything else.
+pub(crate) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}

@@ -1,0 +1,118 @@
+//! Cloud Map's namespaces, services, registered instances and operations.
+
+use std::collections::BTreeMap;
+
+kinds! {
+    Namespace = "servicediscovery:namespace",
+    Service = "servicediscovery:service",
+    Instance = "servicediscovery:instance",
+    Operation = "servicediscovery:operation",
+}
+
+named_enum!(NamespaceType { DnsPrivate = "DNS_PRIVATE", Http = "HTTP" });
+
+pub const IPV4_ATTRIBUTE: &str = "AWS_INSTANCE_IPV4";
+pub const PORT_ATTRIBUTE: &str = "AWS_INSTANCE_PORT";
+
+pascal_case! {
+    pub struct Namespace {
+        pub id: String,
+        pub arn: String,
+        pub name: String,
+        pub description: Option<String>,
+        pub creator_request_id: Option<String>,
+        pub create_date: f64,
+        pub r#type: NamespaceType,
+        pub properties: NamespaceProperties,
+    }
+
+    pub struct NamespaceProperties {
+        pub dns_properties: Option<DnsProperties>,
+        pub http_properties: HttpProperties,
+    }
+
+    pub struct DnsProperties {
+        pub hosted_zone_id: String,
+        #[serde(rename = "SOA")]
+        pub soa: Soa,
+    }
+
+    #[derive(Default)]
+    pub struct Soa {
+        #[serde(rename = "TTL")]
+        pub ttl: i64,
+    }
+
+    pub struct HttpProperties {
+        pub http_name: String,
+    }
+
+    pub struct Service {
+        pub id: String,
+        pub arn: String,
+        pub name: String,
+        pub description: Option<String>,
+        pub creator_request_id: Option<String>,
+        pub create_date: f64,
+        pub namespace_id: String,
+        pub r#type: String,
+        pub dns_config: Option<DnsConfig>,
+        pub health_check_custom_config: Option<CustomHealthCheck>,
+    }
+
+    pub struct DnsConfig {
+        pub namespace_id: String,
+        pub routing_policy: String,
+        pub dns_records: Vec<DnsRecord>,
+    }
+
+    pub struct DnsRecord {
+        pub r#type: String,
+        #[serde(rename = "TTL")]
+        pub ttl: i64,
+    }
+
+    pub struct CustomHealthCheck {
+        pub failure_threshold: Option<i64>,
+    }
+
+    /// One of `RegisterInstance`. The id of its row is `SERVICE/INSTANCE`.
+    pub struct Instance {
+        pub id: String,
+        pub attributes: BTreeMap<String, String>,
+        pub creator_request_id: Option<String>,
+        pub is_healthy: bool,
+    }
+
+    pub struct Operation {
+        pub id: String,
+        pub r#type: String,
+        pub status: String,
+        pub targets: OperationTargets,
+        pub create_date: f64,
+        pub update_date: f64,
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub struct OperationTargets {
+    pub namespace: Option<String>,
+    pub service: Option<String>,
+    pub instance: Option<String>,
+}
+
+impl Namespace {
+    /// The domain that DNS serves for it.
+    pub fn zone(&self) -> Option<String> {
+        (self.r#type == NamespaceType::DnsPrivate).then(|| self.name.to_lowercase())
+    }
+}
+
+impl Service {
+    pub fn records(&self) -> &[DnsRecord] {
+        self.dns_config
+            .as_ref()
+            .map_or(&[], |config| &config.dns_records)
+    }
+}

@@ -1,0 +1,234 @@
+//! VPCs and what belongs to them.
+
+use std::net::Ipv4Addr;
+
+use ipnet::{Ipv4Net, Ipv6Net};
+
+use crate::Empty;
+
+kinds! {
+    Vpc = "ec2:vpc",
+    Subnet = "ec2:subnet",
+    SecurityGroup = "ec2:security-group",
+    SecurityGroupRule = "ec2:security-group-rule",
+    RouteTable = "ec2:route-table",
+    NetworkAcl = "ec2:network-acl",
+    InternetGateway = "ec2:internet-gateway",
+    NatGateway = "ec2:natgateway",
+    Address = "ec2:elastic-ip",
+}
+
+/// The name of the group that every VPC has.
+pub const DEFAULT_GROUP: &str = "default";
+
+pascal_case! {
+    pub struct Vpc {
+        pub vpc_id: String,
+        pub cidr_block: Ipv4Net,
+        pub cidr_block_association_set: Vec<CidrAssociation>,
+        pub instance_tenancy: String,
+        pub is_default: bool,
+        pub owner_id: String,
+        pub state: String,
+        pub dhcp_options_id: String,
+        #[serde(rename = "enableDnsSupport")]
+        pub enable_dns_support: Option<bool>,
+        #[serde(rename = "enableDnsHostnames")]
+        pub enable_dns_hostnames: Option<bool>,
+        #[serde(rename = "enableNetworkAddressUsageMetrics")]
+        pub enable_network_address_usage_metrics: Option<bool>,
+    }
+
+    pub struct CidrAssociation {
+        pub association_id: String,
+        pub cidr_block: Ipv4Net,
+        pub cidr_block_state: AssociationState,
+    }
+
+    pub struct AssociationState {
+        pub state: String,
+    }
+
+    pub struct Subnet {
+        pub subnet_id: String,
+        pub vpc_id: String,
+        /// Nominal: it selects tasks in security group rules, and no address is taken from it.
+        pub cidr_block: Ipv4Net,
+        pub availability_zone: String,
+        pub availability_zone_id: String,
+        pub owner_id: String,
+        pub state: String,
+        pub available_ip_address_count: u32,
+        pub default_for_az: bool,
+        pub map_public_ip_on_launch: bool,
+        pub assign_ipv6_address_on_creation: bool,
+        pub enable_dns64: bool,
+        pub ipv6_native: bool,
+        pub private_dns_name_options_on_launch: PrivateDnsNameOptions,
+    }
+
+    pub struct PrivateDnsNameOptions {
+        pub hostname_type: String,
+        pub enable_resource_name_dns_a_record: bool,
+        #[serde(rename = "EnableResourceNameDnsAAAARecord")]
+        pub enable_resource_name_dns_aaaa_record: bool,
+    }
+
+    pub struct SecurityGroup {
+        pub group_id: String,
+        pub group_name: String,
+        pub description: String,
+        pub vpc_id: String,
+        pub owner_id: String,
+    }
+
+    pub struct SecurityGroupRule {
+        pub security_group_rule_id: String,
+        pub group_id: String,
+        pub group_owner_id: String,
+        pub description: Option<String>,
+        #[serde(flatten)]
+        pub traffic: Traffic,
+    }
+
+    /// What a rule allows. Two rules of a group with the same traffic are duplicates.
+    pub struct Traffic {
+        pub is_egress: bool,
+        /// `-1` for all, a well-known name, or a number.
+        pub ip_protocol: String,
+        /// -1 for all. For ICMP, the type and the code.
+        pub from_port: i32,
+        pub to_port: i32,
+        #[serde(flatten)]
+        pub peer: Peer,
+    }
+
+    pub enum Peer {
+        CidrIpv4(Ipv4Net),
+        CidrIpv6(Ipv6Net),
+        ReferencedGroupInfo(ReferencedGroup),
+    }
+
+    pub struct ReferencedGroup {
+        pub group_id: String,
+        pub user_id: String,
+    }
+
+    pub struct RouteTable {
+        pub route_table_id: String,
+        pub vpc_id: String,
+        pub owner_id: String,
+        pub routes: Vec<Route>,
+        pub associations: Vec<RouteTableAssociation>,
+        pub propagating_vgws: Vec<Empty>,
+    }
+
+    pub struct Route {
+        #[serde(flatten)]
+        pub destination: Destination,
+        #[serde(flatten)]
+        pub target: RouteTarget,
+        pub origin: String,
+        pub state: String,
+    }
+
+    pub enum Destination {
+        DestinationCidrBlock(Ipv4Net),
+        DestinationIpv6CidrBlock(Ipv6Net),
+    }
+
+    pub enum RouteTarget {
+        /// An internet gateway, or `local`.
+        GatewayId(String),
+        NatGatewayId(String),
+    }
+
+    pub struct RouteTableAssociation {
+        pub route_table_association_id: String,
+        pub route_table_id: String,
+        /// Absent for the main table.
+        pub subnet_id: Option<String>,
+        pub main: bool,
+        pub association_state: AssociationState,
+    }
+
+    pub struct NetworkAcl {
+        pub network_acl_id: String,
+        pub vpc_id: String,
+        pub owner_id: String,
+        pub is_default: bool,
+        pub entries: Vec<AclEntry>,
+    }
+
+    pub struct AclEntry {
+        pub egress: bool,
+        pub rule_number: i64,
+        pub rule_action: String,
+        pub protocol: String,
+        pub cidr_block: Option<Ipv4Net>,
+        pub ipv6_cidr_block: Option<Ipv6Net>,
+        pub port_range: Option<PortRange>,
+        pub icmp_type_code: Option<IcmpTypeCode>,
+    }
+
+    pub struct PortRange {
+        pub from: Option<i64>,
+        pub to: Option<i64>,
+    }
+
+    pub struct IcmpTypeCode {
+        pub r#type: Option<i64>,
+        pub code: Option<i64>,
+    }
+
+    pub struct InternetGateway {
+        pub internet_gateway_id: String,
+        pub owner_id: String,
+        pub attachments: Vec<GatewayAttachment>,
+    }
+
+    pub struct GatewayAttachment {
+        pub vpc_id: String,
+        pub state: String,
+    }
+
+    pub struct NatGateway {
+        pub nat_gateway_id: String,
+        pub subnet_id: String,
+        pub vpc_id: String,
+        pub state: String,
+        pub connectivity_type: String,
+        pub availability_mode: String,
+        pub create_time: f64,
+        pub nat_gateway_addresses: Vec<NatAddress>,
+    }
+
+    pub struct NatAddress {
+        pub allocation_id: Option<String>,
+        pub public_ip: Option<Ipv4Addr>,
+        pub is_primary: bool,
+        pub status: String,
+    }
+
+    pub struct Address {
+        pub allocation_id: String,
+        pub public_ip: Ipv4Addr,
+        pub domain: String,
+        pub public_ipv4_pool: String,
+        pub network_border_group: String,
+    }
+}
+
+impl AssociationState {
+    pub fn associated() -> Self {
+        Self {
+            state: "associated".to_owned(),
+        }
+    }
+}
+
+impl Traffic {
+    pub fn has_ports(&self) -> bool {
+        matches!(self.ip_protocol.as_str(), "tcp" | "udp" | "icmp" | "icmpv6")
+    }
+}

@@ -1,0 +1,262 @@
+//! Load balancers, listeners, rules and target groups.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Empty;
+
+kinds! {
+    LoadBalancer = "elasticloadbalancing:loadbalancer",
+    Listener = "elasticloadbalancing:listener",
+    Rule = "elasticloadbalancing:listener-rule",
+    TargetGroup = "elasticloadbalancing:targetgroup",
+}
+
+named_enum!(BalancerType { Application = "application", Network = "network" });
+named_enum!(Scheme { InternetFacing = "internet-facing", Internal = "internal" });
+named_enum!(Protocol { Http = "HTTP", Https = "HTTPS", Tcp = "TCP", Tls = "TLS", Udp = "UDP", TcpUdp = "TCP_UDP" });
+named_enum!(ProtocolVersion { Http1 = "HTTP1", Http2 = "HTTP2", Grpc = "GRPC" });
+named_enum!(TargetType { Instance = "instance", Ip = "ip" });
+
+pascal_case! {
+    pub struct LoadBalancer {
+        pub load_balancer_arn: String,
+        pub load_balancer_name: String,
+        #[serde(rename = "DNSName")]
+        pub dns_name: String,
+        pub r#type: BalancerType,
+        pub scheme: Scheme,
+        pub ip_address_type: String,
+        pub canonical_hosted_zone_id: String,
+        pub created_time: f64,
+        pub vpc_id: Option<String>,
+        pub availability_zones: Vec<Zone>,
+        pub security_groups: Vec<String>,
+        pub enforce_security_group_inbound_rules_on_private_link_traffic: Option<String>,
+        /// A copy of the tag, which proxies do not get.
+        pub floating_address: Option<Ipv4Addr>,
+        pub attributes: Attributes,
+    }
+
+    pub struct Zone {
+        pub subnet_id: String,
+        pub zone_name: Option<String>,
+        pub load_balancer_addresses: Vec<Empty>,
+    }
+
+    /// Its id starts with that of its balancer.
+    pub struct Listener {
+        pub listener_arn: String,
+        pub load_balancer_arn: String,
+        pub port: u16,
+        pub protocol: Protocol,
+        pub default_actions: Vec<Action>,
+        /// The default certificate, if the protocol has TLS.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub certificates: Vec<CertificateArn>,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub more_certificates: Vec<CertificateArn>,
+        pub ssl_policy: Option<String>,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub alpn_policy: Vec<String>,
+        /// The log index at which it got its port. Of two listeners that want one port, the older has it.
+        pub created_at: u64,
+        pub attributes: Attributes,
+    }
+
+    pub struct CertificateArn {
+        pub certificate_arn: String,
+    }
+
+    /// Its id starts with that of its listener.
+    pub struct Rule {
+        pub rule_arn: String,
+        pub priority: String,
+        pub is_default: bool,
+        pub conditions: Vec<Condition>,
+        pub actions: Vec<Action>,
+    }
+
+    pub struct Action {
+        pub order: Option<i64>,
+        #[serde(flatten)]
+        pub kind: ActionKind,
+    }
+
+    pub struct Forward {
+        pub target_groups: Vec<WeightedGroup>,
+        pub target_group_stickiness_config: Stickiness,
+    }
+
+    pub struct WeightedGroup {
+        pub target_group_arn: String,
+        pub weight: u32,
+    }
+
+    pub struct Stickiness {
+        pub enabled: bool,
+        pub duration_seconds: Option<i64>,
+    }
+
+    pub struct Redirect {
+        pub protocol: String,
+        pub host: String,
+        pub port: String,
+        pub path: String,
+        pub query: String,
+        pub status_code: String,
+    }
+
+    pub struct FixedResponse {
+        pub status_code: String,
+        pub content_type: Option<String>,
+        pub message_body: Option<String>,
+    }
+
+    pub struct Values<T> {
+        pub values: Vec<T>,
+    }
+
+    pub struct HeaderValues {
+        pub http_header_name: String,
+        pub values: Vec<String>,
+    }
+
+    pub struct QueryPair {
+        pub key: Option<String>,
+        pub value: Option<String>,
+    }
+
+    pub struct TargetGroup {
+        pub target_group_arn: String,
+        pub target_group_name: String,
+        pub protocol: Protocol,
+        /// Only with HTTP and HTTPS.
+        pub protocol_version: Option<ProtocolVersion>,
+        pub port: u16,
+        pub vpc_id: Option<String>,
+        pub target_type: TargetType,
+        pub ip_address_type: String,
+        pub health_check_enabled: bool,
+        pub health_check_protocol: Protocol,
+        /// A number, or `traffic-port`.
+        pub health_check_port: String,
+        pub health_check_path: Option<String>,
+        pub health_check_interval_seconds: u64,
+        pub health_check_timeout_seconds: u64,
+        pub healthy_threshold_count: u32,
+        pub unhealthy_threshold_count: u32,
+        pub matcher: Option<Matcher>,
+        pub attributes: Attributes,
+    }
+
+    /// A stored one has exactly one member.
+    pub struct Matcher {
+        pub http_code: Option<String>,
+        pub grpc_code: Option<String>,
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(
+    tag = "Type",
+    rename_all = "kebab-case",
+    rename_all_fields = "PascalCase"
+)]
+pub enum ActionKind {
+    Forward {
+        /// Repeats the only group, until a deployment shifts traffic.
+        target_group_arn: Option<String>,
+        forward_config: Forward,
+    },
+    Redirect {
+        redirect_config: Redirect,
+    },
+    FixedResponse {
+        fixed_response_config: FixedResponse,
+    },
+}
+
+/// `values` repeats those of the configuration, as AWS shows both forms.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(
+    tag = "Field",
+    rename_all = "kebab-case",
+    rename_all_fields = "PascalCase"
+)]
+pub enum Condition {
+    HostHeader {
+        values: Vec<String>,
+        host_header_config: Values<String>,
+    },
+    PathPattern {
+        values: Vec<String>,
+        path_pattern_config: Values<String>,
+    },
+    HttpHeader {
+        http_header_config: HeaderValues,
+    },
+    QueryString {
+        query_string_config: Values<QueryPair>,
+    },
+    HttpRequestMethod {
+        http_request_method_config: Values<String>,
+    },
+    SourceIp {
+        source_ip_config: Values<String>,
+    },
+}
+
+/// Every attribute that the resource's type has, defaults included.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Attributes(pub BTreeMap<String, String>);
+
+impl Attributes {
+    pub fn text(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", String::as_str)
+    }
+
+    pub fn get<T: FromStr>(&self, name: &str) -> Option<T> {
+        self.text(name).parse().ok()
+    }
+
+    pub fn is_on(&self, name: &str) -> bool {
+        self.text(name) == "true"
+    }
+}
+
+impl Protocol {
+    pub fn is_http(self) -> bool {
+        matches!(self, Self::Http | Self::Https)
+    }
+
+    pub fn has_tls(self) -> bool {
+        matches!(self, Self::Https | Self::Tls)
+    }
+
+    /// For each of its sockets, whether that is UDP.
+    pub fn transports(self) -> &'static [bool] {
+        match self {
+            Self::Udp => &[true],
+            Self::TcpUdp => &[false, true],
+            Self::Http | Self::Https | Self::Tcp | Self::Tls => &[false],
+        }
+    }
+}
+
+impl TargetGroup {
+    pub fn deregistration_delay_s(&self) -> Option<u64> {
+        self.attributes.get("deregistration_delay.timeout_seconds")
+    }
+}
+
+/// The groups that the actions of a listener or a rule forward to.
+pub fn forwarded(actions: &[Action]) -> &[WeightedGroup] {
+    match actions.first().map(|action| &action.kind) {
+        Some(ActionKind::Forward { forward_config, .. }) => &forward_config.target_groups,
+        _ => &[],
+    }
+}

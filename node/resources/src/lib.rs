@@ -1,0 +1,99 @@
+//! The values that the core, the API and the data plane share: ids, ARNs, time, and the types of the generic table's rows.
+//!
+//! A row has one type, for its writer and all its readers. The serde names are the stored format and, for load balancers, what proxies receive, so
+//! none is ever renamed. They are AWS's member names, which its API reference documents. A member that AWS lacks is left out of responses.
+
+/// An enumeration that is stored and shown as one of AWS's names.
+macro_rules! named_enum {
+    ($(#[$meta:meta])* $name:ident { $($variant:ident = $text:literal),* $(,)? }) => {
+        $(#[$meta])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+        pub enum $name {
+            $(#[serde(rename = $text)] $variant),*
+        }
+
+        impl $name {
+            pub fn parse(name: &str) -> Option<Self> {
+                match name {
+                    $($text => Some(Self::$variant),)*
+                    _ => None,
+                }
+            }
+
+            pub fn as_str(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $text),*
+                }
+            }
+        }
+
+        impl std::fmt::Display for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str(self.as_str())
+            }
+        }
+    };
+}
+
+/// Structs with AWS's member names in Pascal case.
+macro_rules! pascal_case {
+    ($($item:item)*) => {
+        $(
+            #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+            #[serde(rename_all = "PascalCase")]
+            $item
+        )*
+    };
+}
+
+/// Gives row types their kinds.
+macro_rules! kinds {
+    ($($row:ty = $kind:literal),* $(,)?) => {
+        $(impl $crate::Resource for $row {
+            const KIND: &'static str = $kind;
+        })*
+    };
+}
+
+pub mod arn;
+#[expect(missing_docs, reason = "AWS documents the members")]
+pub mod autoscaling;
+#[expect(missing_docs, reason = "AWS documents the members")]
+pub mod cloudmap;
+#[expect(missing_docs, reason = "AWS documents the members")]
+pub mod cloudwatch;
+mod document;
+#[expect(missing_docs, reason = "AWS documents the members")]
+pub mod ec2;
+#[expect(missing_docs, reason = "AWS documents the members")]
+pub mod elbv2;
+#[expect(missing_docs, reason = "AWS documents the members")]
+pub mod events;
+pub mod ids;
+pub mod time;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+pub use self::arn::ArnScope;
+pub use self::document::{Document, object, without_nulls};
+pub use self::time::Millis;
+
+/// The type of the rows of one kind.
+pub trait Resource: Serialize + DeserializeOwned {
+    /// Stored in every key; never rename it.
+    const KIND: &'static str;
+}
+
+/// An object without members: a row that only has to exist, or the item of a list that is always empty.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Empty {}
+
+/// Starts a round of `quorate network check`.
+#[derive(Default, Serialize, Deserialize)]
+pub struct NetworkCheck {
+    /// A log index.
+    pub round: u64,
+}
+
+kinds!(NetworkCheck = "quorate:network-check");
