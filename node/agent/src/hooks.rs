@@ -32,6 +32,9 @@ struct Run {
     boot: String,
 }
 
+/// Starts a hook's run unless it was started before, and reports how it stands.
+pub type HookRunner = std::sync::Arc<dyn Fn(&HookRequest) -> HookReport + Send + Sync>;
+
 pub(crate) struct Hooks {
     commands: BTreeMap<String, String>,
     directory: PathBuf,
@@ -58,8 +61,11 @@ impl Hooks {
         }
     }
 
-    /// Starts the run unless it was started before, and reports how it stands.
-    pub(crate) fn poll(&self, request: &HookRequest) -> HookReport {
+    pub(crate) fn into_runner(self) -> HookRunner {
+        std::sync::Arc::new(move |request| self.poll(request))
+    }
+
+    fn poll(&self, request: &HookRequest) -> HookReport {
         let known = fs::read(self.directory.join("run.json"))
             .ok()
             .and_then(|bytes| serde_json::from_slice::<Run>(&bytes).ok());

@@ -36,13 +36,14 @@ mod setup;
 mod start;
 
 pub use addresses::Addresses;
-pub use agent::{Environment, run_in};
+pub use agent::{Environment, run_in, run_with_hooks};
 pub use clock::Clock;
 pub use config::{
     AgentError, Config, PortRange, PullBehavior, RuntimeChoice, Span, TaskNetworkChoice,
 };
 pub use connect::{Connect, Wire};
 pub use enrollment::{first_nodes, join};
+pub use hooks::HookRunner;
 pub use host::Host;
 pub use identity::{Identity, IdentityStore};
 pub use machine_check::{TaskProbes, host_firewall, probe_tasks, served_ports, target_ports};

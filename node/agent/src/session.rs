@@ -20,7 +20,7 @@ use crate::addresses::Addresses;
 use crate::clock;
 use crate::config::AgentError;
 use crate::connect::Connect;
-use crate::hooks::Hooks;
+use crate::hooks::HookRunner;
 use crate::host::Host;
 use crate::identity::Identity;
 use crate::inspection::Inspection;
@@ -90,7 +90,7 @@ pub(crate) struct Session {
     pub(crate) network: Option<Arc<dyn NetworkMember>>,
     /// Tells logs and metrics which node has accepted the agent.
     pub(crate) contact: Option<watch::Sender<Option<Contact>>>,
-    pub(crate) hooks: Option<Hooks>,
+    pub(crate) hooks: Option<HookRunner>,
     pub(crate) inspection: Arc<Inspection>,
     /// The longest random delay before reconnecting; see [`reconnect_spread`].
     pub(crate) reconnect_spread: Duration,
@@ -416,7 +416,7 @@ impl Session {
             runtime_error: self.runtime_error.borrow().clone().unwrap_or_default(),
             check: network.and_then(|network| network.check()),
             proxy: network.and_then(|network| network.proxy_status()),
-            hook_report: hook.map(|(hooks, request)| hooks.poll(request)),
+            hook_report: hook.map(|(hooks, request)| hooks(request)),
             machine: self.inspection.health(),
             volumes: self.inspection.volumes(),
             ..wire::Heartbeat::default()

@@ -142,7 +142,7 @@ fn services(config: &Config, has_key: bool, s3: Option<S3>) -> Result<(Services,
             proxy: Some(Arc::new(proxy)),
             s3,
             monitor: None,
-            hooks: Some(Hooks::new(config)),
+            hooks: Some(Hooks::new(config).into_runner()),
         },
         port,
     ))

@@ -14,7 +14,6 @@ use quorate_core::{ArnScope, Command, Millis, Policy, Reply, State};
 use serde::Serialize;
 
 use crate::access::RightsCache;
-use crate::iam::task_roles::TaskRoles;
 use crate::keychain::Keychain;
 
 /// The initial buffer of a response. Most are smaller.
@@ -91,14 +90,6 @@ impl Context<'_> {
         self.arn_scope.instance(cluster, task.instance)
     }
 
-    pub(crate) fn task_roles(&self) -> TaskRoles<'_> {
-        TaskRoles {
-            state: self.state,
-            arn_scope: self.arn_scope,
-            now: self.now,
-        }
-    }
-
     /// Refuses an ARN that says another cluster than the call does.
     pub(crate) fn check_cluster(
         &self,
@@ -170,7 +161,8 @@ impl Outcome {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Failure {
     pub(crate) arn: String,
-    pub(crate) reason: String,
+    /// Such as `MISSING`.
+    pub reason: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) detail: Option<String>,
 }

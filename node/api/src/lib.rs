@@ -23,24 +23,32 @@ pub mod sts;
 mod cloudmap;
 mod context;
 mod ec2;
-mod elbv2;
+pub mod elbv2;
 mod entropy;
-mod iam;
+pub mod iam;
+pub mod identity;
 mod json;
+pub mod launch;
 mod machines;
 mod operation;
-mod records;
+pub mod records;
 mod registry;
-mod request;
-mod scheduler;
+#[cfg(not(test))]
+mod released;
+pub mod request;
+pub mod scheduler;
 mod secrets;
 mod ssm;
 mod tags;
 mod task_interface;
 mod task_secrets;
-#[cfg(test)]
-mod tests;
 mod typed;
+
+// The sources that `released` includes name both.
+#[cfg(not(test))]
+extern crate self as quorate_api;
+#[cfg(not(test))]
+use self::released::controllers::*;
 
 pub use self::context::{Caller, Context, Failure, Intent, Outcome, json_body};
 pub use self::iam::task_roles::TaskRoles;

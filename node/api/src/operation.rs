@@ -64,6 +64,8 @@ pub struct Operation {
     pub since: StateVersion,
     /// Whether the leader executes its calls one at a time, because concurrent ones would conflict on one row.
     pub is_serialized: bool,
+    is_audited: bool,
+    is_point_in_time: bool,
 }
 
 /// Renders a response from the state.
@@ -119,6 +121,8 @@ impl Operation {
             name,
             resource,
             other_resources: &[],
+            is_audited: matches!(handler, Handler::Write(..) | Handler::Membership(..)),
+            is_point_in_time: false,
             handler,
             since: StateVersion::FIRST,
             is_serialized: false,
@@ -129,6 +133,23 @@ impl Operation {
         Self { since, ..self }
     }
 
+    /// Writes are audited by default. So must be a read that hands out credentials, secret values, a session or the whole state.
+    pub(crate) const fn audited(self, is_audited: bool) -> Self {
+        Self { is_audited, ..self }
+    }
+
+    /// Lets a read take `X-Quorate-At`. None that returns a secret's value or credentials may.
+    pub(crate) const fn point_in_time(self) -> Self {
+        assert!(matches!(
+            self.handler,
+            Handler::Read(_) | Handler::ExpensiveRead(_) | Handler::Attention
+        ));
+        Self {
+            is_point_in_time: true,
+            ..self
+        }
+    }
+
     pub(crate) const fn also(self, other_resources: &'static [&'static str]) -> Self {
         Self {
             other_resources,
@@ -136,7 +157,8 @@ impl Operation {
         }
     }
 
-    pub(crate) fn resources(&self) -> impl Iterator<Item = &'static str> {
+    /// Every resource that it is authorized for.
+    pub fn resources(&self) -> impl Iterator<Item = &'static str> {
         [self.resource]
             .into_iter()
             .chain(self.other_resources.iter().copied())
@@ -155,45 +177,16 @@ impl Operation {
         format!("{}:{}", self.service, self.name)
     }
 
-    /// Whether the audit log records it when it is allowed: writes, and reads that hand out credentials, secret values, a session or the whole state.
+    /// Whether the audit log records it when it is allowed.
     #[must_use]
     pub fn is_audited(&self) -> bool {
-        self.kind() == Kind::Write && self.name != "RecordAccessKeyUse"
-            || matches!(
-                self.name,
-                "AssumeRole"
-                    | "CreateConsoleLink"
-                    | "SaveBackup"
-                    | "DistributeKeyFile"
-                    | "ExecuteCommand"
-                    | "ForwardPort"
-                    | "GetSecretValue"
-                    | "GetParameter"
-                    | "GetParameters"
-                    | "GetParametersByPath"
-                    | "GetParameterHistory"
-            )
+        self.is_audited
     }
 
-    /// Whether it takes `X-Quorate-At`. No operation that returns a secret's value or credentials does.
+    /// Whether it takes `X-Quorate-At`.
     #[must_use]
     pub fn supports_point_in_time_reads(&self) -> bool {
-        matches!(
-            self.handler,
-            Handler::Read(_) | Handler::ExpensiveRead(_) | Handler::Attention
-        ) && match self.service {
-            "ecs" | "quorate" => !matches!(self.name, "ExecuteCommand" | "ForwardPort"),
-            "elasticloadbalancing" | "application-autoscaling" => true,
-            _ => matches!(
-                self.name,
-                "ListSecrets"
-                    | "DescribeParameters"
-                    | "DescribeAlarms"
-                    | "ListCertificates"
-                    | "ListUsers"
-                    | "ListRoles"
-            ),
-        }
+        self.is_point_in_time
     }
 
     /// Which node has to answer.

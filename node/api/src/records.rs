@@ -1,4 +1,5 @@
 //! Typed access to the generic table: records with tags, the changes of one request, and encrypted values.
+#![expect(missing_docs, reason = "public only for the controllers")]
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -9,7 +10,7 @@ use quorate_core::state::{Sealed, State};
 use quorate_core::table::{Row, RowKey, RowValue, Transaction};
 use quorate_core::{Command, Millis};
 use quorate_resources::Empty;
-pub(crate) use quorate_resources::{Resource, object};
+pub use quorate_resources::{Resource, object};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -19,37 +20,35 @@ use crate::keychain::Keychain;
 
 /// The body of a row of any kind, for a change that leaves it as it is.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Unparsed(Map<String, Value>);
+pub struct Unparsed(Map<String, Value>);
 
 /// A resource, read from the table or about to be written.
-pub(crate) struct Record<T> {
-    pub(crate) key: RowKey,
-    pub(crate) data: T,
+#[derive(Clone)]
+pub struct Record<T> {
+    pub key: RowKey,
+    pub data: T,
     pub(crate) tags: Tags,
     /// Rows that cannot be deleted while this one exists.
     pub(crate) references: Vec<RowKey>,
     /// When the table deletes it.
     pub(crate) expires_at: Option<Millis>,
     /// When the leader acts on it; see [`crate::automation`].
-    pub(crate) due_at: Option<Millis>,
+    pub due_at: Option<Millis>,
     /// `None` if it is new.
     version: Option<u64>,
 }
 
 impl<T: Resource> Record<T> {
-    pub(crate) fn new(id: &str, data: T) -> Self {
+    pub fn new(id: &str, data: T) -> Self {
         Self::with_key(RowKey::new(T::KIND, id), data)
     }
 
-    pub(crate) fn get(state: &State, id: &str) -> Option<Self> {
+    pub fn get(state: &State, id: &str) -> Option<Self> {
         Self::at(state, &RowKey::new(T::KIND, id))
     }
 
     /// Those whose id starts with `prefix`, in id order.
-    pub(crate) fn list<'a>(
-        state: &'a State,
-        prefix: &'a str,
-    ) -> impl Iterator<Item = Self> + use<'a, T> {
+    pub fn list<'a>(state: &'a State, prefix: &'a str) -> impl Iterator<Item = Self> + use<'a, T> {
         state
             .table()
             .resources(T::KIND, prefix)
@@ -87,12 +86,12 @@ impl<T: DeserializeOwned> Record<T> {
     }
 
     /// The same row with other data.
-    pub(crate) fn replaced(self, data: T) -> Self {
+    pub fn replaced(self, data: T) -> Self {
         Self { data, ..self }
     }
 
     /// `None` if the row is not of this type; see [`crate::attention::rows`].
-    pub(crate) fn of(row: &Row) -> Option<Self> {
+    pub fn of(row: &Row) -> Option<Self> {
         Some(Self {
             key: row.key.clone(),
             data: row.read()?,
@@ -104,12 +103,12 @@ impl<T: DeserializeOwned> Record<T> {
         })
     }
 
-    pub(crate) fn id(&self) -> &str {
+    pub fn id(&self) -> &str {
         &self.key.id
     }
 
     /// One of the rows that are deleted with this resource.
-    pub(crate) fn part<P: DeserializeOwned>(&self, state: &State, part: &str) -> Option<P> {
+    pub fn part<P: DeserializeOwned>(&self, state: &State, part: &str) -> Option<P> {
         state.table().get(&self.key.part(part))?.read()
     }
 
@@ -150,10 +149,10 @@ pub(crate) fn is_unreadable<T: DeserializeOwned>(state: &State, key: &RowKey) ->
 
 /// What one request changes. It is applied only if no record that it writes or deletes has changed since it was read.
 #[derive(Default)]
-pub(crate) struct Changes(Transaction);
+pub struct Changes(Transaction);
 
 impl Changes {
-    pub(crate) fn put<T: Serialize>(&mut self, record: &Record<T>) {
+    pub fn put<T: Serialize>(&mut self, record: &Record<T>) {
         self.0.expected.push((record.key.clone(), record.version));
         let value = RowValue {
             tags: record.tags.clone(),
@@ -166,23 +165,23 @@ impl Changes {
     }
 
     /// Deletes a resource with its parts.
-    pub(crate) fn delete<T>(&mut self, record: &Record<T>) {
+    pub fn delete<T>(&mut self, record: &Record<T>) {
         self.0.expected.push((record.key.clone(), record.version));
         self.0.deletes.push(record.key.clone());
     }
 
     /// Writes a part. The same request must [`put`](Self::put) the resource, whose version guards its parts.
-    pub(crate) fn put_part<T>(&mut self, record: &Record<T>, part: &str, data: &impl Serialize) {
+    pub fn put_part<T>(&mut self, record: &Record<T>, part: &str, data: &impl Serialize) {
         self.0.puts.push((record.key.part(part), value(data)));
     }
 
     /// Fails the request if the resource changes meanwhile. Its parts can then be written as records of their own.
-    pub(crate) fn expect<T>(&mut self, record: &Record<T>) {
+    pub fn expect<T>(&mut self, record: &Record<T>) {
         self.0.expected.push((record.key.clone(), record.version));
     }
 
     /// Deletes a part, under the same condition as [`put_part`](Self::put_part).
-    pub(crate) fn delete_part<T>(&mut self, record: &Record<T>, part: &str) {
+    pub fn delete_part<T>(&mut self, record: &Record<T>, part: &str) {
         self.0.deletes.push(record.key.part(part));
     }
 
@@ -206,11 +205,11 @@ impl Changes {
     }
 
     /// For a change that no request waits for.
-    pub(crate) fn into_command(self) -> Command {
+    pub fn into_command(self) -> Command {
         Command::Transact(Box::new(self.0))
     }
 
-    pub(crate) fn into_transaction(self, response: Document) -> Transaction {
+    pub fn into_transaction(self, response: Document) -> Transaction {
         Transaction { response, ..self.0 }
     }
 }

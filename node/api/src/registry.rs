@@ -170,7 +170,13 @@ pub fn find(service: &str, name: &str) -> Result<&'static Operation, Exception> 
     })
 }
 
+/// Shared code reaches the registry only through these.
 impl Operation {
+    /// Of every service.
+    pub(crate) fn all() -> impl Iterator<Item = &'static Self> {
+        Service::all().flat_map(Service::operations)
+    }
+
     /// Parses a validated body, and drops the members that the model does not know.
     pub fn input(&self, body: &[u8]) -> Result<Input, Exception> {
         Input::parse(self.model(), self.name, body)
@@ -181,7 +187,8 @@ impl Operation {
         self.owner().model()
     }
 
-    pub(crate) fn needs(&self, cx: &Context<'_>, input: &Map<String, Value>) -> Vec<Need> {
+    /// The permissions that a call needs.
+    pub fn needs(&self, cx: &Context<'_>, input: &Map<String, Value>) -> Vec<Need> {
         let mut needs = (self.owner().0.needs)(cx, self, input);
         needs.extend(crate::access::tagging::needs(cx, self, input, &needs[0]));
         needs

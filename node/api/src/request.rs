@@ -131,7 +131,7 @@ pub(crate) fn check_size(name: &str, value: &impl Serialize, max: usize) -> Resu
 }
 
 /// `PREFIX-` and 17 hex digits that follow from `seed`.
-pub(crate) fn derived_id(prefix: &str, seed: impl std::fmt::Display) -> String {
+pub fn derived_id(prefix: &str, seed: impl std::fmt::Display) -> String {
     format!(
         "{prefix}-{}",
         &hex::encode(Sha256::digest(format!("{prefix} {seed}")))[..17]

@@ -87,6 +87,16 @@ bugs! {
     OccurrenceMissed = "occurrence-missed",
     /// An occurrence that passed while there was no leader gets a catch-up run as well as its own.
     OccurrenceTwice = "occurrence-twice",
+    /// A machine that drains is destroyed before its tasks have left.
+    BusyMachineDestroyed = "busy-machine-destroyed",
+    /// A roll begins its full number of instances whenever one place is free.
+    RollTooWide = "roll-too-wide",
+    /// A new leader forgets the cooldown of a scaling policy, and repeats its step.
+    ScalingRepeated = "scaling-repeated",
+    /// Samples that could not be read count as breaching.
+    AlarmOnMissingData = "alarm-on-missing-data",
+    /// A certificate whose order failed is ordered again without a pause.
+    OrderRepeatedAtOnce = "order-repeated-at-once",
 }
 
 #[cfg(feature = "seeded")]

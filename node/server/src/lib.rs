@@ -1,25 +1,21 @@
 //! A node of the control plane: the listeners and loops around `quorate-api`, `quorate-raft` and `quorate-core`.
 //!
-//! Imports go one way: `http -> gateway -> executor -> planner`, with `reconciler` and `dispatch` beside them. The tests crate enforces it.
+//! Imports go one way: `http -> gateway -> executor -> planner`, with `controllers` and `dispatch` beside them. The tests crate enforces it.
 //! [`run`] is all that a program needs; [`NodeServices`] is the same node without sockets.
 
-mod certificates;
 pub mod clock;
 pub mod config;
+pub mod controllers;
 pub mod disaster;
 pub mod dispatch;
 pub mod executor;
 pub mod gateway;
 pub mod http;
 pub mod planner;
-pub mod reconciler;
 pub mod telemetry;
 
-mod automation;
 mod backups;
-mod clock_trust;
 mod first_key;
-mod fleet;
 mod founding;
 mod heartbeats;
 mod joining;
@@ -27,7 +23,6 @@ mod listeners;
 mod members_file;
 mod monitoring;
 mod node;
-mod proposals;
 mod released;
 mod security;
 mod services;

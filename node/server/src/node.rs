@@ -23,6 +23,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::backups::{self, Schedule};
 use crate::config::{Config, ConfigError, Token};
+use crate::controllers;
 use crate::disaster::alarm;
 use crate::files::Fs;
 use crate::gateway::Gateway;
@@ -165,11 +166,18 @@ pub async fn run(
     let consensus = quorate_raft::start(consensus_config).await?;
     security.follow(&consensus);
     tracing::info!(node = node_id.0, api = %config.api, peer = %config.peer, health = %config.health, "node started");
-    let services = NodeServices::open(
+    let services = NodeServices::open_with(
         consensus,
         config.realm(),
         config.policy(),
         Arc::clone(&keychain),
+        |executor| {
+            Arc::new(controllers::Machine {
+                executor: executor.clone(),
+                keychain: Arc::clone(&keychain),
+                groups: config.scaling_groups.clone(),
+            })
+        },
     );
     let node = Node::open(&config, services, listeners, metrics, &keychain, security);
     let ended = tokio::select! {
@@ -385,16 +393,11 @@ impl Node {
         self.spawn(Arc::clone(&self.security).monitor(consensus.clone()));
         self.spawn(Box::pin(Arc::clone(&self.monitor).run()));
         let executor = self.services.gateway().executor().clone();
-        self.spawn(executor.clone().count_attention());
+        self.spawn(executor.count_attention());
         self.spawn(self.services.gateway().record_key_use());
         self.spawn(first_key::keep_endpoints(
             consensus.clone(),
             data_dir.join(first_key::FILE),
-        ));
-        self.spawn(crate::fleet::run(
-            consensus.clone(),
-            executor,
-            config.scaling_groups.clone(),
         ));
         if let Some(directory) = config.backup_dir.clone() {
             let schedule = Schedule {

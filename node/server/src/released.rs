@@ -1,4 +1,4 @@
-//! The paths that moved or renamed items had in the first release.
+//! The paths that moved or renamed items had in a release.
 #![expect(missing_docs, reason = "each item is documented where it is defined")]
 
 pub use crate::services::NodeServices as Rooms;
@@ -22,5 +22,60 @@ pub mod operations {
 }
 
 pub mod steward {
-    pub use crate::reconciler::Reconciler as Steward;
+    pub use super::reconciler::Reconciler as Steward;
+}
+
+/// The controller `services` by itself.
+pub mod reconciler {
+    use std::sync::Arc;
+
+    use quorate_controllers::services::Services;
+    use quorate_core::{ArnScope, Policy};
+    use quorate_raft::Consensus;
+    use tokio_util::sync::CancellationToken;
+    use tokio_util::task::TaskTracker;
+
+    use crate::Keychain;
+    use crate::controllers::{Machine, Runner};
+    use crate::executor::Executor;
+    use crate::planner::Planner;
+
+    pub struct Reconciler(Consensus, Policy);
+
+    impl Reconciler {
+        pub fn new(consensus: Consensus, policy: Policy) -> Self {
+            Self(consensus, policy)
+        }
+
+        pub async fn run(self, stop: CancellationToken) {
+            // This controller uses neither ARNs nor keys.
+            let (arn_scope, keychain) = (
+                ArnScope {
+                    region: String::new(),
+                    account: String::new(),
+                },
+                Arc::new(Keychain::new([0; 32])),
+            );
+            let planner = Planner::start(self.0.clone(), stop.clone(), &TaskTracker::new());
+            let executor = Executor::new(
+                self.0.clone(),
+                planner,
+                arn_scope,
+                self.1,
+                Arc::clone(&keychain),
+            );
+            let outside = Arc::new(Machine {
+                executor: executor.clone(),
+                keychain,
+                groups: Default::default(),
+            });
+            let runner = Runner {
+                consensus: self.0,
+                executor,
+                outside,
+            };
+            stop.run_until_cancelled(Box::pin(runner.run(Services::default())))
+                .await;
+        }
+    }
 }

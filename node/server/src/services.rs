@@ -11,29 +11,54 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::service::Routes;
 
+use crate::controllers::{Machine, Outside, Runner};
 use crate::dispatch::Dispatch;
+use crate::executor::Executor;
 use crate::gateway::Gateway;
 use crate::planner::Planner;
-use crate::reconciler::Reconciler;
 
 /// The services of one node, at work.
 pub struct NodeServices {
     consensus: Consensus,
     dispatch: Dispatch,
     gateway: Gateway,
-    /// Ends the planner's queue, the reconciler, schedules and the issuer of certificates.
+    /// Ends the planner's queue and the controllers.
     leader_stop: CancellationToken,
     leader: TaskTracker,
 }
 
 impl NodeServices {
-    /// Sets all services to work on `consensus`, on the caller's runtime.
+    /// Starts all services on `consensus`, on the caller's runtime, without scaling groups.
     #[must_use]
     pub fn open(
         consensus: Consensus,
         arn_scope: ArnScope,
         policy: Policy,
         keychain: Arc<Keychain>,
+    ) -> Self {
+        Self::open_with(
+            consensus,
+            arn_scope,
+            policy,
+            Arc::clone(&keychain),
+            |executor| {
+                Arc::new(Machine {
+                    executor: executor.clone(),
+                    keychain,
+                    groups: Default::default(),
+                })
+            },
+        )
+    }
+
+    /// The same, with what the controllers reach outside the cluster.
+    #[must_use]
+    pub fn open_with(
+        consensus: Consensus,
+        arn_scope: ArnScope,
+        policy: Policy,
+        keychain: Arc<Keychain>,
+        outside: impl FnOnce(&Executor) -> Arc<dyn Outside>,
     ) -> Self {
         let (leader_stop, leader) = (CancellationToken::new(), TaskTracker::new());
         let node = consensus.status().node;
@@ -45,19 +70,16 @@ impl NodeServices {
             policy.network,
         );
         let planner = Planner::start(consensus.clone(), leader_stop.clone(), &leader);
-        let reconciler = Reconciler::new(consensus.clone(), policy);
-        leader.spawn(reconciler.run(leader_stop.clone()));
-        let issuer = crate::certificates::Issuer {
-            consensus: consensus.clone(),
-            keychain: Arc::clone(&keychain),
-        };
-        leader.spawn(leader_stop.clone().run_until_cancelled_owned(issuer.run()));
         let gateway = Gateway::new(consensus.clone(), planner, arn_scope, policy, keychain);
-        let automation = crate::automation::run(consensus.clone(), gateway.executor().clone());
+        let runner = Runner {
+            consensus: consensus.clone(),
+            executor: gateway.executor().clone(),
+            outside: outside(gateway.executor()),
+        };
         leader.spawn(
             leader_stop
                 .clone()
-                .run_until_cancelled_owned(Box::pin(automation)),
+                .run_until_cancelled_owned(Box::pin(runner.run_all())),
         );
         Self {
             gateway,

@@ -106,7 +106,11 @@ const GAUGES: [(&str, &str); 21] = [
         "When a backup by the clock was last good, in Unix time.",
     ),
 ];
-const COUNTERS: [(&str, &str); 18] = [
+const COUNTERS: [(&str, &str); 19] = [
+    (
+        "quorate_controller_retries_total",
+        "Passes of a controller whose commands were not all committed.",
+    ),
     (
         "quorate_logs_evicted_events_total",
         "Log events that this node deleted to stay within its disk limit.",
@@ -174,7 +178,11 @@ const COUNTERS: [(&str, &str); 18] = [
         "Backups by the clock, by result: saved, unchanged, failed.",
     ),
 ];
-const HISTOGRAMS: [(&str, &str); 3] = [
+const HISTOGRAMS: [(&str, &str); 4] = [
+    (
+        "quorate_controller_pass_seconds",
+        "Time that a controller takes to observe and decide.",
+    ),
     (
         "quorate_log_flush_seconds",
         "Time to make a batch of entries durable.",

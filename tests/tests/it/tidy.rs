@@ -18,6 +18,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("quorate-client", &[]),
     ("quorate-pki", &[]),
     ("quorate-presentation", &[]),
+    ("quorate-compose", &["quorate-presentation"]),
     ("quorate-console", &["quorate-presentation"]),
     (
         "quorate-agent",
@@ -37,8 +38,22 @@ const CRATES: &[(&str, &[&str])] = &[
         &[
             "quorate-aws",
             "quorate-bugs",
+            // Only its tests.
+            "quorate-controllers",
             "quorate-core",
             "quorate-logstore",
+            "quorate-pki",
+            "quorate-proto",
+            "quorate-resources",
+        ],
+    ),
+    (
+        "quorate-controllers",
+        &[
+            "quorate-api",
+            "quorate-aws",
+            "quorate-bugs",
+            "quorate-core",
             "quorate-pki",
             "quorate-proto",
             "quorate-resources",
@@ -55,6 +70,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "quorate-aws",
             "quorate-bugs",
             "quorate-console",
+            "quorate-controllers",
             "quorate-core",
             "quorate-logstore",
             "quorate-pki",
@@ -66,6 +82,7 @@ const CRATES: &[(&str, &[&str])] = &[
         "quorate",
         &[
             "quorate-api",
+            "quorate-compose",
             "quorate-pki",
             "quorate-presentation",
             "quorate-raft",
@@ -101,6 +118,9 @@ const CRATES: &[(&str, &[&str])] = &[
     (
         "quorate-simulation",
         &[
+            "quorate-api",
+            "quorate-controllers",
+            "quorate-resources",
             "quorate-bugs",
             "quorate-proto",
             "quorate-core",
@@ -128,7 +148,7 @@ const MODULES: &[(&str, &[&str])] = &[
             "disaster",
             "joining",
             "founding",
-            "fleet",
+            "controllers",
         ],
     ),
     (
@@ -144,12 +164,15 @@ const MODULES: &[(&str, &[&str])] = &[
         ],
     ),
     ("founding", &["gateway"]),
-    ("released", &["services", "executor", "reconciler"]),
+    (
+        "released",
+        &["services", "executor", "controllers", "planner"],
+    ),
     ("backups", &[]),
     ("disaster", &["config"]),
     (
         "services",
-        &["gateway", "reconciler", "automation", "planner", "dispatch"],
+        &["gateway", "controllers", "executor", "planner", "dispatch"],
     ),
     ("listeners", &["config"]),
     ("first_key", &["config"]),
@@ -158,11 +181,26 @@ const MODULES: &[(&str, &[&str])] = &[
     ("http", &["gateway", "config"]),
     ("gateway", &["executor", "planner"]),
     ("executor", &["planner"]),
-    ("reconciler", &["planner"]),
-    ("automation", &["executor"]),
-    ("fleet", &["automation", "config", "executor"]),
+    ("controllers", &["config", "executor"]),
     ("planner", &[]),
     ("dispatch", &[]),
+];
+
+/// The modules of `api` that every service may use. They import only each other.
+const API_SHARED: [&str; 13] = [
+    "access",
+    "context",
+    "entropy",
+    "identity",
+    "json",
+    "keychain",
+    "monitoring",
+    "operation",
+    "quotas",
+    "records",
+    "request",
+    "tags",
+    "typed",
 ];
 
 /// Libraries that only some places may use, so that replacing one is a local change.
@@ -295,6 +333,43 @@ fn modules_of_the_server_import_only_downwards() {
 }
 
 #[test]
+fn shared_code_of_the_api_imports_no_service() {
+    let mut broken = Vec::new();
+    for path in sources() {
+        let module = path
+            .strip_prefix("node/api/src/")
+            .and_then(|rest| rest.split(['/', '.']).next());
+        if !module.is_some_and(|module| API_SHARED.contains(&module)) {
+            continue;
+        }
+        let text = read(&path);
+        let shipped = text
+            .split("#[cfg(test)]\nmod tests")
+            .next()
+            .unwrap_or_default();
+        for line in shipped
+            .lines()
+            .filter(|line| !line.trim_start().starts_with("//"))
+        {
+            // Macros expand in the services.
+            let imports = line
+                .split("crate::")
+                .skip(1)
+                .filter(|_| !line.contains("$crate"));
+            for name in imports.filter_map(|rest| {
+                rest.split(|c: char| !c.is_alphanumeric() && c != '_')
+                    .next()
+            }) {
+                broken.extend(
+                    (!API_SHARED.contains(&name)).then(|| format!("{path}: {}", line.trim())),
+                );
+            }
+        }
+    }
+    assert_none_broken(&broken);
+}
+
+#[test]
 fn libraries_are_used_only_where_allowed() {
     let broken = each_line("", |path, line| {
         let (library, _) = LIBRARIES.iter().find(|(library, places)| {
@@ -307,7 +382,14 @@ fn libraries_are_used_only_where_allowed() {
 
 #[test]
 fn a_node_reaches_the_machine_only_where_the_simulation_replaces_it() {
-    let broken = ["node/aws/", "node/api/", "node/raft/", "node/server/"].map(|folder| {
+    let broken = [
+        "node/aws/",
+        "node/api/",
+        "node/controllers/",
+        "node/raft/",
+        "node/server/",
+    ]
+    .map(|folder| {
         each_line(folder, |path, line| {
             let file = path.trim_start_matches("node/");
             let (name, _) = SIMULATED
@@ -348,7 +430,12 @@ fn every_source_file_is_short_and_documented() {
     for path in sources() {
         let text = read(&path);
         let lines = text.lines().count();
-        if lines > LINES_MAX && !text.lines().take(1).any(|head| head.contains("generated by")) {
+        if lines > LINES_MAX
+            && !text
+                .lines()
+                .take(1)
+                .any(|head| head.contains("generated by"))
+        {
             broken.push(format!("{path}: {lines} lines, at most {LINES_MAX}"));
         }
         if !text.starts_with("//!") {

@@ -16,7 +16,7 @@ use crate::assigned::Assigned;
 use crate::clock::Clock;
 use crate::config::AgentError;
 use crate::connect::Connect;
-use crate::hooks::Hooks;
+use crate::hooks::HookRunner;
 use crate::host::Host;
 use crate::identity::Identity;
 use crate::inspection::Inspection;
@@ -41,7 +41,7 @@ const REPORTS: usize = 4;
 pub(crate) struct Services {
     pub(crate) metadata: Option<(Endpoint, mpsc::UnboundedReceiver<Listening>)>,
     pub(crate) s3: Option<S3>,
-    pub(crate) hooks: Option<Hooks>,
+    pub(crate) hooks: Option<HookRunner>,
     pub(crate) monitor: Option<Arc<Monitor>>,
     /// Used unless the runtime is on the task network.
     pub(crate) proxy: Option<Arc<ProxyOnly>>,
@@ -80,6 +80,28 @@ pub async fn run_in<R: Runtime>(
     turn: impl FnMut(),
 ) -> Result<(), AgentError> {
     run_with(environment, Services::default(), shutdown, turn).await
+}
+
+/// As [`run_in`], with hooks. Their names belong among the host's attributes.
+///
+/// # Errors
+/// As [`run_in`].
+pub async fn run_with_hooks<R: Runtime>(
+    environment: Environment<R>,
+    hooks: HookRunner,
+    shutdown: CancellationToken,
+    turn: impl FnMut(),
+) -> Result<(), AgentError> {
+    run_with(
+        environment,
+        Services {
+            hooks: Some(hooks),
+            ..Services::default()
+        },
+        shutdown,
+        turn,
+    )
+    .await
 }
 
 #[expect(clippy::too_many_lines, reason = "it only connects the parts")]

@@ -7,7 +7,6 @@ use super::rights::{Identity, Rights};
 use super::{Need, RightsCache};
 use crate::context::{Context, Intent};
 use crate::operation::{self, Operation};
-use crate::registry::Service;
 
 /// Whether [`check_administrator_remains`] applies. The leader must execute such writes one at a time.
 #[must_use]
@@ -57,7 +56,7 @@ pub fn check_administrator_remains(cx: &Context<'_>, intent: &Intent) -> Result<
 fn has_administrator(cx: &Context<'_>) -> bool {
     cx.state
         .access_keys()
-        .filter(|key| crate::admin::key_times::expires_at(cx.state, &key.id).is_none())
+        .filter(|key| crate::identity::key_times::expires_at(cx.state, &key.id).is_none())
         .any(|key| match Identity::of_key(cx, key) {
             Identity::Administrator => true,
             Identity::Limited(rights) => may_do_everything(&rights),
@@ -68,9 +67,7 @@ fn has_administrator(cx: &Context<'_>) -> bool {
 /// Every action on `*` and on the user itself, without help from the time or the source address.
 fn may_do_everything(rights: &Rights) -> bool {
     let resources: Vec<&str> = rights.keys.get("aws:PrincipalArn").chain(["*"]).collect();
-    let mut actions = Service::all()
-        .flat_map(Service::operations)
-        .map(Operation::action);
+    let mut actions = Operation::all().map(Operation::action);
     actions.all(|action| {
         resources.iter().all(|resource| {
             rights

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::rights::Subject;
 use crate::context::{Caller, Context};
-use crate::iam::Entity;
+use crate::identity::rows::Entity;
 use crate::records::{Record, object};
 
 /// A user or a role, and not a key, so that it outlasts the rotation of keys.

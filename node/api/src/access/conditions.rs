@@ -4,12 +4,10 @@ use quorate_aws::policy::{Keys, Policy};
 use serde_json::{Map, Value};
 
 use self::Source::{Absent, Computed, Members, MembersOr, Resource, Unavailable};
-use super::{reference, values_at};
+use super::{ecs_conditions as ecs, reference, values_at};
 use crate::context::Context;
-use crate::ecs::conditions as ecs;
 use crate::json::items;
 use crate::operation::Operation;
-use crate::registry::Service;
 
 type Input = Map<String, Value>;
 
@@ -189,8 +187,7 @@ pub(crate) fn ineffective_deny(policy: &Policy) -> Option<String> {
 }
 
 fn actions() -> impl Iterator<Item = String> {
-    let operations = Service::all().flat_map(Service::operations);
-    operations
+    Operation::all()
         .map(Operation::action)
         .chain(["iam:PassRole".to_owned()])
 }
@@ -256,7 +253,7 @@ mod tests {
             };
             for path in paths {
                 let input = json!({path.split('.').next().unwrap(): null});
-                let mut rows = Service::all().flat_map(Service::operations).filter(|row| {
+                let mut rows = Operation::all().filter(|row| {
                     reference::action(&row.action())
                         .is_some_and(|it| it.keys.iter().any(|one| one == key))
                 });

@@ -4,7 +4,7 @@ use quorate_core::state::{AccessKey, KeyStatus};
 use quorate_core::{Millis, State};
 use serde::{Deserialize, Serialize};
 
-use crate::admin::key_times::is_expired;
+use crate::identity::key_times::is_expired;
 
 /// An access key, and when its status had last changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

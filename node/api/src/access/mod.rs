@@ -3,16 +3,12 @@
 mod administrators;
 mod author;
 pub(crate) mod conditions;
+mod ecs_conditions;
 mod key_stamp;
-pub mod launch;
 mod needs;
 mod reference;
 mod rights;
-mod sharing;
 pub(crate) mod tagging;
-#[cfg(test)]
-pub(crate) mod tests;
-mod timed;
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::Input;
@@ -22,10 +18,11 @@ use serde_json::{Map, Value};
 pub use self::administrators::{check_administrator_remains, may_remove_administrator};
 pub(crate) use self::author::Author;
 pub use self::key_stamp::KeyStamp;
-pub(crate) use self::needs::{Need, by_template, each_named, texts, values_at};
+pub use self::needs::Need;
+pub(crate) use self::needs::{by_template, each_named, texts, values_at};
 pub(crate) use self::rights::Rights;
 pub use self::rights::RightsCache;
-use self::rights::Subject;
+pub(crate) use self::rights::Subject;
 use crate::context::Context;
 use crate::operation::Operation;
 
@@ -95,7 +92,7 @@ pub(crate) fn check(cx: &Context<'_>, need: Need) -> Result<(), Exception> {
 }
 
 /// Decides the needs of a call with this input.
-pub(crate) fn check_all(
+pub fn check_all(
     cx: &Context<'_>,
     needs: &[Need],
     input: &Map<String, Value>,

@@ -9,16 +9,17 @@ use crate::context::Context;
 use crate::operation::Operation;
 
 /// One action on one resource.
-pub(crate) struct Need {
-    pub(crate) action: String,
+pub struct Need {
+    /// Such as `ecs:RunTask`.
+    pub action: String,
     /// The ARN as the handler will resolve it, or `*`.
-    pub(crate) resource: String,
+    pub resource: String,
     /// The condition keys of this resource.
     pub(crate) keys: Keys,
     /// The resource's own policy, which has to allow the caller too.
     pub(crate) trust: Option<Policy>,
     /// Only an explicit deny refuses it.
-    pub(crate) is_allowed_by_default: bool,
+    pub is_allowed_by_default: bool,
     /// Allowing this one will do instead.
     pub(crate) fallback: Option<Box<Need>>,
 }
@@ -36,7 +37,7 @@ impl Need {
     }
 
     /// For what policies name in several ways: an Allow on one of these actions and resources counts, and so does a Deny.
-    pub(crate) fn any_of(forms: &[(&str, &str)]) -> Vec<Self> {
+    pub fn any_of(forms: &[(&str, &str)]) -> Vec<Self> {
         let each = || {
             forms
                 .iter()

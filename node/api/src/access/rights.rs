@@ -12,7 +12,8 @@ use quorate_core::{ArnScope, State};
 
 use super::Need;
 use crate::context::Context;
-use crate::iam::{DENY_ALL, Entity, EntityKind, default_document, presets};
+use crate::identity::rows::preset_supplement;
+use crate::identity::rows::{DENY_ALL, Entity, EntityKind, default_document};
 use crate::records::{Record, is_unreadable};
 
 /// The cache is emptied when it has this many principals.
@@ -56,8 +57,7 @@ impl Rights {
             policies.extend(managed(state, arn_scope, &holder.data.attached));
         }
         policies.extend(
-            presets::supplement(&entity.data)
-                .and_then(|text| parsed("of presets".to_owned(), text)),
+            preset_supplement(&entity.data).and_then(|text| parsed("of presets".to_owned(), text)),
         );
         let (arn, mut keys) = (entity.arn(arn_scope), Keys::default());
         keys.add("aws:PrincipalArn", &arn);
@@ -190,13 +190,13 @@ impl Identity {
 }
 
 /// A caller: an identity, narrowed by the policies of its session if it has any.
-pub(super) struct Subject {
+pub(crate) struct Subject {
     identity: Identity,
     session_policies: Option<Vec<(String, Policy)>>,
 }
 
 impl Subject {
-    pub(super) fn of(cx: &Context<'_>) -> Self {
+    pub(crate) fn of(cx: &Context<'_>) -> Self {
         let (caller, session) = (cx.caller, &cx.caller.context.session);
         let identity = match &session.role_id {
             Some(id) => {
@@ -232,7 +232,7 @@ impl Subject {
         }
     }
 
-    pub(super) fn is_unrestricted(&self) -> bool {
+    pub(crate) fn is_unrestricted(&self) -> bool {
         self.session_policies.is_none()
             && match &self.identity {
                 Identity::Administrator => true,

@@ -1,9 +1,13 @@
 //! AWS Certificate Manager: certificates for listeners, imported, or issued by the cluster's CA or an ACME directory.
 
 mod certificates;
-mod issuance;
-pub(crate) mod rows;
+pub mod issuance;
+pub mod rows;
 mod types;
+
+#[cfg(not(test))]
+#[doc(hidden)]
+pub use crate::released::acm::*;
 
 use quorate_aws::arn;
 use quorate_aws::codec::Protocol;
@@ -11,7 +15,6 @@ use quorate_aws::exception::Kind;
 use quorate_core::StateVersion;
 use serde_json::{Map, Value};
 
-pub use self::issuance::{AcmeDirectory, Order};
 pub use self::rows::ProxyCertificate;
 pub(crate) use self::rows::in_use;
 use crate::access::{Need, by_template};
@@ -34,7 +37,7 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, write, "RequestCertificate", "*", certificates::request).since(SINCE),
         operation!(NAME, read, "DescribeCertificate", "{CertificateArn}", certificates::describe),
         operation!(NAME, read, "GetCertificate", "{CertificateArn}", certificates::get),
-        operation!(NAME, list, "ListCertificates", "*", certificates::list),
+        operation!(NAME, list, "ListCertificates", "*", certificates::list).point_in_time(),
         operation!(NAME, write, "DeleteCertificate", "{CertificateArn}", certificates::delete).since(SINCE),
         operation!(NAME, write, "AddTagsToCertificate", "{CertificateArn}", certificates::add_tags).since(SINCE),
         operation!(NAME, write, "RemoveTagsFromCertificate", "{CertificateArn}", certificates::remove_tags).since(SINCE),

@@ -1,4 +1,5 @@
 //! A certificate as it is stored. Its key is encrypted like a secret, and no API returns it.
+#![expect(missing_docs, reason = "public only for the controllers")]
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::balancing::rows::{CERTIFICATE, key};
@@ -16,7 +17,7 @@ use crate::records::{Encrypted, Record, Resource};
 const CHAIN_MAX_BYTES: usize = 32 << 10;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Source {
+pub enum Source {
     #[default]
     Imported,
     ClusterCa,
@@ -25,17 +26,17 @@ pub(super) enum Source {
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Certificate {
+pub struct Certificate {
     pub(super) arn: String,
-    pub(super) source: Source,
-    pub(super) names: Vec<String>,
+    pub source: Source,
+    pub names: Vec<String>,
     pub(super) created_at_s: f64,
     pub(super) requested: Requested,
-    pub(super) issued: Option<Issued>,
+    pub issued: Option<Issued>,
     /// Of the ACME account's key, once an order has begun.
-    pub(super) thumbprint: String,
+    pub thumbprint: String,
     /// Why the last order failed.
-    pub(super) failure: Option<String>,
+    pub failure: Option<String>,
 }
 
 /// The members of RequestCertificate that DescribeCertificate repeats, and its token.
@@ -56,17 +57,17 @@ pub(super) struct Options {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Issued {
+pub struct Issued {
     pub(super) chain: Vec<String>,
     key: Encrypted,
     pub(super) subject: String,
     pub(super) issuer: String,
     pub(super) serial: String,
     pub(super) key_algorithm: String,
-    pub(super) not_before_s: i64,
-    pub(super) not_after_s: i64,
+    pub not_before_s: i64,
+    pub not_after_s: i64,
     /// The number of rotations that the cluster's CA had behind it.
-    pub(super) ca_generation: usize,
+    pub ca_generation: usize,
 }
 
 impl Resource for Certificate {
@@ -105,12 +106,12 @@ pub(crate) fn in_use(state: &quorate_core::State) -> Vec<InUse> {
     used.filter_map(summary).collect()
 }
 
-pub(super) fn invalid(message: impl Into<String>) -> Exception {
+pub fn invalid(message: impl Into<String>) -> Exception {
     Exception::new(Kind::VALIDATION, message.into())
 }
 
 /// Checks a chain and its key, and puts them into the row.
-pub(super) fn install(
+pub fn install(
     record: &mut Record<Certificate>,
     keychain: &Keychain,
     (chain, key): (&str, &str),

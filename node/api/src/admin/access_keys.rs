@@ -2,8 +2,6 @@
 //!
 //! A key for a user that IAM does not know is an administrator's. The secret is returned once, to whoever made the key.
 
-use std::ops::RangeInclusive;
-
 use bytes::Bytes;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::Input;
@@ -11,13 +9,14 @@ use quorate_core::command::{AccessKeyDeletion, AccessKeyRejection, AccessKeyUpda
 use quorate_core::state::{AccessKey, KeyStatus};
 use quorate_core::{Command, Millis, Reply};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 
 use super::key_times;
 use crate::context::{Context, Intent, Outcome};
 use crate::ecs::render;
 use crate::entropy;
-use crate::iam::EntityKind;
+use crate::identity::rows::EntityKind;
+pub use crate::identity::user_id;
+use crate::identity::{ID_ALPHABET, is_iam_name};
 
 /// IAM: 1 to 64 characters.
 const USER_MAX: usize = 64;
@@ -26,8 +25,6 @@ const ID_LETTERS: usize = 16;
 /// As long as IAM's.
 const SECRET_LETTERS: usize = 40;
 
-/// Base32 (RFC 4648), in which IAM's ids are written.
-const OF_IDS: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 /// Base64 (RFC 4648), in which IAM's secrets are written.
 const OF_SECRETS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
@@ -76,7 +73,7 @@ pub(super) struct AccessKeyJson<'a> {
 
 /// An id and a secret that nobody can guess.
 pub fn fresh() -> (String, String) {
-    let id = letters::<32, ID_LETTERS>(OF_IDS);
+    let id = letters::<32, ID_LETTERS>(ID_ALPHABET);
     let secret = letters::<64, SECRET_LETTERS>(OF_SECRETS);
     (format!("{ID_PREFIX}{id}"), secret)
 }
@@ -87,14 +84,6 @@ fn letters<const KINDS: usize, const COUNT: usize>(alphabet: &[u8; KINDS]) -> St
     drawn
         .map(|byte| char::from(alphabet[usize::from(byte) % KINDS]))
         .collect()
-}
-
-/// What IAM would call the user: `AIDA` and sixteen letters and digits, always the same for a name.
-pub fn user_id(user: &str) -> String {
-    let digest = Sha256::digest(user);
-    let letters = digest.iter().take(16);
-    let letters = letters.map(|byte| char::from(OF_IDS[usize::from(*byte) % OF_IDS.len()]));
-    format!("AIDA{}", letters.collect::<String>())
 }
 
 /// CreateAccessKey `{"userName": ...}`: a key for a user, whom it makes. Two for each user.
@@ -246,12 +235,6 @@ fn shown(key: &AccessKey) -> AccessKeyJson<'_> {
         expiry_date: None,
         last_used_date: None,
     }
-}
-
-/// Whether a name of IAM or STS has so many characters, of letters, digits and `+=,.@_-`.
-pub(crate) fn is_iam_name(name: &str, length: RangeInclusive<usize>) -> bool {
-    let is_fit = |c: char| c.is_ascii_alphanumeric() || "+=,.@_-".contains(c);
-    length.contains(&name.len()) && name.chars().all(is_fit)
 }
 
 fn check_user(user: &str) -> Result<(), Exception> {

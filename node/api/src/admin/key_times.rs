@@ -5,52 +5,26 @@ use std::collections::BTreeSet;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::table::RowKey;
 use quorate_core::{Millis, State};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::access_keys;
 use crate::context::Context;
-use crate::records::{Changes, Record, is_unreadable};
+use crate::identity::key_times::{EXPIRY, LAST_USE, Time};
+pub use crate::identity::key_times::{expires_at, is_expired, last_used_at};
+use crate::records::{Changes, Record};
 
-pub(crate) const EXPIRY: &str = "quorate:key-expiry";
-pub(crate) const LAST_USE: &str = "quorate:key-use";
 /// Each record of a use is an entry in the log.
 const USE_PRECISION_MS: u64 = 15 * 60_000;
 const TTL_MAX_S: u64 = 10 * 366 * 86_400;
 /// In one call of `RecordAccessKeyUse`.
 pub const KEYS_MAX: usize = 1000;
 
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Time {
-    at: Millis,
-}
-
-fn time(state: &State, kind: &str, id: &str) -> Option<Millis> {
-    Some(Record::<Time>::at(state, &RowKey::new(kind, id))?.data.at)
-}
-
 fn put(state: &State, key: RowKey, at: Millis, changes: &mut Changes) {
     changes.put(&match Record::at(state, &key) {
         Some(stored) => stored.replaced(Time { at }),
         None => Record::with_key(key, Time { at }),
     });
-}
-
-/// When a key expires, if it does. One whose expiry cannot be read has expired.
-#[must_use]
-pub fn expires_at(state: &State, id: &str) -> Option<Millis> {
-    time(state, EXPIRY, id)
-        .or_else(|| is_unreadable::<Time>(state, &RowKey::new(EXPIRY, id)).then_some(Millis(0)))
-}
-
-pub(crate) fn last_used_at(state: &State, id: &str) -> Option<Millis> {
-    time(state, LAST_USE, id)
-}
-
-/// Whether the key has an expiry that has passed.
-#[must_use]
-pub fn is_expired(state: &State, id: &str, now: Millis) -> bool {
-    expires_at(state, id).is_some_and(|at| at <= now)
 }
 
 pub(super) fn check_not_expired(cx: &Context<'_>, id: &str) -> Result<(), Exception> {
@@ -146,74 +120,4 @@ pub(super) fn record_use(
         changes.delete_key(row.key.clone());
     }
     Ok(json!({}))
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-
-    use super::*;
-    use crate::tests::TestApi;
-
-    #[test]
-    fn a_key_expires_for_good_with_its_tokens_but_not_the_last_administrator_s() {
-        let mut api = TestApi::new();
-        let key = api.sign_in("ada");
-        let expire = json!({"accessKeyId": key, "ttlSeconds": 60});
-        assert_eq!(
-            api.own("ExpireAccessKey", expire.clone())
-                .unwrap_err()
-                .kind(),
-            Kind::ResourceInUse
-        );
-        api.own_ok("CreateJoinToken", json!({"role": "agent"}));
-        api.sign_in("bob");
-        api.own_ok("ExpireAccessKey", expire.clone());
-        for (wait_ms, key_status, token_status) in
-            [(0, "Active", "active"), (60_000, "Expired", "revoked")]
-        {
-            api.skip_ms(wait_ms);
-            let listed = api.own_ok("ListAccessKeys", json!({"userName": "ada"}));
-            assert_eq!(listed["accessKeys"][0]["status"], key_status);
-            assert_eq!(
-                api.own_ok("ListJoinTokens", json!({}))["tokens"][0]["status"],
-                token_status
-            );
-        }
-        assert!(api.own("ExpireAccessKey", expire).is_err());
-        assert!(
-            api.own(
-                "UpdateAccessKey",
-                json!({"accessKeyId": key, "status": "Active"})
-            )
-            .is_err()
-        );
-        let listed = api
-            .call_service("iam", "ListAccessKeys", json!({"UserName": "ada"}))
-            .unwrap();
-        assert_eq!(listed["AccessKeyMetadata"][0]["Status"], "Inactive");
-    }
-
-    #[test]
-    fn a_use_is_recorded_once_in_a_while_and_goes_with_its_key() {
-        let mut api = TestApi::new();
-        let key = api.sign_in("ada");
-        api.sign_in("bob");
-        let record = |api: &mut TestApi| {
-            api.own_ok(
-                "RecordAccessKeyUse",
-                json!({"accessKeyIds": [key, "task/1"]}),
-            );
-            last_used_at(&api.state, &key)
-        };
-        let first = record(&mut api);
-        assert!(first.is_some() && record(&mut api) == first);
-        api.skip_ms(USE_PRECISION_MS);
-        assert!(record(&mut api) > first);
-        api.own_ok("DeleteAccessKey", json!({"accessKeyId": key}));
-        assert_eq!(
-            (record(&mut api), api.state.table().count(LAST_USE)),
-            (None, 0)
-        );
-    }
 }

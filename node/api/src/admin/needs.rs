@@ -9,7 +9,7 @@ use crate::access::{Need, texts};
 use crate::context::Context;
 use crate::ecs::needs::{ATTRIBUTE_KEY, SET_ATTRIBUTE};
 use crate::iam::task_roles::pass_role;
-use crate::iam::{ADMINISTRATOR, EntityKind};
+use crate::identity::rows::{ADMINISTRATOR, EntityKind};
 use crate::operation::Operation;
 
 pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Value>) -> Vec<Need> {

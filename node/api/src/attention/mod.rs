@@ -3,7 +3,7 @@
 pub(crate) mod instances;
 mod nodes;
 mod resources;
-pub(crate) mod rows;
+pub mod rows;
 pub(crate) mod services;
 
 use bytes::Bytes;

@@ -27,7 +27,7 @@ pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
         Some(Item::new(Kind::Certificate, one.name, condition))
     });
     let alarms = Record::list(cx.state, "").filter_map(alarm);
-    let policies = iam::with_ineffective_deny(cx.state).into_iter();
+    let policies = iam::documents::with_ineffective_deny(cx.state).into_iter();
     let policies = policies.map(|(name, why)| {
         Item::new(
             Kind::Policy,

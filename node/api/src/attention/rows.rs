@@ -6,11 +6,11 @@ use quorate_resources::{NetworkCheck, Resource, autoscaling, cloudmap, cloudwatc
 use serde::de::DeserializeOwned;
 
 use super::{Condition, Item, Kind};
-use crate::admin::key_times;
 use crate::context::Context;
-use crate::iam::{Entity, EntityKind};
+use crate::identity::key_times;
+use crate::identity::rows::{Entity, EntityKind};
 use crate::{
-    acm, admin, automation, events, fleet, iam, logs, quotas, scheduler, secrets, security, ssm,
+    acm, admin, automation, events, fleet, logs, quotas, scheduler, secrets, security, ssm,
 };
 
 type Parse = fn(&Row) -> serde_json::Result<()>;
@@ -49,7 +49,7 @@ const TYPES: &[RowType] = &[
     of::<NetworkCheck>(),
     of::<acm::rows::Certificate>(),
     of::<admin::network::Report>(),
-    of::<automation::outcome::RunningTask>(),
+    of::<automation::runs::RunningTask>(),
     of::<automation::runs::Run>(),
     of::<cloudmap::Instance>(),
     of::<cloudmap::Namespace>(),
@@ -72,13 +72,13 @@ const TYPES: &[RowType] = &[
     of::<elbv2::TargetGroup>(),
     of::<events::connections::Connection>(),
     of::<events::destinations::Destination>(),
-    of::<events::matching::Cursor>(),
+    of::<events::rules::Cursor>(),
     of::<events::rules::Rule>(),
     of::<fleet::hooks::HookRun>(),
-    of::<fleet::machines::Machine>(),
+    of::<fleet::scaling::Machine>(),
     of::<fleet::roll::Roll>(),
     of::<fleet::scaling::Scaling>(),
-    of::<iam::rows::ManagedPolicy>(),
+    of::<crate::identity::rows::ManagedPolicy>(),
     of::<quotas::Changed>(),
     of::<scheduler::groups::Group>(),
     of::<scheduler::schedules::Schedule>(),
@@ -89,6 +89,8 @@ const TYPES: &[RowType] = &[
     of_kind::<Entity>(EntityKind::Role.row_kind()),
     of_kind::<Entity>(EntityKind::User.row_kind()),
     of_kind::<RegisteredTarget>(TARGET),
+    // Only its key is read.
+    of_kind::<crate::records::Unparsed>(security::machines::BOUND),
     of_kind::<key_times::Time>(key_times::EXPIRY),
     of_kind::<key_times::Time>(key_times::LAST_USE),
     with_parts::<crate::autoscaling::targets::Target, autoscaling::Activity>(),
@@ -98,7 +100,7 @@ const TYPES: &[RowType] = &[
 ];
 
 /// `None` for a kind without a type.
-pub(crate) fn check(row: &Row) -> Option<serde_json::Result<()>> {
+pub fn check(row: &Row) -> Option<serde_json::Result<()>> {
     let found = TYPES.iter().find(|one| one.kind == row.key.kind)?;
     Some(if row.key.part.is_empty() {
         found.resource

@@ -1,4 +1,5 @@
 //! Runs: one row for each time that a target is to be invoked. The finished ones are the history of a schedule or a rule.
+#![expect(missing_docs, reason = "public only for the controllers")]
 
 use std::collections::VecDeque;
 
@@ -19,7 +20,7 @@ const REASON_BYTES_MAX: usize = 1024;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub(crate) enum Status {
+pub enum Status {
     #[default]
     Pending,
     Running,
@@ -34,32 +35,42 @@ pub(crate) enum Status {
 /// Its id is its source, a space and a number. The source is the end of the schedule's or the rule's ARN.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Run {
-    pub(crate) status: Status,
+pub struct Run {
+    pub status: Status,
     /// Why it waits, or why it did not succeed.
-    pub(crate) reason: String,
+    pub reason: String,
     /// The `Id` of a rule's target.
-    pub(crate) target_id: String,
+    pub target_id: String,
     pub(crate) scheduled_at: Millis,
-    pub(crate) started_at: Option<Millis>,
+    pub started_at: Option<Millis>,
     pub(crate) ended_at: Option<Millis>,
     /// Until when it may wait.
-    pub(super) deadline: Millis,
-    pub(super) time_limit_ms: Option<u64>,
-    pub(crate) attempts: u64,
+    pub deadline: Millis,
+    pub time_limit_ms: Option<u64>,
+    pub attempts: u64,
     /// The attempts that count against the retry policy. Those that found no room do not.
-    pub(super) failures: u64,
+    pub failures: u64,
     #[serde(with = "task_ids")]
-    pub(crate) tasks: Vec<TaskId>,
+    pub tasks: Vec<TaskId>,
     /// How many of them have stopped.
-    pub(super) stopped: usize,
-    pub(crate) exit_code: Option<i32>,
+    pub stopped: usize,
+    pub exit_code: Option<i32>,
     /// Its status once all tasks have stopped, unless that is SUCCEEDED.
-    pub(super) verdict: Option<Status>,
+    pub verdict: Option<Status>,
     /// It has waited for its turn under a destination's rate limit.
-    pub(super) has_slot: bool,
+    pub has_slot: bool,
     /// Only while it is pending.
-    pub(super) invocation: Option<Invocation>,
+    pub invocation: Option<Invocation>,
+}
+
+/// A task whose end is not recorded yet. Its id is the task's, so that looking for ended ones parses no row.
+#[derive(Serialize, Deserialize)]
+pub struct RunningTask {
+    pub run: String,
+}
+
+impl Resource for RunningTask {
+    const KIND: &'static str = "quorate:run-task";
 }
 
 /// As text, since JSON has no numbers of 128 bits.
@@ -85,19 +96,19 @@ impl Resource for Run {
 }
 
 impl Run {
-    pub(super) fn explain(&mut self, mut reason: String) {
+    pub fn explain(&mut self, mut reason: String) {
         reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
         self.reason = reason;
     }
 
-    pub(crate) fn finish(run: &mut Record<Self>, now: Millis, status: Status, reason: String) {
+    pub fn finish(run: &mut Record<Self>, now: Millis, status: Status, reason: String) {
         (run.data.status, run.data.ended_at, run.data.invocation) = (status, Some(now), None);
         (run.due_at, run.expires_at) = (None, Some(now.plus_ms(KEPT_MS)));
         run.data.explain(reason);
     }
 
     /// Makes a pending run due again after a pause that doubles up to `pause_max_s`, or fails it if its retry policy is used up.
-    pub(super) fn retry(
+    pub fn retry(
         run: &mut Record<Self>,
         now: Millis,
         retries_max: u64,
@@ -114,21 +125,21 @@ impl Run {
 }
 
 /// The source and the number in a run's id.
-pub(crate) fn split_id(id: &str) -> (&str, u64) {
+pub fn split_id(id: &str) -> (&str, u64) {
     id.rsplit_once(' ').map_or((id, 0), |(source, number)| {
         (source, number.parse().unwrap_or(0))
     })
 }
 
 /// The oldest first.
-pub(crate) fn rows_of<'a>(state: &'a State, source: &str) -> Vec<&'a Row> {
+pub fn rows_of<'a>(state: &'a State, source: &str) -> Vec<&'a Row> {
     state
         .table()
         .resources(Run::KIND, &format!("{source} "))
         .collect()
 }
 
-pub(super) fn is_finished(row: &Row) -> bool {
+pub fn is_finished(row: &Row) -> bool {
     row.value.expires_at.is_some()
 }
 
@@ -145,7 +156,7 @@ pub(crate) fn delete_all(state: &State, source: &str, history: bool, changes: &m
 }
 
 /// Adds runs to one source within one transaction.
-pub(crate) struct RunHistory {
+pub struct RunHistory {
     source: String,
     last_number: u64,
     unfinished: usize,
@@ -153,7 +164,7 @@ pub(crate) struct RunHistory {
 }
 
 impl RunHistory {
-    pub(crate) fn of(state: &State, source: &str) -> Self {
+    pub fn of(state: &State, source: &str) -> Self {
         let rows = rows_of(state, source);
         let finished: VecDeque<RowKey> = rows
             .iter()
@@ -169,7 +180,7 @@ impl RunHistory {
     }
 
     /// A run that is due now, for the caller to put. The oldest finished ones are deleted to make room.
-    pub(crate) fn add(
+    pub fn add(
         &mut self,
         now: Millis,
         scheduled_at: Millis,

@@ -1,4 +1,5 @@
 //! The target of a schedule or a rule: its validation, its policies, its role, and the RunTask request that it stands for.
+#![expect(missing_docs, reason = "public only for the controllers")]
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::Input;
@@ -9,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use crate::access::Author;
 use crate::context::{Caller, Context};
-use crate::iam::Entity;
+use crate::identity::rows::Entity;
 use crate::records::{Record, object};
 use crate::request::{Given as _, check_size, validation};
 
@@ -22,7 +23,7 @@ const AGE_DEFAULT_S: u64 = 86_400;
 
 /// What becomes of a run while an earlier one of the same target has not ended.
 #[derive(Clone, Copy, Default, PartialEq)]
-pub(crate) enum OverlapPolicy {
+pub enum OverlapPolicy {
     #[default]
     Allow,
     Skip,
@@ -30,16 +31,16 @@ pub(crate) enum OverlapPolicy {
 }
 
 #[derive(Clone, Copy, Default, PartialEq)]
-pub(crate) enum MissedPolicy {
+pub enum MissedPolicy {
     #[default]
     RunOnce,
     Skip,
 }
 
 #[derive(Default)]
-pub(crate) struct Policies {
-    pub(crate) overlap: OverlapPolicy,
-    pub(crate) missed: MissedPolicy,
+pub struct Policies {
+    pub overlap: OverlapPolicy,
+    pub missed: MissedPolicy,
     pub(crate) time_limit_ms: Option<u64>,
 }
 
@@ -83,27 +84,27 @@ impl Policies {
 /// A target with its input. A run keeps its own copy, so it does not change with its schedule.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Invocation {
-    pub(crate) target: Target,
+pub struct Invocation {
+    pub target: Target,
     /// A task's overrides, or the body of an HTTP call.
-    pub(crate) input: String,
+    pub input: String,
     /// The service principal that assumes the role.
     pub(crate) principal: String,
     /// `aws:SourceArn` in the role's trust policy.
-    pub(crate) source_arn: String,
+    pub source_arn: String,
     pub(crate) started_by: String,
 }
 
 impl Invocation {
-    pub(crate) fn is_task(&self) -> bool {
+    pub fn is_task(&self) -> bool {
         self.target.ecs_parameters.is_some()
     }
 
-    pub(crate) fn policies(&self) -> Policies {
+    pub fn policies(&self) -> Policies {
         Policies::of(&self.target).unwrap_or_default()
     }
 
-    pub(crate) fn retries_max(&self) -> u64 {
+    pub fn retries_max(&self) -> u64 {
         self.target
             .retry_policy
             .as_ref()
@@ -141,7 +142,7 @@ impl Invocation {
     }
 
     /// The input of RunTask.
-    pub(crate) fn run_task(&self) -> Result<Input, Exception> {
+    pub fn run_task(&self) -> Result<Input, Exception> {
         let invalid = |why: &str| {
             validation(format!(
                 "The Input of an ECS target must be the task's overrides in JSON: {why}"
@@ -184,14 +185,11 @@ impl Invocation {
     }
 
     /// The session of the target's role. The error is AccessDenied if the role exists.
-    pub(crate) fn assume_role(&self, cx: &Context<'_>) -> Result<Caller, Exception> {
+    pub fn assume_role(&self, cx: &Context<'_>) -> Result<Caller, Exception> {
         let reference = self.target.role_arn.or_empty();
         let role = Record::<Entity>::at(cx.state, &role_key(reference))
             .ok_or_else(|| validation(format!("The role {reference} does not exist.")))?;
-        if !cx
-            .task_roles()
-            .trusts(&role, &self.principal, &self.source_arn)
-        {
+        if !crate::TaskRoles::of(cx).trusts(&role, &self.principal, &self.source_arn) {
             return Err(Exception::new(
                 Kind::AccessDenied,
                 format!(

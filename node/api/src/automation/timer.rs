@@ -1,4 +1,5 @@
 //! The replicated position of a schedule, a rule or a scheduled scaling action in its series of occurrences. Pure.
+#![expect(missing_docs, reason = "public only for the controllers")]
 
 use quorate_aws::exception::Exception;
 use quorate_core::Millis;
@@ -9,9 +10,9 @@ use super::expression::{END_OF_TIME, Expression};
 use crate::request::validation;
 
 /// An occurrence that is later than this counts as missed. Up to it each one runs, which covers elections and restarts.
-pub(crate) const LATE_MS: u64 = 5 * 60_000;
+pub const LATE_MS: u64 = 5 * 60_000;
 /// Missed occurrences are counted up to this.
-pub(crate) const COUNT_MAX: usize = 1000;
+pub const COUNT_MAX: usize = 1000;
 
 /// When something occurs.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -27,24 +28,24 @@ pub(crate) struct Timing {
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Timer {
+pub struct Timer {
     pub(crate) timing: Timing,
     /// Where a rate counts from.
     anchor: Millis,
     /// `None` while it is disabled, and after the last occurrence.
-    pub(crate) next: Option<Millis>,
+    pub next: Option<Millis>,
     /// Nothing occurs at or before this time again, whatever the clock does.
     last: Option<Millis>,
 }
 
 /// The occurrences that one step takes.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Due {
-    pub(crate) first: Millis,
-    pub(crate) last: Millis,
+pub struct Due {
+    pub first: Millis,
+    pub last: Millis,
     /// More than one only if `is_late`.
-    pub(crate) count: usize,
-    pub(crate) is_late: bool,
+    pub count: usize,
+    pub is_late: bool,
 }
 
 /// A timestamp member.
@@ -141,7 +142,7 @@ impl Timer {
     }
 
     /// The time in the flexible window at which the next occurrence runs. It follows from `id`, and is before the occurrence after it.
-    pub(crate) fn due_at(&self, id: &str) -> Option<Millis> {
+    pub fn due_at(&self, id: &str) -> Option<Millis> {
         let next = self.next?;
         if self.timing.window_ms == 0 {
             return Some(next);
@@ -156,7 +157,7 @@ impl Timer {
     }
 
     /// Moves past the next occurrence if it is due, or past all that are due if it is late.
-    pub(crate) fn take(&mut self, id: &str, now: Millis) -> Option<Due> {
+    pub fn take(&mut self, id: &str, now: Millis) -> Option<Due> {
         let (first, due_at) = (self.next?, self.due_at(id).filter(|at| *at <= now)?);
         let is_late = now.since_ms(due_at) > LATE_MS;
         let passed = self

@@ -2,12 +2,11 @@
 
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::{Order, Paging};
-use quorate_core::Millis;
 use quorate_resources::Empty;
 use quorate_resources::autoscaling::{Bounds, ScheduledAction};
 use serde::{Deserialize, Serialize};
 
-use super::targets::{self, Target, name_in};
+use super::targets::{self, name_in};
 use super::types::*;
 use crate::automation::timer::{Timer, Timing, time_of};
 use crate::context::Context;
@@ -18,10 +17,10 @@ const ACTIONS_MAX: usize = 50;
 const ACTION_BYTES_MAX: usize = 2048;
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Action {
+pub struct Action {
     #[serde(rename = "shown")]
-    settings: ScheduledAction,
-    timer: Timer,
+    pub settings: ScheduledAction,
+    pub timer: Timer,
 }
 
 /// As in AWS, an update keeps the schedule, the zone and the action that it leaves out, and drops the start and the end.
@@ -88,36 +87,6 @@ pub(super) fn put(
     }
     changes.put(&target);
     Ok(Empty {})
-}
-
-/// Sets the bounds of the actions that are due, in the order of their times. Returns whether any was due.
-pub(super) fn apply_due(target: &mut Target, now: Millis) -> bool {
-    let actions = target.actions.iter_mut();
-    let mut due: Vec<_> = actions
-        .filter_map(|(name, action)| {
-            Some((
-                action.timer.take(name, now)?.last,
-                name,
-                action.settings.bounds,
-            ))
-        })
-        .collect();
-    due.sort_by_key(|(at, ..)| *at);
-    let settings = &mut target.settings;
-    for (_, name, bounds) in due
-        .iter()
-        .filter(|_| !settings.suspended_state.scheduled_scaling_suspended)
-    {
-        // A single new bound takes the other along where they would cross.
-        let (min, max) = (
-            bounds.min_capacity.map(i64::unsigned_abs),
-            bounds.max_capacity.map(i64::unsigned_abs),
-        );
-        settings.min_capacity = min.unwrap_or(settings.min_capacity.min(max.unwrap_or(u64::MAX)));
-        settings.max_capacity = max.unwrap_or(settings.max_capacity.max(min.unwrap_or(0)));
-        target.bounds_changed_by = Some(format!("scheduled action {name}"));
-    }
-    !due.is_empty()
 }
 
 pub(super) fn delete(

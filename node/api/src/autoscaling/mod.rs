@@ -1,22 +1,23 @@
 //! Application Auto Scaling for ECS services.
 //!
-//! One row holds a scalable target with its policies, its scheduled actions and its cooldowns. The leader changes that row and the service's desired
-//! count in one atomic command, so a new leader neither repeats a step nor forgets a cooldown.
+//! One row holds a scalable target with its policies, its scheduled actions and its cooldowns. The controller `autoscaling` acts on it.
 
 mod actions;
 mod activities;
-mod decide;
-mod evaluation;
+pub mod memory;
 mod policies;
-mod signals;
-pub(crate) mod targets;
+pub mod queries;
+pub mod targets;
 mod types;
+
+#[cfg(not(test))]
+#[doc(hidden)]
+pub use crate::released::autoscaling::*;
 
 use quorate_aws::codec::Protocol;
 use quorate_aws::exception::Kind;
 use quorate_core::StateVersion;
 
-pub use self::evaluation::Evaluation;
 use crate::operation::{ServiceDefinition, embedded_model};
 use crate::typed::operation;
 
@@ -33,15 +34,15 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
     operations: &[
         operation!(NAME, write, "RegisterScalableTarget", "scalable-target/{ResourceId}", targets::register).since(SINCE),
         operation!(NAME, write, "DeregisterScalableTarget", "scalable-target/{ResourceId}", targets::deregister).since(SINCE),
-        operation!(NAME, list, "DescribeScalableTargets", "*", targets::describe),
+        operation!(NAME, list, "DescribeScalableTargets", "*", targets::describe).point_in_time(),
         operation!(NAME, write, "PutScalingPolicy", "scalable-target/{ResourceId}", policies::put).since(SINCE),
         operation!(NAME, write, "DeleteScalingPolicy", "scalable-target/{ResourceId}", policies::delete).since(SINCE),
-        operation!(NAME, list, "DescribeScalingPolicies", "*", policies::describe),
+        operation!(NAME, list, "DescribeScalingPolicies", "*", policies::describe).point_in_time(),
         operation!(NAME, write, "PutScheduledAction", "scalable-target/{ResourceId}", actions::put).since(SINCE),
         operation!(NAME, write, "DeleteScheduledAction", "scalable-target/{ResourceId}", actions::delete).since(SINCE),
-        operation!(NAME, list, "DescribeScheduledActions", "*", actions::describe),
-        operation!(NAME, list, "DescribeScalingActivities", "*", activities::describe),
-        operation!(NAME, list_tags, "ListTagsForResource", "{ResourceARN}", targets::find_tagged),
+        operation!(NAME, list, "DescribeScheduledActions", "*", actions::describe).point_in_time(),
+        operation!(NAME, list, "DescribeScalingActivities", "*", activities::describe).point_in_time(),
+        operation!(NAME, list_tags, "ListTagsForResource", "{ResourceARN}", targets::find_tagged).point_in_time(),
         operation!(NAME, tag, "TagResource", "{ResourceARN}", targets::find_tagged).since(SINCE),
         operation!(NAME, untag, "UntagResource", "{ResourceARN}", targets::find_tagged).since(SINCE),
     ],

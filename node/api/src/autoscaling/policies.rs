@@ -10,7 +10,7 @@ use quorate_resources::autoscaling::{
 use quorate_resources::{Empty, cloudwatch};
 use serde::Serialize;
 
-use super::signals;
+use super::queries;
 use super::targets::{self, name_in};
 use super::types::*;
 use crate::context::Context;
@@ -111,12 +111,12 @@ fn check_tracking(
             "For target tracking scaling, target value must be greater than 0",
         ));
     }
-    signals::tracked_metric(configuration, resource_id)?;
+    queries::tracked_metric(configuration, resource_id)?;
     check_label(cx, configuration)
 }
 
 fn check_label(cx: &Context<'_>, configuration: &TrackingConfiguration) -> Result<(), Exception> {
-    let Some((balancer, group)) = signals::resource_label(configuration) else {
+    let Some((balancer, group)) = queries::resource_label(configuration) else {
         return Ok(());
     };
     let missing = [(BALANCER, balancer), (GROUP, group)]

@@ -1,4 +1,5 @@
 //! Scalable targets.
+#![expect(missing_docs, reason = "public only for the controllers")]
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,7 @@ use serde_json::{Map, Value};
 
 use super::NAME;
 use super::actions::Action;
-use super::decide::Memory;
+use super::memory::Memory;
 use super::types::*;
 use crate::access::{Need, each_named, texts};
 use crate::context::Context;
@@ -33,19 +34,19 @@ const PAGE_DEFAULT: usize = 50;
 
 /// Its id is its `ResourceId`. Its parts are its activities.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Target {
+pub struct Target {
     #[serde(rename = "shown")]
-    pub(super) settings: ScalableTarget,
+    pub settings: ScalableTarget,
     /// By name.
-    pub(super) policies: BTreeMap<String, Policy>,
-    pub(super) actions: BTreeMap<String, Action>,
-    pub(super) memory: Memory,
+    pub policies: BTreeMap<String, Policy>,
+    pub actions: BTreeMap<String, Action>,
+    pub memory: Memory,
     /// Why the desired count has yet to be brought within the bounds. At other times it may be set outside them by hand, as in AWS.
-    pub(super) bounds_changed_by: Option<String>,
+    pub bounds_changed_by: Option<String>,
     /// The number of the last activity.
-    pub(super) activities: u64,
+    pub activities: u64,
     /// The activity that waits for the service to have its tasks.
-    pub(super) open_activity: Option<u64>,
+    pub open_activity: Option<u64>,
 }
 
 impl Resource for Target {
@@ -53,7 +54,7 @@ impl Resource for Target {
 }
 
 impl Target {
-    pub(super) fn bounds(&self) -> (u64, u64) {
+    pub fn bounds(&self) -> (u64, u64) {
         (self.settings.min_capacity, self.settings.max_capacity)
     }
 
@@ -88,14 +89,14 @@ fn service_key(resource_id: &str) -> Option<ServiceKey> {
     })
 }
 
-pub(super) fn service_of<'a>(state: &'a State, resource_id: &str) -> Option<&'a Service> {
+pub fn service_of<'a>(state: &'a State, resource_id: &str) -> Option<&'a Service> {
     state
         .service(&service_key(resource_id)?)
         .filter(|service| service.status == ServiceStatus::Active)
 }
 
 /// A service with a sticky volume has at most one task. It can get one after its target was registered.
-pub(super) fn tasks_max(state: &State, service: &Service) -> u64 {
+pub fn tasks_max(state: &State, service: &Service) -> u64 {
     let definition = service
         .primary()
         .and_then(|primary| state.definition(&primary.definition));

@@ -176,7 +176,7 @@ fn parse(cx: &Context<'_>, request: PutMetricAlarmInput) -> Result<Alarm, Except
 }
 
 /// Sets the state. A change is added to the history, with the actions that it does not run.
-pub(super) fn set(alarm: &mut Alarm, state: AlarmState, reason: &str, now: Millis) {
+pub fn set(alarm: &mut Alarm, state: AlarmState, reason: &str, now: Millis) {
     let (status, timestamp) = (&mut alarm.status, now.as_epoch_seconds());
     let old = std::mem::replace(&mut status.state_value, state);
     (

@@ -1,4 +1,5 @@
 //! A metric's identity, its statistics, and combining buckets into periods. Pure.
+#![expect(missing_docs, reason = "public only for the controllers")]
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ pub(super) fn invalid(message: impl Into<String>) -> Exception {
 
 /// The namespace, the name and the dimensions.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct MetricId(
+pub struct MetricId(
     pub(super) String,
     pub(super) String,
     pub(super) BTreeMap<String, String>,
@@ -36,15 +37,15 @@ impl MetricId {
         Self(namespace.to_owned(), name.to_owned(), dimensions.collect())
     }
 
-    pub(crate) fn of(alarm: &Alarm) -> Self {
+    pub fn of(alarm: &Alarm) -> Self {
         Self::new(&alarm.namespace, &alarm.metric_name, &alarm.dimensions)
     }
 
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         &self.1
     }
 
-    pub(crate) fn key(&self) -> String {
+    pub fn key(&self) -> String {
         json!(self).to_string()
     }
 
@@ -77,7 +78,7 @@ pub(crate) fn parse_statistic(name: Option<&str>) -> Result<Statistic, Exception
     })
 }
 
-pub(crate) fn value(statistic: Statistic, bucket: &Bucket) -> f64 {
+pub fn value(statistic: Statistic, bucket: &Bucket) -> f64 {
     match statistic {
         Statistic::SampleCount => bucket.count,
         Statistic::Average => bucket.sum / bucket.count,
@@ -104,7 +105,7 @@ pub(super) fn combine(into: &mut Bucket, other: &Bucket) {
 }
 
 /// The finest tier that divides `period_s` and goes back `age_s`, or else the one that goes back furthest.
-pub(crate) fn tier(period_s: i64, age_s: i64) -> Option<(i64, i64)> {
+pub fn tier(period_s: i64, age_s: i64) -> Option<(i64, i64)> {
     let fitting = || {
         TIERS
             .into_iter()
@@ -124,14 +125,14 @@ pub(super) fn check_period(period_s: i64) -> Result<i64, Exception> {
 
 /// One range of one series.
 #[derive(Default)]
-pub(crate) struct Samples {
+pub struct Samples {
     pub(super) unit: String,
     pub(super) buckets: BTreeMap<i64, Bucket>,
 }
 
 impl Samples {
     /// One for each of `count` ranges. Of two copies of a bucket the one with more samples wins, since a node may have missed some.
-    pub(crate) fn merge(replies: Vec<NodeReply>, count: usize) -> Vec<Self> {
+    pub fn merge(replies: Vec<NodeReply>, count: usize) -> Vec<Self> {
         let mut merged: Vec<Self> = (0..count).map(|_| Self::default()).collect();
         for reply in replies {
             for (samples, series) in merged
@@ -153,7 +154,7 @@ impl Samples {
     }
 
     /// One bucket for each period after `start_s` that has samples, oldest first. None if `unit` is another.
-    pub(crate) fn periods(&self, start_s: i64, period_s: i64, unit: Option<&str>) -> Vec<Bucket> {
+    pub fn periods(&self, start_s: i64, period_s: i64, unit: Option<&str>) -> Vec<Bucket> {
         let mut periods: Vec<Bucket> = Vec::new();
         for bucket in self
             .buckets

@@ -1,20 +1,22 @@
 //! Amazon CloudWatch: metrics, which every node keeps in memory, and metric alarms, which are replicated.
 
-pub(crate) mod alarms;
+pub mod alarms;
 mod builtin;
-mod evaluation;
-pub(crate) mod metric;
+pub mod metric;
 mod metrics;
 mod series;
 mod types;
 pub(crate) mod usage;
+
+#[cfg(not(test))]
+#[doc(hidden)]
+pub use crate::released::cloudwatch::*;
 
 use quorate_aws::codec::Protocol;
 use quorate_aws::exception::Kind;
 use quorate_core::StateVersion;
 
 pub use self::builtin::{Points, UsageLabels};
-pub use self::evaluation::Evaluation;
 pub use self::series::SeriesStore;
 use crate::operation::{ServiceDefinition, embedded_model};
 use crate::typed::operation;
@@ -36,7 +38,7 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, monitor_list, "ListMetrics", "*", metrics::list),
         operation!(NAME, write, "PutMetricAlarm", "alarm:{AlarmName}", alarms::put).since(SINCE),
         operation!(NAME, write, "DeleteAlarms", "alarm:{AlarmNames}", alarms::delete).since(SINCE),
-        operation!(NAME, list, "DescribeAlarms", "alarm:{AlarmNames}", alarms::describe),
+        operation!(NAME, list, "DescribeAlarms", "alarm:{AlarmNames}", alarms::describe).point_in_time(),
         operation!(NAME, read, "DescribeAlarmsForMetric", "*", alarms::describe_for_metric),
         operation!(NAME, list, "DescribeAlarmHistory", "alarm:{AlarmName}", alarms::describe_history),
         operation!(NAME, write, "SetAlarmState", "alarm:{AlarmName}", alarms::set_state).since(SINCE),

@@ -62,7 +62,7 @@ struct LaunchRequest {
 }
 
 /// RunTask: as many tasks as asked for, wherever there is room.
-pub(crate) fn run(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception> {
+pub fn run(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception> {
     let wanted: LaunchRequest = input.clone().read()?;
     let count = wanted.count()?;
     wanted.check(STARTED_BY_MAX)?;
@@ -304,8 +304,7 @@ impl LaunchRequest {
         launch: Launch,
     ) -> Result<RunTaskRequest, Exception> {
         unsupported::check_runnable(cx, definition)?;
-        cx.task_roles()
-            .check(&definition.features().roles.overridden(&self.overrides))?;
+        crate::TaskRoles::of(cx).check(&definition.features().roles.overridden(&self.overrides))?;
         let network = network::check(cx.state, definition, self.network_configuration.as_ref())?;
         launch_volumes::check(definition, self.volume_configurations.as_ref())?;
         let overrides = TaskOverrides::parse(&self.overrides, &definition.spec)?;

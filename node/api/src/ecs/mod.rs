@@ -6,12 +6,11 @@ mod capacity;
 mod cluster_settings;
 mod cluster_update;
 pub(crate) mod clusters;
-pub(crate) mod conditions;
 pub(crate) mod definitions;
 mod deletion;
 pub mod execute;
 pub(crate) mod instances;
-pub(crate) mod launch;
+pub mod launch;
 mod launch_volumes;
 pub mod model;
 pub(crate) mod needs;
@@ -19,8 +18,8 @@ mod network;
 mod overrides;
 mod placement;
 mod protection;
-pub(crate) mod refusals;
-pub(crate) mod render;
+pub mod refusals;
+pub mod render;
 mod rollouts;
 pub(crate) mod services;
 mod settings;
@@ -64,71 +63,71 @@ const OPERATIONS: &[Operation] = &[
     row("DeleteCluster", "cluster/{cluster}", Write(clusters::delete, clusters::deleted)),
     row("UpdateCluster", "cluster/{cluster}", Write(cluster_update::update, clusters::created)),
     row("UpdateClusterSettings", "cluster/{cluster}", Write(cluster_update::update_settings, clusters::created)),
-    row("DescribeClusters", "cluster/{clusters}", Read(clusters::describe)),
-    row("ListClusters", "*", Read(clusters::list)),
+    row("DescribeClusters", "cluster/{clusters}", Read(clusters::describe)).point_in_time(),
+    row("ListClusters", "*", Read(clusters::list)).point_in_time(),
     row("PutClusterCapacityProviders", "cluster/{cluster}", Write(capacity::put, clusters::created)),
     // Capacity providers.
     row("CreateCapacityProvider", "capacity-provider/{name}", Write(capacity::create, capacity::changed)),
-    row("DescribeCapacityProviders", "capacity-provider/{capacityProviders}", Read(capacity::describe)),
+    row("DescribeCapacityProviders", "capacity-provider/{capacityProviders}", Read(capacity::describe)).point_in_time(),
     row("UpdateCapacityProvider", "capacity-provider/{name}", Write(capacity::update, capacity::changed)),
     row("DeleteCapacityProvider", "capacity-provider/{capacityProvider}", Write(capacity::delete, capacity::changed)),
     // Task definitions.
     row("RegisterTaskDefinition", "task-definition/{family}:*", Write(definitions::register, definitions::registered)),
     row("DeregisterTaskDefinition", "*", Write(definitions::deregister, definitions::deregistered)),
     row("DeleteTaskDefinitions", "task-definition/{taskDefinitions}", Write(deletion::delete, deletion::deleted)),
-    row("DescribeTaskDefinition", "*", Read(definitions::describe)),
-    row("ListTaskDefinitions", "*", Read(definitions::list)),
-    row("ListTaskDefinitionFamilies", "*", Read(definitions::families)),
+    row("DescribeTaskDefinition", "*", Read(definitions::describe)).point_in_time(),
+    row("ListTaskDefinitions", "*", Read(definitions::list)).point_in_time(),
+    row("ListTaskDefinitionFamilies", "*", Read(definitions::families)).point_in_time(),
     // Tasks.
     row("RunTask", "task-definition/{taskDefinition}", Write(launch::run, launch::launched)),
     row("StartTask", "task-definition/{taskDefinition}", Write(launch::start, launch::launched)),
     row("StopTask", "task/{cluster}/{task}", Write(tasks::stop, tasks::stopped)),
-    row("DescribeTasks", "task/{cluster}/{tasks}", Read(tasks::describe)),
-    row("ListTasks", "container-instance/{cluster}/{containerInstance}", Read(tasks::list)),
+    row("DescribeTasks", "task/{cluster}/{tasks}", Read(tasks::describe)).point_in_time(),
+    row("ListTasks", "container-instance/{cluster}/{containerInstance}", Read(tasks::list)).point_in_time(),
     row("UpdateTaskProtection", "task/{cluster}/{tasks}", Write(protection::update, protection::updated)),
-    row("GetTaskProtection", "task/{cluster}/{tasks}", Read(protection::describe)),
-    row("ExecuteCommand", "task/{cluster}/{task}", Read(execute::execute_command)).also(&["cluster/{cluster}"]),
+    row("GetTaskProtection", "task/{cluster}/{tasks}", Read(protection::describe)).point_in_time(),
+    row("ExecuteCommand", "task/{cluster}/{task}", Read(execute::execute_command)).also(&["cluster/{cluster}"]).audited(true),
     // Services.
     row("CreateService", "service/{cluster}/{serviceName}", Write(services::create, services::changed)),
     row("UpdateService", "service/{cluster}/{service}", Write(services::update, services::changed)),
     row("DeleteService", "service/{cluster}/{service}", Write(services::delete, services::changed)),
-    row("DescribeServices", "service/{cluster}/{services}", Read(services::describe)),
-    row("ListServices", "*", Read(services::list)),
-    row("ListServicesByNamespace", "*", Read(services::list_by_namespace)),
-    row("ListServiceDeployments", "service/{cluster}/{service}", Read(rollouts::list)),
-    row("DescribeServiceDeployments", "{serviceDeploymentArns}", Read(rollouts::describe)).also(&["service/*"]),
-    row("DescribeServiceRevisions", "{serviceRevisionArns}", Read(rollouts::revisions)).also(&["service/*"]),
+    row("DescribeServices", "service/{cluster}/{services}", Read(services::describe)).point_in_time(),
+    row("ListServices", "*", Read(services::list)).point_in_time(),
+    row("ListServicesByNamespace", "*", Read(services::list_by_namespace)).point_in_time(),
+    row("ListServiceDeployments", "service/{cluster}/{service}", Read(rollouts::list)).point_in_time(),
+    row("DescribeServiceDeployments", "{serviceDeploymentArns}", Read(rollouts::describe)).also(&["service/*"]).point_in_time(),
+    row("DescribeServiceRevisions", "{serviceRevisionArns}", Read(rollouts::revisions)).also(&["service/*"]).point_in_time(),
     row("StopServiceDeployment", "{serviceDeploymentArn}", Write(rollouts::stop, rollouts::stopped)).also(&["service/*"]),
     row("ContinueServiceDeployment", "{serviceDeploymentArn}", Write(rollouts::go_on, rollouts::stopped)).also(&["service/*"]),
     row("CreateTaskSet", "task-set/{cluster}/{service}/*", Write(task_sets::create, task_sets::changed)),
     row("UpdateTaskSet", "task-set/{cluster}/{service}/{taskSet}", Write(task_sets::update, task_sets::changed)),
     row("DeleteTaskSet", "task-set/{cluster}/{service}/{taskSet}", Write(task_sets::delete, task_sets::changed)),
-    row("DescribeTaskSets", "task-set/{cluster}/{service}/{taskSets}", Read(task_sets::describe)),
+    row("DescribeTaskSets", "task-set/{cluster}/{service}/{taskSets}", Read(task_sets::describe)).point_in_time(),
     row("UpdateServicePrimaryTaskSet", "service/{cluster}/{service}", Write(task_sets::make_primary, task_sets::changed)),
     // Container instances.
     row("DeregisterContainerInstance", "cluster/{cluster}", Write(instances::deregister, instances::deregistered)),
-    row("DescribeContainerInstances", "container-instance/{cluster}/{containerInstances}", Read(instances::describe)),
-    row("ListContainerInstances", "cluster/{cluster}", Read(instances::list)),
+    row("DescribeContainerInstances", "container-instance/{cluster}/{containerInstances}", Read(instances::describe)).point_in_time(),
+    row("ListContainerInstances", "cluster/{cluster}", Read(instances::list)).point_in_time(),
     row("UpdateContainerInstancesState", "container-instance/{cluster}/{containerInstances}", Write(instances::update_state, instances::state_updated)),
     row("UpdateContainerAgent", "container-instance/{cluster}/{containerInstance}", handler!(write, crate::fleet::hooks::update_agent)).since(StateVersion::FLEET),
     row("PutAttributes", "container-instance/{cluster}/*", Write(attributes::put, attributes::changed)),
     row("DeleteAttributes", "container-instance/{cluster}/*", Write(attributes::delete, attributes::changed)),
-    row("ListAttributes", "cluster/{cluster}", Read(attributes::list)),
+    row("ListAttributes", "cluster/{cluster}", Read(attributes::list)).point_in_time(),
     // What agents call.
     row("RegisterContainerInstance", "cluster/{cluster}", Write(agent_calls::register, agent_calls::registered)),
-    row("DiscoverPollEndpoint", "*", Read(agent_calls::discover)),
+    row("DiscoverPollEndpoint", "*", Read(agent_calls::discover)).point_in_time(),
     row("SubmitTaskStateChange", "cluster/{cluster}", Write(agent_calls::submit_task, agent_calls::submitted)),
     row("SubmitContainerStateChange", "cluster/{cluster}", Write(agent_calls::submit_container, agent_calls::submitted)),
-    row("SubmitAttachmentStateChanges", "cluster/{cluster}", Read(agent_calls::submit_attachments)),
+    row("SubmitAttachmentStateChanges", "cluster/{cluster}", Read(agent_calls::submit_attachments)).point_in_time(),
     // Tags.
     row("TagResource", "{resourceArn}", Write(tags::tag, tags::changed)),
     row("UntagResource", "{resourceArn}", Write(tags::untag, tags::changed)),
-    row("ListTagsForResource", "{resourceArn}", Read(tags::list)),
+    row("ListTagsForResource", "{resourceArn}", Read(tags::list)).point_in_time(),
     // Account settings.
     row("PutAccountSetting", "*", Write(settings::put, settings::changed)),
     row("PutAccountSettingDefault", "*", Write(settings::put_default, settings::changed)),
     row("DeleteAccountSetting", "*", Write(settings::delete, settings::changed)),
-    row("ListAccountSettings", "*", Read(settings::list)),
+    row("ListAccountSettings", "*", Read(settings::list)).point_in_time(),
 ];
 
 const fn row(name: &'static str, resource: &'static str, handler: Handler) -> Operation {

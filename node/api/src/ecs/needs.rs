@@ -13,9 +13,9 @@ use quorate_core::placement::{GROUP, PROVIDER};
 use serde_json::{Map, Value};
 
 use super::{definitions, tags};
-use crate::access::launch::{self, Launch};
 use crate::access::{Need, each_named, texts, values_at};
 use crate::context::Context;
+use crate::launch::{self, Launch};
 use crate::operation::Operation;
 
 type Members = Map<String, Value>;

@@ -20,12 +20,12 @@ const ROOTS_MAX_BYTES: usize = 16 << 10;
 /// What the operator configured. In a request, an absent member stays and an empty one is reset.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-pub(crate) struct Settings {
+pub struct Settings {
     domain: Option<String>,
     /// The URL of the ACME directory that issues requested certificates.
-    pub(crate) acme_directory: Option<String>,
+    pub acme_directory: Option<String>,
     /// The roots that its own TLS certificate is verified with, in PEM, in place of the machine's.
-    pub(crate) acme_roots: Option<String>,
+    pub acme_roots: Option<String>,
 }
 
 impl Resource for Settings {
@@ -33,7 +33,8 @@ impl Resource for Settings {
 }
 
 impl Settings {
-    pub(crate) fn of(state: &State) -> Self {
+    /// Those in force.
+    pub fn of(state: &State) -> Self {
         Record::<Self>::get(state, ID)
             .map(|record| record.data)
             .unwrap_or_default()

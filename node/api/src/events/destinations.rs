@@ -26,7 +26,7 @@ const RATE_DEFAULT: u64 = 300;
 
 /// Its id is its name.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Destination {
+pub struct Destination {
     #[serde(rename = "shown")]
     settings: ApiDestination,
     /// When its rate limit allows the next call.
@@ -47,7 +47,7 @@ pub(super) struct Described {
 
 impl Destination {
     /// When the next call may be made.
-    pub(crate) fn reserve_slot(&mut self, now: Millis) -> Millis {
+    pub fn reserve_slot(&mut self, now: Millis) -> Millis {
         // A slot that far ahead was reserved by a wrong clock.
         let slot = if self.next_slot.since_ms(now) > 3_600_000 {
             now
@@ -58,7 +58,8 @@ impl Destination {
         slot
     }
 
-    pub(crate) fn request(
+    /// With the connection's credentials.
+    pub fn request(
         &self,
         cx: &Context<'_>,
         parameters: Option<&HttpParameters>,
@@ -167,7 +168,7 @@ fn name_in(arn: &str) -> &str {
 }
 
 /// The ARN of a destination or a connection as policies name it, which is without its id.
-pub(crate) fn in_policies(cx: &Context<'_>, kind: &str, arn: &str) -> String {
+pub fn in_policies(cx: &Context<'_>, kind: &str, arn: &str) -> String {
     arn::regional(
         cx.arn_scope,
         super::NAME,
@@ -205,7 +206,8 @@ pub(super) fn connection_need(
     ))
 }
 
-pub(crate) fn with_arn(cx: &Context<'_>, arn: &str) -> Result<Record<Destination>, Exception> {
+/// Fails if its name now belongs to another destination.
+pub fn with_arn(cx: &Context<'_>, arn: &str) -> Result<Record<Destination>, Exception> {
     find::<Destination>(cx, name_in(arn))
         .ok()
         .filter(|one| one.data.settings.api_destination_arn == arn)

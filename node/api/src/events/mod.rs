@@ -1,20 +1,22 @@
 //! Amazon EventBridge: rules on the default bus that start a task or call an API destination, on a schedule or for ECS's events.
 
 pub(crate) mod connections;
-pub(crate) mod destinations;
+pub mod destinations;
 mod input;
-pub(crate) mod matching;
 mod named;
-mod pattern;
-pub(crate) mod rules;
+pub mod pattern;
+pub mod rules;
 mod targets;
 mod types;
+
+#[cfg(not(test))]
+#[doc(hidden)]
+pub use crate::released::events::*;
 
 use quorate_aws::codec::Protocol;
 use quorate_aws::exception::Kind;
 use quorate_core::StateVersion;
 
-pub use self::matching::Matcher;
 use crate::operation::{ServiceDefinition, embedded_model};
 use crate::typed::operation;
 

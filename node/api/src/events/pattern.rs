@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::request::{Given as _, error, validation};
 
 /// Conditions on an object, all of which must hold.
-pub(super) struct Pattern(Vec<Condition>);
+pub struct Pattern(Vec<Condition>);
 
 enum Condition {
     Nested(String, Pattern),
@@ -31,7 +31,8 @@ enum Test {
 }
 
 impl Pattern {
-    pub(super) fn parse(text: &str) -> Result<Self, Exception> {
+    /// Refuses what EventBridge refuses.
+    pub fn parse(text: &str) -> Result<Self, Exception> {
         serde_json::from_str(text)
             .map_err(|_| "it must be a JSON object".to_owned())
             .and_then(|members| Self::of(&members))
@@ -67,7 +68,8 @@ impl Pattern {
         conditions.collect::<Result<_, _>>().map(Self)
     }
 
-    pub(super) fn matches(&self, event: &Value) -> bool {
+    /// Whether the event meets every condition.
+    pub fn matches(&self, event: &Value) -> bool {
         // A name with dots is a path, as in EventBridge.
         let member = |name: &str| {
             event.get(name).or_else(|| {

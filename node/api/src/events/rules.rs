@@ -1,4 +1,5 @@
 //! Rules. A row has the rule as DescribeRule shows it, its targets, and its timer.
+#![expect(missing_docs, reason = "public only for the controllers")]
 
 use quorate_aws::arn;
 use quorate_aws::exception::{Exception, Kind};
@@ -15,10 +16,9 @@ use super::pattern::Pattern;
 use super::types::*;
 use super::{NAME, input};
 use crate::access::{Need, by_template};
-use crate::automation::runs::{self, RunHistory};
+use crate::automation::runs;
 use crate::automation::target::Invocation;
 use crate::automation::timer::{Timer, Timing};
-use crate::automation::{Step, occur};
 use crate::context::Context;
 use crate::iam::task_roles::pass_role_to;
 use crate::json::{items, text};
@@ -32,17 +32,30 @@ const BUS: &str = "default";
 
 /// Its id is its name.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Rule {
+pub struct Rule {
     #[serde(rename = "shown")]
     pub(crate) settings: events::Rule,
-    pub(crate) targets: Vec<Target>,
-    pub(crate) timer: Option<Timer>,
+    pub targets: Vec<Target>,
+    pub timer: Option<Timer>,
     /// Its pattern applies to the events of later log entries.
-    pub(super) since_index: u64,
+    pub since_index: u64,
 }
 
 impl Resource for Rule {
     const KIND: &'static str = "events:rule";
+}
+
+/// The last event that was matched against the rules.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Cursor {
+    pub index: u64,
+    pub place: u32,
+    /// The runs of the next event that are already queued.
+    pub queued: usize,
+}
+
+impl Resource for Cursor {
+    const KIND: &'static str = "events:cursor";
 }
 
 #[derive(Serialize)]
@@ -59,7 +72,7 @@ impl Rule {
     }
 
     /// `None` while it is disabled.
-    pub(super) fn active_pattern(&self) -> Option<&str> {
+    pub fn active_pattern(&self) -> Option<&str> {
         self.settings
             .event_pattern
             .as_deref()
@@ -67,11 +80,11 @@ impl Rule {
     }
 
     /// Of the tasks that it starts.
-    pub(super) fn started_by(&self) -> String {
+    pub fn started_by(&self) -> String {
         format!("events-rule/{}", self.settings.name)
     }
 
-    pub(super) fn invocation(&self, target: &Target, event: &Value) -> Invocation {
+    pub fn invocation(&self, target: &Target, event: &Value) -> Invocation {
         Invocation {
             input: input::of(target, event, &self.settings.arn, &self.settings.name),
             target: Target {
@@ -88,7 +101,7 @@ impl Rule {
     }
 
     /// One for each target.
-    pub(crate) fn invocations(&self, event: &Value) -> Vec<Invocation> {
+    pub fn invocations(&self, event: &Value) -> Vec<Invocation> {
         self.targets
             .iter()
             .map(|target| self.invocation(target, event))
@@ -96,7 +109,7 @@ impl Rule {
     }
 
     /// What its targets get for the occurrence at `at`.
-    pub(crate) fn scheduled_event(&self, cx: &Context<'_>, at: Millis) -> Value {
+    pub fn scheduled_event(&self, cx: &Context<'_>, at: Millis) -> Value {
         json!({
             "version": "0", "id": derived_id("run", format!("{} {at}", json!(self.settings.arn))), "detail-type": "Scheduled Event", "source": "aws.events",
             "account": cx.arn_scope.account, "time": format!("{:.0}", timestamp(at)), "region": cx.arn_scope.region, "resources": [self.settings.arn], "detail": {},
@@ -104,35 +117,8 @@ impl Rule {
     }
 }
 
-pub(crate) fn source(name: &str) -> String {
+pub fn source(name: &str) -> String {
     format!("rule/{name}")
-}
-
-/// The timer is due. Each target's run starts in a step of its own.
-pub(crate) fn fire(cx: &Context<'_>, mut rule: Record<Rule>, step: &mut Step<'_>) {
-    if let Some(due) = rule
-        .data
-        .timer
-        .as_mut()
-        .and_then(|timer| timer.take("", cx.now))
-    {
-        let mut history = RunHistory::of(cx.state, &source(rule.id()));
-        for invocation in rule
-            .data
-            .invocations(&rule.data.scheduled_event(cx, due.last))
-        {
-            occur(
-                cx,
-                &mut history,
-                due,
-                invocation,
-                step,
-                rule.data.targets.len() == 1,
-            );
-        }
-    }
-    rule.due_at = rule.data.timer.as_ref().and_then(|timer| timer.next);
-    step.changes.put(&rule);
 }
 
 pub(super) fn needs(

@@ -1,4 +1,5 @@
 //! Runs of the hooks that a machine's own settings define, and UpdateContainerAgent. Only a hook's name is stored and sent.
+#![expect(missing_docs, reason = "public only for the controllers")]
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::ids::InstanceId;
@@ -23,7 +24,7 @@ const KEPT_MS: u64 = 7 * 86_400_000;
 
 /// An instance's latest run. The row's id is the instance's.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct HookRun {
+pub struct HookRun {
     /// Differs from that of every earlier run on the instance.
     id: String,
     name: String,
@@ -37,7 +38,7 @@ impl Resource for HookRun {
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub(super) enum Status {
+pub enum Status {
     Pending,
     Running,
     Succeeded,
@@ -45,11 +46,11 @@ pub(super) enum Status {
 }
 
 impl HookRun {
-    pub(super) fn of(state: &State, instance: InstanceId) -> Option<Record<Self>> {
+    pub fn of(state: &State, instance: InstanceId) -> Option<Record<Self>> {
         (state.table().count(Self::KIND) > 0).then(|| Record::get(state, &instance.to_string()))?
     }
 
-    pub(super) fn status(&self, now: Millis) -> Status {
+    pub fn status(&self, now: Millis) -> Status {
         let is_overdue = now.since_ms(self.requested_at) > self.timeout_s * 1000 + REPORT_GRACE_MS;
         match self.status {
             Status::Pending | Status::Running if is_overdue => Status::Failed {
@@ -79,7 +80,7 @@ pub fn can_update(instance: &Instance) -> bool {
 }
 
 /// Requests a run, and returns false if another one has not ended.
-pub(super) fn request(
+pub fn request(
     cx: &Context<'_>,
     instance: InstanceId,
     name: &str,

@@ -1,71 +1,84 @@
-//! Managed scaling: how many machines a capacity provider needs, and which to create or remove.
-
-use std::collections::{BTreeMap, BTreeSet};
+//! The rows of managed scaling, and DescribeManagedScaling.
+#![expect(missing_docs, reason = "public only for the controllers")]
 
 use quorate_aws::exception::Exception;
-use quorate_core::documents::{Overrides, Scheduling};
-use quorate_core::ids::ClusterName;
-use quorate_core::placement::{Constraint, Need, Pool, Rules};
-use quorate_core::state::{
-    CapacityProvider, Instance, InstanceStatus, ProviderStatus, Task, WaitingTask,
-};
+use quorate_core::ids::{ClusterName, InstanceId, ProviderName};
+use quorate_core::state::{CapacityProvider, Instance, InstanceStatus, ProviderStatus};
 use quorate_core::{Millis, State};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::demand::{Demand, machines_needed};
-use super::machines::{self, Machine, Status, backoff_ms};
-use super::{Decisions, Step};
 use crate::context::Context;
 use crate::records::{Record, Resource};
 
-/// Machines that one command changes, which keeps it small.
-const CHANGES_MAX: usize = 100;
-
-/// What a node's settings say about a group, in place of an Auto Scaling group.
-#[derive(Clone, Copy, Debug)]
-pub struct GroupLimits {
-    /// The fewest machines.
-    pub min: usize,
-    /// The most machines that are created, including those being destroyed.
-    pub max: usize,
-    /// A machine that takes longer to join, or is disconnected for longer, is destroyed.
-    pub join_timeout_ms: u64,
-    /// How long there must be too many machines before one is removed.
-    pub scale_in_after_ms: u64,
+/// The row's id is `PROVIDER/TOKEN-ID`.
+#[derive(Serialize, Deserialize)]
+pub struct Machine {
+    pub provider: ProviderName,
+    pub cluster: ClusterName,
+    pub group: String,
+    pub token: String,
+    pub instance: Option<InstanceId>,
+    pub status: Status,
+    pub created_at: Millis,
+    /// When the status last changed.
+    pub since: Millis,
+    /// Calls in a row that failed, and the last one's error.
+    pub failures: u32,
+    pub error: String,
+    pub retry_at: Millis,
 }
 
-/// `autoScalingGroupProvider`, with ECS's defaults.
-pub(super) struct Policy {
-    pub(super) group: String,
-    pub(super) limits: GroupLimits,
-    target_percent: usize,
-    step_min: usize,
-    step_max: usize,
-    warmup_ms: u64,
-    pub(super) drains: bool,
-    pub(super) protects: bool,
+impl Resource for Machine {
+    const KIND: &'static str = "quorate:scaled-machine";
+}
+
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum Status {
+    Creating,
+    Joining,
+    Running,
+    Draining,
+    Destroying,
+}
+
+impl Machine {
+    pub fn name(&self) -> String {
+        format!("quorate-{}", self.token)
+    }
+
+    pub fn instance<'a>(&self, state: &'a State) -> Option<&'a Instance> {
+        state
+            .instance(&self.instance?)
+            .filter(|one| one.status != InstanceStatus::Inactive)
+    }
+
+    pub fn enter(&mut self, status: Status, now: Millis) {
+        (self.status, self.since, self.failures, self.retry_at) = (status, now, 0, now);
+        self.error.clear();
+    }
 }
 
 /// What scaling remembers about a provider. The row's id is the provider's name, and its version orders all decisions about it.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Scaling {
-    desired: usize,
-    surplus_since: Option<Millis>,
+pub struct Scaling {
+    pub desired: usize,
+    pub surplus_since: Option<Millis>,
     /// Machines in a row that never joined.
-    failures: u32,
+    pub failures: u32,
     /// No machine is created before this: a warm-up, or the backoff after a failure.
-    paused_until: Option<Millis>,
+    pub paused_until: Option<Millis>,
     /// Why waiting tasks get no machine.
-    problem: String,
+    pub problem: String,
 }
 
 impl Resource for Scaling {
     const KIND: &'static str = "quorate:scaling";
 }
 
-fn settings(provider: &CapacityProvider) -> Value {
+pub fn settings(provider: &CapacityProvider) -> Value {
     provider
         .document
         .object()
@@ -73,366 +86,13 @@ fn settings(provider: &CapacityProvider) -> Value {
         .unwrap_or_default()
 }
 
-fn is_enabled(provider: &CapacityProvider) -> bool {
+pub fn is_enabled(provider: &CapacityProvider) -> bool {
     provider.status == ProviderStatus::Active
         && settings(provider)["managedScaling"]["status"] == "ENABLED"
 }
 
-fn machines_of(state: &State, provider: &CapacityProvider) -> Vec<Record<Machine>> {
+pub fn machines_of(state: &State, provider: &CapacityProvider) -> Vec<Record<Machine>> {
     Record::list(state, &format!("{}/", provider.name)).collect()
-}
-
-impl Policy {
-    fn of(provider: &CapacityProvider, group: &str, limits: GroupLimits) -> Self {
-        let settings = settings(provider);
-        let number = |member: &str, default: u64| {
-            settings["managedScaling"][member]
-                .as_u64()
-                .unwrap_or(default)
-        };
-        let count = |member: &str, default: u64| {
-            usize::try_from(number(member, default).max(1)).unwrap_or(usize::MAX)
-        };
-        Self {
-            group: group.to_owned(),
-            limits,
-            target_percent: count("targetCapacity", 100).min(100),
-            step_min: count("minimumScalingStepSize", 1),
-            step_max: count("maximumScalingStepSize", 10_000),
-            warmup_ms: number("instanceWarmupPeriod", 300).saturating_mul(1000),
-            drains: settings["managedDraining"] != "DISABLED",
-            protects: settings["managedTerminationProtection"] == "ENABLED",
-        }
-    }
-}
-
-/// A provider that was deleted or detached loses its machines. One whose scaling is disabled keeps them.
-pub(super) fn reconcile(
-    cx: &Context<'_>,
-    provider: &CapacityProvider,
-    groups: &BTreeMap<String, GroupLimits>,
-    decisions: &mut Decisions,
-) {
-    let (mut machines, is_enabled) = (machines_of(cx.state, provider), is_enabled(provider));
-    let attached = cx
-        .state
-        .clusters()
-        .find(|one| one.capacity.providers.contains(&provider.name))
-        .map(|one| &one.name);
-    let cluster = attached
-        .filter(|_| is_enabled)
-        .or(machines.first().map(|one| &one.data.cluster));
-    let (Some(cluster), Some(group)) = (cluster.cloned(), provider.spec.group.as_deref()) else {
-        return;
-    };
-    let mut record = Record::get(cx.state, provider.name.as_str())
-        .unwrap_or_else(|| Record::new(provider.name.as_str(), Scaling::default()));
-    let (before, scaling) = (record.data.clone(), &mut record.data);
-    let mut step = Step::new(&cluster, Some(&provider.name));
-    let mut has_changed = false;
-    if let Some(limits) = groups.get(group) {
-        let policy = Policy::of(provider, group, *limits);
-        has_changed = scaling.advance_machines(cx, &mut machines, &policy, &mut step);
-        if !has_changed {
-            decisions.calls.extend(
-                machines
-                    .iter()
-                    .filter_map(|machine| machines::call(cx, machine)),
-            );
-            if is_enabled || provider.status == ProviderStatus::Inactive {
-                let pool = Capacity::of(cx.state, provider, &cluster, attached.is_some());
-                has_changed = scaling.scale(cx, &pool, &mut machines, &policy, &mut step);
-            }
-        }
-    } else {
-        scaling.problem = format!(
-            "managed scaling is not applied: the leader's setting scaling-groups has no group {group}"
-        );
-    }
-    if scaling.problem != before.problem && !scaling.problem.is_empty() {
-        step.emit("SCALING_FAILED", scaling.problem.clone());
-    }
-    if has_changed || *scaling != before {
-        step.changes.put(&record);
-        decisions.commands.push(step.into_command());
-    }
-}
-
-/// A provider's instances and waiting tasks.
-struct Capacity<'a> {
-    provider: &'a CapacityProvider,
-    is_attached: bool,
-    /// Instances that take tasks, including those that the operator marked.
-    usable: usize,
-    /// Those of them that cannot be removed without moving something.
-    busy: usize,
-    /// Empty machines that the waiting tasks need.
-    needed: usize,
-    too_large: usize,
-}
-
-impl<'a> Capacity<'a> {
-    fn of(
-        state: &State,
-        provider: &'a CapacityProvider,
-        cluster: &ClusterName,
-        is_attached: bool,
-    ) -> Self {
-        let pool = Pool::of(state, &provider.name);
-        let marked: Vec<&Instance> = state
-            .instances_in(cluster)
-            .filter(|one| {
-                one.status != InstanceStatus::Inactive
-                    && pool.as_ref().is_some_and(|pool| pool.is_marked(one))
-            })
-            .collect();
-        let newest = marked
-            .iter()
-            .max_by_key(|one| one.registered_at)
-            .map(|one| &one.registered);
-        let waiting = state
-            .waiting_in(cluster)
-            .filter(|task| task.new.wish.provider == provider.name);
-        let size = newest.map(|has| [has.cpu_units, has.memory_mib, has.gpus]);
-        let (needed, too_large) =
-            machines_needed(waiting.map(|task| demand(state, task)).collect(), size);
-        // One that is only disconnected counts while it holds tasks, so a restart of its agent creates no machine.
-        let usable = marked.iter().filter(|one| {
-            one.status == InstanceStatus::Active && (one.takes_tasks() || is_busy(state, one))
-        });
-        Self {
-            provider,
-            is_attached,
-            usable: usable.clone().count(),
-            busy: usable.filter(|one| is_busy(state, one)).count(),
-            needed,
-            too_large,
-        }
-    }
-}
-
-fn is_busy(state: &State, instance: &Instance) -> bool {
-    let is_daemon = |task: &Task| {
-        task.service_key()
-            .and_then(|key| state.service(&key))
-            .is_some_and(|one| one.spec.scheduling == Scheduling::Daemon)
-    };
-    instance.has_volume_data() || !state.live_tasks_on(&instance.id).all(is_daemon)
-}
-
-fn demand(state: &State, task: &WaitingTask) -> Demand {
-    let (wish, reserved, mut exclusive) = (&task.new.wish, &task.new.reserved, BTreeSet::new());
-    if let Some(definition) = state.definition(&wish.definition) {
-        let need = Need::of(
-            state,
-            &task.new.cluster,
-            definition,
-            &Overrides::default(),
-            &wish.network,
-        );
-        exclusive.extend(
-            need.ports
-                .iter()
-                .filter(|port| port.host_port > 0)
-                .map(|port| format!("{}/{}", port.host_port, port.protocol.as_str())),
-        );
-        let rules = Rules::read(&definition.spec, &wish.constraints, &wish.strategies);
-        if rules.is_ok_and(|rules| rules.constraints.contains(&Constraint::DistinctInstance)) {
-            exclusive.insert(format!("group {}", wish.group));
-        }
-    }
-    Demand {
-        size: [reserved.cpu_units, reserved.memory_mib, reserved.gpus],
-        exclusive,
-    }
-}
-
-impl Scaling {
-    /// Returns whether a machine changed.
-    fn advance_machines(
-        &mut self,
-        cx: &Context<'_>,
-        machines: &mut [Record<Machine>],
-        policy: &Policy,
-        step: &mut Step,
-    ) -> bool {
-        let mut changed = 0;
-        for machine in machines {
-            let was_new = matches!(machine.data.status, Status::Creating | Status::Joining);
-            if changed == CHANGES_MAX || !machines::advance(cx, machine, policy, step) {
-                continue;
-            }
-            changed += 1;
-            if was_new && machine.data.status == Status::Running {
-                (self.failures, self.paused_until) = (0, Some(cx.now.plus_ms(policy.warmup_ms)));
-            } else if was_new {
-                self.failures = self.failures.saturating_add(1);
-                self.paused_until = Some(cx.now.plus_ms(backoff_ms(self.failures)));
-            }
-        }
-        changed > 0
-    }
-
-    /// Returns whether a machine changed.
-    fn scale(
-        &mut self,
-        cx: &Context<'_>,
-        pool: &Capacity<'_>,
-        machines: &mut [Record<Machine>],
-        policy: &Policy,
-        step: &mut Step,
-    ) -> bool {
-        let count = |wanted: &[Status]| {
-            machines
-                .iter()
-                .filter(|one| wanted.contains(&one.data.status))
-                .count()
-        };
-        let (starting, running) = (
-            count(&[Status::Creating, Status::Joining]),
-            count(&[Status::Running]),
-        );
-        let GroupLimits {
-            min,
-            max,
-            scale_in_after_ms,
-            ..
-        } = policy.limits;
-        self.desired = if pool.is_attached {
-            ((pool.busy + pool.needed) * 100)
-                .div_ceil(policy.target_percent)
-                .max(min)
-        } else {
-            0
-        };
-        // A deleted provider may still have machines in the same group.
-        let in_group = Record::<Machine>::list(cx.state, "")
-            .filter(|one| one.data.group == policy.group)
-            .count();
-        let clusters = cx
-            .state
-            .clusters()
-            .filter(|one| one.capacity.providers.contains(&pool.provider.name))
-            .count();
-        let (missing, room) = (
-            self.desired.saturating_sub(pool.usable + starting),
-            max.saturating_sub(in_group),
-        );
-        self.problem = match () {
-            () if clusters > 1 => format!(
-                "it is attached to several clusters, and only {} gets machines",
-                step.cluster
-            ),
-            () if pool.too_large > 0 => "waiting tasks need more than one machine has".to_owned(),
-            () if missing > 0 && pool.needed > 0 && starting + running >= max => {
-                format!("tasks are waiting, and the group has its maximum of {max} machines")
-            }
-            () => String::new(),
-        };
-        let figures = format!(
-            "{} instances are busy, waiting tasks need {} more, and targetCapacity is {}",
-            pool.busy, pool.needed, policy.target_percent
-        );
-        if missing > 0 && room > 0 && self.paused_until.is_none_or(|until| until <= cx.now) {
-            let created = missing
-                .max(policy.step_min)
-                .min(policy.step_max)
-                .min(room)
-                .min(CHANGES_MAX);
-            (0..created).for_each(|_| machines::create(cx, &pool.provider.name, policy, step));
-            step.emit(
-                "SCALE_OUT",
-                format!("creating {created} machines: {figures}"),
-            );
-            self.surplus_since = None;
-            return true;
-        }
-        // Machines beyond the maximum, or in a cluster that the provider has left, go even if they are busy.
-        let home = pool.is_attached.then(|| step.cluster.clone());
-        let strays = machines
-            .iter()
-            .filter(|one| {
-                one.data.status == Status::Running && Some(&one.data.cluster) != home.as_ref()
-            })
-            .count();
-        let excess = running.saturating_sub(max).max(strays);
-        let spare = pool
-            .usable
-            .saturating_sub(self.desired)
-            .max(running.saturating_sub(max));
-        let surplus = spare.max(excess);
-        self.surplus_since = (surplus > 0).then(|| self.surplus_since.unwrap_or(cx.now));
-        let wait_ms = if pool.provider.status == ProviderStatus::Inactive {
-            0
-        } else {
-            scale_in_after_ms
-        };
-        if self
-            .surplus_since
-            .is_none_or(|since| cx.now.since_ms(since) < wait_ms)
-        {
-            return false;
-        }
-        let removed = remove(
-            cx,
-            machines,
-            home.as_ref(),
-            [
-                surplus.min(policy.step_max),
-                spare,
-                if policy.protects { 0 } else { excess },
-            ],
-            step,
-        );
-        if removed > 0 {
-            step.emit(
-                "SCALE_IN",
-                format!("removing {removed} machines: {figures}"),
-            );
-        }
-        removed > 0
-    }
-}
-
-/// Drains up to `count` machines: first those outside `home`, and idle ones before busy ones. A busy one is taken only among the first `forced`, and
-/// one with a sticky volume never. In `home`, only `spare` may go, and an instance that somebody else has drained stays.
-fn remove(
-    cx: &Context<'_>,
-    machines: &mut [Record<Machine>],
-    home: Option<&ClusterName>,
-    [count, spare, forced]: [usize; 3],
-    step: &mut Step,
-) -> usize {
-    let mut candidates = Vec::new();
-    for machine in machines
-        .iter_mut()
-        .filter(|one| one.data.status == Status::Running)
-    {
-        let is_home = Some(&machine.data.cluster) == home;
-        let may_go = |one: &&Instance| {
-            !one.has_volume_data() && (one.status == InstanceStatus::Active || !is_home)
-        };
-        if let Some(instance) = machine.data.instance(cx.state).filter(may_go) {
-            let is_busy = is_busy(cx.state, instance);
-            candidates.extend((!is_busy || forced > 0).then(|| {
-                (
-                    (is_home, is_busy, cx.state.live_task_count(&instance.id)),
-                    machine,
-                )
-            }));
-        }
-    }
-    candidates.sort_by_key(|(order, _)| *order);
-    let chosen = candidates
-        .into_iter()
-        .take(count.min(CHANGES_MAX))
-        .enumerate()
-        .filter(|(place, ((is_home, is_busy, _), _))| {
-            *place < forced || !is_busy && (!is_home || *place < spare)
-        });
-    chosen
-        .map(|(_, (_, machine))| machines::drain(cx, machine, step))
-        .count()
 }
 
 /// Why a provider's waiting tasks get no machine.

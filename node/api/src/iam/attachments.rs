@@ -5,9 +5,12 @@ use quorate_aws::paging::Paging;
 use quorate_aws::policy::{DOCUMENT_BYTES_MAX, PolicyKind};
 use serde_json::{Value, json};
 
-use super::request::{Request, check_quota, encoded, no_such_entity, page};
-use super::rows::{EntityKind, ManagedPolicy, check_name, last_name, parse_policy, policy_size};
+use super::documents::{parse_policy, policy_size};
+use super::request::{Request, check_quota, encoded, page};
 use crate::context::Context;
+use crate::identity::rows::check_name;
+use crate::identity::rows::no_such_entity;
+use crate::identity::rows::{EntityKind, ManagedPolicy, last_name};
 use crate::records::{Changes, Record};
 
 const ATTACHED_MAX: usize = 20;
@@ -97,7 +100,7 @@ pub(super) fn attach(
     changes: &mut Changes,
 ) -> Result<Value, Exception> {
     let mut entity = request.entity(cx)?;
-    let policy = Record::<ManagedPolicy>::find(cx.state, cx.arn_scope, &request.policy_arn)?;
+    let policy = Record::<ManagedPolicy>::with_arn(cx.state, cx.arn_scope, &request.policy_arn)?;
     if let Err(at) = entity.data.attached.binary_search(&request.policy_arn) {
         entity.data.attached.insert(at, request.policy_arn);
         entity
@@ -147,7 +150,7 @@ pub(super) fn detach(
     entity.data.attached.remove(
         at.map_err(|_| no_such_entity(format!("Policy {} was not found.", request.policy_arn)))?,
     );
-    let policy = Record::<ManagedPolicy>::find(cx.state, cx.arn_scope, &request.policy_arn)
+    let policy = Record::<ManagedPolicy>::with_arn(cx.state, cx.arn_scope, &request.policy_arn)
         .ok()
         .filter(|policy| !policy.data.is_of_aws);
     entity

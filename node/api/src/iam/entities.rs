@@ -5,12 +5,13 @@ use quorate_aws::paging::Paging;
 use quorate_aws::policy::PolicyKind;
 use serde_json::{Value, json};
 
+use super::documents::{parse_policy, policy_size};
 use super::request::{
-    Request, already_exists, check_quota, delete_conflict, encoded, no_such_entity, page,
-    shown_tags, tag_page,
+    Request, already_exists, check_quota, delete_conflict, encoded, page, shown_tags, tag_page,
 };
-use super::rows::{Entity, EntityKind, parse_policy, policy_size};
 use crate::context::Context;
+use crate::identity::rows::no_such_entity;
+use crate::identity::rows::{Entity, EntityKind};
 use crate::records::{Changes, Record, refuse_members};
 
 const GROUPS_OF_A_USER_MAX: usize = 10;

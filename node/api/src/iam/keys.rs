@@ -7,10 +7,11 @@ use quorate_aws::paging::Paging;
 use quorate_core::state::{AccessKey, KeyStatus};
 use serde_json::{Value, json};
 
-use super::request::{Request, no_such_entity, page};
-use super::rows::Entity;
+use super::request::{Request, page};
 use crate::admin::{access_keys, key_times};
 use crate::context::{Context, Intent, Outcome, json_body};
+use crate::identity::rows::Entity;
+use crate::identity::rows::no_such_entity;
 use crate::records::Record;
 
 pub(super) fn create(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {

@@ -4,26 +4,20 @@
 //! instead of generated ones, and the tests check their responses against the model.
 
 mod attachments;
+pub mod documents;
 mod entities;
 mod keys;
 mod needs;
 mod policies;
 pub(crate) mod presets;
 mod request;
-pub(crate) mod rows;
 mod simulate;
 pub(crate) mod task_roles;
-#[cfg(test)]
-mod tests;
 
 use quorate_aws::codec::Protocol;
 use quorate_aws::exception::Kind;
 use quorate_core::StateVersion;
 
-pub(crate) use self::rows::{
-    ADMINISTRATOR, DENY_ALL, Entity, EntityKind, default_document, parse_policy,
-    with_ineffective_deny,
-};
 use crate::operation::{Handler, Operation, ServiceDefinition, embedded_model};
 
 const NAME: &str = "iam";
@@ -58,7 +52,7 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
     operations: &[
         row!(write, "CreateUser", USER, entities::create),
         row!(read, "GetUser", USER, entities::get),
-        row!(list, "ListUsers", "*", entities::list),
+        row!(list, "ListUsers", "*", entities::list).point_in_time(),
         row!(write, "DeleteUser", USER, entities::delete),
         row!(write, "TagUser", USER, entities::retag),
         row!(write, "UntagUser", USER, entities::retag),
@@ -92,7 +86,7 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
 
         row!(write, "CreateRole", ROLE, entities::create),
         row!(read, "GetRole", ROLE, entities::get),
-        row!(list, "ListRoles", "*", entities::list),
+        row!(list, "ListRoles", "*", entities::list).point_in_time(),
         row!(write, "UpdateRole", ROLE, entities::update_role),
         row!(write, "UpdateRoleDescription", ROLE, entities::update_role),
         row!(write, "UpdateAssumeRolePolicy", ROLE, entities::update_role),

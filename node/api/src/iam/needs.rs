@@ -4,9 +4,9 @@ use quorate_aws::arn;
 use serde_json::{Map, Value};
 
 use super::request::calling_user;
-use super::rows::{EntityKind, ManagedPolicy, last_name};
 use crate::access::{Need, each_named, texts};
 use crate::context::Context;
+use crate::identity::rows::{EntityKind, ManagedPolicy, last_name};
 use crate::operation::Operation;
 use crate::records::Record;
 
@@ -24,7 +24,7 @@ pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Va
             return Need::new(action, entity.arn(cx.arn_scope)).tagged(Some(&entity.tags));
         }
         if operation.resource.starts_with('{') {
-            let policy = Record::<ManagedPolicy>::find(cx.state, cx.arn_scope, text).ok();
+            let policy = Record::<ManagedPolicy>::with_arn(cx.state, cx.arn_scope, text).ok();
             return Need::new(action, text).tagged(policy.as_ref().map(|policy| &policy.tags));
         }
         let path = texts(input, "Path").next().unwrap_or("/");

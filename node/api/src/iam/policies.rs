@@ -7,15 +7,14 @@ use quorate_aws::paging::{Order, Paging};
 use quorate_aws::policy::PolicyKind;
 use serde_json::{Value, json};
 
+use super::documents::{parse_policy, policy_size};
 use super::request::{
-    Request, already_exists, check_quota, delete_conflict, encoded, no_such_entity, page,
-    shown_tags, tag_page,
-};
-use super::rows::{
-    Entity, EntityKind, ManagedPolicy, PolicyVersion, check_name, parse_policy, policy_size,
-    unique_id,
+    Request, already_exists, check_quota, delete_conflict, encoded, page, shown_tags, tag_page,
 };
 use crate::context::Context;
+use crate::identity::rows::no_such_entity;
+use crate::identity::rows::{Entity, EntityKind, ManagedPolicy, PolicyVersion};
+use crate::identity::rows::{check_name, unique_id};
 use crate::records::{Changes, Record};
 
 const VERSIONS_MAX: usize = 5;
@@ -251,7 +250,7 @@ pub(super) fn list_entities(
 }
 
 fn find(cx: &Context<'_>, request: &Request) -> Result<Stored, Exception> {
-    Stored::find(cx.state, cx.arn_scope, &request.policy_arn)
+    Stored::with_arn(cx.state, cx.arn_scope, &request.policy_arn)
 }
 
 fn find_own(cx: &Context<'_>, request: &Request) -> Result<Stored, Exception> {

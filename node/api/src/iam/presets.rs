@@ -5,12 +5,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::entities;
-use super::rows::{Entity, EntityKind};
 use crate::context::Context;
 use crate::ecs::clusters;
+use crate::identity::rows::EntityKind;
 use crate::records::Changes;
-
-const POLICY_NAME: &str = "quorate-preset";
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -50,7 +48,7 @@ pub(crate) fn create_user(
         cluster.map(|name| cx.arn_scope.cluster(&name)),
     )
     .to_string();
-    let inline = [(POLICY_NAME.to_owned(), document)].into();
+    let inline = [(crate::identity::rows::PRESET_POLICY.to_owned(), document)].into();
     match EntityKind::User
         .get(cx.state, &request.user_name)
         .map(|user| user.data)
@@ -70,14 +68,6 @@ pub(crate) fn create_user(
         }
     }
     Ok(json!({"userName": request.user_name}))
-}
-
-/// What every user with a preset may do besides. It is not in the stored policy, because those of earlier releases need it too.
-pub(crate) fn supplement(user: &Entity) -> Option<&'static str> {
-    user.inline.contains_key(POLICY_NAME).then_some(
-        r#"{"Statement": {"Sid": "TagNewDefinitions", "Effect": "Allow", "Action": "ecs:TagResource", "Resource": "*",
-            "Condition": {"StringEquals": {"ecs:CreateAction": "RegisterTaskDefinition"}}}}"#,
-    )
 }
 
 fn policy(access: Access, cluster_arn: Option<String>) -> Value {

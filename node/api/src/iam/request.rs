@@ -7,8 +7,8 @@ use quorate_core::documents::{Tag, Tags};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::rows::{Entity, EntityKind};
 use crate::context::Context;
+use crate::identity::rows::{Entity, EntityKind};
 use crate::records::Record;
 
 /// All but the unreserved characters of RFC 3986.
@@ -127,10 +127,6 @@ fn shown_tag(tag: &Tag) -> Value {
 /// IAM returns documents URL-encoded.
 pub(super) fn encoded(document: &str) -> String {
     utf8_percent_encode(document, RESERVED).to_string()
-}
-
-pub(super) fn no_such_entity(text: String) -> Exception {
-    Exception::new(Kind::Modeled("NoSuchEntityException"), text)
 }
 
 pub(super) fn already_exists(text: String) -> Exception {

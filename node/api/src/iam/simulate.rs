@@ -6,11 +6,13 @@ use quorate_aws::policy::{self, Decision, Keys, PolicyKind};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::documents::parse_policy;
 use super::needs::kind_in;
-use super::request::{no_such_entity, page};
-use super::rows::{EntityKind, last_name, parse_policy};
+use super::request::page;
 use crate::access::{Rights, add_environment};
 use crate::context::Context;
+use crate::identity::rows::no_such_entity;
+use crate::identity::rows::{EntityKind, last_name};
 use crate::records::refuse_members;
 
 const POLICIES_MAX: usize = 10;

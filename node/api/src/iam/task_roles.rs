@@ -9,8 +9,8 @@ use quorate_core::state::Task;
 use quorate_core::{ArnScope, Millis, State};
 use serde_json::{Value, json};
 
-use super::rows::Entity;
 use crate::access::{Need, Rights, add_environment, denial_text};
+use crate::identity::rows::Entity;
 use crate::keychain::Keychain;
 use crate::records::Record;
 use crate::security::Settings;
@@ -227,4 +227,14 @@ fn roles_of(state: &State, task: &Task) -> Roles {
     of_definition
         .map(|roles| roles.overridden(&task.overrides.object()))
         .unwrap_or_default()
+}
+
+impl<'a> TaskRoles<'a> {
+    pub(crate) fn of(cx: &crate::context::Context<'a>) -> Self {
+        Self {
+            state: cx.state,
+            arn_scope: cx.arn_scope,
+            now: cx.now,
+        }
+    }
 }

@@ -87,7 +87,7 @@ impl Keychain {
     }
 
     /// The text of a key file with one more key, and that key's fingerprint. `None` if the file is full.
-    pub(crate) fn text_with_new_key(&self) -> Option<(String, String)> {
+    pub fn text_with_new_key(&self) -> Option<(String, String)> {
         let (new, mut keys) = (Key::new(entropy::bytes()), self.ring.read().keys.clone());
         keys.push(new.clone());
         (keys.len() <= KEYS_MAX).then(|| (text_of(&keys), new.fingerprint.clone()))

@@ -19,7 +19,7 @@ const VALUE_MAX: u64 = 100_000_000;
 
 /// The name, the default and what it counts. The name of a quota on rows of the generic table is their kind.
 #[rustfmt::skip]
-const QUOTAS: &[(&str, usize, &str)] = &[
+pub const QUOTAS: &[(&str, usize, &str)] = &[
     ("acm:certificate", 2_500, "Certificates"),
     ("application-autoscaling:scalable-target", 3_000, "Scalable targets. The leader reads the metrics of each every few seconds"),
     ("cloudwatch:alarm", 5_000, "Alarms"),
@@ -243,6 +243,3 @@ pub(crate) fn set(
     }
     Ok(json!({"quotas": [shown(cx.state, name, value.flatten().unwrap_or(*default))]}))
 }
-
-#[cfg(test)]
-mod tests;

@@ -1,7 +1,7 @@
 //! Amazon EventBridge Scheduler: schedules that start tasks, and their groups.
 
 pub(crate) mod groups;
-pub(crate) mod schedules;
+pub mod schedules;
 mod types;
 
 use quorate_aws::codec::Protocol;

@@ -1,4 +1,5 @@
 //! Schedules. A row has the schedule as GetSchedule shows it, and its timer.
+#![expect(missing_docs, reason = "public only for the controllers")]
 
 use quorate_aws::arn;
 use quorate_aws::exception::{Exception, Kind};
@@ -13,10 +14,9 @@ use serde_json::{Map, Value};
 use super::types::*;
 use super::{NAME, groups};
 use crate::access::{Need, by_template, texts};
-use crate::automation::runs::{self, RunHistory};
+use crate::automation::runs;
 use crate::automation::target::Invocation;
 use crate::automation::timer::{Timer, Timing, time_of};
-use crate::automation::{Step, occur};
 use crate::context::Context;
 use crate::iam::task_roles::pass_role_to;
 use crate::json::text;
@@ -30,10 +30,10 @@ const DELETED_WITH_GROUP_MAX: usize = 1000;
 
 /// Its id is `GROUP/NAME`.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Schedule {
+pub struct Schedule {
     #[serde(rename = "shown")]
-    pub(crate) settings: events::Schedule,
-    pub(crate) timer: Timer,
+    pub settings: events::Schedule,
+    pub timer: Timer,
     /// The `ClientToken` of CreateSchedule.
     token: Option<String>,
 }
@@ -48,7 +48,7 @@ impl Schedule {
     }
 
     /// Its target, for the occurrence at `at`.
-    pub(crate) fn invocation(&self, cx: &Context<'_>, at: Millis) -> Invocation {
+    pub fn invocation(&self, cx: &Context<'_>, at: Millis) -> Invocation {
         let (mut target, schedule_arn) = (self.settings.target.clone(), &self.settings.arn);
         let input = target
             .input
@@ -74,29 +74,8 @@ impl Schedule {
     }
 }
 
-pub(crate) fn source(id: &str) -> String {
+pub fn source(id: &str) -> String {
     format!("schedule/{id}")
-}
-
-/// The timer is due.
-pub(crate) fn fire(cx: &Context<'_>, mut schedule: Record<Schedule>, step: &mut Step<'_>) {
-    let id = schedule.id().to_owned();
-    if let Some(due) = schedule.data.timer.take(&id, cx.now) {
-        occur(
-            cx,
-            &mut RunHistory::of(cx.state, &source(&id)),
-            due,
-            schedule.data.invocation(cx, due.last),
-            step,
-            true,
-        );
-    }
-    schedule.due_at = schedule.data.timer.due_at(&id);
-    if schedule.due_at.is_none() && schedule.data.settings.action_after_completion == "DELETE" {
-        step.changes.delete(&schedule);
-    } else {
-        step.changes.put(&schedule);
-    }
 }
 
 pub(super) fn needs(

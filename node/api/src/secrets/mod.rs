@@ -4,8 +4,6 @@ mod listing;
 mod password;
 pub(crate) mod rows;
 mod secret;
-#[cfg(test)]
-mod tests;
 mod types;
 mod versions;
 
@@ -35,9 +33,9 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, read, "DescribeSecret", "secret:{SecretId}", secret::describe),
         operation!(NAME, read, "GetRandomPassword", "*", password::generate),
         operation!(NAME, read, "GetResourcePolicy", "secret:{SecretId}", secret::resource_policy),
-        operation!(NAME, read, "GetSecretValue", "secret:{SecretId}", versions::get),
+        operation!(NAME, read, "GetSecretValue", "secret:{SecretId}", versions::get).audited(true),
         operation!(NAME, list, "ListSecretVersionIds", "secret:{SecretId}", listing::versions),
-        operation!(NAME, list, "ListSecrets", "*", listing::secrets),
+        operation!(NAME, list, "ListSecrets", "*", listing::secrets).point_in_time(),
         operation!(NAME, write, "PutSecretValue", "secret:{SecretId}", versions::put),
         operation!(NAME, write, "RestoreSecret", "secret:{SecretId}", secret::restore),
         operation!(NAME, tag, "TagResource", "secret:{SecretId}", secret::find_tagged),

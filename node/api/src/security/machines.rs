@@ -18,7 +18,7 @@ use crate::records::{Changes, Record, Resource};
 /// What an instance has in place of the attribute `quorate.ingress` if its token did not allow that.
 pub const INGRESS_REFUSED: &str = "quorate.ingress.refused";
 /// A row for each instance that has a key, by the instance's id.
-const BOUND: &str = "quorate:bound-instance";
+pub(crate) const BOUND: &str = "quorate:bound-instance";
 /// A node may repeat its request this long. The state remembers the invitation's request id for longer, so the node gets one id.
 const REPEATABLE_MS: u64 = 60_000;
 
@@ -30,7 +30,7 @@ pub struct Machine {
     /// The instance's cluster.
     pub cluster: ClusterName,
     /// The id of the token that it joined with.
-    token: String,
+    pub token: String,
     /// Its token did not allow the attribute `quorate.ingress`.
     #[serde(default)]
     pub is_ingress_denied: bool,

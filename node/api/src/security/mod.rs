@@ -3,9 +3,7 @@
 pub(crate) mod key_file;
 pub(crate) mod machines;
 pub(crate) mod operations;
-#[cfg(test)]
-mod tests;
-pub(crate) mod tokens;
+pub mod tokens;
 
 use quorate_aws::exception::Exception;
 use quorate_core::documents::Document;
@@ -93,7 +91,7 @@ impl Settings {
     }
 
     /// How often the CA was rotated.
-    pub(crate) fn generation(&self) -> usize {
+    pub fn generation(&self) -> usize {
         self.rotated.len()
     }
 

@@ -165,7 +165,7 @@ fn new(
 }
 
 /// Adds the token of a machine that managed scaling creates, and returns its id.
-pub(crate) fn issue_for_machine(
+pub fn issue_for_machine(
     cx: &Context<'_>,
     cluster: &ClusterName,
     created_by: String,
@@ -178,11 +178,13 @@ pub(crate) fn issue_for_machine(
     token.key.id
 }
 
-pub(crate) fn used_by(state: &State, id: &str) -> Option<InstanceId> {
+/// The instance that joined with a single-use token.
+pub fn used_by(state: &State, id: &str) -> Option<InstanceId> {
     Record::<Token>::get(state, id)?.data.instance
 }
 
-pub(crate) fn revoke_if_kept(state: &State, id: &str, changes: &mut Changes) {
+/// Does nothing if the token has been forgotten.
+pub fn revoke_if_kept(state: &State, id: &str, changes: &mut Changes) {
     if let Some(mut token) = Record::<Token>::get(state, id) {
         token.data.is_revoked = true;
         changes.put(&token);
@@ -207,7 +209,7 @@ pub(crate) fn created(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exce
 }
 
 /// What a machine joins with.
-pub(crate) fn text(cx: &Context<'_>, id: &str) -> Result<String, Exception> {
+pub fn text(cx: &Context<'_>, id: &str) -> Result<String, Exception> {
     let token = find(cx.state, id)?;
     let addresses = cx
         .state

@@ -4,8 +4,6 @@ mod instances;
 mod listing;
 mod parameters;
 pub(crate) mod rows;
-#[cfg(test)]
-mod tests;
 mod types;
 
 use quorate_aws::codec::Protocol;
@@ -33,11 +31,11 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, write, "DeleteParameter", "parameter/{Name}", parameters::delete),
         operation!(NAME, write, "DeleteParameters", "parameter/{Names}", parameters::delete_many),
         operation!(NAME, list, "DescribeInstanceInformation", "*", instances::describe),
-        operation!(NAME, list, "DescribeParameters", "*", listing::describe),
-        operation!(NAME, read, "GetParameter", "parameter/{Name}", parameters::get),
-        operation!(NAME, list, "GetParameterHistory", "parameter/{Name}", listing::history),
-        operation!(NAME, read, "GetParameters", "parameter/{Names}", parameters::get_many),
-        operation!(NAME, list, "GetParametersByPath", "parameter/{Path}", listing::by_path),
+        operation!(NAME, list, "DescribeParameters", "*", listing::describe).point_in_time(),
+        operation!(NAME, read, "GetParameter", "parameter/{Name}", parameters::get).audited(true),
+        operation!(NAME, list, "GetParameterHistory", "parameter/{Name}", listing::history).audited(true),
+        operation!(NAME, read, "GetParameters", "parameter/{Names}", parameters::get_many).audited(true),
+        operation!(NAME, list, "GetParametersByPath", "parameter/{Path}", listing::by_path).audited(true),
         operation!(NAME, write, "LabelParameterVersion", "parameter/{Name}", parameters::label),
         operation!(NAME, list_tags, "ListTagsForResource", "parameter/{ResourceId}", parameters::find_tagged),
         operation!(NAME, write, "PutParameter", "parameter/{Name}", parameters::put),

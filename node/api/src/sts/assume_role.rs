@@ -12,7 +12,8 @@ use super::types::{AssumeRoleRequest, AssumeRoleResponse, AssumedRoleUser, Crede
 use crate::access::{KeyStamp, Need, each_named};
 use crate::admin::access_keys;
 use crate::context::Context;
-use crate::iam::{EntityKind, default_document, parse_policy};
+use crate::iam::documents::parse_policy;
+use crate::identity::rows::{EntityKind, default_document};
 use crate::operation::Operation;
 use crate::security::Settings;
 
@@ -48,7 +49,7 @@ pub(super) fn assume_role(
 ) -> Result<AssumeRoleResponse, Exception> {
     let _checked_by_the_trust_policy = &request.external_id;
     let name = role_name(cx, &request.role_arn)?;
-    if !access_keys::is_iam_name(&request.role_session_name, 2..=64) {
+    if !crate::identity::is_iam_name(&request.role_session_name, 2..=64) {
         return Err(Exception::invalid_parameter(
             "roleSessionName must have 2 to 64 letters, digits and characters of +=,.@_-",
         ));
@@ -182,7 +183,7 @@ fn role_name<'a>(cx: &Context<'_>, arn: &'a str) -> Result<&'a str, Exception> {
     let name = arn
         .strip_prefix(&ours)
         .and_then(|path| path.rsplit('/').next());
-    let name = name.filter(|name| access_keys::is_iam_name(name, 1..=64));
+    let name = name.filter(|name| crate::identity::is_iam_name(name, 1..=64));
     name.ok_or_else(|| {
         Exception::invalid_parameter(format!(
             "roleArn must be a role of this account: {ours}NAME"

@@ -22,7 +22,7 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
     model: embedded_model!(Kind::InvalidParameter),
     needs: assume_role::needs,
     operations: &[
-        operation!(NAME, read, "AssumeRole", "{RoleArn}", assume_role::assume_role),
+        operation!(NAME, read, "AssumeRole", "{RoleArn}", assume_role::assume_role).audited(true),
         operation!(NAME, local, "GetCallerIdentity", "*", identity::get),
     ],
 };

@@ -67,7 +67,7 @@ impl Session {
     }
 
     /// The token, which its holder sends with each request, and the secret.
-    pub(crate) fn seal(&self, keychain: &Keychain) -> (String, String) {
+    pub fn seal(&self, keychain: &Keychain) -> (String, String) {
         let token = keychain.seal_token(NAME, self);
         let secret = secret(keychain, &token);
         (token, secret)

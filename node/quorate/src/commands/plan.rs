@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{Asking, pair};
 use crate::failure::{Exit, Failure};
-use crate::handed_in;
+use crate::input_file;
 use crate::render::{list, short, show, table, text};
 
 pub(crate) const EXIT_CODES: &str = "\
@@ -127,8 +127,8 @@ fn thought(command: &PlanCommand) -> Result<Value, Failure> {
 /// A bad file is exit code 1 here, as it was in the first release.
 fn definition(file: &Path) -> Result<Value, Failure> {
     let read = || {
-        let given = registrable(handed_in::object(file)?);
-        handed_in::check_members(file, "RegisterTaskDefinition", &given)?;
+        let given = registrable(input_file::object(file)?);
+        input_file::check_members(file, "RegisterTaskDefinition", &given)?;
         Ok(Value::Object(given))
     };
     read().map_err(|failure: Failure| failure.coded(Exit::Failed as u8))

@@ -8,7 +8,7 @@ use figment::value::{Dict, Value as Setting};
 use serde_json::{Map, Value, json};
 
 use super::SettingsError;
-use crate::handed_in;
+use crate::input_file;
 
 /// Features that an agent always has. `true` asks for nothing.
 const ALWAYS_ON: [&str; 5] = [
@@ -33,7 +33,7 @@ pub(crate) fn read(
     if path.as_os_str().is_empty() {
         return Ok(EcsConfig::default());
     }
-    let text = match handed_in::text(path) {
+    let text = match input_file::text(path) {
         Err(error)
             if error.kind() == ErrorKind::NotFound
                 && path == quorate_agent::Config::default().ecs_config =>

@@ -1,6 +1,6 @@
 //! An entry of the setting `scaling-groups`.
 
-use quorate_api::fleet::GroupLimits;
+use quorate_controllers::machines::GroupLimits;
 use serde::{Deserialize, Serialize};
 
 use super::Span;

@@ -44,6 +44,10 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::security::Connection;
 
+/// The fingerprint of an agent's key, as a request extension, where a transport other than TLS has verified it. A client cannot set one.
+#[derive(Clone)]
+pub struct AgentKey(pub String);
+
 /// Streams open at once: as many instances as a node is made for, in case it is the last one standing.
 const STREAMS_MAX: usize = 20_000;
 /// Words on their way to one agent. An agent that does not take them in time is cut off and starts over elsewhere.
@@ -156,7 +160,9 @@ impl AgentGateway for Dispatch {
         let (say, outbox) = mpsc::channel(OUTBOX_WORDS);
         let conversation = Conversation::new(
             Arc::clone(&self.dispatcher),
-            Connection::key(&request).map(|key| key.fingerprint()),
+            Connection::key(&request)
+                .map(|key| key.fingerprint())
+                .or_else(|| Some(request.extensions().get::<AgentKey>()?.0.clone())),
             request.into_inner(),
             say,
             seat,

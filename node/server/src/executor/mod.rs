@@ -13,9 +13,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use quorate_api::access::launch::Authorized;
 use quorate_api::access::{self, RightsCache};
 use quorate_api::keychain::Keychain;
+use quorate_api::launch::Authorized;
 use quorate_api::{Caller, Context, Handler, Intent, MonitoringFn, Operation, Outcome, admin, ecs};
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::Input;
@@ -150,6 +150,10 @@ impl Executor {
     pub(crate) fn attach(&self, security: Arc<Security>, monitor: Arc<Monitor>) {
         self.security.get_or_init(|| security);
         self.monitor.get_or_init(|| monitor);
+    }
+
+    pub(crate) fn monitor(&self) -> Option<&Arc<Monitor>> {
+        self.monitor.get()
     }
 
     pub(crate) fn security(&self) -> Option<&Arc<Security>> {
@@ -394,14 +398,9 @@ impl Executor {
         }
     }
 
-    /// For the decisions of schedules and rules: the caller has no rights, and the time is the machine's.
+    /// For the node's own work: the caller has no rights.
     pub(crate) fn with_context<T>(&self, state: &State, work: impl FnOnce(&Context<'_>) -> T) -> T {
-        let caller = Caller::default();
-        let plain = self.context_of(state, &caller);
-        work(&Context {
-            now: plain.wall,
-            ..plain
-        })
+        work(&self.context_of(state, &Caller::default()))
     }
 
     fn context_of<'a>(&'a self, state: &'a State, caller: &'a Caller) -> Context<'a> {
@@ -473,7 +472,7 @@ impl Executor {
         }
         quorate_api::quotas::check(&state, &intent)?;
         let input = || operation.input(&request.body);
-        access::launch::authorize(&cx, operation, input, intent)
+        quorate_api::launch::authorize(&cx, operation, input, intent)
             .inspect_err(|denial| self.record_denial(&cx, operation, denial))
     }
 

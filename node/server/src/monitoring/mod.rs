@@ -4,7 +4,6 @@
 //! call in on connections of their own, and the work runs outside Raft's runtime.
 
 mod agents;
-mod evaluation;
 mod ingest;
 mod local;
 mod metrics;
@@ -26,6 +25,7 @@ use quorate_logstore::Store;
 use quorate_proto::monitoring::InstanceUsage;
 use quorate_proto::monitoring::agent_monitoring_server::AgentMonitoringServer;
 use quorate_proto::monitoring::node_monitoring_server::NodeMonitoringServer;
+use quorate_proto::monitoring::{NodeReply, SeriesQuery, SeriesRange, node_request};
 use quorate_raft::{Connect, Consensus, Wire};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -129,10 +129,18 @@ impl Monitor {
             self.maintain_store(),
             self.repair_copies(),
             self.share_points(),
-            self.sample_state(),
-            self.evaluate_alarms(),
-            self.scale_services()
+            self.sample_state()
         );
+    }
+
+    /// The samples that each node has.
+    pub(crate) async fn read_series(self: &Arc<Self>, ranges: Vec<SeriesRange>) -> Vec<NodeReply> {
+        self.ask_all(&node_request::Kind::Series(SeriesQuery {
+            ranges,
+            ..SeriesQuery::default()
+        }))
+        .await
+        .replies
     }
 
     /// Runs `work` until the node stops.

@@ -5,7 +5,7 @@ use quorate_bugs::Bug;
 
 use super::report::each;
 use super::{Arguments, child};
-use crate::plan::{Application, Plan, Schedules};
+use crate::plan::{Application, Plan, Schedules, Upkeep};
 use crate::run::Verdict;
 
 /// Seeds within which each has to be found.
@@ -92,6 +92,11 @@ fn world(arguments: &Arguments, bug: Bug, seed: u64) -> Plan {
         Bug::NeverStepsDown => plan.with_permanent_faults(),
         Bug::MassSilenceIgnored => Plan::of_application(seed, Application::Outages),
         Bug::ReleaseUnchecked => Plan::of_application(seed, Application::Volumes),
+        Bug::BusyMachineDestroyed
+        | Bug::ScalingRepeated
+        | Bug::AlarmOnMissingData
+        | Bug::OrderRepeatedAtOnce => Plan::of_upkeep(seed, Upkeep::Scaling),
+        Bug::RollTooWide => Plan::of_upkeep(seed, Upkeep::Rolls),
         Bug::StopsBeforeDrain => plan.with_balancers(),
         Bug::OccurrenceMissed | Bug::OccurrenceTwice => Plan::of_schedules(
             seed,

@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use clap::Parser;
 
-use crate::plan::{Application, Plan, Schedules};
+use crate::plan::{Application, Plan, Schedules, Upkeep};
 
 /// Runs the whole control plane in simulated worlds and says whether it kept its promises.
 #[derive(Clone, Debug, Parser)]
@@ -63,6 +63,9 @@ struct Arguments {
     /// Worlds of a web service and a database on a sticky volume only; otherwise a sixth of all worlds are such.
     #[arg(long, conflicts_with_all = ["usual", "services", "schedules", "permanent_faults", "slow"])]
     application: bool,
+    /// Worlds in which a service and its machines are scaled, or instances are rolled, while leaders fail.
+    #[arg(long, conflicts_with_all = ["usual", "services", "schedules", "application", "permanent_faults", "slow"])]
+    controllers: bool,
     /// Add faults that never end to every world.
     #[arg(long, conflicts_with = "schedules")]
     permanent_faults: bool,
@@ -136,6 +139,9 @@ fn command(arguments: &Arguments) -> Result<bool> {
 
 impl Arguments {
     fn draw(&self, seed: u64) -> Plan {
+        if self.controllers {
+            return Plan::of_upkeep(seed, Upkeep::of(seed));
+        }
         if self.application {
             return Plan::of_application(seed, Application::of(seed));
         }

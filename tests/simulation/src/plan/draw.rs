@@ -305,6 +305,7 @@ impl Plan {
             mix: Mix::draw(rng),
             schedules: super::Schedules::default(),
             application: None,
+            upkeep: None,
             faults: Vec::new(),
         };
         plan.faults = Drawing { size, rng }.faults(plan.safety_ms);

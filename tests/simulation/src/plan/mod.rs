@@ -6,6 +6,7 @@ mod availability;
 mod draw;
 mod fault;
 mod schedules;
+mod upkeep;
 
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use crate::world::network::Weather;
 pub use application::Application;
 pub use fault::{Damage, Fault, Order, Target, What};
 pub use schedules::{SCHEDULES_BEGIN_MS, Schedules};
+pub use upkeep::Upkeep;
 
 /// Everything about a run. Two runs of equal plans are equal.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -60,6 +62,9 @@ pub struct Plan {
     /// Set if an application is created at the start.
     #[serde(default)]
     pub application: Option<Application>,
+    /// Set if the controllers are given work at the start.
+    #[serde(default)]
+    pub upkeep: Option<Upkeep>,
     /// What goes wrong, by the time at which it begins.
     pub faults: Vec<Fault>,
 }

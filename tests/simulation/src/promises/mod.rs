@@ -33,6 +33,7 @@ mod table;
 mod tests;
 mod timeline;
 mod truth;
+mod upkeep;
 mod view;
 mod watch;
 mod wishes;

@@ -22,6 +22,7 @@ use super::reports::Reports;
 use super::resources::Held;
 use super::restore::Restore;
 use super::status::Forward;
+use super::upkeep;
 use super::wishes::Wishes;
 
 /// What promises have to know of the run they judge.
@@ -35,6 +36,8 @@ pub struct Settings {
     pub occurrences: u64,
     /// Only the control plane fails, and nobody asks for a stop.
     pub has_only_outages: bool,
+    /// What the controllers are given to do.
+    pub upkeep: Option<crate::plan::Upkeep>,
 }
 
 /// A promise, as people read of it.
@@ -200,6 +203,26 @@ rows! {
     "At most one container runs with a sticky volume, unless an operator has used force",
     "docs/task-definitions.md, sticky volumes",
     "Services that want more than one task; copies of a machine";
+
+    "I22 machines", |settings| upkeep::of::<upkeep::Machines>(settings.upkeep),
+    "Managed scaling destroys no machine on which a container runs",
+    "The manual, managed scaling",
+    "Machines that have failed, and drains that take more than an hour";
+
+    "I23 rolls", |settings| upkeep::of::<upkeep::Rolls>(settings.upkeep),
+    "A roll never has more instances out of service than its number, and does not fail when only the control plane does",
+    "The manual, rolls",
+    "Hooks that fail, and machines that restart";
+
+    "I24 scaling", |settings| upkeep::of::<upkeep::Scaling>(settings.upkeep),
+    "Each scaling activity changes the desired count once, and none is repeated within its cooldown",
+    "Application Auto Scaling, step scaling policies",
+    "Target tracking and scheduled actions";
+
+    "I25 alarms", |settings| upkeep::of::<upkeep::Alarms>(settings.upkeep),
+    "An alarm goes off only while its metric breaches",
+    "CloudWatch, evaluating an alarm",
+    "How samples reach the nodes";
 }
 
 #[cfg(test)]
@@ -216,7 +239,7 @@ mod tests {
             .collect();
         let wanted = [
             "I1", "I2", "I3", "I4", "I5", "I6", "I7", "I8", "I9", "I10", "I11", "I12", "I13",
-            "I15", "I16", "I17", "I18", "I20", "I21",
+            "I15", "I16", "I17", "I18", "I20", "I21", "I22", "I23", "I24", "I25",
         ];
         assert_eq!(numbers, BTreeSet::from(wanted));
         let names: BTreeSet<&str> = TABLE.iter().map(|row| row.name).collect();

@@ -17,6 +17,7 @@ use super::hosts::Host;
 use super::looking::Looking;
 use super::nemesis;
 use super::nodes::Node;
+use super::outside::Provided;
 use crate::moment::{HostView, Moment, Phase};
 use crate::plan::{Plan, Target};
 use crate::promises::Settings;
@@ -39,6 +40,7 @@ struct Shared {
     nodes: Mutex<BTreeMap<NodeId, Node>>,
     /// The machines of the plan, then those of clones, which come and go.
     hosts: Mutex<Vec<Host>>,
+    provided: Provided,
     looking: Looking,
     /// Faults end when this is cancelled.
     faults_over: CancellationToken,
@@ -66,11 +68,13 @@ impl Cluster {
             seed: plan.seed,
             lost_after: Duration::from_millis(plan.lost_after_ms),
             occurrences: plan.schedules.count * plan.schedules.minutes,
+            upkeep: plan.upkeep,
             has_only_outages: plan.application == Some(crate::plan::Application::Outages),
         };
         let shared = Shared {
             nodes: Mutex::new(nodes.collect()),
             hosts: Mutex::default(),
+            provided: Provided::default(),
             looking: Looking::new(history.clone(), &settings, trace.clone()),
             faults_over: CancellationToken::new(),
             calls: AtomicU64::new(0),
@@ -162,6 +166,10 @@ impl Cluster {
 
     pub(super) fn history(&self) -> &History {
         &self.shared.history
+    }
+
+    pub(super) fn provided(&self) -> &Provided {
+        &self.shared.provided
     }
 
     pub(super) fn looking(&self) -> &Looking {

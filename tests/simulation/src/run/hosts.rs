@@ -8,17 +8,22 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_agent::{
-    Addresses, AgentError, Clock, Connect, Environment, Identity, IdentityStore, run_in,
+    Addresses, AgentError, Clock, Connect, Environment, HookRunner, Identity, IdentityStore,
+    run_with_hooks,
 };
 use quorate_core::balancing::PROXY_CAPABILITY;
 use quorate_core::state::COPIES_CAPABILITY;
 use quorate_core::state::health::CONFIRMATION_CAPABILITY;
-use tokio::time::sleep;
+use quorate_proto::agent::HookReport;
+use quorate_server::dispatch::AgentKey;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
+use tower::ServiceExt as _;
 
 use crate::moment::HostView;
 use crate::plan::Plan;
 use crate::trace::{Event, Trace};
+use crate::workload::upkeep::HOOK;
 use crate::world::clocks::WallClock;
 use crate::world::machine::{Engine, Machine};
 use crate::world::network::Network;
@@ -41,6 +46,8 @@ struct Shared {
     clone_of: Option<u32>,
     machine: Machine,
     store: Store,
+    /// Only a machine that joined with a token has one.
+    key: std::sync::OnceLock<AgentKey>,
     nodes: Vec<String>,
     cleanup_wait: Duration,
     network: Network,
@@ -103,6 +110,7 @@ impl Host {
             clone_of: clone_of.map(Host::number),
             machine: Machine::new(number, seed, clock, trace.clone()),
             store,
+            key: std::sync::OnceLock::new(),
             nodes: (1..=plan.nodes + plan.newcomers())
                 .map(|id| format!("n{id}:6571"))
                 .collect(),
@@ -116,6 +124,10 @@ impl Host {
         Self {
             shared: Arc::new(shared),
         }
+    }
+
+    pub(super) fn set_key(&self, fingerprint: String) {
+        self.shared.key.get_or_init(|| AgentKey(fingerprint));
     }
 
     pub(super) fn number(&self) -> u32 {
@@ -220,10 +232,28 @@ impl Host {
 
     async fn agent(&self, life: &Life) -> Result<(), AgentError> {
         let shared = &self.shared;
-        let (network, from) = (shared.network.clone(), life.clone());
+        let (network, from, key) = (
+            shared.network.clone(),
+            life.clone(),
+            shared.key.get().cloned(),
+        );
         let connect = Connect::new(move |address| {
-            let (network, from, address) = (network.clone(), from.clone(), address.to_owned());
-            async move { network.connect(&from, &address).await }
+            let (network, from, address, key) = (
+                network.clone(),
+                from.clone(),
+                address.to_owned(),
+                key.clone(),
+            );
+            async move {
+                let wire = network.connect(&from, &address).await?;
+                Ok(quorate_agent::Wire::new(wire.map_request(
+                    move |mut request: http::Request<_>| {
+                        key.clone()
+                            .and_then(|key| request.extensions_mut().insert(key));
+                        request
+                    },
+                )))
+            }
         });
         let clock = shared.machine.clock().clone();
         let environment = Environment {
@@ -235,7 +265,25 @@ impl Host {
             clock: Clock::new(move || i64::try_from(clock.wall_ms()).unwrap_or(i64::MAX)),
             cleanup_wait: shared.cleanup_wait,
         };
-        run_in(environment, CancellationToken::new(), || {}).await
+        run_with_hooks(environment, self.hooks(), CancellationToken::new(), || {}).await
+    }
+
+    /// A hook succeeds, and takes longer on each further machine.
+    fn hooks(&self) -> HookRunner {
+        let (started, takes) = (
+            Mutex::new(BTreeMap::new()),
+            Duration::from_secs(3 * u64::from(self.shared.number)),
+        );
+        Arc::new(move |request| HookReport {
+            id: request.id.clone(),
+            has_ended: started
+                .lock()
+                .entry(request.id.clone())
+                .or_insert_with(Instant::now)
+                .elapsed()
+                >= takes,
+            ..HookReport::default()
+        })
     }
 
     /// What the agent would measure on a real machine.
@@ -251,6 +299,7 @@ impl Host {
             ("quorate.capability.volumes", ""),
             ("quorate.runtime", "simulated"),
             ("ecs.capability.task-eni", ""),
+            (&format!("quorate.hook.{HOOK}"), ""),
             (
                 "quorate.address",
                 &self.shared.machine.address().to_string(),

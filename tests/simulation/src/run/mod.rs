@@ -12,6 +12,7 @@ mod looking;
 mod nemesis;
 mod nodes;
 mod operator;
+mod outside;
 mod panics;
 
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use self::cluster::Cluster;
 use self::gate::Gate;
 use crate::api::{Api, Call, Outcome};
 use crate::entropy;
-use crate::plan::{Application, Plan};
+use crate::plan::{Application, Plan, Upkeep};
 use crate::trace::Trace;
 use crate::workload;
 
@@ -163,6 +164,7 @@ async fn stages(cluster: &Cluster, plan: &Plan) -> Result<(), Breach> {
         .await
         .map_err(|why| breach("schedules", &why))?;
     start_application(cluster, &gate).await?;
+    start_upkeep(cluster, &gate).await?;
     cluster
         .looking()
         .unbroken_for(plan.safety().saturating_sub(began.elapsed()))
@@ -205,6 +207,22 @@ async fn start_application(cluster: &Cluster, gate: &Arc<Gate>) -> Result<(), Br
                     workload::move_volumes(gate.as_ref(), cluster.plan().seed, records).await;
                 }),
         );
+    }
+    Ok(())
+}
+
+async fn start_upkeep(cluster: &Cluster, gate: &Arc<Gate>) -> Result<(), Breach> {
+    let Some(upkeep) = cluster.plan().upkeep else {
+        return Ok(());
+    };
+    workload::upkeep::create_upkeep(gate.as_ref(), upkeep)
+        .await
+        .map_err(|why| breach("upkeep", &why))?;
+    if upkeep == Upkeep::Rolls {
+        let (gate, faults_over) = (Arc::clone(gate), cluster.faults_over().clone());
+        tokio::spawn(faults_over.run_until_cancelled_owned(async move {
+            workload::upkeep::start_rolls(gate.as_ref()).await;
+        }));
     }
     Ok(())
 }

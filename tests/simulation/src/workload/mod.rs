@@ -13,7 +13,8 @@ mod mix;
 mod schedules;
 mod service_mix;
 mod service_wish;
-mod setup;
+pub(crate) mod setup;
+pub mod upkeep;
 mod wish;
 
 pub use application::{DATABASE, FORCED, VOLUME, create_application, move_volumes};

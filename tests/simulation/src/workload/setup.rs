@@ -8,12 +8,13 @@ use crate::api::{Api, Call, Outcome};
 
 const TRIES: usize = 5;
 
-pub(super) async fn call(
+/// The response.
+pub(crate) async fn call(
     api: &dyn Api,
     service: &'static str,
     operation: &'static str,
     body: Value,
-) -> Result<(), String> {
+) -> Result<Value, String> {
     let mut last = Outcome::NotSent;
     for _ in 0..TRIES {
         last = api
@@ -26,8 +27,10 @@ pub(super) async fn call(
                 patience: Duration::from_secs(5),
             })
             .await;
-        if matches!(&last, Outcome::Answered(answer) if answer.status == 200) {
-            return Ok(());
+        if let Outcome::Answered(answer) = &last
+            && answer.status == 200
+        {
+            return Ok(answer.body.clone());
         }
     }
     Err(format!("{operation}: {last:?}"))

@@ -14,7 +14,7 @@ use super::instance::facts;
 use super::task::TaskJson;
 
 /// The event at `point`.
-pub(crate) fn event(arn_scope: &ArnScope, point: Point, event: &Event) -> Value {
+pub fn event(arn_scope: &ArnScope, point: Point, event: &Event) -> Value {
     let (detail_type, resource, mut detail) = match &event.what {
         What::Task { task, instance } => (
             "ECS Task State Change",

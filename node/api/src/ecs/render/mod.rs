@@ -4,7 +4,7 @@ pub(crate) mod capacity;
 pub(crate) mod cluster;
 pub(crate) mod definition;
 pub(crate) mod deployment;
-pub(crate) mod event;
+pub mod event;
 pub(crate) mod explained;
 pub(crate) mod instance;
 pub(crate) mod raw_object;

@@ -168,7 +168,7 @@ fn split(mut input: Input) -> (Map<String, Value>, Map<String, Value>) {
 pub(super) fn runnable<'a>(cx: &Context<'a>, text: &str) -> Result<&'a TaskDefinition, Exception> {
     let definition = definitions::usable(cx, text)?;
     unsupported::check_runnable(cx, definition)?;
-    cx.task_roles().check(&definition.features().roles)?;
+    crate::TaskRoles::of(cx).check(&definition.features().roles)?;
     Ok(definition)
 }
 

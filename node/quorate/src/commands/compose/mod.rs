@@ -4,7 +4,6 @@
 //! changes, and once to make them.
 
 mod apply;
-mod file;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,11 +12,11 @@ use clap::Args;
 use serde_json::json;
 
 use self::apply::Applier;
-use self::file::{Project, Sources};
 use super::Asking;
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::render::{Format, print, show, table};
+use quorate_compose::{Project, Sources};
 
 /// In Compose's order of preference.
 const FILE_NAMES: [&str; 4] = [
@@ -119,7 +118,7 @@ pub(crate) async fn up(args: &UpArgs, asking: &Asking) -> Result<(), Failure> {
 /// With a name, it needs no file.
 pub(crate) async fn down(args: &ProjectArgs, asking: &Asking) -> Result<(), Failure> {
     let name = match &args.project_name {
-        Some(name) => file::project_name(name),
+        Some(name) => quorate_compose::project_name(name),
         None => args.sources()?.name(None),
     };
     converge(

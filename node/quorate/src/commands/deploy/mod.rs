@@ -20,7 +20,7 @@ use self::screen::{Outcome, Screen};
 use self::watch::{Progress, Seen, Target, Verdict, Watch};
 use super::Asking;
 use crate::failure::{Exit, Failure};
-use crate::handed_in;
+use crate::input_file;
 use crate::render::{list, short, text};
 use crate::signals::Endings;
 
@@ -201,8 +201,8 @@ fn wanted(args: &DeployArgs, current: Value) -> Result<Map<String, Value>, Failu
     let mut definition = match &args.file {
         None => current,
         Some(file) => {
-            let mut given = registrable(handed_in::object(file)?);
-            handed_in::check_members(file, "RegisterTaskDefinition", &given)?;
+            let mut given = registrable(input_file::object(file)?);
+            input_file::check_members(file, "RegisterTaskDefinition", &given)?;
             if let (None, Some(family)) = (given.get("family"), current.get("family")) {
                 given.insert("family".into(), family.clone());
             }

@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::{Map, Value, json};
 
 use crate::failure::Failure;
-use crate::handed_in;
+use crate::input_file;
 
 /// The flags of `create` and `update`. What no flag says is not sent, and the cluster decides.
 #[derive(Args, Debug, Default)]
@@ -52,8 +52,8 @@ impl Wanted {
         let Some(file) = &self.file else {
             return Ok(self.over(Map::new()));
         };
-        let given = handed_in::object(file)?;
-        handed_in::check_members(file, operation, &given)?;
+        let given = input_file::object(file)?;
+        input_file::check_members(file, operation, &given)?;
         Ok(self.over(given))
     }
 

@@ -49,6 +49,7 @@ impl Stage {
             lost_after: Duration::from_secs(60),
             occurrences: 0,
             has_only_outages: true,
+            upkeep: None,
         };
         let mut watch = Watch::new(History::default(), &settings);
         watch.keep_only(name);

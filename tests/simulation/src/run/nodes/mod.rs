@@ -51,6 +51,8 @@ struct Shared {
     token: Option<Token>,
     config: ConsensusConfig,
     policy: Policy,
+    /// Set when it is first started.
+    cluster: std::sync::OnceLock<Cluster>,
     disk: Disk,
     clock: WallClock,
     network: Network,
@@ -142,6 +144,7 @@ impl Node {
             token,
             config,
             policy,
+            cluster: std::sync::OnceLock::new(),
             disk: Disk::new(plan.seed.rotate_left(8) ^ id.0, plan.sync_us, trace.clone()),
             clock,
             network: network.clone(),
@@ -305,6 +308,7 @@ impl Node {
 
     /// Keeps the node alive until the run ends, or until it may not come back.
     pub(super) async fn keep(self, cluster: Cluster) {
+        self.shared.cluster.get_or_init(|| cluster.clone());
         while !self.is_gone() {
             let life = self.begin();
             let end = match self.live(&life, &cluster).await {
@@ -469,11 +473,16 @@ impl Node {
             region: "us-east-1".into(),
             account: "000000000000".into(),
         };
-        let rooms = NodeServices::open(
+        let rooms = NodeServices::open_with(
             consensus.clone(),
             realm,
             shared.policy,
             Arc::new(Keychain::new([7; 32])),
+            |_| {
+                Arc::new(super::outside::Simulated::new(
+                    shared.cluster.get().expect("`keep` has set it").clone(),
+                ))
+            },
         );
         shared.network.serve(&self.address(), life, rooms.routes());
         rooms

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::super::file::{Port, Service};
 use super::network::Network;
 use super::{Applier, Endpoint, Result};
 use crate::commands::lb::{all, provision};
 use crate::failure::{Exit, Failure};
 use crate::render::text;
+use quorate_compose::{Port, Service};
 
 /// The ARNs of target groups, by published port.
 pub(super) type Groups = BTreeMap<u16, Value>;

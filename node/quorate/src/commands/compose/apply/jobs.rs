@@ -3,10 +3,10 @@
 use quorate_client::{TaskStatus, client_token};
 use serde_json::{Value, json};
 
-use super::super::file::Service;
 use super::{Applier, Change, Result};
 use crate::failure::{Exit, Failure};
 use crate::render::{list, short, text};
+use quorate_compose::Service;
 
 /// On the revision of a task that has succeeded.
 pub(super) const DONE_TAG: &str = "quorate:compose-completed";

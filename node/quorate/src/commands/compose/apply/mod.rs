@@ -14,9 +14,9 @@ use quorate_client::Client;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::file::Project;
 use crate::failure::{Exit, Failure};
 use crate::render::{list, print, text};
+use quorate_compose::Project;
 
 const PROJECT_TAG: &str = "quorate:compose-project";
 const CLUSTER_TAG: &str = "quorate:compose-cluster";

@@ -5,7 +5,6 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio::time::{Duration, Instant, sleep};
 
-use super::super::file::{Condition, Service};
 use super::balancer::Groups;
 use super::jobs::DONE_TAG;
 use super::network::Network;
@@ -14,6 +13,7 @@ use super::{Applier, PROJECT_TAG, Result, tag};
 use crate::commands::service::stable;
 use crate::failure::{Exit, Failure};
 use crate::render::{list, short, text};
+use quorate_compose::{Condition, Service};
 
 /// Of the definition as it was sent, which the API returns with defaults added.
 const HASH_TAG: &str = "quorate:compose-hash";

@@ -1,0 +1,56 @@
+//! Checks of the policy documents that requests give.
+
+use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::policy::{Policy, PolicyKind};
+use quorate_core::State;
+
+use crate::access::conditions::{ineffective_deny, unavailable};
+use crate::identity::rows::{Entity, EntityKind, ManagedPolicy};
+use crate::records::Resource as _;
+
+/// Parses a document that a request gives. Stored ones were accepted by the rules of their time.
+pub fn parse_policy(document: &str, kind: PolicyKind) -> Result<Policy, Exception> {
+    let malformed = |why| Exception::new(Kind::Modeled("MalformedPolicyDocumentException"), why);
+    let policy = Policy::parse(document, kind).map_err(|error| malformed(error.to_string()))?;
+    ineffective_deny(&policy).map_or(Ok(policy), |why| Err(malformed(why)))
+}
+
+/// The stored policies that [`parse_policy`] would refuse for a Deny: the name of each, and why.
+pub(crate) fn with_ineffective_deny(state: &State) -> Vec<(String, String)> {
+    let keys: Vec<String> = unavailable().map(str::to_ascii_lowercase).collect();
+    let suspects = |kind: &'static str| {
+        state.table().resources(kind, "").filter(|row| {
+            let text = row.value.body.text().to_ascii_lowercase();
+            keys.iter().any(|key| text.contains(key))
+        })
+    };
+    let mut documents = Vec::new();
+    for kind in EntityKind::ALL {
+        for entity in suspects(kind.row_kind()).filter_map(|row| row.read::<Entity>()) {
+            let owner = format!("{} {}", kind.word(), entity.name);
+            let inline = entity.inline.into_iter();
+            documents
+                .extend(inline.map(|(name, text)| {
+                    (format!("{name} of {owner}"), text, PolicyKind::Identity)
+                }));
+            documents.extend(
+                entity
+                    .trust_policy
+                    .map(|text| (format!("trust policy of {owner}"), text, PolicyKind::Trust)),
+            );
+        }
+    }
+    for mut policy in suspects(ManagedPolicy::KIND).filter_map(|row| row.read::<ManagedPolicy>()) {
+        let version = policy.versions.remove(&policy.default_version);
+        documents.extend(version.map(|it| (policy.name, it.document, PolicyKind::Identity)));
+    }
+    let found = documents.into_iter().filter_map(|(name, text, kind)| {
+        Some((name, ineffective_deny(&Policy::parse(&text, kind).ok()?)?))
+    });
+    found.collect()
+}
+
+/// As IAM's quotas count it: without white space.
+pub(super) fn policy_size(document: &str) -> usize {
+    document.chars().filter(|c| !c.is_whitespace()).count()
+}

@@ -1,0 +1,405 @@
+//! Rolls and managed scaling, with the leader's decisions applied in process.
+
+use quorate_core::ids::StoreId;
+use quorate_core::state::InstanceStatus;
+use quorate_proto::agent::HookReport;
+
+use super::*;
+use super::{items, text};
+use quorate_api::fleet::hooks;
+use quorate_controllers::machines::{self, GroupLimits, Machines, ProviderCall};
+use quorate_controllers::rolls::Rolls;
+use quorate_controllers::{Call, Controller as _, Observations};
+
+const LIMITS: GroupLimits = GroupLimits {
+    min: 0,
+    max: 3,
+    join_timeout_ms: 600_000,
+    scale_in_after_ms: 900_000,
+};
+
+impl TestApi {
+    /// An instance that fits eight tasks of `web`, with the hooks `patch` and `update`.
+    fn machine(&mut self, id: InstanceId, zone: &str) {
+        let attributes = [
+            ("ecs.availability-zone", zone),
+            ("quorate.hook.patch", ""),
+            ("quorate.hook.update", ""),
+        ];
+        self.apply(Command::RegisterInstance(Box::new(NewInstance {
+            resources: Resources {
+                cpu_units: 1024,
+                memory_mib: 1024,
+                ..Resources::default()
+            },
+            attributes: attributes
+                .map(|(name, value)| (name.into(), value.into()))
+                .into(),
+            ..quorate_core::samples::instance(id.as_u128())
+        })))
+        .unwrap();
+    }
+
+    /// Lets time pass, and applies decisions until there are none. Each is proposed twice, as by a deposed leader.
+    fn upkeep(&mut self, after_s: u64, limits: GroupLimits) -> Vec<ProviderCall> {
+        self.skip_ms(after_s * 1000);
+        for _ in 0..20 {
+            self.wait(0);
+            let (cx, mut mint) = (
+                self.context(find("ecs", "RunTask").unwrap()),
+                self.mint.clone(),
+            );
+            let mut decisions = Machines([("lab".to_owned(), limits)].into()).reconcile(
+                &cx,
+                Observations::default(),
+                &mut mint,
+            );
+            decisions.commands.extend(
+                Rolls
+                    .reconcile(&cx, Observations::default(), &mut mint)
+                    .commands,
+            );
+            if decisions.commands.is_empty() {
+                self.snapshot();
+                let to_provider = |call| match call {
+                    Call::Provider(call) => call,
+                    _ => panic!("only the provider is called"),
+                };
+                return decisions.calls.into_iter().map(to_provider).collect();
+            }
+            for command in decisions.commands {
+                self.apply(command.clone()).unwrap();
+                assert!(self.apply(command).is_err());
+            }
+        }
+        panic!("the decisions come to no end");
+    }
+
+    fn end_hook(&mut self, number: u128, error: &str) {
+        let instance = InstanceId::from_u128(number);
+        let id = hooks::exchange(&self.state, instance, None, self.state.now())
+            .0
+            .unwrap()
+            .id;
+        let report = HookReport {
+            id,
+            has_ended: true,
+            error: error.into(),
+            output: "printed".into(),
+        };
+        self.apply(
+            hooks::exchange(&self.state, instance, Some(report), self.state.now())
+                .1
+                .unwrap(),
+        )
+        .unwrap();
+    }
+
+    /// The status, and the last digit and phase of each instance.
+    fn roll(&mut self, after_s: u64) -> String {
+        self.upkeep(after_s, LIMITS);
+        let roll = self.own_ok("DescribeInstanceRoll", json!({}))["roll"].take();
+        let each = items(&roll["instances"]).iter().map(|one| {
+            format!(
+                " {}:{}",
+                text(&one["containerInstanceArn"]).chars().last().unwrap(),
+                text(&one["phase"])
+            )
+        });
+        text(&roll["status"]).to_owned() + &each.collect::<String>()
+    }
+
+    /// The only node, which knows `state_version`.
+    pub(super) fn record_node(&mut self, state_version: StateVersion) {
+        self.apply(Command::RecordNode {
+            node: NodeId(1),
+            store: StoreId::from_u128(1),
+            peer_address: "a:1".into(),
+            api_address: "a:2".into(),
+            version: String::new(),
+            state_version,
+        })
+        .unwrap();
+    }
+
+    fn with_scaling(scaling: Value, protection: &str) -> Self {
+        let mut api = Self::new();
+        api.record_node(StateVersion::RESILIENCE);
+        let group = json!({"autoScalingGroupArn": "lab", "managedScaling": scaling, "managedTerminationProtection": protection});
+        api.ok(
+            "CreateCapacityProvider",
+            json!({"name": "lab", "autoScalingGroupProvider": group}),
+        );
+        api.ok("PutClusterCapacityProviders", json!({"cluster": "default", "capacityProviders": ["lab"], "defaultCapacityProviderStrategy": [{"capacityProvider": "lab"}]}));
+        api.register(&web());
+        api
+    }
+
+    fn finish(&mut self, call: &ProviderCall, result: Result<(), String>) {
+        self.apply(machines::finish_call(&self.state, call, result, self.state.now()).unwrap())
+            .unwrap();
+    }
+
+    /// Carries out the calls, and returns their actions.
+    fn provide(&mut self, after_s: u64, limits: GroupLimits) -> String {
+        let calls = self.upkeep(after_s, limits);
+        for call in &calls {
+            self.finish(call, Ok(()));
+            if let Some(token) = call.request["token"].as_str() {
+                let key = format!("{:0>64}", text(&call.request["machine"]));
+                self.own_ok(
+                    "UseJoinToken",
+                    json!({"token": token, "role": "agent", "key": key}),
+                );
+                self.machine(
+                    security::Machine::find(&self.state, &key).unwrap().instance,
+                    "a",
+                );
+            }
+        }
+        self.upkeep(0, limits);
+        Vec::from_iter(calls.iter().map(|call| text(&call.request["action"]))).join(" ")
+    }
+}
+
+#[test]
+fn a_roll_goes_zone_by_zone_and_keeps_the_service_healthy() {
+    let mut api = TestApi::new();
+    [(1, "b"), (2, "a"), (3, "b"), (4, "b")]
+        .into_iter()
+        .for_each(|(number, zone)| api.machine(InstanceId::from_u128(number), zone));
+    api.apply(Command::SetDraining {
+        instances: vec![InstanceId::from_u128(4)],
+        is_draining: true,
+    })
+    .unwrap();
+    api.register(&web());
+    api.ok(
+        "CreateService",
+        json!({"serviceName": "web", "taskDefinition": "web", "desiredCount": 3}),
+    );
+    let settle = |api: &mut TestApi| {
+        for _ in 0..3 {
+            api.upkeep(60, LIMITS);
+            api.all_well();
+        }
+        assert_eq!(
+            api.state
+                .tasks()
+                .filter(|task| task.last == TaskStatus::Running)
+                .count(),
+            3
+        );
+    };
+    settle(&mut api);
+    api.own_ok("StartInstanceRoll", json!({"hook": "patch", "atOnce": 2}));
+    assert_eq!(
+        api.own("StartInstanceRoll", json!({"hook": "patch"}))
+            .unwrap_err()
+            .kind(),
+        Refused::UpdateInProgress
+    );
+    assert_eq!(api.roll(0), "IN_PROGRESS 2:DRAINING");
+    settle(&mut api);
+    assert_eq!(api.roll(0), "IN_PROGRESS 2:RUNNING_HOOK");
+    api.end_hook(2, "");
+    settle(&mut api);
+    assert_eq!(api.roll(0), "IN_PROGRESS 1:RUNNING_HOOK 3:RUNNING_HOOK");
+    api.end_hook(1, "it exited with 1");
+    api.end_hook(3, "");
+    assert_eq!(api.roll(0), "FAILED 1:FAILED");
+    api.own_ok("ResumeInstanceRoll", json!({}));
+    assert_eq!(api.roll(0), "IN_PROGRESS 1:RUNNING_HOOK 4:RUNNING_HOOK");
+    [1, 4]
+        .into_iter()
+        .for_each(|number| api.end_hook(number, ""));
+    assert_eq!(api.roll(0), "COMPLETED");
+    assert_eq!(
+        Vec::from_iter(
+            api.state
+                .instances()
+                .map(|one| one.status == InstanceStatus::Active)
+        ),
+        [true, true, true, false]
+    );
+}
+
+#[test]
+fn a_task_that_stays_or_an_agent_that_never_reports_fails_the_roll() {
+    let mut api = TestApi::new();
+    api.machine(InstanceId::from_u128(1), "a");
+    api.register(&web());
+    let task = api.ok("RunTask", json!({"taskDefinition": "web"}))["tasks"][0].take();
+    api.own_ok(
+        "StartInstanceRoll",
+        json!({"hook": "patch", "timeoutSeconds": 100}),
+    );
+    assert_eq!(
+        [api.roll(0), api.roll(101)],
+        ["IN_PROGRESS 1:DRAINING", "FAILED 1:FAILED"]
+    );
+    assert!(
+        text(&api.own_ok("DescribeInstanceRoll", json!({}))["roll"]["reason"])
+            .ends_with("(family:web) to leave")
+    );
+    api.observe(TestApi::id(&task), TaskStatus::Stopped, Some(0));
+    api.own_ok("ResumeInstanceRoll", json!({}));
+    assert_eq!(
+        [api.roll(0), api.roll(131)],
+        ["IN_PROGRESS 1:RUNNING_HOOK", "FAILED 1:FAILED"]
+    );
+}
+
+#[test]
+fn an_agent_update_needs_the_hook_and_reports_its_status() {
+    let mut api = TestApi::with_room();
+    api.machine(InstanceId::from_u128(2), "a");
+    let [without, with] = [1, 2]
+        .map(|number| json!({"containerInstance": InstanceId::from_u128(number).to_string()}));
+    assert!(
+        api.refused("UpdateContainerAgent", without)
+            .1
+            .contains("hooks.update")
+    );
+    api.ok("UpdateContainerAgent", with.clone());
+    assert_eq!(
+        api.refused("UpdateContainerAgent", with.clone()).0,
+        Refused::UpdateInProgress
+    );
+    api.end_hook(2, "it exited with 100");
+    let shown = api.ok(
+        "DescribeContainerInstances",
+        json!({"containerInstances": [with["containerInstance"]]}),
+    )["containerInstances"][0]
+        .take();
+    assert_eq!(
+        [&shown["agentUpdateStatus"], &shown["statusReason"]],
+        [
+            "FAILED",
+            "The update hook failed: it exited with 100\nprinted"
+        ]
+    );
+}
+
+#[test]
+fn machines_follow_the_waiting_tasks_up_to_the_maximum_and_back() {
+    let mut api = TestApi::with_scaling(json!({"status": "ENABLED"}), "ENABLED");
+    assert_eq!(api.provide(0, LIMITS), "");
+    (0..3).for_each(|_| drop(api.ok("RunTask", json!({"taskDefinition": "web", "count": 10}))));
+    // The first shows the size of a machine, and the others wait for its warm-up.
+    assert_eq!(
+        [0, 0, 300, 300].map(|after_s| api.provide(after_s, LIMITS)),
+        ["create", "", "create create", ""]
+    );
+    assert_eq!(api.state.waiting_count(), 6);
+    let described = api.ok(
+        "DescribeCapacityProviders",
+        json!({"capacityProviders": ["lab"]}),
+    );
+    assert!(
+        text(&described["capacityProviders"][0]["updateStatusReason"]).contains("maximum of 3")
+    );
+    let lowered = GroupLimits { max: 1, ..LIMITS };
+    assert_eq!(
+        [0, 9000].map(|after_s| api.provide(after_s, lowered)),
+        ["", ""],
+        "busy machines are protected"
+    );
+
+    let waiting = api.state.waiting_tasks().map(|task| task.new.id);
+    for id in Vec::from_iter(waiting.chain(api.state.tasks().skip(1).map(|task| task.id))) {
+        api.ok("StopTask", json!({"task": id.to_string()}));
+    }
+    api.upkeep(0, LIMITS);
+    api.all_well();
+    assert_eq!(
+        [0, 800, 100].map(|after_s| api.provide(after_s, LIMITS)),
+        ["", "", "destroy destroy"]
+    );
+    assert_eq!(
+        api.state
+            .instances()
+            .filter(|one| one.status == InstanceStatus::Active)
+            .count(),
+        1
+    );
+}
+
+#[test]
+fn target_capacity_keeps_spare_machines_and_a_deleted_provider_loses_all() {
+    let mut api = TestApi::with_scaling(
+        json!({"status": "ENABLED", "targetCapacity": 50, "instanceWarmupPeriod": 0}),
+        "DISABLED",
+    );
+    let task = api.ok("RunTask", json!({"taskDefinition": "web"}))["tasks"][0].take();
+    assert_eq!(
+        [0, 0, 9000].map(|after_s| api.provide(after_s, LIMITS)),
+        ["create create", "", ""]
+    );
+    api.apply(Command::SetDraining {
+        instances: api.state.instances().take(1).map(|one| one.id).collect(),
+        is_draining: true,
+    })
+    .unwrap();
+    api.observe(TestApi::id(&task), TaskStatus::Stopped, Some(0));
+    api.ok("PutClusterCapacityProviders", json!({"cluster": "default", "capacityProviders": [], "defaultCapacityProviderStrategy": []}));
+    api.ok("DeleteCapacityProvider", json!({"capacityProvider": "lab"}));
+    assert_eq!(api.provide(0, LIMITS), "destroy destroy");
+}
+
+#[test]
+fn a_failed_call_is_repeated_with_backoff_and_a_machine_that_never_joins_is_given_up() {
+    let (mut api, one) = (
+        TestApi::with_scaling(json!({"status": "ENABLED"}), "DISABLED"),
+        GroupLimits {
+            min: 1,
+            max: 1,
+            ..LIMITS
+        },
+    );
+    let create = api.upkeep(0, one).remove(0);
+    for _ in 0..5 {
+        api.finish(&create, Err("no capacity".into()));
+    }
+    assert!(api.upkeep(20, one).is_empty());
+    assert_eq!(api.upkeep(12, one)[0].request, create.request);
+    api.finish(&create, Ok(()));
+    let destroy = api.upkeep(600, one).remove(0);
+    assert_eq!(
+        (text(&destroy.request["action"]), &destroy.key),
+        ("destroy", &create.key)
+    );
+    let late = api.own(
+        "UseJoinToken",
+        json!({"token": create.request["token"], "role": "agent", "key": "0".repeat(64)}),
+    );
+    assert!(late.unwrap_err().message().contains("revoked"));
+    api.finish(&destroy, Err("no answer".into()));
+    assert_eq!(
+        [600, 0].map(|after_s| api.provide(after_s, one)),
+        ["destroy", "create"],
+        "it counts until it is destroyed"
+    );
+}
+
+#[test]
+fn a_machine_whose_runtime_stays_down_is_replaced() {
+    let mut api = TestApi::with_scaling(json!({"status": "ENABLED"}), "DISABLED");
+    let one = GroupLimits {
+        min: 1,
+        max: 1,
+        ..LIMITS
+    };
+    assert_eq!(api.provide(0, one), "create");
+    let instance = api.state.instances().next().unwrap().id;
+    api.apply(Command::SetRuntimeHealth {
+        instance,
+        session: quorate_core::samples::instance(instance.as_u128()).session,
+        error: Some("no engine".into()),
+    })
+    .unwrap();
+    assert_eq!(
+        [500, 200, 0].map(|after_s| api.provide(after_s, one)),
+        ["", "destroy", "create"]
+    );
+}

@@ -1,0 +1,94 @@
+//! The logs and metrics of a cluster of one node, with the real stores.
+
+use std::cell::{Cell, RefCell};
+
+use quorate_logstore::Store;
+use quorate_proto::monitoring::node_request::Kind as Ask;
+use quorate_proto::monitoring::{Block, NodeReply, Series};
+
+use super::*;
+use quorate_api::cloudwatch::SeriesStore;
+use quorate_api::logs::Retention;
+use quorate_api::monitoring::{self, Replies};
+
+pub(super) struct Stores {
+    logs: Store,
+    pub(super) series: RefCell<SeriesStore>,
+    next_seq: Cell<u64>,
+    _directory: tempfile::TempDir,
+}
+
+impl TestApi {
+    /// At a time in 2026.
+    pub(super) fn today() -> Self {
+        let mut api = Self::with_room();
+        api.skip_ms(1_790_000_000_000);
+        api
+    }
+
+    pub(super) fn now(&self) -> Millis {
+        self.context(find("logs", "GetLogEvents").unwrap()).now
+    }
+
+    pub(super) fn stores(&self) -> &Stores {
+        self.stores.get_or_init(|| {
+            let directory = tempfile::tempdir().unwrap();
+            Stores {
+                logs: Store::open(directory.path(), 1 << 30).unwrap(),
+                series: RefCell::default(),
+                next_seq: Cell::new(1),
+                _directory: directory,
+            }
+        })
+    }
+}
+
+impl monitoring::Monitoring for TestApi {
+    fn ask_all(&self, request: Ask) -> Replies {
+        let (stores, retention, mut reply) = (
+            self.stores(),
+            Retention::new(&self.state, self.now()),
+            NodeReply::default(),
+        );
+        match request {
+            Ask::Scan(query) => {
+                reply.page = stores
+                    .logs
+                    .scan(&query, &|source| retention.oldest_ms(source), || false)
+                    .ok();
+            }
+            Ask::Streams(query) => {
+                reply.streams = stores
+                    .logs
+                    .streams(&query, &|source| retention.oldest_ms(source));
+            }
+            Ask::GroupSizes(_) => reply.group_bytes = stores.logs.group_bytes(),
+            Ask::Series(query) => reply.series = stores.series.borrow().query(&query),
+            _ => {}
+        }
+        Replies {
+            replies: vec![reply],
+            missing: Vec::new(),
+        }
+    }
+
+    fn reserve_sequence(&self, count: u64) -> u64 {
+        self.stores()
+            .next_seq
+            .replace(self.stores().next_seq.get() + count)
+    }
+
+    fn append(&self, block: Block) -> Result<(), Exception> {
+        self.stores()
+            .logs
+            .append(&[block], 0)
+            .map_err(|error| Exception::server(error.to_string()))
+    }
+
+    fn add_points(&self, points: Vec<Series>) -> Result<(), Exception> {
+        let mut series = self.stores().series.borrow_mut();
+        series.admit(&points)?;
+        series.add(&points, self.now().0 as i64 / 1000);
+        Ok(())
+    }
+}

@@ -1,0 +1,104 @@
+//! The quotas, and their page.
+
+#![allow(clippy::unwrap_used)]
+
+use std::fmt::Write as _;
+
+use super::TestApi;
+use super::*;
+use quorate_api::quotas::QUOTAS;
+
+const INTRODUCTION: &str = "# Quotas
+
+A test generates this page from the code: `UPDATE_OPERATIONS=1 tests/run -E 'test(quotas)'`.
+
+A quota limits how many of one kind of resource the whole deployment stores. A call that would exceed it fails with its service's limit error, and
+calls at the same moment can exceed it by a few. Lowering a quota removes nothing. The limits of a single resource, such as the rules of a listener,
+are fixed, and are on the page of its feature.
+
+```sh
+quorate quota ls                         # with what is used
+quorate quota set events:rule 1000
+quorate quota reset events:rule
+```
+
+| Quota | Default | Counts |
+| --- | ---: | --- |
+";
+
+#[test]
+fn the_page_of_quotas_is_true() {
+    let mut page = INTRODUCTION.to_owned();
+    for (name, default, counts) in QUOTAS {
+        writeln!(page, "| `{name}` | {default} | {counts} |").unwrap();
+    }
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/quotas.md");
+    if std::env::var_os("UPDATE_OPERATIONS").is_some() {
+        std::fs::write(&path, &page).unwrap();
+    }
+    assert!(
+        std::fs::read_to_string(&path).is_ok_and(|kept| kept == page),
+        "UPDATE_OPERATIONS=1 writes docs/quotas.md"
+    );
+}
+
+#[test]
+fn a_call_is_refused_at_its_quota_and_works_once_that_is_raised() {
+    let service = |name: &str, count: u64| json!({"serviceName": name, "taskDefinition": "web", "desiredCount": count});
+    let definition = json!({"family": "job", "containerDefinitions": [{"name": "a", "image": "a", "memory": 8}]});
+    #[rustfmt::skip]
+    let cases = [
+        ("ecs:cluster", "ecs", "CreateCluster", json!({"clusterName": "a"}), "ClientException"),
+        ("ecs:task-definition", "ecs", "RegisterTaskDefinition", definition, "ClientException"),
+        ("ecs:task", "ecs", "RunTask", json!({"taskDefinition": "web"}), "ClientException"),
+        ("ecs:service", "ecs", "CreateService", service("a", 3), "ClientException"),
+        ("ecs:desired-count", "ecs", "UpdateService", json!({"service": "a", "desiredCount": 4}), "ClientException"),
+        ("ecs:account-setting", "ecs", "PutAccountSettingDefault", json!({"name": "containerInsights", "value": "enabled"}), "ClientException"),
+        ("secretsmanager:secret", "secretsmanager", "CreateSecret", json!({"Name": "a"}), "LimitExceededException"),
+        ("ssm:parameter", "ssm", "PutParameter", json!({"Name": "a", "Value": "a", "Type": "String"}), "ParameterLimitExceeded"),
+        ("ec2:vpc", "ec2", "CreateVpc", json!({"CidrBlock": "10.1.0.0/16"}), "ResourceLimitExceeded"),
+        ("iam:user", "iam", "CreateUser", json!({"UserName": "a"}), "LimitExceededException"),
+        ("scheduler:schedule-group", "scheduler", "CreateScheduleGroup", json!({"Name": "a"}), "ServiceQuotaExceededException"),
+    ];
+    let mut api = TestApi::with_room();
+    let used = |api: &mut TestApi, name: &str| {
+        let all = api.own_ok("DescribeQuotas", json!({}));
+        all["quotas"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|one| one["name"] == name)
+            .unwrap()["used"]
+            .as_u64()
+            .unwrap()
+    };
+    for (name, service, operation, input, error) in cases {
+        let before = used(&mut api, name);
+        api.own_ok("SetQuota", json!({"name": name, "value": before}));
+        let refusal = api
+            .call_service(service, operation, input.clone())
+            .unwrap_err();
+        assert_eq!(refusal.kind().name(), error, "{name}: {refusal}");
+        api.own_ok("SetQuota", json!({"name": name, "value": before + 1}));
+        api.call_service(service, operation, input).unwrap();
+        assert_eq!(used(&mut api, name), before + 1, "{name}");
+    }
+    api.own_ok("SetQuota", json!({"name": "ecs:desired-count", "value": 1}));
+    api.ok("UpdateService", json!({"service": "a", "desiredCount": 3}));
+    api.own_ok("SetQuota", json!({"name": "ecs:desired-count"}));
+    api.ok(
+        "UpdateService",
+        json!({"service": "a", "desiredCount": 100_000}),
+    );
+    assert!(
+        api.call(
+            "UpdateService",
+            json!({"service": "a", "desiredCount": 1_000_000})
+        )
+        .is_err()
+    );
+    assert!(
+        api.own("SetQuota", json!({"name": "ecs:clusters", "value": 1}))
+            .is_err()
+    );
+}

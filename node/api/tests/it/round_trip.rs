@@ -1,0 +1,176 @@
+//! register(describe(x)): what DescribeTaskDefinition shows can be registered again, for every member that there is, and nothing is shown that nobody
+//! wrote (Terraform plans stay empty by that).
+
+use serde_json::Map;
+
+use super::*;
+
+/// What describing adds to what was registered (ECS, TaskDefinition).
+const ADDED: [&str; 7] = [
+    "taskDefinitionArn",
+    "revision",
+    "status",
+    "requiresAttributes",
+    "compatibilities",
+    "registeredAt",
+    "registeredBy",
+];
+
+fn model() -> Value {
+    serde_json::from_str(include_str!("../../src/ecs/model/model.json")).unwrap()
+}
+
+/// A value with every member that the shape has, each as small as it may be.
+fn example(model: &Value, name: &str) -> Value {
+    let shape = &model["shapes"][name];
+    let length = usize::try_from(shape["min"].as_u64().unwrap_or(1).max(1)).unwrap();
+    match shape["type"].as_str().unwrap() {
+        "string" => shape["enum"]
+            .get(0)
+            .cloned()
+            .unwrap_or_else(|| "x".repeat(length).into()),
+        "integer" | "long" | "double" => shape["min"].as_i64().unwrap_or(1).max(1).into(),
+        "boolean" => true.into(),
+        "list" => json!([example(model, shape["member"].as_str().unwrap())]),
+        "map" => json!({"key": example(model, shape["value"].as_str().unwrap())}),
+        "structure" => {
+            let members = shape["members"].as_object().unwrap();
+            let each = members.iter();
+            each.map(|(member, of)| (member.clone(), example(model, of.as_str().unwrap())))
+                .collect::<Map<_, _>>()
+                .into()
+        }
+        other => panic!("{name} is {other}"),
+    }
+}
+
+/// A container with the members that ECS shows of each, empty where nobody wrote them; providers and tools count on these and on no others.
+fn with_echoes(mut container: Value) -> Value {
+    let echoes = json!({
+        "cpu": 0, "environment": [], "mountPoints": [], "portMappings": [], "systemControls": [], "volumesFrom": [],
+    });
+    let members = container.as_object_mut().unwrap();
+    members.extend(echoes.as_object().unwrap().clone());
+    container
+}
+
+/// A definition with every member, in which what is named is there and numbers fit together.
+fn whole() -> Value {
+    let model = model();
+    let mut whole = example(&model, "RegisterTaskDefinitionRequest");
+    let container = &mut whole["containerDefinitions"][0];
+    for (member, value) in [
+        ("name", json!("a")),
+        ("memory", json!(64)),
+        ("memoryReservation", json!(32)),
+        ("links", json!(["b"])),
+        (
+            "dependsOn",
+            json!([{"containerName": "b", "condition": "START"}]),
+        ),
+        (
+            "volumesFrom",
+            json!([{"sourceContainer": "b", "readOnly": true}]),
+        ),
+        (
+            "resourceRequirements",
+            json!([{"type": "GPU", "value": "1"}]),
+        ),
+        (
+            "healthCheck",
+            json!({"command": ["CMD", "true"], "interval": 30, "timeout": 5, "retries": 3, "startPeriod": 1}),
+        ),
+    ] {
+        container[member] = value;
+    }
+    container["mountPoints"][0]["sourceVolume"] = "data".into();
+    container["environmentFiles"][0]["value"] = "arn:aws:s3:::bucket/a.env".into();
+    container["restartPolicy"]["restartAttemptPeriod"] = 60.into();
+    container["disableNetworking"] = false.into();
+    container["secrets"][0]["name"] = "SECRET".into();
+    // A mapping has a port or a range, and a volume has one configuration.
+    container["portMappings"][0]
+        .as_object_mut()
+        .unwrap()
+        .remove("containerPortRange");
+    container["portMappings"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({"containerPortRange": "80-81", "protocol": "tcp"}));
+    let second = with_echoes(json!({"name": "b", "image": "i", "memory": 8, "essential": false}));
+    whole["containerDefinitions"]
+        .as_array_mut()
+        .unwrap()
+        .push(second);
+    let kinds = whole["volumes"][0]
+        .as_object()
+        .unwrap()
+        .iter()
+        .filter(|(kind, _)| *kind != "name");
+    whole["volumes"] = kinds
+        .map(|(kind, value)| json!({"name": kind, kind: value}))
+        .collect();
+    whole["volumes"][0]["name"] = "data".into();
+    for (member, value) in [
+        ("family", json!("whole")),
+        ("networkMode", json!("bridge")),
+        ("cpu", json!("256")),
+        ("memory", json!("512")),
+        (
+            "placementConstraints",
+            json!([{"type": "memberOf", "expression": "attribute:a == b"}]),
+        ),
+    ] {
+        whole[member] = value;
+    }
+    whole
+}
+
+/// What a tool registers that changes nothing about a definition that it has read.
+fn again(described: &Value) -> Value {
+    let mut again = described["taskDefinition"].clone();
+    let members = again.as_object_mut().unwrap();
+    members.retain(|member, _| !ADDED.contains(&member.as_str()));
+    members.insert("tags".into(), described["tags"].clone());
+    again
+}
+
+fn describe(api: &mut TestApi, definition: &str) -> Value {
+    api.ok(
+        "DescribeTaskDefinition",
+        json!({"taskDefinition": definition, "include": ["TAGS"]}),
+    )
+}
+
+#[test]
+fn what_is_described_is_what_was_registered_and_can_be_registered_again() {
+    let container = with_echoes(json!({"name": "a", "image": "i", "memory": 8, "essential": true}));
+    let small = json!({"family": "small", "containerDefinitions": [container], "placementConstraints": [], "volumes": [], "tags": []});
+    for (name, definition) in [("whole", whole()), ("small", small)] {
+        let mut api = TestApi::new();
+        api.ok("RegisterTaskDefinition", definition.clone());
+        let first = again(&describe(&mut api, name));
+        assert_eq!(first, definition, "{name} as it was written");
+        api.ok("RegisterTaskDefinition", first.clone());
+        let second = describe(&mut api, name);
+        assert_eq!(second["taskDefinition"]["revision"], 2);
+        assert_eq!(again(&second), first, "{name}, registered again");
+    }
+}
+
+#[test]
+fn the_whole_definition_has_every_member() {
+    let model = model();
+    let members = model["shapes"]["RegisterTaskDefinitionRequest"]["members"].clone();
+    let whole = whole();
+    for member in members.as_object().unwrap().keys() {
+        assert!(!whole[member].is_null(), "{member}");
+    }
+    let members = model["shapes"]["ContainerDefinition"]["members"].clone();
+    for member in members.as_object().unwrap().keys() {
+        assert!(
+            !whole["containerDefinitions"][0][member].is_null(),
+            "{member}"
+        );
+    }
+}

@@ -1,0 +1,59 @@
+//! Keeps services that are connected by named volumes on one instance.
+//!
+//! A sticky volume goes to the instance of its first task. If `a` and `b` start apart, a service that mounts the volumes of both fits nowhere.
+//! So connected services without a volume in common all mount one more, which is empty.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::Service;
+use super::mounts::STICKY_LABEL;
+use quorate_presentation::{list, text};
+
+const PATH: &str = "/.quorate-colocation";
+
+fn sticky_volumes(service: &Service) -> BTreeSet<String> {
+    list(&service.definition, "/volumes")
+        .iter()
+        .filter(|one| one["dockerVolumeConfiguration"]["labels"][STICKY_LABEL] == "true")
+        .map(|one| text(one, "/name"))
+        .collect()
+}
+
+/// Whether the services that `own` connects to, directly or through others, lack a common volume.
+fn may_be_split(own: &BTreeSet<String>, all: &[BTreeSet<String>]) -> bool {
+    let (mut reached, mut common) = (own.clone(), own.clone());
+    loop {
+        let before = reached.len();
+        for other in all {
+            if !other.is_disjoint(&reached) {
+                reached.extend(other.iter().cloned());
+                common.retain(|name| other.contains(name));
+            }
+        }
+        if reached.len() == before {
+            return !own.is_empty() && common.is_empty();
+        }
+    }
+}
+
+pub(super) fn add_volume(project: &str, services: &mut [Service]) {
+    let all = Vec::from_iter(services.iter().map(sticky_volumes));
+    let name = format!("{project}_quorate-colocation");
+    let push = |items: &mut Value, item: Value| {
+        *items = list(items, "").iter().cloned().chain([item]).collect();
+    };
+    for (service, own) in services.iter_mut().zip(&all) {
+        if may_be_split(own, &all) {
+            push(
+                &mut service.definition["volumes"],
+                json!({"name": name, "dockerVolumeConfiguration": {"scope": "shared", "autoprovision": true, "labels": {STICKY_LABEL: "true"}}}),
+            );
+            push(
+                &mut service.definition["containerDefinitions"][0]["mountPoints"],
+                json!({"sourceVolume": name, "containerPath": PATH, "readOnly": true}),
+            );
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! A value of a Compose file with its path. Reading a key takes it out, so whatever is left can be named as not applied.
+
+use std::str::FromStr;
+
+use serde_json::Value;
+
+pub(super) type Result<T> = std::result::Result<T, String>;
+
+#[derive(Clone)]
+pub(super) struct Item {
+    pub(super) path: String,
+    pub(super) value: Value,
+}
+
+impl Item {
+    pub(super) fn error(&self, what: impl std::fmt::Display) -> String {
+        format!("{}: {what}", self.path)
+    }
+
+    fn child(&self, key: &str, value: Value) -> Self {
+        Self {
+            path: if self.path.is_empty() {
+                key.to_owned()
+            } else {
+                format!("{}.{key}", self.path)
+            },
+            value,
+        }
+    }
+
+    /// Null if it is missing.
+    pub(super) fn take(&mut self, key: &str) -> Self {
+        let value = self
+            .value
+            .as_object_mut()
+            .and_then(|members| members.remove(key));
+        self.child(key, value.unwrap_or_default())
+    }
+
+    pub(super) fn text(&self) -> Result<Option<String>> {
+        match &self.value {
+            Value::Null => Ok(None),
+            Value::String(text) => Ok(Some(text.clone())),
+            Value::Bool(_) | Value::Number(_) => Ok(Some(self.value.to_string())),
+            Value::Array(_) | Value::Object(_) => Err(self.error("expected a single value")),
+        }
+    }
+
+    pub(super) fn required(&self) -> Result<String> {
+        self.text()?
+            .filter(|text| !text.is_empty())
+            .ok_or_else(|| self.error("a value is required"))
+    }
+
+    /// After substitution, numbers and booleans may be texts.
+    pub(super) fn parse<T: FromStr>(&self, expected: &str) -> Result<Option<T>> {
+        self.text()?
+            .map(|text| {
+                text.parse()
+                    .map_err(|_| self.error(format!("expected {expected}, not {text:.64}")))
+            })
+            .transpose()
+    }
+
+    pub(super) fn is_true(&self) -> Result<bool> {
+        match self.text()?.map(|text| text.to_lowercase()).as_deref() {
+            Some("true" | "yes" | "on") => Ok(true),
+            None | Some("false" | "no" | "off") => Ok(false),
+            Some(_) => Err(self.error("expected true or false")),
+        }
+    }
+
+    /// Rounded up.
+    pub(super) fn seconds(&self) -> Result<Option<u64>> {
+        let expected = "a duration such as 1m30s";
+        match self.parse::<jiff::SignedDuration>(expected)? {
+            Some(span) if span.is_negative() => Err(self.error(format!("expected {expected}"))),
+            span => Ok(span.map(|span| span.as_secs_f64().ceil() as u64)),
+        }
+    }
+
+    /// Of a size such as `512m` or `1.5gb`, rounded up.
+    pub(super) fn mib(&self) -> Result<Option<u64>> {
+        let Some(text) = self.text()?.map(|text| text.to_lowercase()) else {
+            return Ok(None);
+        };
+        let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+        let power = ["", "k", "m", "g", "t"]
+            .into_iter()
+            .zip(-2..)
+            .find(|(known, _)| *known == unit.trim_end_matches('b').trim_end_matches('i'));
+        let size = number
+            .trim()
+            .parse::<f64>()
+            .ok()
+            .filter(|number| *number >= 0.0)
+            .zip(power);
+        size.map(|(number, (_, power))| Some((number * 1024_f64.powi(power)).ceil() as u64))
+            .ok_or_else(|| self.error("expected a size such as 512m"))
+    }
+
+    /// A single value counts as a list of one.
+    pub(super) fn items(self) -> Vec<Self> {
+        match self.value {
+            Value::Null => Vec::new(),
+            Value::Array(items) => (0..)
+                .zip(items)
+                .map(|(place, value)| Self {
+                    path: format!("{}[{place}]", self.path),
+                    value,
+                })
+                .collect(),
+            _ => vec![self],
+        }
+    }
+
+    pub(super) fn texts(self) -> Result<Vec<String>> {
+        self.items().iter().map(Self::required).collect()
+    }
+
+    /// A mapping, or a list of `KEY=VALUE` and `KEY`.
+    pub(super) fn entries(self) -> Result<Vec<(String, Self)>> {
+        let entry = |key: &str, value: Value| (key.to_owned(), self.child(key, value));
+        match &self.value {
+            Value::Object(members) => Ok(members
+                .iter()
+                .map(|(key, value)| entry(key, value.clone()))
+                .collect()),
+            Value::Null | Value::Array(_) => {
+                let texts = self.clone().texts()?;
+                Ok(texts
+                    .iter()
+                    .map(|text| {
+                        text.split_once('=').map_or_else(
+                            || entry(text, Value::Null),
+                            |(key, value)| entry(key, value.into()),
+                        )
+                    })
+                    .collect())
+            }
+            _ => Err(self.error("expected a mapping or a list")),
+        }
+    }
+
+    /// Names what was not taken. Keys that begin with `x-` are the author's own.
+    pub(super) fn note_rest(self, notes: &mut Vec<String>) {
+        match &self.value {
+            Value::Null => {}
+            Value::Object(members) => {
+                let rest = members
+                    .iter()
+                    .filter(|(key, value)| !key.starts_with("x-") && !value.is_null());
+                notes.extend(
+                    rest.map(|(key, _)| self.child(key, Value::Null).error("not supported")),
+                );
+            }
+            _ => notes.push(self.error("not supported")),
+        }
+    }
+}

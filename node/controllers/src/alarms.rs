@@ -1,0 +1,233 @@
+//! Decides the state of alarms from recent samples.
+
+use quorate_core::{Command, Millis, Mint, State};
+use quorate_proto::monitoring::{NodeReply, SeriesRange};
+use quorate_resources::cloudwatch::{Alarm, AlarmCondition, AlarmState, Comparison, MissingData};
+
+use quorate_api::cloudwatch::alarms;
+use quorate_api::cloudwatch::metric::{self, MetricId, Samples};
+use quorate_api::records::{Changes, Record};
+
+use quorate_api::Context;
+use quorate_bugs::{Bug, is_seeded};
+
+use crate::{ClockTrust, Controller, Observations, Query, Step, Wake};
+
+const EVERY_MS: u64 = 5000;
+/// A period is evaluated this long after its end, when the samples of every agent and proxy have reached the nodes.
+const SETTLE_S: i64 = 8;
+/// Older periods stand in for missing ones, up to this many.
+const EXTRA_PERIODS: i64 = 2;
+/// A state that SetAlarmState has set lasts at least this long.
+const HOLD_S: f64 = 10.0;
+const VALUES_SHOWN: usize = 5;
+
+/// The controller.
+#[derive(Default)]
+pub struct Alarms(Vec<Evaluation>);
+
+impl Controller for Alarms {
+    const NAME: &'static str = "alarms";
+    /// After a jump, the periods that it would look at have no samples.
+    const CLOCK: ClockTrust = ClockTrust::New;
+    const GATHER_MS: u64 = 1000;
+
+    fn query(&mut self, cx: &Context<'_>, _: u64) -> Query {
+        self.0 = Evaluation::all(cx.state, cx.now);
+        Query {
+            series: self.0.iter().map(|one| one.range.clone()).collect(),
+            ..Query::default()
+        }
+    }
+
+    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut Mint) -> Step {
+        if cx.state.table().count(quorate_core::monitoring::ALARM) == 0 {
+            return Step::waiting_for(Wake::Table);
+        }
+        Step::periodic(
+            Evaluation::decide_all(std::mem::take(&mut self.0), observed.series, cx.now),
+            EVERY_MS,
+        )
+    }
+}
+
+/// One evaluation of one alarm.
+pub struct Evaluation {
+    alarm: Record<Alarm>,
+    /// The samples that it needs.
+    pub range: SeriesRange,
+}
+
+impl Evaluation {
+    /// Those of all alarms.
+    #[must_use]
+    pub fn all(state: &State, now: Millis) -> Vec<Self> {
+        let is_held = |alarm: &Record<Alarm>| {
+            (0.0..HOLD_S)
+                .contains(&(now.as_epoch_seconds() - alarm.data.status.state_updated_timestamp))
+        };
+        Record::list(state, "")
+            .filter(|alarm| !is_held(alarm))
+            .filter_map(|alarm| Self::new(alarm, now))
+            .collect()
+    }
+
+    fn new(alarm: Record<Alarm>, now: Millis) -> Option<Self> {
+        let period_s = alarm.data.period;
+        let span_s = period_s * (alarm.data.condition.evaluation_periods + EXTRA_PERIODS);
+        let (resolution_s, _) = metric::tier(period_s, span_s)?;
+        // Longer periods slide by the minute, as in CloudWatch, so that a metric with one value a minute has one in each.
+        let (settled_s, step_s) = (
+            (now.0 / 1000) as i64 - SETTLE_S,
+            period_s.min(60).max(resolution_s),
+        );
+        let end_s = settled_s - settled_s % step_s;
+        Some(Self {
+            range: SeriesRange {
+                key: MetricId::of(&alarm.data).key(),
+                resolution_s: resolution_s as u32,
+                start_s: end_s - span_s,
+                end_s,
+            },
+            alarm,
+        })
+    }
+
+    /// The commands for the alarms whose state changes. `replies` answer the evaluations' ranges.
+    #[must_use]
+    pub fn decide_all(
+        evaluations: Vec<Self>,
+        replies: Vec<NodeReply>,
+        now: Millis,
+    ) -> Vec<Command> {
+        let samples = Samples::merge(replies, evaluations.len());
+        evaluations
+            .into_iter()
+            .zip(samples)
+            .filter_map(|(evaluation, samples)| evaluation.decide(&samples, now))
+            .collect()
+    }
+
+    fn decide(mut self, samples: &Samples, now: Millis) -> Option<Command> {
+        let data = &self.alarm.data;
+        let period_s = data.period;
+        let periods = samples.periods(self.range.start_s, period_s, data.unit.as_deref());
+        let points: Vec<(i64, f64)> = periods
+            .iter()
+            .rev()
+            .map(|bucket| {
+                (
+                    (self.range.end_s - bucket.time_s) / period_s,
+                    metric::value(data.statistic, bucket),
+                )
+            })
+            .collect();
+        let (state, reason) = judge(&data.condition, &points)
+            .filter(|(state, _)| data.status.state_value != *state)?;
+        alarms::set(&mut self.alarm.data, state, &reason, now);
+        let mut changes = Changes::default();
+        changes.put(&self.alarm);
+        Some(changes.into_command())
+    }
+}
+
+/// The state and its reason; `None` keeps the state. `points` are each value's age in periods, from 1, and the value, newest first.
+fn judge(condition: &AlarmCondition, points: &[(i64, f64)]) -> Option<(AlarmState, String)> {
+    let (periods, threshold) = (condition.evaluation_periods, condition.threshold);
+    let needed = condition.datapoints_to_alarm.unwrap_or(periods);
+    let (breaches, words): (fn(&f64, &f64) -> bool, _) = match condition.comparison_operator {
+        Comparison::Greater => (f64::gt, "greater than"),
+        Comparison::GreaterOrEqual => (f64::ge, "greater than or equal to"),
+        Comparison::Less => (f64::lt, "less than"),
+        Comparison::LessOrEqual => (f64::le, "less than or equal to"),
+    };
+    let points = &points[..points.len().min(periods as usize)];
+    let breaching = points
+        .iter()
+        .filter(|(_, value)| breaches(value, &threshold))
+        .count() as i64;
+    let (missing, treatment) = (
+        periods - points.len() as i64,
+        condition.treat_missing_data.unwrap_or(MissingData::Missing),
+    );
+    let is_alarm = match treatment {
+        _ if missing == 0 || breaching >= needed => breaching >= needed,
+        _ if is_seeded(Bug::AlarmOnMissingData) => true,
+        MissingData::Breaching => breaching + missing >= needed,
+        MissingData::NotBreaching => false,
+        MissingData::Ignore if breaching == points.len() as i64 => return None,
+        _ if points.is_empty() => {
+            return Some((
+                AlarmState::InsufficientData,
+                format!("Insufficient Data: {periods} datapoints were unknown."),
+            ));
+        }
+        // Nothing has contradicted a breach that is old enough to have been confirmed.
+        _ if breaching == points.len() as i64 => points
+            .last()
+            .is_some_and(|(age, _)| *age >= needed)
+            .then_some(true)?,
+        _ => false,
+    };
+    let values: Vec<String> = points
+        .iter()
+        .take(VALUES_SHOWN)
+        .map(|(_, value)| format!("{:?}", *value as f32))
+        .collect();
+    let gaps = if missing > 0 {
+        format!(" {missing} missing datapoints were treated as [{treatment}].")
+    } else {
+        String::new()
+    };
+    let reason = format!(
+        "Threshold Crossed: {breaching} out of the last {periods} datapoints [{}] were {words} the threshold ({threshold:?}); {needed} are needed for ALARM.{gaps}",
+        values.join(", ")
+    );
+    Some((
+        if is_alarm {
+            AlarmState::Alarm
+        } else {
+            AlarmState::Ok
+        },
+        reason,
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Five periods, oldest first: `X` breaches, `0` does not, `-` is missing. The states are for missing, ignore, breaching and notBreaching.
+    #[test]
+    fn missing_data_is_treated_as_cloudwatch_documents() {
+        for (needed, periods, expected) in [
+            (3, "0-X-X", "OK OK OK OK"),
+            (3, "0----", "OK OK OK OK"),
+            (3, "-----", "INSUFFICIENT_DATA - ALARM OK"),
+            (3, "0XX-X", "ALARM ALARM ALARM ALARM"),
+            (3, "--X--", "ALARM - ALARM OK"),
+            (3, "----X", "- - ALARM OK"),
+            (2, "0-X-X", "ALARM ALARM ALARM ALARM"),
+            (2, "00X0X", "ALARM ALARM ALARM ALARM"),
+            (2, "0-X--", "OK OK ALARM OK"),
+            (2, "----0", "OK OK ALARM OK"),
+        ] {
+            let points: Vec<_> = (1..)
+                .zip(periods.chars().rev())
+                .filter(|(_, one)| *one != '-')
+                .map(|(age, one)| (age, f64::from(one == 'X')))
+                .collect();
+            let states = ["missing", "ignore", "breaching", "notBreaching"].map(|treatment| {
+                let condition = AlarmCondition {
+                    evaluation_periods: 3,
+                    datapoints_to_alarm: Some(needed),
+                    threshold: 0.0,
+                    comparison_operator: Comparison::Greater,
+                    treat_missing_data: MissingData::parse(treatment),
+                };
+                judge(&condition, &points).map_or("-", |(state, _)| state.as_str())
+            });
+            assert_eq!(states.join(" "), expected, "{periods}");
+        }
+    }
+}

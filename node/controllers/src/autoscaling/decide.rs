@@ -1,0 +1,380 @@
+//! The scaling decision: a pure function of a service's situation, its policies' metrics, and what was decided before.
+
+use quorate_api::autoscaling::memory::Memory;
+use quorate_core::Millis;
+
+/// A scale-in leaves the metric this far below its target, so that it does not cause the next scale-out.
+const SCALE_IN_MARGIN: f64 = 0.9;
+/// CloudWatch invokes the policy of an alarm once a minute.
+const STEP_EVERY_MS: u64 = 60_000;
+
+pub(super) struct Situation {
+    pub(super) now: Millis,
+    pub(super) desired: u64,
+    pub(super) running: u64,
+    pub(super) min: u64,
+    pub(super) max: u64,
+    /// Neither suspended, nor held by a deployment.
+    pub(super) may_scale_in: bool,
+    pub(super) may_scale_out: bool,
+}
+
+/// A target tracking policy and its metric.
+pub(super) struct Tracking {
+    pub(super) name: String,
+    pub(super) metric: String,
+    pub(super) target: f64,
+    pub(super) period_ms: u64,
+    /// The newest first, over the time that a scale-in looks back.
+    pub(super) values: Vec<Option<f64>>,
+    /// How many of them a scale-out looks at.
+    pub(super) recent: usize,
+    /// The tasks that ran during all of those.
+    pub(super) tasks: u64,
+    pub(super) out_cooldown_ms: u64,
+    /// `None` if its scale-in is disabled.
+    pub(super) in_cooldown_ms: Option<u64>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Adjustment {
+    By(i64),
+    /// With the least number of tasks.
+    Percent(i64, u64),
+    To(u64),
+}
+
+/// A step policy that an alarm invokes.
+pub(super) struct Triggered {
+    pub(super) name: String,
+    /// With the alarm's figures.
+    pub(super) cause: String,
+    pub(super) adjustment: Adjustment,
+    pub(super) has_data: bool,
+    pub(super) cooldown_ms: u64,
+}
+
+#[derive(Debug, PartialEq)]
+pub(super) struct Decision {
+    /// The current count only if the maximum prevents a scale-out.
+    pub(super) desired: u64,
+    pub(super) cause: String,
+}
+
+/// What one policy asks for.
+struct Wish<'a> {
+    policy: &'a str,
+    count: u64,
+    /// The count that it was computed from.
+    base: u64,
+    cause: String,
+}
+
+/// Any policy can scale out, and the largest count wins. Target tracking scales in only if all of its policies agree.
+pub(super) fn decide(
+    now: &Situation,
+    tracking: &[Tracking],
+    steps: &[Triggered],
+    memory: &mut Memory,
+) -> Option<Decision> {
+    let (step_outs, step_ins): (Vec<_>, Vec<_>) = steps
+        .iter()
+        .filter_map(|step| step.wish(now, memory))
+        .partition(|wish| wish.count > now.desired);
+    let out = tracking
+        .iter()
+        .filter_map(|one| one.scale_out(now, memory))
+        .chain(step_outs)
+        .max_by_key(|wish| wish.count);
+    let (wish, desired) = if let Some(wish) = out {
+        let desired = wish.count.clamp(now.min, now.max).max(now.desired);
+        now.may_scale_out.then_some((wish, desired))?
+    } else {
+        let agreed: Option<Vec<_>> = tracking
+            .iter()
+            .filter(|one| one.in_cooldown_ms.is_some())
+            .map(|one| one.scale_in(now, memory))
+            .collect();
+        let wish = agreed
+            .into_iter()
+            .flatten()
+            .chain(step_ins)
+            .max_by_key(|wish| wish.count)?;
+        let desired = wish.count.clamp(now.min, now.max);
+        (now.may_scale_in && desired < now.desired).then_some((wish, desired))?
+    };
+    if desired == now.desired {
+        memory
+            .at_max
+            .is_none()
+            .then(|| memory.at_max = Some(now.now))?;
+    } else {
+        memory
+            .scaled
+            .insert(wish.policy.to_owned(), (now.now, wish.base));
+        memory.observe(desired, now.now);
+    }
+    let limit = if desired == wish.count {
+        String::new()
+    } else {
+        format!(
+            "; it asks for {}, and the capacity is limited to between {} and {}",
+            wish.count, now.min, now.max
+        )
+    };
+    Some(Decision {
+        desired,
+        cause: wish.cause + &limit,
+    })
+}
+
+impl Tracking {
+    /// During the cooldown, only a load that needs more than the last scale-out added counts.
+    fn scale_out(&self, now: &Situation, memory: &Memory) -> Option<Wish<'_>> {
+        let recent: Vec<f64> = self
+            .values
+            .iter()
+            .take(self.recent)
+            .flatten()
+            .copied()
+            .collect();
+        self.values
+            .first()?
+            .filter(|newest| *newest > self.target)?;
+        let value = recent.iter().sum::<f64>() / recent.len() as f64;
+        let before = memory
+            .cooling(&self.name, self.out_cooldown_ms, now.now)
+            .unwrap_or(u64::MAX);
+        // From no tasks, as for a queue, the metric stands for one.
+        let base = self.tasks.min(before).min(now.desired).max(1);
+        let count = (base as f64 * value / self.target).ceil() as u64;
+        (count > now.desired && value > self.target).then(|| Wish {
+            policy: &self.name,
+            count,
+            base,
+            cause: self.cause("averaged", value, self.recent, base),
+        })
+    }
+
+    /// Needs a value for every period, all of them at the current count. If fewer tasks run, as in a full cluster, the load is overestimated.
+    fn scale_in(&self, now: &Situation, memory: &Memory) -> Option<Wish<'_>> {
+        let wait_ms = self
+            .in_cooldown_ms?
+            .max(self.values.len() as u64 * self.period_ms);
+        memory
+            .desired
+            .filter(|(_, since)| now.now.since_ms(*since) >= wait_ms && now.running > 0)?;
+        let peak = self
+            .values
+            .iter()
+            .try_fold(0.0, |peak: f64, value| Some(peak.max((*value)?)))?;
+        let count = (now.desired as f64 * peak / (self.target * SCALE_IN_MARGIN)).ceil() as u64;
+        (count < now.desired).then(|| Wish {
+            policy: &self.name,
+            count,
+            base: now.desired,
+            cause: self.cause("was at most", peak, self.values.len(), now.desired),
+        })
+    }
+
+    fn cause(&self, verb: &str, value: f64, periods: usize, tasks: u64) -> String {
+        let Self {
+            name,
+            metric,
+            target,
+            ..
+        } = self;
+        format!(
+            "policy {name}: {metric} {verb} {value:.1} over {} s at a task count of {tasks}, and its target is {target}",
+            periods as u64 * self.period_ms / 1000
+        )
+    }
+}
+
+impl Triggered {
+    /// During the cooldown a scale-out counts from the capacity before the last one, and a scale-in waits.
+    fn wish(&self, now: &Situation, memory: &Memory) -> Option<Wish<'_>> {
+        let before = memory.cooling(&self.name, self.cooldown_ms.max(STEP_EVERY_MS), now.now);
+        let base = before.map_or(now.desired, |before| before.min(now.desired));
+        let count = match self.adjustment {
+            Adjustment::By(change) => base.saturating_add_signed(change),
+            Adjustment::Percent(percent, least) => {
+                let change = (base * percent.unsigned_abs() / 100).max(least.max(1)) as i64;
+                base.saturating_add_signed(change * percent.signum())
+            }
+            Adjustment::To(count) => count,
+        };
+        let has_rested = memory
+            .desired
+            .is_some_and(|(_, since)| now.now.since_ms(since) >= STEP_EVERY_MS);
+        let may_shrink = before.is_none() && self.has_data && has_rested;
+        (count > now.desired || count < now.desired && may_shrink).then(|| Wish {
+            policy: &self.name,
+            count,
+            base,
+            cause: self.cause.clone(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn situation(second: u64, desired: u64) -> Situation {
+        Situation {
+            now: Millis(second * 1000),
+            desired,
+            running: desired,
+            min: 1,
+            max: 10,
+            may_scale_in: true,
+            may_scale_out: true,
+        }
+    }
+
+    fn cpu(values: &[Option<f64>], tasks: u64) -> Tracking {
+        Tracking {
+            name: "cpu".to_owned(),
+            metric: "CPU".to_owned(),
+            target: 50.0,
+            period_ms: 10_000,
+            values: values.to_vec(),
+            recent: 2,
+            tasks,
+            out_cooldown_ms: 30_000,
+            in_cooldown_ms: Some(60_000),
+        }
+    }
+
+    fn rested(desired: u64) -> Memory {
+        Memory {
+            desired: Some((desired, Millis(0))),
+            ..Memory::default()
+        }
+    }
+
+    /// `SECOND:COUNT` of each change while the load, in percent of one task, follows `load`. New tasks take 20 s to start.
+    fn follow(load: impl Fn(u64) -> f64) -> String {
+        let (mut memory, mut counts, mut values, mut changes) =
+            (rested(2), vec![2; 5], Vec::new(), Vec::new());
+        for second in (10..1200).step_by(10) {
+            let at_least = |periods| {
+                counts
+                    .iter()
+                    .rev()
+                    .take(periods)
+                    .copied()
+                    .min()
+                    .unwrap_or(0)
+            };
+            let (desired, running) = (at_least(1), at_least(3));
+            values.insert(0, Some(load(second) / running as f64));
+            values.resize(6, None);
+            let decision = decide(
+                &Situation {
+                    running,
+                    ..situation(second, desired)
+                },
+                &[cpu(&values, at_least(4))],
+                &[],
+                &mut memory,
+            );
+            counts.push(decision.map_or(desired, |one| one.desired));
+            changes.extend(
+                counts
+                    .last()
+                    .filter(|count| **count != desired)
+                    .map(|count| format!("{second}:{count}")),
+            );
+        }
+        changes.join(" ")
+    }
+
+    #[test]
+    fn target_tracking_follows_a_load_without_oscillating() {
+        assert_eq!(
+            follow(|second| if (100..500).contains(&second) {
+                290.0
+            } else {
+                80.0
+            }),
+            "100:4 110:6 550:2"
+        );
+        assert_eq!(
+            follow(|second| if second % 40 == 0 { 148.0 } else { 102.0 }),
+            "10:3"
+        );
+        assert_eq!(follow(|_| 5000.0), "10:10");
+    }
+
+    #[test]
+    fn nothing_scales_in_without_every_value_or_in_a_deployment_or_against_another_policy() {
+        let count = |now: Situation, policies: &[Tracking]| {
+            decide(&now, policies, &[], &mut rested(8)).map(|one| one.desired)
+        };
+        let (idle, mut gap) = ([Some(10.0); 6], [Some(10.0); 6]);
+        gap[3] = None;
+        assert_eq!(count(situation(600, 8), &[cpu(&idle, 8)]), Some(2));
+        assert_eq!(count(situation(59, 8), &[cpu(&idle, 8)]), None);
+        for (running, expected) in [(4, Some(2)), (0, None)] {
+            let short_of_room = Situation {
+                running,
+                ..situation(600, 8)
+            };
+            assert_eq!(count(short_of_room, &[cpu(&idle, running)]), expected);
+        }
+        assert_eq!(count(situation(600, 8), &[cpu(&gap, 8)]), None);
+        assert_eq!(
+            count(
+                Situation {
+                    may_scale_in: false,
+                    ..situation(600, 8)
+                },
+                &[cpu(&idle, 8)]
+            ),
+            None
+        );
+        assert_eq!(
+            count(
+                situation(600, 8),
+                &[cpu(&idle, 8), cpu(&[Some(48.0); 6], 8)]
+            ),
+            None
+        );
+        assert_eq!(
+            count(
+                situation(600, 8),
+                &[cpu(&idle, 8), cpu(&[Some(30.0); 6], 8)]
+            ),
+            Some(6)
+        );
+    }
+
+    #[test]
+    fn a_step_is_not_repeated_in_its_cooldown_and_a_larger_one_adds_the_difference() {
+        let (mut memory, mut desired) = (rested(4), 4);
+        for (second, adjustment, has_data, expected) in [
+            (100, Adjustment::By(2), true, 6),
+            (110, Adjustment::By(2), true, 6),
+            (120, Adjustment::By(3), true, 7),
+            (200, Adjustment::By(-1), true, 7),
+            (240, Adjustment::Percent(10, 2), true, 9),
+            (400, Adjustment::Percent(-50, 0), false, 9),
+            (410, Adjustment::Percent(-50, 0), true, 5),
+            (420, Adjustment::To(0), true, 5),
+            (600, Adjustment::To(0), true, 1),
+        ] {
+            let step = Triggered {
+                name: "step".to_owned(),
+                cause: String::new(),
+                adjustment,
+                has_data,
+                cooldown_ms: 120_000,
+            };
+            desired = decide(&situation(second, desired), &[], &[step], &mut memory)
+                .map_or(desired, |one| one.desired);
+            assert_eq!(desired, expected, "at {second}");
+        }
+    }
+}

@@ -1,0 +1,278 @@
+//! Scales services by their policies and scheduled actions.
+//!
+//! The target's row and the service's desired count change in one atomic command, so a new leader neither repeats a step nor forgets a cooldown.
+
+mod activities;
+mod decide;
+mod signals;
+
+use std::collections::BTreeMap;
+
+use quorate_core::command::ServiceUpdate;
+use quorate_core::documents::Document;
+use quorate_core::state::{DesiredStatus, Rollout, Service, TaskStatus};
+use quorate_core::{Command, Millis, Mint, State};
+use quorate_proto::monitoring::{NodeReply, SeriesRange};
+use quorate_resources::cloudwatch::Alarm;
+
+use self::decide::{Decision, Situation, decide};
+use self::signals::Signal;
+use quorate_api::Context;
+use quorate_api::autoscaling::targets::{Target, service_of, tasks_max};
+use quorate_api::cloudwatch::metric::Samples;
+use quorate_api::records::{Changes, Record};
+use quorate_bugs::{Bug, is_seeded};
+
+use crate::{ClockTrust, Controller, Observations, Query, Step, Wake};
+
+const EVERY_MS: u64 = 3000;
+
+/// The controller.
+#[derive(Default)]
+pub struct Autoscaling {
+    evaluation: Option<Evaluation>,
+    /// Only for a seeded bug.
+    has_run: bool,
+}
+
+impl Controller for Autoscaling {
+    const NAME: &'static str = "autoscaling";
+    const CLOCK: ClockTrust = ClockTrust::Full;
+    const GATHER_MS: u64 = 1000;
+
+    fn query(&mut self, cx: &Context<'_>, _: u64) -> Query {
+        self.evaluation = Evaluation::of(cx.state, cx.now, cx.wall);
+        Query {
+            series: self
+                .evaluation
+                .iter()
+                .flat_map(Evaluation::ranges)
+                .collect(),
+            ..Query::default()
+        }
+    }
+
+    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut Mint) -> Step {
+        let Some(mut evaluation) = self.evaluation.take() else {
+            return Step::waiting_for(Wake::Table);
+        };
+        if is_seeded(Bug::ScalingRepeated) && !std::mem::replace(&mut self.has_run, true) {
+            evaluation
+                .targets
+                .iter_mut()
+                .for_each(|(target, _)| target.data.memory.scaled.clear());
+        }
+        Step::periodic(evaluation.decide(cx.state, observed.series), EVERY_MS)
+    }
+}
+
+/// All scalable targets of one state, each with the policies that may act.
+pub struct Evaluation {
+    targets: Vec<(Record<Target>, Vec<Signal>)>,
+    now: Millis,
+    wall: Millis,
+}
+
+impl Evaluation {
+    /// `None` if there is no target. Metrics have the cluster's time `now`, and scheduled actions follow `wall`.
+    #[must_use]
+    pub fn of(state: &State, now: Millis, wall: Millis) -> Option<Self> {
+        let targets: Vec<Record<Target>> = Record::list(state, "").collect();
+        targets.first()?;
+        let has_steps = targets
+            .iter()
+            .flat_map(|target| target.data.policies.values())
+            .any(|policy| policy.steps.is_some());
+        let alarms: Vec<Record<Alarm>> =
+            Record::list(state, "").take_while(|_| has_steps).collect();
+        let mut invoking: BTreeMap<&String, Vec<&Alarm>> = BTreeMap::new();
+        for Record { data: alarm, .. } in &alarms {
+            for arn in alarm.current_actions() {
+                invoking.entry(arn).or_default().push(alarm);
+            }
+        }
+        let with_signals = targets.into_iter().map(|target| {
+            let revision = service_of(state, target.id())
+                .and_then(Service::primary)
+                .and_then(|one| state.revision(one.id));
+            let balanced = revision.map_or(&[][..], |one| &one.spec.balancing.targets);
+            let signals = target.data.policies.values().flat_map(|policy| {
+                let alarms = invoking.get(&policy.arn).into_iter().flatten();
+                alarms
+                    .filter_map(|alarm| Signal::step(policy, alarm, now))
+                    .chain(Signal::tracking(policy, balanced, now))
+            });
+            let signals = signals.collect();
+            (target, signals)
+        });
+        Some(Self {
+            targets: with_signals.collect(),
+            now,
+            wall,
+        })
+    }
+
+    /// The samples to read.
+    #[must_use]
+    pub fn ranges(&self) -> Vec<SeriesRange> {
+        self.targets
+            .iter()
+            .flat_map(|(_, signals)| signals)
+            .flat_map(|signal| signal.ranges.clone())
+            .collect()
+    }
+
+    /// `state` is the one that it was made of, and `replies` answer its ranges.
+    #[must_use]
+    pub fn decide(self, state: &State, replies: Vec<NodeReply>) -> Vec<Command> {
+        let mut samples = Samples::merge(replies, self.ranges().len()).into_iter();
+        let each = self.targets.into_iter().filter_map(|(target, signals)| {
+            let signals: Vec<_> = signals
+                .into_iter()
+                .map(|signal| (samples.by_ref().take(signal.ranges.len()).collect(), signal))
+                .collect();
+            scale(state, target, &signals, (self.now, self.wall))
+        });
+        each.collect()
+    }
+}
+
+fn scale(
+    state: &State,
+    mut target: Record<Target>,
+    signals: &[(Vec<Samples>, Signal)],
+    (now, wall): (Millis, Millis),
+) -> Option<Command> {
+    let mut changes = Changes::default();
+    // As in AWS, a target ends with its service.
+    let Some(service) = service_of(state, target.id()) else {
+        changes.delete(&target);
+        return Some(Command::Atomic(vec![changes.into_command()]));
+    };
+    let running = state.live_tasks_of(&service.key).filter(|task| {
+        task.last == TaskStatus::Running
+            && task.desired == DesiredStatus::Running
+            && task.lost_at.is_none()
+    });
+    let starts: Vec<Millis> = running.filter_map(|task| task.started_at).collect();
+    let (desired, memory) = (service.spec.desired_count, target.data.memory.clone());
+    let was_overridden = target.data.memory.observe(desired, now);
+    let mut has_changed = apply_due_actions(&mut target.data, wall);
+    let had_new_bounds = target.data.bounds_changed_by.is_some();
+    let decision = decision(state, &mut target.data, service, &starts, signals, now);
+    has_changed |= had_new_bounds && target.data.bounds_changed_by.is_none();
+    let update = decision
+        .as_ref()
+        .filter(|decision| decision.desired != desired)
+        .map(|decision| set_desired(service, decision.desired));
+    let is_fulfilled = !was_overridden && starts.len() as u64 == desired;
+    if is_fulfilled || was_overridden || update.is_some() {
+        has_changed |= activities::close(state, &mut target, is_fulfilled, now, &mut changes);
+    }
+    if let Some(decision) = &decision {
+        activities::add(&mut target, desired, decision, now, &mut changes);
+    }
+    changes.put(&target);
+    (has_changed || target.data.memory != memory)
+        .then(|| Command::Atomic([changes.into_command()].into_iter().chain(update).collect()))
+}
+
+/// `starts` are the times at which the service's running tasks started.
+fn decision(
+    state: &State,
+    target: &mut Target,
+    service: &Service,
+    starts: &[Millis],
+    signals: &[(Vec<Samples>, Signal)],
+    now: Millis,
+) -> Option<Decision> {
+    let (desired, (min, max)) = (service.spec.desired_count, target.bounds());
+    let (min, max) = (
+        min.min(tasks_max(state, service)),
+        max.min(tasks_max(state, service)),
+    );
+    let is_deploying = service
+        .deployments
+        .iter()
+        .any(|one| one.set.is_none() && one.rollout == Rollout::InProgress)
+        || service.deployments.len() > 1;
+    if let Some(by) = target
+        .bounds_changed_by
+        .take_if(|_| desired <= max || !is_deploying)
+        .filter(|_| !(min..=max).contains(&desired))
+    {
+        let desired = desired.clamp(min, max);
+        target.memory.observe(desired, now);
+        return Some(Decision {
+            desired,
+            cause: format!("{by} set the minimum capacity to {min} and the maximum to {max}"),
+        });
+    }
+    let situation = Situation {
+        now,
+        desired,
+        running: starts.len() as u64,
+        min,
+        max,
+        may_scale_in: !is_deploying
+            && !target.settings.suspended_state.dynamic_scaling_in_suspended,
+        may_scale_out: !target
+            .settings
+            .suspended_state
+            .dynamic_scaling_out_suspended,
+    };
+    let tasks_since = |time: Millis| starts.iter().filter(|start| **start <= time).count() as u64;
+    let tracking: Vec<_> = signals
+        .iter()
+        .filter_map(|(samples, signal)| signal.as_tracking(samples, tasks_since))
+        .collect();
+    let steps: Vec<_> = signals
+        .iter()
+        .filter_map(|(samples, signal)| signal.as_triggered(samples))
+        .collect();
+    decide(&situation, &tracking, &steps, &mut target.memory)
+}
+
+/// It is rejected if the service has been updated since.
+fn set_desired(service: &Service, desired: u64) -> Command {
+    let (mut document, mut spec) = (service.document.object(), service.spec.clone());
+    document.insert("desiredCount".to_owned(), desired.into());
+    spec.desired_count = desired;
+    Command::UpdateService(Box::new(ServiceUpdate {
+        key: service.key.clone(),
+        seen_updates: service.updates,
+        document: Document::new(&document),
+        spec,
+        deploy: None,
+    }))
+}
+
+/// Sets the bounds of the actions that are due, in the order of their times. Returns whether any was due.
+fn apply_due_actions(target: &mut Target, now: Millis) -> bool {
+    let actions = target.actions.iter_mut();
+    let mut due: Vec<_> = actions
+        .filter_map(|(name, action)| {
+            Some((
+                action.timer.take(name, now)?.last,
+                name,
+                action.settings.bounds,
+            ))
+        })
+        .collect();
+    due.sort_by_key(|(at, ..)| *at);
+    let settings = &mut target.settings;
+    for (_, name, bounds) in due
+        .iter()
+        .filter(|_| !settings.suspended_state.scheduled_scaling_suspended)
+    {
+        // A single new bound takes the other along where they would cross.
+        let (min, max) = (
+            bounds.min_capacity.map(i64::unsigned_abs),
+            bounds.max_capacity.map(i64::unsigned_abs),
+        );
+        settings.min_capacity = min.unwrap_or(settings.min_capacity.min(max.unwrap_or(u64::MAX)));
+        settings.max_capacity = max.unwrap_or(settings.max_capacity.max(min.unwrap_or(0)));
+        target.bounds_changed_by = Some(format!("scheduled action {name}"));
+    }
+    !due.is_empty()
+}

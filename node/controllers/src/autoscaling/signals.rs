@@ -1,0 +1,202 @@
+//! What the samples of a policy's metric mean for the decision.
+
+use quorate_api::autoscaling::queries::{Query, resource_label, tracked_metric};
+use quorate_api::cloudwatch::metric::{MetricId, Samples};
+use quorate_core::Millis;
+use quorate_core::balancing::{TargetSpec, rows};
+use quorate_proto::monitoring::SeriesRange;
+use quorate_resources::autoscaling::{AdjustmentType, Policy};
+use quorate_resources::cloudwatch::{Alarm, AlarmState, Comparison, Statistic};
+
+use super::decide::{Adjustment, Tracking, Triggered};
+
+/// AWS's default for ECS.
+const COOLDOWN_DEFAULT_S: u64 = 300;
+/// A scale-in looks back as long as its cooldown, within these limits. Buckets of ten seconds are kept for a quarter of an hour.
+const LOOK_BACK_S: (u64, u64) = (60, 780);
+
+/// The id of the target group that takes turns with `group` in blue/green deployments.
+fn alternate_group(targets: &[TargetSpec], group: &str) -> Option<String> {
+    targets.iter().find_map(|target| {
+        let other_group = &target.route.as_ref()?.other_group;
+        let ids = [rows::key(&target.group)?.id, rows::key(other_group)?.id];
+        let place = ids.iter().position(|id| id == group)?;
+        Some(ids[1 - place].clone())
+    })
+}
+
+/// The sum over the target groups. Nodes record a zero for every group of a balancer, which counts only while the service's agents report.
+fn requests_per_minute(counts: [Option<f64>; 2], is_reported: bool, period_s: i64) -> Option<f64> {
+    let count = counts.into_iter().flatten().reduce(|a, b| a + b)?;
+    (count > 0.0 || is_reported).then(|| count * 60.0 / period_s as f64)
+}
+
+fn cooldown_s(given: Option<i64>) -> u64 {
+    given.map_or(COOLDOWN_DEFAULT_S, i64::unsigned_abs)
+}
+
+/// One policy that may act now. A step policy has the alarm that invokes it.
+pub(super) struct Signal {
+    policy: Policy,
+    alarm: Option<Alarm>,
+    query: Query,
+    /// The query's range. For requests also that of the service's CPU, which shows that its agents report, and that of an alternate target group.
+    pub(super) ranges: Vec<SeriesRange>,
+}
+
+impl Signal {
+    /// `targets` are those of the service's newest revision.
+    pub(super) fn tracking(policy: &Policy, targets: &[TargetSpec], now: Millis) -> Option<Self> {
+        let (configuration, resource_id) = (policy.tracking.as_ref()?, &policy.target.resource_id);
+        let query = tracked_metric(configuration, resource_id).ok()?;
+        let periods = cooldown_s(configuration.scale_in_cooldown)
+            .clamp(LOOK_BACK_S.0, LOOK_BACK_S.1) as i64
+            / query.period_s;
+        let mut ranges = vec![query.range(periods, now)];
+        if let Some((balancer, group)) = resource_label(configuration) {
+            ranges.push(Query::of_service("CPUUtilization", resource_id).range(periods, now));
+            ranges.extend(
+                alternate_group(targets, group)
+                    .map(|other| Query::of_requests(balancer, &other).range(periods, now)),
+            );
+        }
+        Some(Self {
+            policy: policy.clone(),
+            alarm: None,
+            query,
+            ranges,
+        })
+    }
+
+    pub(super) fn step(policy: &Policy, alarm: &Alarm, now: Millis) -> Option<Self> {
+        // The steps compare the metric with the alarm's threshold, so a sum stays a sum.
+        let aggregation = policy
+            .steps
+            .as_ref()?
+            .metric_aggregation_type
+            .as_deref()
+            .and_then(Statistic::parse);
+        let statistic = aggregation
+            .filter(|_| !matches!(alarm.statistic, Statistic::Sum | Statistic::SampleCount));
+        let query = Query::new(
+            MetricId::of(alarm),
+            alarm.unit.clone(),
+            statistic.unwrap_or(alarm.statistic),
+            alarm.period,
+        );
+        Some(Self {
+            policy: policy.clone(),
+            alarm: Some(alarm.clone()),
+            ranges: vec![query.range(2, now)],
+            query,
+        })
+    }
+
+    /// `samples` answer its ranges. `tasks_since` counts the tasks that have run since a time.
+    pub(super) fn as_tracking(
+        &self,
+        samples: &[Samples],
+        tasks_since: impl Fn(Millis) -> u64,
+    ) -> Option<Tracking> {
+        let (configuration, range, period_s) = (
+            self.policy.tracking.as_ref()?,
+            &self.ranges[0],
+            self.query.period_s,
+        );
+        let mut values = self.query.values(range, &samples[0]);
+        if let Some(cpu) = samples.get(1) {
+            let reports = Query::of_service("", "").values(range, cpu);
+            let alternate = samples.get(2).map(|other| self.query.values(range, other));
+            for (age, value) in values.iter_mut().enumerate() {
+                let other = alternate.as_ref().and_then(|values| values[age]);
+                *value = requests_per_minute([*value, other], reports[age].is_some(), period_s);
+            }
+        }
+        let recent = if period_s < 60 { 2 } else { 1 };
+        Some(Tracking {
+            name: self.policy.policy_name.clone(),
+            metric: self.query.id.name().to_owned(),
+            target: configuration.target_value,
+            period_ms: period_s as u64 * 1000,
+            values,
+            recent: recent as usize,
+            tasks: tasks_since(Millis((range.end_s - recent * period_s) as u64 * 1000)),
+            out_cooldown_ms: cooldown_s(configuration.scale_out_cooldown) * 1000,
+            in_cooldown_ms: (configuration.disable_scale_in != Some(true))
+                .then(|| cooldown_s(configuration.scale_in_cooldown) * 1000),
+        })
+    }
+
+    pub(super) fn as_triggered(&self, samples: &[Samples]) -> Option<Triggered> {
+        let (alarm, configuration) = (self.alarm.as_ref()?, self.policy.steps.as_ref()?);
+        let (value, threshold) = (
+            self.query
+                .values(&self.ranges[0], &samples[0])
+                .into_iter()
+                .flatten()
+                .next(),
+            alarm.condition.threshold,
+        );
+        let is_above = matches!(
+            alarm.condition.comparison_operator,
+            Comparison::Greater | Comparison::GreaterOrEqual
+        ) == (alarm.status.state_value != AlarmState::Ok);
+        // A state that no value supports, as after SetAlarmState, takes the step at the threshold.
+        let breach = value.map_or(0.0, |value| {
+            if is_above {
+                (value - threshold).max(0.0)
+            } else {
+                (value - threshold).min(0.0)
+            }
+        });
+        let step = configuration.step_adjustments.iter().find(|step| {
+            let (lower, upper) = step.interval();
+            if is_above {
+                lower <= breach && breach < upper
+            } else {
+                lower < breach && breach <= upper
+            }
+        })?;
+        let (amount, name) = (step.scaling_adjustment, &self.policy.policy_name);
+        let figure = value.map_or("has no value".to_owned(), |value| format!("is {value:.1}"));
+        Some(Triggered {
+            name: name.clone(),
+            cause: format!(
+                "monitor alarm {} in state {} triggered policy {name}: {} {figure}, and the threshold is {threshold}",
+                alarm.alarm_name,
+                alarm.status.state_value,
+                self.query.id.name()
+            ),
+            adjustment: match configuration.adjustment_type? {
+                AdjustmentType::Exact => Adjustment::To(amount.unsigned_abs()),
+                AdjustmentType::Percent => Adjustment::Percent(
+                    amount,
+                    configuration
+                        .min_adjustment_magnitude
+                        .map_or(0, i64::unsigned_abs),
+                ),
+                AdjustmentType::Change => Adjustment::By(amount),
+            },
+            has_data: value.is_some(),
+            cooldown_ms: cooldown_s(configuration.cooldown) * 1000,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_are_summed_over_both_groups_and_are_missing_without_a_series_or_a_report() {
+        for (counts, is_reported, expected) in [
+            ([Some(0.0), Some(5.0)], true, Some(30.0)),
+            ([Some(5.0), None], false, Some(30.0)),
+            ([Some(0.0), None], true, Some(0.0)),
+            ([Some(0.0), Some(0.0)], false, None),
+            ([None, None], true, None),
+        ] {
+            assert_eq!(requests_per_minute(counts, is_reported, 10), expected);
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! What the leader does by itself. Each [`Controller`] is a pure function from the state, the time and observations to a [`Step`].
+//!
+//! The server has one runner for all of them. It waits for leadership, checks the clock, gathers observations, proposes commands, makes outside
+//! calls, and sleeps until a change or the next due time. The simulation drives the same runner.
+//!
+//! A command expects the versions of what it was decided on, so a new leader continues where the old one stopped and repeats no step. What a
+//! controller keeps in memory may be lost without harm.
+
+pub mod alarms;
+pub mod autoscaling;
+pub mod certificates;
+pub mod machines;
+pub mod rolls;
+pub mod rules;
+pub mod schedules;
+pub mod services;
+
+pub(crate) mod fleet_change;
+
+use quorate_api::Context;
+use quorate_core::events::{Event, Point};
+use quorate_core::{Command, Liveness, Mint};
+use quorate_proto::monitoring::{NodeReply, SeriesRange};
+
+/// One of the leader's loops.
+pub trait Controller: Send + 'static {
+    /// The label of its metrics.
+    const NAME: &'static str;
+    /// It does not run while the clock is trusted less.
+    const CLOCK: ClockTrust;
+    /// How long changes gather before they wake it.
+    const GATHER_MS: u64;
+    /// Outside calls in flight. It has to ask again for a call beyond that.
+    const CALLS_MAX: usize = 0;
+
+    /// What it has to observe. [`reconcile`](Self::reconcile) follows, with the same state.
+    fn query(&mut self, _cx: &Context<'_>, _uptime_ms: u64) -> Query {
+        Query::default()
+    }
+
+    /// Decides. The context's caller has no rights.
+    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, mint: &mut Mint) -> Step;
+}
+
+/// How far the leader's wall clock may decide what is due.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ClockTrust {
+    /// It has just jumped, ahead or back.
+    Jumped,
+    /// This node has just become the leader.
+    New,
+    /// Neither, for ten seconds.
+    #[default]
+    Full,
+}
+
+/// What a controller needs to know that is not in the state.
+#[derive(Default)]
+pub struct Query {
+    /// When each instance was last heard.
+    pub liveness: bool,
+    /// Samples of metrics, from every node.
+    pub series: Vec<SeriesRange>,
+    /// The events after this cursor.
+    pub events_after: Option<Point>,
+}
+
+/// The answers to a [`Query`], and what the runner knows.
+#[derive(Default)]
+pub struct Observations {
+    /// By the monotonic clock, since the runner started.
+    pub uptime_ms: u64,
+    /// At least [`Controller::CLOCK`].
+    pub clock: ClockTrust,
+    /// If it was asked for.
+    pub liveness: Option<Liveness>,
+    /// One from each node that answered.
+    pub series: Vec<NodeReply>,
+    /// If they were asked for. The error is the oldest cursor that this node can serve.
+    pub events: Option<Result<EventBatch, Point>>,
+    /// The calls that have ended since the last pass.
+    pub finished: Vec<Finished>,
+}
+
+/// Some of the events after a cursor.
+pub struct EventBatch {
+    /// In order.
+    pub events: Vec<(Point, Event)>,
+    /// The cursor after these, and after later entries without events.
+    pub next: Point,
+}
+
+/// What a controller has decided.
+#[derive(Default)]
+pub struct Step {
+    /// Proposed in order.
+    pub commands: Vec<Command>,
+    /// Made once every command is committed, unless a call with the same key is in flight.
+    pub calls: Vec<Call>,
+    /// Written to the audit log once every command is committed.
+    pub attempts: Vec<schedules::Attempt>,
+    /// When it is due again, whatever changes.
+    pub again_after_ms: Option<u64>,
+    /// The changes that make it due earlier. A finished call always does.
+    pub wake: Wake,
+}
+
+/// A kind of change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Wake {
+    /// None.
+    #[default]
+    Never,
+    /// Of a service.
+    Services,
+    /// Of the generic table.
+    Table,
+    /// Any log entry.
+    Always,
+}
+
+impl Step {
+    fn waiting_for(wake: Wake) -> Self {
+        Self {
+            wake,
+            ..Self::default()
+        }
+    }
+
+    /// With `commands`, and due again after `ms`.
+    fn periodic(commands: Vec<Command>, ms: u64) -> Self {
+        Self {
+            commands,
+            again_after_ms: Some(ms),
+            ..Self::default()
+        }
+    }
+}
+
+/// A request to something outside the cluster. A leader may repeat one that another leader has made.
+pub enum Call {
+    /// To an API destination.
+    Http(schedules::HttpCall),
+    /// To the operator's program or URL.
+    Provider(machines::ProviderCall),
+    /// Finds or creates the cluster's account at an ACME directory.
+    AcmeAccount(certificates::Order),
+    /// Orders a certificate from it.
+    AcmeOrder(certificates::Order),
+}
+
+impl Call {
+    /// The id of the row that it is made for.
+    #[must_use]
+    pub fn key(&self) -> &str {
+        match self {
+            Self::Http(call) => &call.run,
+            Self::Provider(call) => &call.key,
+            Self::AcmeAccount(order) | Self::AcmeOrder(order) => &order.id,
+        }
+    }
+}
+
+/// The result of a [`Call`]. An error is a reason for the operator.
+#[expect(clippy::large_enum_variant, reason = "few exist at a time")]
+pub enum Finished {
+    /// The id of the run, and the status of the response.
+    Http(String, Result<u16, String>),
+    /// Success means that the provider has accepted the request.
+    Provider(machines::ProviderCall, Result<(), String>),
+    /// The thumbprint of the account's key.
+    AcmeAccount(certificates::Order, Result<String, String>),
+    /// The chain in PEM, and its key.
+    AcmeOrder(
+        certificates::Order,
+        Result<(String, quorate_pki::PrivateKey), String>,
+    ),
+}

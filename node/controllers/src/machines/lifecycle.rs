@@ -1,0 +1,255 @@
+//! The life of one machine of a managed capacity provider.
+//!
+//! ```text
+//! CREATING -> JOINING -> RUNNING -> DRAINING -> DESTROYING
+//! ```
+//!
+//! Its row is committed before the call that creates it, and deleted after the call that destroys it has succeeded. Each call names the row's id,
+//! so any leader may repeat it, and the rows bound the number of machines that can exist.
+
+use quorate_api::Context;
+use quorate_api::fleet::roll::Roll;
+use quorate_api::fleet::scaling::{Machine, Status};
+use quorate_api::records::Record;
+use quorate_api::security::tokens;
+use quorate_bugs::{Bug, is_seeded};
+use quorate_core::command::InstanceAttribute;
+use quorate_core::ids::ProviderName;
+use quorate_core::placement::PROVIDER;
+use quorate_core::state::{Instance, InstanceStatus};
+use quorate_core::{Command, Millis, State};
+use serde_json::{Value, json};
+
+use super::Policy;
+use crate::fleet_change::FleetChange;
+
+const BACKOFF_MAX_MS: u64 = 300_000;
+/// Without termination protection, tasks that have not left by then are stopped.
+const DRAIN_MAX_MS: u64 = 3_600_000;
+
+/// A call to the operator's program or URL.
+pub struct ProviderCall {
+    /// The machine's row. A leader makes one call at a time for each.
+    pub key: String,
+    /// The entry of `scaling-groups`.
+    pub group: String,
+    /// The JSON body. That of `create` holds a join token.
+    pub request: Value,
+}
+
+pub(super) fn backoff_ms(failures: u32) -> u64 {
+    (1000 << failures.min(16)).min(BACKOFF_MAX_MS)
+}
+
+/// Adds a machine and its single-use token.
+pub(super) fn create(
+    cx: &Context<'_>,
+    provider: &ProviderName,
+    policy: &Policy,
+    step: &mut FleetChange,
+) {
+    let machine = Machine {
+        provider: provider.clone(),
+        cluster: step.cluster.clone(),
+        group: policy.group.clone(),
+        token: tokens::issue_for_machine(
+            cx,
+            &step.cluster,
+            cx.arn_scope.provider(provider),
+            policy.limits.join_timeout_ms,
+            &mut step.changes,
+        ),
+        instance: None,
+        status: Status::Creating,
+        created_at: cx.now,
+        since: cx.now,
+        failures: 0,
+        error: String::new(),
+        retry_at: cx.now,
+    };
+    step.changes.put(&Record::new(
+        &format!("{provider}/{}", machine.token),
+        machine,
+    ));
+}
+
+pub(super) fn drain(cx: &Context<'_>, machine: &mut Record<Machine>, step: &mut FleetChange) {
+    machine.data.enter(Status::Draining, cx.now);
+    machine
+        .data
+        .instance
+        .into_iter()
+        .for_each(|id| step.set_draining(id, true));
+    step.changes.put(machine);
+}
+
+/// Revokes its token and its key, so that it cannot come back.
+fn destroy(cx: &Context<'_>, machine: &mut Machine, step: &mut FleetChange) {
+    machine.enter(Status::Destroying, cx.now);
+    tokens::revoke_if_kept(cx.state, &machine.token, &mut step.changes);
+    step.commands.extend(
+        machine
+            .instance(cx.state)
+            .map(|one| Command::DeregisterInstance {
+                instance: one.id,
+                force: true,
+            }),
+    );
+}
+
+/// Moves a machine to its next status if that is due, and returns whether it did.
+pub(super) fn advance(
+    cx: &Context<'_>,
+    record: &mut Record<Machine>,
+    policy: &Policy,
+    step: &mut FleetChange,
+) -> bool {
+    let (machine, limit_ms) = (&mut record.data, policy.limits.join_timeout_ms);
+    let is_new = matches!(machine.status, Status::Creating | Status::Joining);
+    if is_new {
+        machine.instance = tokens::used_by(cx.state, &machine.token);
+    }
+    let name = machine.name();
+    match (machine.status, machine.instance(cx.state)) {
+        (_, Some(instance)) if is_new => {
+            machine.enter(Status::Running, cx.now);
+            let mark = InstanceAttribute {
+                instance: instance.id,
+                name: PROVIDER.to_owned(),
+                value: machine.provider.to_string(),
+            };
+            step.commands.push(Command::PutAttributes {
+                attributes: vec![mark],
+            });
+            step.emit(
+                "MACHINE_JOINED",
+                format!("machine {name} is instance {}", instance.id),
+            );
+        }
+        (_, None) if is_new && cx.now.since_ms(machine.created_at) > limit_ms => {
+            step.emit(
+                "MACHINE_JOIN_FAILED",
+                format!(
+                    "machine {name} has not joined within {} s and is given up",
+                    limit_ms / 1000
+                ),
+            );
+            destroy(cx, machine, step);
+        }
+        (Status::Running | Status::Draining, None) => destroy(cx, machine, step),
+        (Status::Running, Some(instance)) if is_lost(cx, instance, limit_ms) => {
+            step.emit(
+                "MACHINE_FAILED",
+                format!(
+                    "machine {name} has been disconnected or without its container runtime for {} s and is given up",
+                    limit_ms / 1000
+                ),
+            );
+            destroy(cx, machine, step);
+        }
+        (Status::Draining, Some(instance)) if instance.status == InstanceStatus::Active => {
+            machine.enter(Status::Running, cx.now);
+        }
+        (Status::Draining, Some(instance)) if instance.has_volume_data() => {
+            step.set_draining(instance.id, false);
+            machine.enter(Status::Running, cx.now);
+        }
+        (Status::Draining, Some(instance)) => {
+            let may_stop_tasks = !policy.protects
+                && (!policy.drains || cx.now.since_ms(machine.since) > DRAIN_MAX_MS);
+            if cx.state.live_task_count(&instance.id) > 0
+                && !may_stop_tasks
+                && !is_seeded(Bug::BusyMachineDestroyed)
+            {
+                return false;
+            }
+            destroy(cx, machine, step);
+        }
+        _ => return false,
+    }
+    step.changes.put(record);
+    true
+}
+
+/// A machine with a copy of a sticky volume is never given up, nor is one that a roll restarts, nor any while most are silent together.
+fn is_lost(cx: &Context<'_>, instance: &Instance, limit_ms: u64) -> bool {
+    let failed_at = if instance.connected {
+        instance.runtime_outage.as_ref().map(|outage| outage.since)
+    } else {
+        Some(instance.connection_changed_at)
+    };
+    let is_overdue = |since: Option<_>| since.is_some_and(|at| cx.now.since_ms(at) > limit_ms);
+    // After an outage of the control plane, tasks are lost long after their machine fell silent.
+    let mut tasks = cx.state.live_tasks_on(&instance.id);
+    is_overdue(failed_at)
+        && tasks.all(|task| is_overdue(task.lost_at))
+        && !instance.has_volume_data()
+        && !Roll::holds(cx.state, instance)
+        && quorate_core::MassSilence::of(cx.state, cx.policy, cx.now).is_none()
+}
+
+/// The call that is due for a machine.
+pub(super) fn call(cx: &Context<'_>, record: &Record<Machine>) -> Option<ProviderCall> {
+    let machine = &record.data;
+    if !matches!(machine.status, Status::Creating | Status::Destroying) || machine.retry_at > cx.now
+    {
+        return None;
+    }
+    let mut request = json!({"action": "destroy", "machine": machine.name(), "group": machine.group, "cluster": machine.cluster});
+    if machine.status == Status::Creating {
+        (request["action"], request["token"]) = (
+            "create".into(),
+            tokens::text(cx, &machine.token).ok()?.into(),
+        );
+    }
+    Some(ProviderCall {
+        key: record.id().to_owned(),
+        group: machine.group.clone(),
+        request,
+    })
+}
+
+/// Records the result of a call, unless the machine has moved on meanwhile.
+#[must_use]
+pub fn finish_call(
+    state: &State,
+    call: &ProviderCall,
+    result: Result<(), String>,
+    now: Millis,
+) -> Option<Command> {
+    let (status, failure) = match call.request["action"] == "create" {
+        true => (Status::Creating, "MACHINE_CREATE_FAILED"),
+        false => (Status::Destroying, "MACHINE_DESTROY_FAILED"),
+    };
+    let mut record =
+        Record::<Machine>::get(state, &call.key).filter(|record| record.data.status == status)?;
+    let machine = &mut record.data;
+    let (name, mut step) = (
+        machine.name(),
+        FleetChange::new(&machine.cluster, Some(&machine.provider)),
+    );
+    match result {
+        Ok(()) if status == Status::Creating => machine.enter(Status::Joining, now),
+        Ok(()) => {
+            step.changes.delete(&record);
+            step.emit("MACHINE_DESTROYED", format!("machine {name} is destroyed"));
+            return Some(step.into_command());
+        }
+        Err(error) => {
+            machine.failures = machine.failures.saturating_add(1);
+            let pause_ms = backoff_ms(machine.failures);
+            machine.retry_at = now.plus_ms(pause_ms);
+            machine.error = error;
+            step.emit(
+                failure,
+                format!(
+                    "machine {name}, next attempt in {} s: {}",
+                    pause_ms / 1000,
+                    machine.error
+                ),
+            );
+        }
+    }
+    step.changes.put(&record);
+    Some(step.into_command())
+}

@@ -1,0 +1,223 @@
+//! The steps of a roll. It takes a cluster's instances in the order of zone and id, and each goes through
+//!
+//! ```text
+//! DRAINING -> RUNNING_HOOK -> RETURNING -> RESTORING
+//! ```
+
+use quorate_api::Context;
+use quorate_api::fleet::hooks::{self, HookRun};
+use quorate_api::fleet::roll::{Member, Phase, Roll, Status, zone};
+use quorate_api::records::Record;
+use quorate_bugs::{Bug, is_seeded};
+use quorate_core::ids::ServiceKey;
+use quorate_core::state::{InstanceStatus, Task, health};
+use quorate_core::{Command, Mint};
+
+use crate::fleet_change::FleetChange;
+use crate::{ClockTrust, Controller, Observations, Step, Wake};
+
+/// The controller.
+pub struct Rolls;
+
+impl Controller for Rolls {
+    const NAME: &'static str = "rolls";
+    /// Its timeouts wait until agents have had time to reconnect.
+    const CLOCK: ClockTrust = ClockTrust::Full;
+    const GATHER_MS: u64 = 500;
+
+    fn reconcile(&mut self, cx: &Context<'_>, _: Observations, _: &mut Mint) -> Step {
+        let is_open = |roll: &Record<Roll>| {
+            roll.data.status == Status::InProgress || !roll.data.members.is_empty()
+        };
+        let open: Vec<_> = Record::list(cx.state, "").filter(is_open).collect();
+        if open.is_empty() {
+            return Step::waiting_for(Wake::Table);
+        }
+        let cx = Context {
+            now: cx.wall,
+            ..*cx
+        };
+        Step::periodic(
+            open.into_iter()
+                .filter_map(|roll| advance(&cx, roll))
+                .collect(),
+            Self::GATHER_MS,
+        )
+    }
+}
+
+enum Progress {
+    /// For what.
+    Waiting(String),
+    Next(Phase),
+    Done,
+    Failed {
+        reason: String,
+        output: String,
+    },
+}
+
+/// Begins instances of one zone, and returns whether any are left.
+fn begin_more(roll: &mut Roll, cx: &Context<'_>, step: &mut FleetChange) -> bool {
+    let remaining = roll.remaining(cx.state);
+    let busy = if is_seeded(Bug::RollTooWide) {
+        0
+    } else {
+        roll.members.len()
+    };
+    for instance in remaining.iter().take(roll.at_once - busy) {
+        if !roll.members.is_empty()
+            && roll
+                .cursor
+                .as_ref()
+                .is_some_and(|(current, _)| current != zone(instance))
+        {
+            break;
+        }
+        let is_sticky = |task: &&Task| {
+            cx.state
+                .definition(&task.definition)
+                .is_some_and(|one| !one.spec.sticky_volumes.is_empty())
+        };
+        let healthy = cx
+            .state
+            .live_tasks_on(&instance.id)
+            .filter(|task| is_healthy(cx, task));
+        roll.members.push(Member {
+            instance: instance.id,
+            phase: Phase::Draining,
+            since: cx.now,
+            was_active: instance.status == InstanceStatus::Active,
+            sticky_services: healthy
+                .filter(is_sticky)
+                .filter_map(Task::service_key)
+                .collect(),
+        });
+        roll.cursor = Some((zone(instance).to_owned(), instance.id));
+        step.set_draining(instance.id, true);
+    }
+    !remaining.is_empty()
+}
+
+fn check(roll: &Roll, cx: &Context<'_>, member: &Member, step: &mut FleetChange) -> Progress {
+    let Some(instance) = cx
+        .state
+        .instance(&member.instance)
+        .filter(|one| one.status != InstanceStatus::Inactive)
+    else {
+        return Progress::Done;
+    };
+    let failed = |reason: String| Progress::Failed {
+        reason,
+        output: String::new(),
+    };
+    match member.phase {
+        Phase::Draining if instance.status == InstanceStatus::Active => {
+            failed("it was activated while it drained".to_owned())
+        }
+        Phase::Draining => match cx.state.live_tasks_on(&instance.id).next() {
+            Some(task) => Progress::Waiting(format!("task {} ({}) to leave", task.id, task.group)),
+            None if hooks::request(
+                cx,
+                instance.id,
+                &roll.hook,
+                roll.timeout_s,
+                &mut step.changes,
+            ) =>
+            {
+                Progress::Next(Phase::RunningHook)
+            }
+            None => Progress::Waiting("an earlier hook to end".to_owned()),
+        },
+        Phase::RunningHook => {
+            match HookRun::of(cx.state, instance.id).map(|run| run.data.status(cx.now)) {
+                Some(hooks::Status::Pending | hooks::Status::Running) => {
+                    Progress::Next(Phase::RunningHook)
+                }
+                Some(hooks::Status::Succeeded) => Progress::Next(Phase::Returning),
+                Some(hooks::Status::Failed { error, output }) => Progress::Failed {
+                    reason: format!("the hook {} failed: {error}", roll.hook),
+                    output,
+                },
+                None => failed("the result of its hook has expired".to_owned()),
+            }
+        }
+        Phase::Returning if !instance.connected => {
+            Progress::Waiting("its agent to connect".to_owned())
+        }
+        Phase::Returning if instance.runtime_outage.is_some() => {
+            Progress::Waiting("its container runtime to answer".to_owned())
+        }
+        Phase::Returning if member.was_active => {
+            step.set_draining(instance.id, false);
+            Progress::Next(Phase::Restoring)
+        }
+        Phase::Returning => Progress::Done,
+        Phase::Restoring => match member.sticky_services.iter().find(|key| is_down(cx, key)) {
+            Some(key) => Progress::Waiting(format!("service {key} to be healthy")),
+            None => Progress::Done,
+        },
+        Phase::Failed => Progress::Next(Phase::Failed),
+    }
+}
+
+fn is_healthy(cx: &Context<'_>, task: &Task) -> bool {
+    health::healthy_at(task).is_some_and(|at| at <= cx.now)
+}
+
+fn is_down(cx: &Context<'_>, key: &ServiceKey) -> bool {
+    cx.state
+        .service(key)
+        .is_some_and(|service| service.spec.desired_count > 0)
+        && !cx.state.live_tasks_of(key).any(|task| is_healthy(cx, task))
+}
+
+/// The next step, if there is one. After a failure or a stop no instance is begun, and those that are begun go on to their end.
+fn advance(cx: &Context<'_>, mut record: Record<Roll>) -> Option<Command> {
+    let (before, roll) = (record.data.clone(), &mut record.data);
+    let mut step = FleetChange::new(&roll.cluster, None);
+    for mut member in std::mem::take(&mut roll.members) {
+        let progress = match check(roll, cx, &member, &mut step) {
+            Progress::Waiting(what) if cx.now.since_ms(member.since) > roll.timeout_s * 1000 => {
+                Progress::Failed {
+                    reason: format!("waited {} s for {what}", roll.timeout_s),
+                    output: String::new(),
+                }
+            }
+            other => other,
+        };
+        match progress {
+            Progress::Next(phase) if phase != member.phase => {
+                (member.phase, member.since) = (phase, cx.now);
+            }
+            Progress::Waiting(_) | Progress::Next(_) => {}
+            Progress::Done => {
+                roll.done += 1;
+                continue;
+            }
+            Progress::Failed { reason, output } => {
+                let reason = format!("instance {}: {reason}", member.instance);
+                step.emit("ROLL_FAILED", reason.clone());
+                member.phase = Phase::Failed;
+                if roll.status != Status::Failed {
+                    (roll.status, roll.reason, roll.output) = (Status::Failed, reason, output);
+                }
+            }
+        }
+        roll.members.push(member);
+    }
+    if roll.status == Status::InProgress
+        && roll.members.len() < roll.at_once
+        && !begin_more(roll, cx, &mut step)
+        && roll.members.is_empty()
+    {
+        roll.status = Status::Completed;
+        step.emit(
+            "ROLL_COMPLETED",
+            format!("the hook {} ran on {} instances", roll.hook, roll.done),
+        );
+    }
+    (*roll != before).then_some(())?;
+    step.changes.put(&record);
+    Some(step.into_command())
+}

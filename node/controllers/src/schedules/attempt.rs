@@ -1,0 +1,243 @@
+//! Acts on a run that is due: applies the overlap policy, starts its tasks, and stops them at their time limit. Pure.
+
+use quorate_aws::exception::{Exception, Kind};
+use quorate_core::run_request::decide;
+use quorate_core::state::{StopCode, TaskStatus};
+use quorate_core::{Command, Mint, explain};
+
+use super::{Attempt, Change, calls};
+use quorate_api::automation::runs::{self, Run, RunningTask, Status};
+use quorate_api::automation::target::{Invocation, OverlapPolicy};
+use quorate_api::records::Record;
+use quorate_api::{Context, Intent};
+use quorate_api::{access, ecs};
+
+const PAUSE_MAX_S: u64 = 15;
+/// About half a minute, in which a role's policy that is being applied arrives.
+pub(super) const DENIALS_MAX: u64 = 5;
+
+enum Refusal {
+    /// Worth trying again until the deadline.
+    NoRoom(String),
+    Error(Exception),
+}
+
+impl From<Exception> for Refusal {
+    fn from(error: Exception) -> Self {
+        if error == Exception::no_container_instances() {
+            Self::NoRoom("the cluster has no container instance".to_owned())
+        } else {
+            Self::Error(error)
+        }
+    }
+}
+
+pub(super) fn advance(cx: &Context<'_>, mut run: Record<Run>, step: &mut Change<'_>) {
+    match run.data.invocation.clone() {
+        None => {
+            let reason = format!(
+                "it reached its time limit of {} s",
+                run.data.time_limit_ms.unwrap_or(0) / 1000
+            );
+            stop(cx, &mut run, Status::TimedOut, reason, step);
+        }
+        Some(_) if run.data.attempts > 0 && cx.now >= run.data.deadline => {
+            let reason = format!("its deadline passed: {}", run.data.reason);
+            Run::finish(&mut run, cx.now, Status::Failed, reason);
+        }
+        Some(invocation) if !invocation.is_task() => calls::begin(cx, &mut run, &invocation, step),
+        Some(invocation) => {
+            if run.data.attempts > 0
+                || resolve_overlap(cx, &mut run, invocation.policies().overlap, step)
+            {
+                start(cx, &mut run, &invocation, step);
+            }
+        }
+    }
+    step.changes.put(&run);
+}
+
+/// Whether the run goes ahead.
+fn resolve_overlap(
+    cx: &Context<'_>,
+    run: &mut Record<Run>,
+    policy: OverlapPolicy,
+    step: &mut Change<'_>,
+) -> bool {
+    if policy == OverlapPolicy::Allow {
+        return true;
+    }
+    let (source, number) = runs::split_id(run.id());
+    let unfinished = runs::rows_of(cx.state, source)
+        .into_iter()
+        .filter(|row| row.key < run.key && !runs::is_finished(row));
+    let earlier: Vec<Record<Run>> = unfinished
+        .filter_map(Record::<Run>::of)
+        .filter(|other| other.data.target_id == run.data.target_id)
+        .collect();
+    let blocking = earlier.iter().find(|other| !is_lost(cx, &other.data));
+    if let (Some(other), OverlapPolicy::Skip) = (blocking, policy) {
+        Run::finish(
+            run,
+            cx.now,
+            Status::Skipped,
+            format!("run {} had not ended", runs::split_id(other.id()).1),
+        );
+        return false;
+    }
+    for mut other in earlier
+        .into_iter()
+        .filter(|other| other.data.verdict != Some(Status::Replaced))
+    {
+        let reason = format!("run {number} replaced it");
+        if other.data.status == Status::Pending {
+            Run::finish(&mut other, cx.now, Status::Replaced, reason);
+        } else {
+            stop(cx, &mut other, Status::Replaced, reason, step);
+        }
+        step.changes.put(&other);
+    }
+    true
+}
+
+/// Whether all that is left of the run is on instances that do not report. Waiting for it could take for ever.
+fn is_lost(cx: &Context<'_>, run: &Run) -> bool {
+    let tasks = run.tasks.iter().filter_map(|id| cx.state.task(id));
+    let mut live = tasks
+        .filter(|task| task.last != TaskStatus::Stopped)
+        .peekable();
+    live.peek().is_some()
+        && live.all(|task| task.lost_at.is_some() && cx.state.sticky_volumes_of(task).is_empty())
+}
+
+fn start(cx: &Context<'_>, run: &mut Record<Run>, invocation: &Invocation, step: &mut Change<'_>) {
+    run.data.attempts += 1;
+    match place(cx, invocation, step.mint) {
+        Ok(command) => {
+            run.data.tasks = explain::started(&command).map(|task| task.id).collect();
+            for task in &run.data.tasks {
+                step.changes.put(&Record::new(
+                    &task.to_string(),
+                    RunningTask {
+                        run: run.id().to_owned(),
+                    },
+                ));
+            }
+            (run.data.status, run.data.started_at, run.data.invocation) =
+                (Status::Running, Some(cx.now), None);
+            run.data.reason.clear();
+            run.due_at = run
+                .data
+                .time_limit_ms
+                .map(|limit_ms| cx.now.plus_ms(limit_ms));
+            step.commands.push(command);
+            step.attempts.push(Attempt::of(invocation, None));
+        }
+        Err(Refusal::NoRoom(why)) => Run::retry(
+            run,
+            cx.now,
+            u64::MAX,
+            PAUSE_MAX_S,
+            format!("no room: {why}"),
+        ),
+        Err(Refusal::Error(error)) => refuse(cx, run, invocation, &error, step),
+    }
+}
+
+/// Fails the run, unless the error is a denial that may still pass.
+pub(super) fn refuse(
+    cx: &Context<'_>,
+    run: &mut Record<Run>,
+    invocation: &Invocation,
+    error: &Exception,
+    step: &mut Change<'_>,
+) {
+    run.data.failures += 1;
+    let retries_max = if error.kind() == Kind::AccessDenied {
+        step.attempts
+            .push(Attempt::of(invocation, Some(error.message())));
+        invocation.retries_max().min(DENIALS_MAX)
+    } else {
+        0
+    };
+    Run::retry(
+        run,
+        cx.now,
+        retries_max,
+        PAUSE_MAX_S,
+        error.message().to_owned(),
+    );
+}
+
+/// RunTask as the target's role: all of its tasks, or none.
+fn place(cx: &Context<'_>, invocation: &Invocation, mint: &mut Mint) -> Result<Command, Refusal> {
+    let (caller, input, operation) = (
+        invocation.assume_role(cx)?,
+        invocation.run_task()?,
+        quorate_api::find("ecs", "RunTask")?,
+    );
+    let cx = Context {
+        caller: &caller,
+        model: operation.model(),
+        operation: operation.name,
+        request: mint.request(),
+        ..*cx
+    };
+    // A missing definition is the better explanation, and a policy cannot match its revision.
+    let intent = ecs::launch::run(&cx, input.clone())?;
+    let mut needs = operation.needs(&cx, input.object());
+    // Quorate's own policies of a schedule are tags too, and its role need not know.
+    for need in &mut needs {
+        need.is_allowed_by_default = need.action == "ecs:TagResource";
+    }
+    access::check_all(&cx, &needs, input.object())?;
+    quorate_api::quotas::check(cx.state, &intent)?;
+    let authorized = quorate_api::launch::authorize(&cx, operation, || Ok(input), intent)?;
+    let Intent::Run { ask, .. } = authorized.into_intent() else {
+        unreachable!("RunTask without a client token places tasks")
+    };
+    let decision = decide(cx.state, cx.request, &ask, mint);
+    match decision.command {
+        // The run waits, not its tasks, so that none starts without the others.
+        Some(Command::StartTasks { tasks, .. } | Command::QueueTasks { tasks, .. })
+            if tasks.len() < ask.count =>
+        {
+            Err(Refusal::NoRoom(format!(
+                "only {} of {} tasks fit",
+                tasks.len(),
+                ask.count
+            )))
+        }
+        Some(command) => Ok(command),
+        None => {
+            let failures = ecs::missed(&decision.missed, &ask.cluster, cx.arn_scope);
+            Err(Refusal::NoRoom(
+                failures
+                    .first()
+                    .map_or("no instance takes tasks", |one| &one.reason)
+                    .to_owned(),
+            ))
+        }
+    }
+}
+
+/// The run ends with `verdict` once its tasks have stopped.
+fn stop(
+    cx: &Context<'_>,
+    run: &mut Record<Run>,
+    verdict: Status,
+    reason: String,
+    step: &mut Change<'_>,
+) {
+    let known = run
+        .data
+        .tasks
+        .iter()
+        .filter(|id| cx.state.cluster_of_task(id).is_some());
+    step.commands.extend(known.map(|task| Command::StopTask {
+        task: *task,
+        code: StopCode::UserInitiated,
+        reason: format!("Scheduled run stopped: {reason}"),
+    }));
+    (run.due_at, run.data.verdict, run.data.reason) = (None, Some(verdict), reason);
+}

@@ -1,0 +1,119 @@
+//! Runs whose target is an API destination. The attempt is recorded before the call, so a call whose result is lost is made again. Pure.
+
+use bytes::Bytes;
+use quorate_aws::exception::Exception;
+use quorate_core::{Command, Millis, State};
+
+use super::{Change, attempt};
+use quorate_api::Context;
+use quorate_api::access::{self, Need};
+use quorate_api::automation::runs::{Run, Status};
+use quorate_api::automation::target::Invocation;
+use quorate_api::events::destinations::{self, Destination};
+use quorate_api::records::{Changes, Record};
+
+const PAUSE_MAX_S: u64 = 300;
+/// An attempt without a result is repeated after this long.
+const LEASE_MS: u64 = 15_000;
+
+/// A request that the leader has to send.
+pub struct HttpCall {
+    /// The id of its run.
+    pub run: String,
+    /// With the connection's credentials.
+    pub request: http::Request<Bytes>,
+}
+
+pub(super) fn begin(
+    cx: &Context<'_>,
+    run: &mut Record<Run>,
+    invocation: &Invocation,
+    step: &mut Change<'_>,
+) {
+    match prepare(cx, invocation) {
+        Ok((mut destination, request)) => {
+            if !std::mem::take(&mut run.data.has_slot) {
+                let slot = destination.data.reserve_slot(cx.now);
+                step.changes.put(&destination);
+                if slot > cx.now {
+                    (run.due_at, run.data.has_slot) = (Some(slot), true);
+                    return;
+                }
+            }
+            run.data.attempts += 1;
+            (run.due_at, run.data.started_at) = (
+                Some(cx.now.plus_ms(LEASE_MS)),
+                run.data.started_at.or(Some(cx.now)),
+            );
+            step.attempts.push(super::Attempt::of(invocation, None));
+            step.call = Some(HttpCall {
+                run: run.id().to_owned(),
+                request,
+            });
+        }
+        Err(error) => {
+            run.data.attempts += 1;
+            attempt::refuse(cx, run, invocation, &error, step);
+        }
+    }
+}
+
+fn prepare(
+    cx: &Context<'_>,
+    invocation: &Invocation,
+) -> Result<(Record<Destination>, http::Request<Bytes>), Exception> {
+    let (arn, caller) = (&invocation.target.arn, invocation.assume_role(cx)?);
+    check_invocation(
+        &Context {
+            caller: &caller,
+            ..*cx
+        },
+        arn,
+    )?;
+    let destination = destinations::with_arn(cx, arn)?;
+    let request = destination.data.request(
+        cx,
+        invocation.target.http_parameters.as_ref(),
+        &invocation.input,
+    )?;
+    Ok((destination, request))
+}
+
+/// Policies name a destination with its id or without.
+fn check_invocation(cx: &Context<'_>, arn: &str) -> Result<(), Exception> {
+    let (action, short) = (
+        "events:InvokeApiDestination",
+        destinations::in_policies(cx, "api-destination", arn),
+    );
+    access::check_all(
+        cx,
+        &Need::any_of(&[(action, &short), (action, arn)]),
+        &serde_json::Map::new(),
+    )
+}
+
+/// Records the status of the response, or why there was none. As in EventBridge, 401, 407, 409, 429 and 5xx are retried.
+#[must_use]
+pub fn finish_call(
+    state: &State,
+    run: &str,
+    result: &Result<u16, String>,
+    now: Millis,
+) -> Option<Command> {
+    let mut run = Record::<Run>::get(state, run)?;
+    let retries_max = run.data.invocation.as_ref()?.retries_max();
+    let reason = result.as_ref().map_or_else(Clone::clone, |status| {
+        format!("the endpoint answered {status}")
+    });
+    match result {
+        Ok(200..300) => Run::finish(&mut run, now, Status::Succeeded, reason),
+        Ok(401 | 407 | 409 | 429 | 500..) | Err(_) => {
+            run.data.failures += 1;
+            Run::retry(&mut run, now, retries_max, PAUSE_MAX_S, reason);
+        }
+        Ok(_) => Run::finish(&mut run, now, Status::Failed, reason),
+    }
+    let mut changes = Changes::default();
+    changes.put(&run);
+    Some(changes.into_command())
+}

@@ -1,0 +1,226 @@
+//! Fires schedules and timed rules, and takes each run to its end.
+//!
+//! ```text
+//! schedule or rule --timer--> run (PENDING) --attempt--> tasks (RUNNING) --stop--> outcome
+//! rule --event pattern------^                \--------> HTTP call ----response--^
+//! ```
+//!
+//! All of it is rows of the generic table, found by their `due_at`. An occurrence and its tasks are one atomic command, so no two leaders can both
+//! start it. Times are the machine's, because the state's time stays ahead after a clock jump.
+
+mod attempt;
+mod calls;
+mod outcome;
+mod timers;
+
+use quorate_api::Context;
+use quorate_api::access::RightsCache;
+use quorate_api::automation::runs::RunningTask;
+use quorate_api::automation::target::Invocation;
+use quorate_api::automation::timer::LATE_MS;
+use quorate_api::events::rules::Rule;
+use quorate_api::records::{Changes, Record, Unparsed};
+use quorate_api::scheduler::schedules::Schedule;
+use quorate_core::table::Row;
+use quorate_core::{Command, Entry, Item, Millis, Mint, State, apply};
+use quorate_resources::Resource as _;
+
+pub use self::calls::{HttpCall, finish_call};
+use crate::{Call, ClockTrust, Controller, Finished, Observations, Step, Wake};
+
+/// Rows that one pass acts on.
+const STEPS_MAX: usize = 64;
+/// For a row that cannot be read, or whose step the state machine rejects. Its body stays as it is.
+const POSTPONE_MS: u64 = 10_000;
+
+/// A run of a schedule or a rule that its role was allowed or denied.
+pub struct Attempt {
+    /// The target's role.
+    pub role: String,
+    /// What the role does.
+    pub action: &'static str,
+    /// The schedule or rule, and its target.
+    pub resources: [String; 2],
+    /// Why it was denied.
+    pub denial: Option<String>,
+}
+
+impl Attempt {
+    fn of(invocation: &Invocation, denial: Option<&str>) -> Self {
+        Self {
+            role: invocation.target.role_arn.clone().unwrap_or_default(),
+            action: if invocation.is_task() {
+                "ecs:RunTask"
+            } else {
+                "events:InvokeApiDestination"
+            },
+            resources: [invocation.source_arn.clone(), invocation.target.arn.clone()],
+            denial: denial.map(str::to_owned),
+        }
+    }
+}
+
+/// The parts of one atomic command.
+struct Change<'a> {
+    changes: Changes,
+    /// They start and stop tasks.
+    commands: Vec<Command>,
+    call: Option<HttpCall>,
+    attempts: Vec<Attempt>,
+    mint: &'a mut Mint,
+}
+
+/// The controller. Its work does not grow with the number of schedules.
+pub struct Schedules;
+
+impl Controller for Schedules {
+    const NAME: &'static str = "schedules";
+    const CLOCK: ClockTrust = ClockTrust::New;
+    const GATHER_MS: u64 = 100;
+    /// A further call is made when its attempt has expired.
+    const CALLS_MAX: usize = 256;
+
+    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, mint: &mut Mint) -> Step {
+        let results = observed
+            .finished
+            .iter()
+            .filter_map(|finished| match finished {
+                Finished::Http(run, result) => finish_call(cx.state, run, result, cx.wall),
+                _ => None,
+            });
+        let results: Vec<Command> = results.collect();
+        if !results.is_empty() {
+            return Step::periodic(results, 0);
+        }
+        let step = act_on_due(
+            &Context {
+                now: cx.wall,
+                ..*cx
+            },
+            observed.clock == ClockTrust::Full,
+            mint,
+        );
+        let first_due = cx
+            .state
+            .table()
+            .due(Millis(0), Millis(u64::MAX))
+            .next()
+            .and_then(|row| row.value.due_at);
+        // A row that is overdue and was not acted on waits for the clock to be trusted.
+        let pause_ms = first_due.map(|at| {
+            if at > cx.wall {
+                at.since_ms(cx.wall)
+            } else {
+                Self::GATHER_MS
+            }
+        });
+        Step {
+            again_after_ms: if step.commands.is_empty() {
+                pause_ms
+            } else {
+                Some(0)
+            },
+            wake: Wake::Always,
+            ..step
+        }
+    }
+}
+
+/// Whether a row is due or a run's task has ended.
+#[must_use]
+pub fn has_work(state: &State, now: Millis) -> bool {
+    state
+        .table()
+        .due(Millis(0), now)
+        .chain(outcome::ended(state))
+        .next()
+        .is_some()
+}
+
+/// Decides on what is due at `cx.now`, each command on the state after those before it. Unless `is_clock_trusted`, what seems long overdue is left.
+pub(crate) fn act_on_due(cx: &Context<'_>, is_clock_trusted: bool, mint: &mut Mint) -> Step {
+    if !has_work(cx.state, cx.now) {
+        return Step::default();
+    }
+    let from = if is_clock_trusted {
+        Millis(0)
+    } else {
+        cx.now.minus_ms(LATE_MS)
+    };
+    // The node's cache is by revision, and the view's revisions may never be the state's.
+    let (mut view, rights, mut decisions) =
+        (cx.state.clone(), RightsCache::default(), Step::default());
+    for _ in 0..STEPS_MAX {
+        let Some(row) = outcome::ended(&view)
+            .chain(view.table().due(from, cx.now))
+            .next()
+        else {
+            break;
+        };
+        let mut step = Change {
+            changes: Changes::default(),
+            commands: Vec::new(),
+            call: None,
+            attempts: Vec::new(),
+            mint,
+        };
+        let acted = act_on(
+            &Context {
+                state: &view,
+                rights: &rights,
+                ..*cx
+            },
+            row,
+            &mut step,
+        );
+        let transaction = step.changes.into_command();
+        let (call, attempts, mut command) = (
+            step.call,
+            step.attempts,
+            Command::Atomic([transaction].into_iter().chain(step.commands).collect()),
+        );
+        let row = row.clone();
+        if acted.is_some() && try_on(&mut view, &command, cx.now, mint) {
+            decisions.calls.extend(call.map(Call::Http));
+            decisions.attempts.extend(attempts);
+        } else {
+            // Otherwise this row would stay the first that is due, and hold up all others.
+            let (mut postponed, mut changes) = (
+                Record::<Unparsed>::of(&row).expect("every body is an object"),
+                Changes::default(),
+            );
+            postponed.due_at = Some(cx.now.plus_ms(POSTPONE_MS));
+            changes.put(&postponed);
+            command = changes.into_command();
+            try_on(&mut view, &command, cx.now, mint);
+        }
+        decisions.commands.push(command);
+    }
+    decisions
+}
+
+/// Applies a command to the view, and returns whether it was accepted.
+fn try_on(view: &mut State, command: &Command, at: Millis, mint: &mut Mint) -> bool {
+    let items = vec![Item {
+        request: mint.request(),
+        command: command.clone(),
+        by: None,
+    }];
+    apply(view, view.applied_index() + 1, &Entry { at, items })
+        .outcomes
+        .iter()
+        .all(Result::is_ok)
+}
+
+/// Leaves the row deleted, or due later if at all. `None` if it cannot be read.
+fn act_on(cx: &Context<'_>, row: &Row, step: &mut Change<'_>) -> Option<()> {
+    match row.key.kind.as_str() {
+        Schedule::KIND => {
+            timers::fire_schedule(cx, Record::of(row)?, step);
+        }
+        Rule::KIND => timers::fire_rule(cx, Record::of(row)?, step),
+        RunningTask::KIND => outcome::record(cx, &Record::of(row)?, &mut step.changes),
+        _ => attempt::advance(cx, Record::of(row)?, step),
+    }
+    Some(())
+}

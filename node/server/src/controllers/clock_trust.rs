@@ -1,0 +1,66 @@
+//! Whether the leader's wall clock may decide what is due. Pure.
+//!
+//! A leader whose clock disagrees with the majority hands over within seconds. Until then it must not take a day's occurrences for missed,
+//! or store a time so early that the next leader takes a drain or a join for overdue.
+
+use std::time::Duration;
+
+use quorate_controllers::ClockTrust;
+use quorate_core::Millis;
+use tokio::time::Instant;
+
+/// Longer than a leader with a wrong clock stays in office.
+const PROBATION: Duration = Duration::from_secs(10);
+const JUMP_MS: u64 = 5000;
+
+#[derive(Default)]
+pub(crate) struct ClockCheck {
+    /// The term and both clocks at the last check.
+    last: Option<(u64, Millis, Instant)>,
+    /// With its end.
+    doubt: Option<(ClockTrust, Instant)>,
+}
+
+impl ClockCheck {
+    pub(crate) fn check(&mut self, term: u64, wall: Millis, now: Instant) -> ClockTrust {
+        match self.last.replace((term, wall, now)) {
+            Some((same, before, at)) if same == term => {
+                if wall.0.abs_diff(before.0 + (now - at).as_millis() as u64) > JUMP_MS {
+                    self.doubt = Some((ClockTrust::Jumped, now + PROBATION));
+                }
+            }
+            _ => self.doubt = Some((ClockTrust::New, now + PROBATION)),
+        }
+        self.doubt
+            .filter(|(_, until)| now < *until)
+            .map_or(ClockTrust::Full, |(doubt, _)| doubt)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_clock_is_trusted_after_ten_seconds_without_a_jump_or_an_election() {
+        let (mut check, start) = (ClockCheck::default(), Instant::now());
+        for (term, wall_s, elapsed_s, expected) in [
+            (1, 100, 0, ClockTrust::New),
+            (1, 110, 10, ClockTrust::Full),
+            (1, 4000, 11, ClockTrust::Jumped),
+            (1, 4010, 21, ClockTrust::Full),
+            (1, 122, 22, ClockTrust::Jumped),
+            (3, 123, 23, ClockTrust::New),
+        ] {
+            assert_eq!(
+                check.check(
+                    term,
+                    Millis(wall_s * 1000),
+                    start + Duration::from_secs(elapsed_s)
+                ),
+                expected,
+                "at {elapsed_s}"
+            );
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Runs the controllers while this node leads: `runner` is their one loop, and [`Outside`] is what they reach beyond the cluster's state.
+
+mod acme;
+mod clock_trust;
+mod http;
+mod proposals;
+mod provider;
+mod runner;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use quorate_api::keychain::Keychain;
+use quorate_controllers::machines::GroupLimits;
+use quorate_controllers::schedules::Attempt;
+use quorate_controllers::{Call, Finished};
+use quorate_proto::monitoring::{NodeReply, SeriesRange};
+
+pub(crate) use self::runner::Runner;
+use crate::config::ScalingGroup;
+use crate::executor::Executor;
+use crate::security::AuditRecord;
+
+/// For an API destination, as in EventBridge.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What controllers use that is not replicated. The simulation has its own.
+pub trait Outside: Send + Sync {
+    /// The groups of machines that [`call`](Self::call) can reach.
+    fn scaling_groups(&self) -> BTreeMap<String, GroupLimits>;
+
+    /// The samples that each node has.
+    fn read_series(&self, ranges: Vec<SeriesRange>) -> BoxFuture<'_, Vec<NodeReply>>;
+
+    /// Ends within a few minutes.
+    fn call(&self, call: Call) -> BoxFuture<'_, Finished>;
+
+    /// Writes to the audit log.
+    fn audit(&self, attempt: &Attempt);
+}
+
+/// The network and the programs of the node's machine.
+pub(crate) struct Machine {
+    pub(crate) executor: Executor,
+    pub(crate) keychain: Arc<Keychain>,
+    pub(crate) groups: BTreeMap<String, ScalingGroup>,
+}
+
+impl Outside for Machine {
+    fn scaling_groups(&self) -> BTreeMap<String, GroupLimits> {
+        self.groups
+            .iter()
+            .map(|(name, group)| (name.clone(), group.limits()))
+            .collect()
+    }
+
+    fn read_series(&self, ranges: Vec<SeriesRange>) -> BoxFuture<'_, Vec<NodeReply>> {
+        Box::pin(async move {
+            match self.executor.monitor() {
+                Some(monitor) => monitor.read_series(ranges).await,
+                None => Vec::new(),
+            }
+        })
+    }
+
+    fn call(&self, call: Call) -> BoxFuture<'_, Finished> {
+        Box::pin(async move {
+            match call {
+                Call::Http(call) => {
+                    Finished::Http(call.run, http::send(call.request, RESPONSE_TIMEOUT).await)
+                }
+                Call::Provider(call) => {
+                    let result = match self.groups.get(&call.group) {
+                        Some(group) => provider::call(&group.provider, &call).await,
+                        None => Err(format!(
+                            "the leader's setting scaling-groups has no group {}",
+                            call.group
+                        )),
+                    };
+                    Finished::Provider(call, result)
+                }
+                Call::AcmeAccount(order) => {
+                    let result = acme::find_account(&self.keychain, &order).await;
+                    Finished::AcmeAccount(order, result)
+                }
+                Call::AcmeOrder(order) => {
+                    let result = acme::issue(&self.keychain, &order).await;
+                    Finished::AcmeOrder(order, result)
+                }
+            }
+        })
+    }
+
+    fn audit(&self, attempt: &Attempt) {
+        if let Some(security) = self.executor.security() {
+            security.audit.record(AuditRecord {
+                principal: Some(&attempt.role),
+                action: attempt.action,
+                resources: attempt.resources.iter().map(String::as_str).collect(),
+                reason: attempt.denial.as_deref(),
+                ..AuditRecord::default()
+            });
+        }
+    }
+}

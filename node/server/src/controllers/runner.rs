@@ -1,0 +1,293 @@
+//! The loop of one controller: leadership, the clock check, observations, proposals, outside calls, backoff, wake-ups and metrics.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all};
+use metrics::{counter, histogram};
+use quorate_controllers::alarms::Alarms;
+use quorate_controllers::autoscaling::Autoscaling;
+use quorate_controllers::certificates::Certificates;
+use quorate_controllers::machines::Machines;
+use quorate_controllers::rolls::Rolls;
+use quorate_controllers::rules::Rules;
+use quorate_controllers::schedules::Schedules;
+use quorate_controllers::services::Services;
+use quorate_controllers::{
+    Call, ClockTrust, Controller, EventBatch, Finished, Observations, Query, Step, Wake,
+};
+use quorate_core::{Change, Millis, State};
+use quorate_raft::{ChangeSet, Consensus};
+use tokio::sync::broadcast::Receiver;
+use tokio::sync::broadcast::error::RecvError;
+use tokio::task::{Id, JoinSet};
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::Outside;
+use super::clock_trust::ClockCheck;
+use super::proposals::propose_with;
+use crate::entropy;
+use crate::executor::Executor;
+
+/// A sleeping controller's clock and leadership are checked this often.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// After a proposal that failed, the pause doubles from the first to the second. A conflict with a request is gone at the next attempt.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
+
+/// What all controllers of a node share.
+#[derive(Clone)]
+pub(crate) struct Runner {
+    pub(crate) consensus: Consensus,
+    pub(crate) executor: Executor,
+    pub(crate) outside: Arc<dyn Outside>,
+}
+
+/// Outside calls in flight. Dropping it ends them.
+#[derive(Default)]
+struct Calls {
+    tasks: JoinSet<Finished>,
+    keys: HashMap<Id, String>,
+    finished: Vec<Finished>,
+}
+
+impl Calls {
+    fn start(&mut self, outside: &Arc<dyn Outside>, call: Call, max: usize) {
+        if self.keys.len() < max && self.keys.values().all(|key| key != call.key()) {
+            let (outside, key) = (Arc::clone(outside), call.key().to_owned());
+            self.keys.insert(
+                self.tasks
+                    .spawn(async move { outside.call(call).await })
+                    .id(),
+                key,
+            );
+        }
+    }
+
+    /// Until one ends. Takes all that have ended.
+    async fn collect(&mut self) {
+        let Some(first) = self.tasks.join_next_with_id().await else {
+            return std::future::pending().await;
+        };
+        for ended in
+            std::iter::once(first).chain(std::iter::from_fn(|| self.tasks.try_join_next_with_id()))
+        {
+            self.keys.remove(
+                &ended
+                    .as_ref()
+                    .map_or_else(|error| error.id(), |(id, _)| *id),
+            );
+            self.finished.extend(ended.map(|(_, finished)| finished));
+        }
+    }
+}
+
+impl Runner {
+    /// Runs every controller, each as a task, until it is dropped.
+    pub(crate) async fn run_all(self) {
+        let loops: [BoxFuture<'static, ()>; 8] = [
+            Box::pin(self.clone().run(Services::default())),
+            Box::pin(self.clone().run(Schedules)),
+            Box::pin(self.clone().run(Rules::default())),
+            Box::pin(self.clone().run(Alarms::default())),
+            Box::pin(self.clone().run(Autoscaling::default())),
+            Box::pin(self.clone().run(Rolls)),
+            Box::pin(self.clone().run(Machines(self.outside.scaling_groups()))),
+            Box::pin(self.run(Certificates::default())),
+        ];
+        join_all(loops.map(|one| AbortOnDropHandle::new(tokio::spawn(one)))).await;
+    }
+
+    pub(crate) async fn run<C: Controller>(self, mut controller: C) {
+        let (mut leadership, mut changes) = (self.consensus.leadership(), self.consensus.changes());
+        let (started, mut clock, mut calls, mut mint) = (
+            Instant::now(),
+            ClockCheck::default(),
+            Calls::default(),
+            entropy::mint(),
+        );
+        let mut backoff = BACKOFF.0;
+        while let Ok(term) = leadership
+            .wait_for(|now| now.is_me)
+            .await
+            .map(|now| now.term)
+        {
+            let trust = clock.check(term, self.wall(), Instant::now());
+            if trust < C::CLOCK {
+                sleep(CHECK_EVERY).await;
+                continue;
+            }
+            let (state, began) = (self.consensus.state(), Instant::now());
+            let uptime_ms = u64::try_from((began - started).as_millis()).unwrap_or(u64::MAX);
+            let query = self
+                .executor
+                .with_context(&state, |cx| controller.query(cx, uptime_ms));
+            let observed = Observations {
+                uptime_ms,
+                finished: std::mem::take(&mut calls.finished),
+                ..self.observe(query, trust).await
+            };
+            let step = self
+                .executor
+                .with_context(&state, |cx| controller.reconcile(cx, observed, &mut mint));
+            histogram!("quorate_controller_pass_seconds", "controller" => C::NAME)
+                .record(began.elapsed());
+            let Step {
+                commands,
+                calls: wanted,
+                attempts,
+                again_after_ms,
+                wake,
+            } = step;
+            let (seen, due) = (
+                Seen::of(&state),
+                again_after_ms
+                    .map(|ms| (began + Duration::from_millis(ms), self.wall().plus_ms(ms))),
+            );
+            drop(state);
+            if !propose_with(&self.consensus, commands, &mut mint).await {
+                counter!("quorate_controller_retries_total", "controller" => C::NAME).increment(1);
+                sleep(backoff).await;
+                backoff = BACKOFF.1.min(backoff * 2);
+                continue;
+            }
+            backoff = BACKOFF.0;
+            attempts
+                .iter()
+                .for_each(|attempt| self.outside.audit(attempt));
+            wanted
+                .into_iter()
+                .for_each(|call| calls.start(&self.outside, call, C::CALLS_MAX));
+            tokio::select! {
+                biased;
+                () = calls.collect() => {}
+                () = self.until_due(due, term, trust, &mut clock) => {}
+                () = self.until_changed(wake, seen, Duration::from_millis(C::GATHER_MS), &mut changes) => {}
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    fn wall(&self) -> Millis {
+        self.consensus.machine_clock().wall()
+    }
+
+    async fn observe(&self, query: Query, clock: ClockTrust) -> Observations {
+        let series = match query.series.is_empty() {
+            true => Vec::new(),
+            false => self.outside.read_series(query.series).await,
+        };
+        let events = query
+            .events_after
+            .map(|cursor| match self.consensus.events().after(cursor) {
+                Ok(batch) => Ok(EventBatch {
+                    events: batch
+                        .told
+                        .iter()
+                        .map(|one| (one.point, one.event.clone()))
+                        .collect(),
+                    next: batch.next,
+                }),
+                Err(gap) => {
+                    counter!("quorate_rule_event_gaps_total").increment(1);
+                    Err(gap.kept)
+                }
+            });
+        Observations {
+            clock,
+            series,
+            events,
+            liveness: query.liveness.then(|| self.consensus.heard()),
+            ..Observations::default()
+        }
+    }
+
+    /// Until either clock reaches its due time, or the leadership or the trust in the clock changes.
+    async fn until_due(
+        &self,
+        due: Option<(Instant, Millis)>,
+        term: u64,
+        trust: ClockTrust,
+        clock: &mut ClockCheck,
+    ) {
+        while due.is_none_or(|(at, wall)| Instant::now() < at && self.wall() <= wall) {
+            let check_at = Instant::now() + CHECK_EVERY;
+            sleep_until(due.map_or(check_at, |(at, _)| at.min(check_at))).await;
+            let leadership = self.consensus.leadership().borrow().clone();
+            if !leadership.is_me
+                || leadership.term != term
+                || clock.check(term, self.wall(), Instant::now()) != trust
+            {
+                return;
+            }
+        }
+    }
+
+    /// Under load it looks once for each `gather`, not once for each log entry.
+    async fn until_changed(
+        &self,
+        wake: Wake,
+        seen: Seen,
+        gather: Duration,
+        changes: &mut Receiver<Arc<ChangeSet>>,
+    ) {
+        match wake {
+            Wake::Never => std::future::pending().await,
+            Wake::Services => {
+                service_changed(changes).await;
+                sleep(gather).await;
+                // The next pass reads a state that has all of these.
+                *changes = changes.resubscribe();
+            }
+            Wake::Table | Wake::Always => {
+                let (mut applied, mut index) = (self.consensus.applied(), seen.index);
+                while applied.wait_for(|now| *now != index).await.is_ok() {
+                    sleep(gather).await;
+                    let now = Seen::of(&self.consensus.state());
+                    if wake == Wake::Always || now.table_revision != seen.table_revision {
+                        return;
+                    }
+                    index = now.index;
+                }
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+}
+
+/// The state that a pass has decided on.
+#[derive(Clone, Copy)]
+struct Seen {
+    index: u64,
+    table_revision: u64,
+}
+
+impl Seen {
+    fn of(state: &State) -> Self {
+        Self {
+            index: state.applied_index(),
+            table_revision: state.table().revision(),
+        }
+    }
+}
+
+/// Until a service changes, or anything may have.
+async fn service_changed(changes: &mut Receiver<Arc<ChangeSet>>) {
+    loop {
+        match changes.recv().await {
+            Ok(set)
+                if set.replaced
+                    || set
+                        .changes
+                        .iter()
+                        .any(|change| matches!(change, Change::Service(_))) =>
+            {
+                return;
+            }
+            Ok(_) => {}
+            Err(RecvError::Lagged(_)) => return,
+            Err(RecvError::Closed) => std::future::pending().await,
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Worlds in which the leader's controllers scale a service and its machines, or roll the instances, while leaders fail.
+
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+use serde::{Deserialize, Serialize};
+
+use super::{Fault, Plan, Target, What};
+use crate::world::network::Weather;
+
+const STREAM: u64 = 0x7570_6b65_6570_0000;
+/// Everything is created before the first fault.
+const FIRST_FAULT_MS: u64 = 8_000;
+
+/// What the controllers have to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Upkeep {
+    /// Alarms scale a service out and in, a provider creates and destroys its machines, and a certificate's orders fail.
+    Scaling,
+    /// One roll after another, of five instances.
+    Rolls,
+}
+
+impl Upkeep {
+    /// Each kind is that of every other seed.
+    #[must_use]
+    pub fn of(seed: u64) -> Self {
+        if seed.is_multiple_of(2) {
+            Self::Scaling
+        } else {
+            Self::Rolls
+        }
+    }
+}
+
+impl Plan {
+    /// A world of this seed without clients. Only the control plane fails.
+    #[must_use]
+    pub fn of_upkeep(seed: u64, upkeep: Upkeep) -> Self {
+        let mut rng = SmallRng::seed_from_u64(seed ^ STREAM);
+        let (hosts, safety_ms) = match upkeep {
+            Upkeep::Scaling => (1, 420_000),
+            Upkeep::Rolls => (5, 360_000),
+        };
+        let (mut faults, mut at_ms) = (Vec::new(), FIRST_FAULT_MS);
+        while at_ms < safety_ms {
+            let what = match rng.random_range(0..6) {
+                0 | 1 => What::Kill(Target::Leader),
+                2 => What::Power(Target::Leader),
+                3 => What::Isolate(Target::Leader),
+                4 => What::Blackout,
+                _ => What::ClockJump(
+                    Target::Leader,
+                    *[-3_600_000, -70_000, 3_000, 30_000]
+                        .choose(&mut rng)
+                        .expect("it is not empty"),
+                ),
+            };
+            let for_ms = rng.random_range(500..12_000);
+            faults.push(Fault {
+                at_ms,
+                for_ms,
+                what,
+            });
+            // A new leader waits ten seconds before it scales or rolls.
+            at_ms += for_ms + rng.random_range(8_000..40_000);
+        }
+        Self {
+            clients: 0,
+            hosts,
+            safety_ms,
+            weather: Weather::fair(),
+            faults,
+            upkeep: Some(upkeep),
+            ..Self::draw_usual(seed).with_services()
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! What a node's controllers reach outside the cluster: metrics, a provider of machines, and an ACME directory that is down.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use quorate_controllers::machines::{GroupLimits, ProviderCall};
+use quorate_controllers::schedules::Attempt;
+use quorate_controllers::{Call, Finished};
+use quorate_proto::monitoring::{Bucket, NodeReply, Series, SeriesRange};
+use quorate_server::controllers::Outside;
+use quorate_server::entropy;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::breach;
+use super::cluster::Cluster;
+use super::gate::Gate;
+use super::hosts::Host;
+use crate::workload::setup::call;
+use crate::workload::upkeep::{GROUP, load};
+
+const LIMITS: GroupLimits = GroupLimits {
+    min: 0,
+    max: 6,
+    join_timeout_ms: 120_000,
+    scale_in_after_ms: 5_000,
+};
+/// I26: a node orders no certificate again sooner than this after a failure.
+const ORDER_PAUSE: Duration = Duration::from_secs(15);
+
+/// The provider's machines by name.
+#[derive(Default)]
+pub(super) struct Provided(Mutex<BTreeMap<String, Machine>>);
+
+enum Machine {
+    Booting,
+    Running(Host),
+    Destroyed,
+}
+
+/// For one life of one node.
+pub(super) struct Simulated {
+    cluster: Cluster,
+    last_order: Mutex<Option<Instant>>,
+}
+
+fn one_in(count: u128) -> bool {
+    entropy::number().is_multiple_of(count)
+}
+
+async fn take_up_to(ms: u64) {
+    sleep(Duration::from_millis(entropy::number() as u64 % ms)).await;
+}
+
+impl Simulated {
+    pub(super) fn new(cluster: Cluster) -> Self {
+        Self {
+            cluster,
+            last_order: Mutex::default(),
+        }
+    }
+
+    /// Idempotent by the machine's name, as a provider has to be. It may report a failure after it has acted.
+    async fn provide(&self, ProviderCall { request, .. }: &ProviderCall) -> Result<(), String> {
+        take_up_to(4_000).await;
+        let name = request["machine"].as_str().unwrap_or_default().to_owned();
+        self.cluster
+            .trace()
+            .note(format_args!("provider: {} {name}", request["action"]));
+        let mut machines = self.cluster.provided().0.lock();
+        if request["action"] == "destroy" {
+            if let Some(Machine::Running(host)) = machines.insert(name, Machine::Destroyed) {
+                host.remove();
+            }
+        } else if !machines.contains_key(&name) {
+            machines.insert(name.clone(), Machine::Booting);
+            tokio::spawn(boot(self.cluster.clone(), name, request["token"].clone()));
+        }
+        if one_in(5) {
+            Err("the provider's answer was lost".to_owned())
+        } else {
+            Ok(())
+        }
+    }
+
+    async fn order(&self) -> Result<String, String> {
+        take_up_to(1_000).await;
+        if self
+            .last_order
+            .lock()
+            .replace(Instant::now())
+            .is_some_and(|last| last.elapsed() < ORDER_PAUSE)
+        {
+            self.cluster.looking().tell(breach(
+                "I26 orders",
+                "a certificate was ordered again without a pause",
+            ));
+        }
+        Err("the directory is down".to_owned())
+    }
+}
+
+/// Uses the machine's token, and starts its agent.
+async fn boot(cluster: Cluster, name: String, token: Value) {
+    let (gate, key) = (Gate::new(cluster.clone()), format!("{name:0>64}"));
+    let is_wanted = || {
+        matches!(
+            cluster.provided().0.lock().get(&name),
+            Some(Machine::Booting)
+        )
+    };
+    while is_wanted() {
+        take_up_to(5_000).await;
+        if call(
+            &gate,
+            "quorate",
+            "UseJoinToken",
+            json!({"token": token, "role": "agent", "key": key}),
+        )
+        .await
+        .is_ok()
+            && is_wanted()
+        {
+            let host = Host::new(
+                cluster.plan(),
+                cluster.hosts().len() as u32,
+                None,
+                cluster.network(),
+                cluster.trace(),
+            );
+            host.set_key(key);
+            cluster.add_host(host.clone());
+            cluster
+                .provided()
+                .0
+                .lock()
+                .insert(name, Machine::Running(host));
+            return;
+        }
+    }
+}
+
+impl Outside for Simulated {
+    fn scaling_groups(&self) -> BTreeMap<String, GroupLimits> {
+        [(GROUP.to_owned(), LIMITS)].into()
+    }
+
+    /// Now and then no node answers.
+    fn read_series(&self, ranges: Vec<SeriesRange>) -> BoxFuture<'_, Vec<NodeReply>> {
+        let bucket = |time_s| Bucket {
+            time_s,
+            count: 1.0,
+            sum: load(time_s),
+            min: load(time_s),
+            max: load(time_s),
+        };
+        let series = ranges.into_iter().map(|range| Series {
+            buckets: (range.start_s..range.end_s)
+                .step_by(range.resolution_s as usize)
+                .map(bucket)
+                .collect(),
+            ..Series::default()
+        });
+        let reply = NodeReply {
+            series: series.collect(),
+            ..NodeReply::default()
+        };
+        Box::pin(async move {
+            take_up_to(200).await;
+            Vec::from_iter((!one_in(8)).then_some(reply))
+        })
+    }
+
+    fn call(&self, call: Call) -> BoxFuture<'_, Finished> {
+        Box::pin(async move {
+            match call {
+                Call::Http(call) => {
+                    Finished::Http(call.run, Err("there is no endpoint".to_owned()))
+                }
+                Call::Provider(call) => {
+                    let result = self.provide(&call).await;
+                    Finished::Provider(call, result)
+                }
+                Call::AcmeAccount(order) | Call::AcmeOrder(order) => {
+                    Finished::AcmeAccount(order, self.order().await)
+                }
+            }
+        })
+    }
+
+    fn audit(&self, attempt: &Attempt) {
+        if let Some(denial) = &attempt.denial {
+            self.cluster
+                .trace()
+                .note(format_args!("{} was denied: {denial}", attempt.action));
+        }
+    }
+}
