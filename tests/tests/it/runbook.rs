@@ -8,8 +8,15 @@ use crate::machines::{Machines, steps};
 
 /// What the runbook takes for granted.
 const MACHINES: [&str; 5] = ["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4", "10.0.0.5"];
-/// What has to happen before a section is of use: all nodes but the first lose their disks.
-const DISASTERS: [(&str, &str); 1] = [(
+/// What has to happen before a section applies: three nodes are set up from the tarball, and later all but the first lose their disks.
+const PREPARATIONS: [(&str, &str); 2] = [(
+    "Before you start",
+    r#"for node in 10.0.0.1 10.0.0.2 10.0.0.3; do tar c quorate deploy | ssh root@$node "tar x && deploy/install server"; done
+    printed=$(ssh root@10.0.0.1 quorate init --api 10.0.0.1:6570 --peer 10.0.0.1:6571 --health 10.0.0.1:6572)
+    for node in 10.0.0.2 10.0.0.3; do
+        ssh root@$node "$(echo "$printed" | grep '^quorate join .*\.node\.') --api $node:6570 --peer $node:6571 --health $node:6572"
+    done"#,
+), (
     "Lost quorum",
     "for node in 10.0.0.2 10.0.0.3 10.0.0.5; do
         ssh root@$node 'systemctl kill --signal KILL quorate-server; systemctl disable --now quorate-server; rm -rf /var/lib/quorate/server'
@@ -28,7 +35,7 @@ fn every_command_of_the_runbook_does_what_stands_below_it() {
     for step in &steps {
         if section != step.section {
             section = &step.section;
-            let before = DISASTERS.iter().filter(|(name, _)| *name == section);
+            let before = PREPARATIONS.iter().filter(|(name, _)| *name == section);
             before.for_each(|(_, commands)| drop(shell.run(commands)));
             if section == "All nodes are lost" {
                 for verb in ["off", "erase", "on"] {

@@ -1,10 +1,10 @@
-//! The getting-started page on three machines whose firewall has its defaults, with only the commands that `quorate doctor` prints.
+//! The installation page on three machines whose firewall has its defaults, with only the commands that `quorate doctor` prints.
 
 use std::path::Path;
 
 use serde_json::Value;
 
-use super::installed::{ADDRESSES, IMAGES, getting_started};
+use super::installed::{ADDRESSES, IMAGES, set_up_steps};
 use crate::machines::{Machines, Shell};
 
 /// Counts the web tasks that read their metadata.
@@ -66,7 +66,7 @@ fn follow_the_page_behind(firewall: &Firewall) {
             firewall.enable
         ));
     }
-    let steps = getting_started();
+    let steps = set_up_steps();
     shell.follow(&steps[0]);
     for machine in ADDRESSES {
         let (fixes, fails) = doctor(&mut shell, machine);

@@ -1,4 +1,4 @@
-//! The package on three fresh machines, as the getting-started page has it; then a roll under load, an upgrade and a removal.
+//! The package on three fresh machines, as the installation page has it; then a roll under load, an upgrade and a removal.
 
 use std::fs;
 use std::path::Path;
@@ -50,11 +50,11 @@ for page in $(find . -name '*.md'); do
 done"#;
 
 /// The steps of the page after the package is built.
-pub(super) fn getting_started() -> Vec<Step> {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/getting-started.md");
+pub(super) fn set_up_steps() -> Vec<Step> {
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/installation.md");
     let page = fs::read_to_string(page).expect("the page is there");
     let steps = Vec::from_iter(steps(&page).into_iter().filter(|step| {
-        step.section == "Three machines" && !step.commands.starts_with("deploy/package")
+        step.section == "Set up three nodes" && !step.commands.starts_with("deploy/package")
     }));
     assert!(steps.len() >= 4, "the page has the section");
     steps
@@ -96,7 +96,7 @@ fn the_package_runs_the_example_and_survives_a_roll_an_upgrade_and_a_removal() {
         );
     }
     check_rpm_and_glibc(&mut shell);
-    getting_started().iter().for_each(|step| shell.follow(step));
+    set_up_steps().iter().for_each(|step| shell.follow(step));
     assert!(
         shell
             .run("quorate up /usr/share/quorate/compose.yaml")
