@@ -1,6 +1,6 @@
 //! Decides the state of alarms from recent samples.
 
-use quorate_core::{Command, Millis, Mint, State};
+use quorate_core::{Command, IdGenerator, Millis, State};
 use quorate_proto::monitoring::{NodeReply, SeriesRange};
 use quorate_resources::cloudwatch::{Alarm, AlarmCondition, AlarmState, Comparison, MissingData};
 
@@ -40,7 +40,7 @@ impl Controller for Alarms {
         }
     }
 
-    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut Mint) -> Step {
+    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut IdGenerator) -> Step {
         if cx.state.table().count(quorate_core::monitoring::ALARM) == 0 {
             return Step::waiting_for(Wake::Table);
         }

@@ -14,7 +14,7 @@ use quorate_api::security;
 use quorate_aws::exception::Exception;
 use quorate_bugs::{Bug, is_seeded};
 use quorate_core::documents::Document;
-use quorate_core::{Command, Millis, Mint, State};
+use quorate_core::{Command, IdGenerator, Millis, State};
 use quorate_pki::PrivateKey;
 
 use crate::{Call, ClockTrust, Controller, Finished, Observations, Step, Wake};
@@ -39,7 +39,7 @@ impl Controller for Certificates {
     const GATHER_MS: u64 = 2000;
     const CALLS_MAX: usize = 1;
 
-    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut Mint) -> Step {
+    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut IdGenerator) -> Step {
         let (mut step, uptime_ms) = (Step::periodic(Vec::new(), 0), observed.uptime_ms);
         let message = |error: Exception| error.message().to_owned();
         match observed.finished.into_iter().next() {
@@ -177,7 +177,7 @@ impl Order {
     }
 
     /// Makes proxies answer the challenges for its names.
-    fn begin(&self, state: &State, thumbprint: &str) -> Result<Command, Exception> {
+    pub fn begin(&self, state: &State, thumbprint: &str) -> Result<Command, Exception> {
         self.change(state, |record| {
             thumbprint.clone_into(&mut record.data.thumbprint);
             Ok(())
@@ -185,7 +185,7 @@ impl Order {
     }
 
     /// Stores what an ACME server issued.
-    fn complete(
+    pub fn complete(
         &self,
         state: &State,
         keychain: &Keychain,
@@ -208,7 +208,7 @@ impl Order {
     }
 
     /// Records why it was not issued.
-    fn fail(&self, state: &State, why: &str) -> Result<Command, Exception> {
+    pub fn fail(&self, state: &State, why: &str) -> Result<Command, Exception> {
         self.change(state, |record| {
             record.data.failure = Some(why.chars().take(FAILURE_MAX_CHARS).collect());
             Ok(())

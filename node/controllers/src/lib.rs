@@ -19,7 +19,7 @@ pub(crate) mod fleet_change;
 
 use quorate_api::Context;
 use quorate_core::events::{Event, Point};
-use quorate_core::{Command, Liveness, Mint};
+use quorate_core::{Command, IdGenerator, Liveness};
 use quorate_proto::monitoring::{NodeReply, SeriesRange};
 
 /// One of the leader's loops.
@@ -39,7 +39,12 @@ pub trait Controller: Send + 'static {
     }
 
     /// Decides. The context's caller has no rights.
-    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, mint: &mut Mint) -> Step;
+    fn reconcile(
+        &mut self,
+        cx: &Context<'_>,
+        observed: Observations,
+        mint: &mut IdGenerator,
+    ) -> Step;
 }
 
 /// How far the leader's wall clock may decide what is due.

@@ -11,7 +11,7 @@ use quorate_api::records::Record;
 use quorate_bugs::{Bug, is_seeded};
 use quorate_core::ids::ServiceKey;
 use quorate_core::state::{InstanceStatus, Task, health};
-use quorate_core::{Command, Mint};
+use quorate_core::{Command, IdGenerator};
 
 use crate::fleet_change::FleetChange;
 use crate::{ClockTrust, Controller, Observations, Step, Wake};
@@ -25,7 +25,7 @@ impl Controller for Rolls {
     const CLOCK: ClockTrust = ClockTrust::Full;
     const GATHER_MS: u64 = 500;
 
-    fn reconcile(&mut self, cx: &Context<'_>, _: Observations, _: &mut Mint) -> Step {
+    fn reconcile(&mut self, cx: &Context<'_>, _: Observations, _: &mut IdGenerator) -> Step {
         let is_open = |roll: &Record<Roll>| {
             roll.data.status == Status::InProgress || !roll.data.members.is_empty()
         };

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::documents::Document;
 use quorate_core::events::{Event, Point};
-use quorate_core::{Command, Mint, State};
+use quorate_core::{Command, IdGenerator, State};
 
 use quorate_api::Context;
 use quorate_api::automation::runs::RunHistory;
@@ -60,8 +60,8 @@ impl Controller for Rules {
         }
     }
 
-    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut Mint) -> Step {
-        let applied = Point::behind(cx.state.applied_index());
+    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut IdGenerator) -> Step {
+        let applied = Point::after(cx.state.applied_index());
         let (Some((matcher, from)), Some(events)) = (self.start(), observed.events) else {
             (self.done, self.unsaved_since_ms) = (Some(applied), None);
             return Step::waiting_for(Wake::Table);
@@ -147,7 +147,7 @@ impl Matcher {
         let oldest = self
             .rules
             .iter()
-            .map(|(rule, _)| Point::behind(rule.data.since_index))
+            .map(|(rule, _)| Point::after(rule.data.since_index))
             .min();
         oldest.map_or(self.saved(), |oldest| oldest.max(self.saved()))
     }

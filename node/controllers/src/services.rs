@@ -1,7 +1,7 @@
 //! Runs core's reconciliation: services, waiting tasks, silent instances and expiry.
 
 use quorate_api::Context;
-use quorate_core::{Command, Liveness, MassSilence, Mint, Policy, reconcile};
+use quorate_core::{Command, IdGenerator, Liveness, MassSilence, Policy, reconcile};
 
 use crate::{ClockTrust, Controller, Observations, Query, Step, Wake};
 
@@ -36,7 +36,12 @@ impl Controller for Services {
         }
     }
 
-    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, mint: &mut Mint) -> Step {
+    fn reconcile(
+        &mut self,
+        cx: &Context<'_>,
+        observed: Observations,
+        mint: &mut IdGenerator,
+    ) -> Step {
         let liveness = observed.liveness.map(|liveness| {
             let silence = MassSilence::of(cx.state, cx.policy, cx.now);
             self.outage

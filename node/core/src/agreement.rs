@@ -1,4 +1,4 @@
-//! Whether nodes that applied the same entries came to the same state, by the digests that they tell each other; and who is wrong if not.
+//! Compares the digests of nodes that applied the same entries, and decides which have diverged.
 
 use std::collections::BTreeMap;
 
@@ -6,18 +6,18 @@ use crate::ids::NodeId;
 use crate::snapshot::Digest;
 use crate::time::Millis;
 
-/// What a node makes of what is said of the state at one index.
+/// A node's verdict on the digests of one index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// All say the same.
     Equal,
     /// More than half of the voters say the same, and these say something else: they are wrong.
     Wrong(Vec<NodeId>),
-    /// They differ, and nobody has a majority: any of them may be wrong.
+    /// They differ and none has a majority, so any of them may be wrong.
     Undecided,
 }
 
-/// Judges what nodes `said`. Learners are judged, and count for nobody.
+/// Compares the reported digests. Learners are checked, but count towards no majority.
 #[must_use]
 pub fn judge(said: &BTreeMap<NodeId, Digest>, voters: &[NodeId]) -> Verdict {
     let mut digests = said.values();
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_majority_nobody_is_known_to_be_wrong() {
+    fn without_a_majority_no_node_counts_as_diverged() {
         assert_eq!(judge(&said(&[]), &VOTERS), Verdict::Equal);
         assert_eq!(judge(&said(&[7]), &VOTERS), Verdict::Equal);
         assert_eq!(judge(&said(&[7, 8]), &VOTERS), Verdict::Undecided);

@@ -11,14 +11,14 @@ use crate::time::Millis;
 #[derive(Debug, thiserror::Error)]
 #[error("decode {what}")]
 pub struct CodecError {
-    /// What was being read.
+    /// The item being read.
     pub what: &'static str,
     #[source]
     source: rmp_serde::decode::Error,
 }
 
 impl CodecError {
-    /// What is wrong with the bytes.
+    /// The decoding error.
     #[must_use]
     pub fn cause(&self) -> String {
         self.source.to_string()

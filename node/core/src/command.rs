@@ -1,4 +1,4 @@
-//! What is proposed, decided and answered: [`Command`] in, [`Reply`] or [`Rejection`] out, [`Change`]s for whoever watches.
+//! The state machine's interface: [`Command`] in, [`Reply`] or [`Rejection`] out, and [`Change`]s for watchers.
 
 mod access_key;
 mod agent;
@@ -30,13 +30,13 @@ use crate::version::{Raise, StateVersion};
 
 pub use access_key::{AccessKeyDeletion, AccessKeyRejection, AccessKeyUpdate, NewAccessKey};
 pub use agent::{ContainerObserved, NewInstance, TaskObserved};
-pub use capacity::{NewProvider, NewWaiting, QueueStep, Wish};
+pub use capacity::{NewProvider, NewWaiting, QueueStep, TaskDemand};
 pub use node::{Joining, NodeChange, NodeRejection};
 pub use proxy::{ProxyAssignment, ProxyReport, Verdict};
 pub use rejection::Rejection;
 pub use service::{
     HookStart, NewDeployment, NewEvent, NewService, ServiceStart, ServiceStep, ServiceStop,
-    ServiceUpdate, Turn,
+    ServiceUpdate, Transition,
 };
 pub use tags::Tagged;
 pub use task::{Asked, ClientToken, Missed, NewContainer, NewTask, Reservation};
@@ -114,7 +114,7 @@ pub enum Command {
         /// Which.
         ids: Vec<DefinitionId>,
     },
-    /// Duty: revisions to be deleted whose time has come are looked at; what is unused goes.
+    /// From reconciliation: checks the revisions whose deletion is due, and removes the unused ones.
     PurgeDefinitions,
     /// TagResource: each tag new, or in the place of the one with its key.
     Tag {
@@ -155,7 +155,7 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         asked: Option<Box<Asked>>,
     },
-    /// StopTask, or a duty that ends a task.
+    /// StopTask, or a stop that reconciliation decided.
     StopTask {
         /// Which.
         task: TaskId,
@@ -197,8 +197,8 @@ pub enum Command {
         /// DRAINING, not ACTIVE.
         is_draining: bool,
     },
-    /// Gives up the tasks of a silent instance: by an operator, or as a duty before state version 9. From that version on, tasks with a sticky
-    /// volume are only marked as lost.
+    /// Gives up the tasks of a silent instance: by an operator, or by reconciliation before state version 9. From that version on, tasks with a
+    /// sticky volume are only marked as lost.
     LoseInstance {
         /// Which.
         instance: InstanceId,
@@ -214,12 +214,12 @@ pub enum Command {
         /// One for each task that changed.
         tasks: Vec<TaskObserved>,
     },
-    /// Duty: tasks told to stop long ago that their agent never confirmed.
+    /// From reconciliation: overdue stops that the agent never confirmed.
     ExpireStops {
         /// Which.
         tasks: Vec<TaskId>,
     },
-    /// Duty: STOPPED tasks that have been visible long enough.
+    /// From reconciliation: STOPPED tasks that have been visible long enough.
     Forget {
         /// Which.
         tasks: Vec<TaskId>,
@@ -282,7 +282,7 @@ pub enum Command {
         /// Whether it is rolled back.
         is_rollback: bool,
     },
-    /// Duty: what the scheduler does about a service.
+    /// From reconciliation: the scheduler's step for a service.
     StepService(Box<ServiceStep>),
     /// UpdateTaskProtection: tasks of services that are not to be stopped by them, or may be again.
     ProtectTasks {
@@ -324,7 +324,7 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         asked: Option<Box<Asked>>,
     },
-    /// Duty: tasks that waited and have been placed.
+    /// From reconciliation: tasks that waited and have been placed.
     PlaceTasks(QueueStep),
     /// Changes rows of the generic table.
     Transact(Box<Transaction>),
@@ -337,7 +337,7 @@ pub enum Command {
         /// The runtime's error; `None` if it answers.
         error: Option<String>,
     },
-    /// Duty before state version 9: gives up the tasks of an instance whose runtime has been down for too long.
+    /// From reconciliation before state version 9: gives up the tasks of an instance whose runtime has been down for too long.
     EvictTasks {
         /// Which.
         instance: InstanceId,
@@ -373,7 +373,7 @@ pub enum Command {
     Atomic(Vec<Command>),
     /// Emits an event about a roll or about managed scaling, and changes nothing.
     EmitFleetEvent(Box<FleetEvent>),
-    /// Duty: an instance has not reported for `lost-after`, so services replace its tasks.
+    /// From reconciliation: an instance has not reported for `lost-after`, so services replace its tasks.
     MarkTasksLost {
         /// Which.
         instance: InstanceId,
@@ -433,13 +433,13 @@ pub struct InstanceAttribute {
 pub struct Applied {
     /// One for each item, in order.
     pub outcomes: Vec<Outcome>,
-    /// What was touched, in order, each once an entry.
+    /// The changes, in order, each once for an entry.
     pub changes: Vec<Change>,
-    /// What is told of it, in the order in which it happened.
+    /// The events, in order.
     pub events: Vec<Event>,
 }
 
-/// What one command came to.
+/// The result of one command.
 pub type Outcome = Result<Reply, Rejection>;
 
 /// A command that was carried out.
@@ -502,7 +502,7 @@ pub enum Change {
     Task {
         /// Which.
         task: TaskId,
-        /// Its instance, which may have to be told.
+        /// Its instance, whose agent may need an update.
         instance: InstanceId,
     },
     /// A container instance.
@@ -516,3 +516,6 @@ pub enum Change {
     /// A task that waits for room, or did.
     Waiting(TaskId),
 }
+
+#[doc(hidden)]
+pub use crate::released::command::*;

@@ -1,5 +1,5 @@
-//! What of an entry is told to whoever watches: changes of tasks, instances, services and deployments, in the order in which they happened.
-//! `apply` notes them as it writes; how one looks outside (EventBridge's shapes) is the shell's affair.
+//! The events of an entry: changes of tasks, instances, services and deployments, in order. `apply` records them as it writes; the API renders them
+//! in EventBridge's shapes.
 
 use std::fmt;
 use std::num::ParseIntError;
@@ -21,7 +21,7 @@ pub struct Event {
     pub what: What,
 }
 
-/// What changed, and what it is now.
+/// The resource that changed, with its new state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum What {
     /// A task: each rise of its version is one event.
@@ -98,7 +98,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// ECS's word for it (`eventName`).
+    /// ECS's `eventName`.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -112,7 +112,7 @@ impl Action {
         }
     }
 
-    /// How bad it is, in ECS's words (`eventType`).
+    /// ECS's `eventType`.
     #[must_use]
     pub const fn severity(self) -> &'static str {
         match self {
@@ -156,7 +156,7 @@ impl Kind {
         all.into_iter().find(|kind| kind.as_str() == text)
     }
 
-    /// What a reader calls it.
+    /// Its name in a reader's filter.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -207,9 +207,9 @@ pub struct Point {
 }
 
 impl Point {
-    /// Behind all that entries up to `index` tell.
+    /// After all events of the entries up to `index`.
     #[must_use]
-    pub const fn behind(index: u64) -> Self {
+    pub const fn after(index: u64) -> Self {
         Self {
             index: index.saturating_add(1),
             place: 0,
@@ -259,7 +259,7 @@ mod tests {
             place: 3,
         };
         assert_eq!(point.to_string().parse(), Ok(point));
-        assert!(point > Point::behind(16) && point < Point::behind(17));
+        assert!(point > Point::after(16) && point < Point::after(17));
         for text in ["", "17", "17.", ".3", "17.x", "-1.0", "17.3.1"] {
             assert!(text.parse::<Point>().is_err(), "{text}");
         }

@@ -1,11 +1,12 @@
-//! Why tasks are where they are: the problem that placed a task, put together again from the state before the command that started it,
-//! and asked with `why`. Only what nobody remembers any more is asked of the state as it is now.
+//! Explains where tasks were placed: rebuilds the placement problem from the state before the command that started a task, and evaluates it with
+//! `why`. The current state is used only if that history has expired.
 
 use std::collections::BTreeMap;
 
 use crate::apply;
 use crate::command::{
-    Asked, Command, Entry, Item, NewTask, QueueStep, Reservation, ServiceStep, TaskObserved, Wish,
+    Asked, Command, Entry, Item, NewTask, QueueStep, Reservation, ServiceStep, TaskDemand,
+    TaskObserved,
 };
 use crate::documents::Overrides;
 use crate::ids::{
@@ -16,27 +17,27 @@ use crate::placement::{Need, Pool, Problem, Rules, Why, why_after};
 use crate::reconcile::services::explain::{Earlier, why_next};
 use crate::state::{Membership, State, Task, TaskStatus, WaitingTask};
 
-/// What speaks for and against each instance, and by which rules.
+/// The verdict on each instance, and the rules that were applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explained {
     /// A row for each instance, and where placement puts the task.
     pub why: Why,
     /// The rules it was held to, those of the definition included.
     pub rules: Rules,
-    /// What the task runs.
+    /// The task's definition.
     pub definition: DefinitionId,
-    /// Who chose the instance.
+    /// How the instance was chosen.
     pub chooser: Chooser,
 }
 
-/// Who chooses an instance.
+/// How an instance is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Chooser {
     /// Placement, by the rules.
     Placement,
     /// The caller (StartTask).
     Caller,
-    /// Nobody: a DAEMON has one task on each instance that it is meant for.
+    /// It is not: a DAEMON has one task on each eligible instance.
     Daemon,
     /// It is not known any more; the rules are those of the definition alone.
     Unknown,
@@ -112,7 +113,7 @@ fn of_call(
     alone(&state, &Lone::new(new), asked, &drawn(of_plan))
 }
 
-/// A task that had waited: those of its wish that were placed right before it are of its plan.
+/// For a task that had waited. Tasks with the same demand that were placed right before it belong to its plan.
 fn of_queue(mut state: State, step: &QueueStep, task: &TaskId) -> Option<Explained> {
     let place = step.tasks.iter().position(|new| new.id == *task)?;
     let (earlier, new) = (&step.tasks[..place], &step.tasks[place]);
@@ -131,7 +132,7 @@ fn of_queue(mut state: State, step: &QueueStep, task: &TaskId) -> Option<Explain
     alone(&state, &Lone::new(new), Some(&asked), &of_plan)
 }
 
-fn asked_by(wish: &Wish, seed: u64) -> Asked {
+fn asked_by(wish: &TaskDemand, seed: u64) -> Asked {
     Asked {
         constraints: wish.constraints.clone(),
         strategies: wish.strategies.clone(),

@@ -142,7 +142,7 @@ impl History {
         if !gone.is_empty() {
             self.forget_rebuilt();
         }
-        // What only the oldest state still held is freed now, while nobody waits for the lock.
+        // Frees what only the oldest state still held, outside the lock.
         drop(gone);
     }
 

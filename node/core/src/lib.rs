@@ -1,7 +1,7 @@
 //! The decisions of Quorate, as plain functions over values: no clock, no entropy, no I/O, no await, no hash order.
 //!
-//! [`apply`] is the replicated state machine, [`place`] the placement engine, [`reconcile`] what a leader owes the state.
-//! The shell (`quorate-server`) brings time, ids and events in, and carries decisions out.
+//! [`apply`] is the replicated state machine, [`place`] the placement engine, and [`reconcile`] returns the commands that the leader should propose.
+//! The shell (`quorate-server`) supplies time, ids and events, and carries decisions out.
 
 pub mod agreement;
 pub mod balancing;
@@ -30,13 +30,14 @@ pub mod upgrade;
 pub mod version;
 
 mod apply;
+mod released;
 
 pub use apply::{apply, apply_each};
 pub use arn::ArnScope;
 pub use command::{Applied, Change, Command, Entry, Item, Outcome, Rejection, Reply};
 pub use explain::Explained;
 pub use forecast::{Forecast, forecast};
-pub use mint::Mint;
+pub use mint::IdGenerator;
 pub use placement::{Plan, Problem, place};
 pub use quorate_resources::{arn, ids, time};
 pub use reconcile::{Liveness, MassSilence, Policy, reconcile};
@@ -45,5 +46,6 @@ pub use time::Millis;
 pub use version::StateVersion;
 
 // Names of the first release.
+
 #[doc(hidden)]
-pub use self::{ArnScope as Realm, Liveness as Heard, node_health as vitals, reconcile as duties};
+pub use crate::released::root::*;

@@ -1,5 +1,5 @@
-//! Who votes in the control plane. People say which nodes come and go (`command::NodeChange`); these functions say what follows from it for
-//! Raft's membership, one step at a time, so that a leader that finds a half-done change goes on with it.
+//! Decides which nodes vote. Operators add and remove nodes (`command::NodeChange`); these functions derive Raft's membership from that, one step at
+//! a time, so that a new leader finishes a change that is half done.
 //!
 //! Voters are kept odd in number: a fourth one adds no failure that can be survived, only one more node that can fail. So a new node learns
 //! until it has caught up, and then votes if it replaces another, makes the number odd, or is promoted anyway.
@@ -15,11 +15,11 @@ use crate::state::{NodeRecord, State};
 pub struct Members {
     /// Of which cluster.
     pub cluster_id: String,
-    /// Who leads.
+    /// The leader.
     pub leader: NodeId,
-    /// Who votes.
+    /// The voters.
     pub voters: BTreeSet<NodeId>,
-    /// Who only learns.
+    /// The learners.
     pub learners: BTreeSet<NodeId>,
     /// Those of both that answer; the leader does.
     pub reachable: BTreeSet<NodeId>,
@@ -27,10 +27,10 @@ pub struct Members {
     pub caught_up: BTreeSet<NodeId>,
 }
 
-/// What the leader has to do next, so that the membership becomes what the records say.
+/// The leader's next step towards the membership that the records describe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Somebody else has to lead first: a leader does not remove itself.
+    /// Another node has to lead first: a leader does not remove itself.
     HandOver,
     /// These vote; who did and does not any more is no member either.
     Vote(BTreeSet<NodeId>),
@@ -51,7 +51,7 @@ pub fn next(state: &State, members: &Members) -> Option<Step> {
             if members.voters.len() > 1 {
                 return Some(Step::HandOver);
             }
-            // There is nobody yet to hand over to.
+            // There is no node to transfer leadership to yet.
             wanted.insert(members.leader);
         }
         return Some(Step::Vote(wanted));
@@ -78,7 +78,7 @@ pub fn next(state: &State, members: &Members) -> Option<Step> {
     retiring.or_else(|| state.nodes().find(is_new).map(|new| Step::Learn(new.node)))
 }
 
-/// Who should vote. Never nobody.
+/// The intended voters. Never empty.
 fn voters(state: &State, members: &Members) -> BTreeSet<NodeId> {
     let there = |nodes: &BTreeSet<NodeId>| {
         let records = nodes.iter().filter_map(|node| state.node(*node));
@@ -87,7 +87,7 @@ fn voters(state: &State, members: &Members) -> BTreeSet<NodeId> {
     };
     let voting = members.voters.iter().copied();
     let mut wanted: BTreeSet<NodeId> = voting.filter(|node| !is_removed(state, *node)).collect();
-    // Who votes beside the one that it replaces does so only until that one has let go.
+    // A node votes beside the one that it replaces only until that one has left.
     for old in there(&members.voters).into_iter().filter_map(replaced_by) {
         wanted.remove(&old);
     }
@@ -126,9 +126,9 @@ fn replaced_by(record: &NodeRecord) -> Option<NodeId> {
     record.invitation.as_ref()?.replaces
 }
 
-/// A change that somebody asks for.
+/// A requested change of membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum MembershipRequest {
     /// A learner is to vote.
     Promote(NodeId),
     /// A member is to leave.
@@ -141,12 +141,12 @@ pub enum Wish {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Objection {
     /// There is no such member.
-    #[error("node {0} is no member of the control plane; quorate node ls shows who is")]
+    #[error("node {0} is not a member of the control plane; `quorate node ls` lists the members")]
     NoMember(NodeId),
     /// Only voters lead.
-    #[error("node {0} does not vote yet, so it cannot lead; quorate node ls shows who votes")]
+    #[error("node {0} does not vote yet, so it cannot lead; `quorate node ls` lists the voters")]
     NoVoter(NodeId),
-    /// Somebody has to be left.
+    /// At least one node must remain.
     #[error("node {0} is the only one that votes; let another one join first: quorate node join")]
     Last(NodeId),
     /// It is far behind, or does not answer.
@@ -159,15 +159,14 @@ pub enum Objection {
         listed(.voters), .answering
     )]
     QuorumLost {
-        /// Who would vote.
+        /// The number of voters afterwards.
         voters: BTreeSet<NodeId>,
         /// How many of them answer.
         answering: usize,
     },
     /// An even number of voters.
     #[error(
-        "afterwards {voters} nodes would vote, which survive no more failures than {} do. Let another node join first (quorate node join), or replace \
-         one (quorate node replace), or say --force",
+        "afterwards {voters} nodes would vote, which survive no more failures than {} do. Let another node join first (quorate node join), or replace one (quorate node replace), or pass --force",
         .voters - 1
     )]
     Even {
@@ -192,17 +191,19 @@ fn listed(nodes: &BTreeSet<NodeId>) -> String {
 pub fn check(
     state: &State,
     members: &Members,
-    wish: Wish,
+    wish: MembershipRequest,
     is_forced: bool,
 ) -> Result<(), Objection> {
     let mut after = members.clone();
     match wish {
-        Wish::Promote(node) | Wish::Remove(node) | Wish::Lead(node)
+        MembershipRequest::Promote(node)
+        | MembershipRequest::Remove(node)
+        | MembershipRequest::Lead(node)
             if !members.voters.contains(&node) && !members.learners.contains(&node) =>
         {
             return Err(Objection::NoMember(node));
         }
-        Wish::Lead(node) => {
+        MembershipRequest::Lead(node) => {
             let is_voter = members.voters.contains(&node);
             let objection = match members.caught_up.contains(&node) {
                 _ if !is_voter => Objection::NoVoter(node),
@@ -211,14 +212,14 @@ pub fn check(
             };
             return Err(objection);
         }
-        Wish::Promote(node) => {
+        MembershipRequest::Promote(node) => {
             if !members.voters.contains(&node) && !members.caught_up.contains(&node) {
                 return Err(Objection::Behind(node));
             }
             after.learners.remove(&node);
             after.voters.insert(node);
         }
-        Wish::Remove(node) => {
+        MembershipRequest::Remove(node) => {
             after.learners.remove(&node);
             after.voters.remove(&node);
             if after.voters.is_empty() {
@@ -229,7 +230,7 @@ pub fn check(
     if is_forced || after.voters == members.voters {
         return Ok(());
     }
-    // Who waits to vote may fill the gap at once.
+    // A learner that waits to vote may fill the gap at once.
     let voters = voters(state, &after);
     let answering = voters.intersection(&members.reachable).count();
     if answering <= voters.len() / 2 {
@@ -242,6 +243,9 @@ pub fn check(
     }
     Ok(())
 }
+
+#[doc(hidden)]
+pub use crate::released::members::*;
 
 #[cfg(test)]
 mod tests {
@@ -322,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_invited_learns_as_soon_as_it_has_come() {
+    fn an_invited_node_becomes_a_learner_on_arrival() {
         let invited = NodeRecord {
             store: None,
             ..replacing(4, 2)
@@ -356,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_takes_a_place_over_is_the_one_that_votes() {
+    fn a_replacement_takes_over_the_vote() {
         let state = state([
             replacing(4, 1),
             replacing(5, 1),
@@ -390,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_removed_leaves_and_the_last_voter_stays() {
+    fn a_removed_node_leaves_and_the_last_voter_stays() {
         let gone = state([removed(3), removed(5)]);
         let now = members(&[1, 2, 3], &[5]);
         assert_eq!(next(&gone, &now), Some(Step::Vote(set(&[1, 2]))));
@@ -413,8 +417,8 @@ mod tests {
         let ask = |members: &Members, wish, is_forced| check(&state, members, wish, is_forced);
         let three = members(&[1, 2, 3], &[]);
         let (remove, promote) = (
-            |node| Wish::Remove(NodeId(node)),
-            |node| Wish::Promote(NodeId(node)),
+            |node| MembershipRequest::Remove(NodeId(node)),
+            |node| MembershipRequest::Promote(NodeId(node)),
         );
         assert_eq!(
             ask(&three, remove(7), true),
@@ -437,7 +441,7 @@ mod tests {
             ask(&four, promote(4), false),
             Err(Objection::Even { voters: 4 })
         );
-        let lead = |node| ask(&four, Wish::Lead(NodeId(node)), false);
+        let lead = |node| ask(&four, MembershipRequest::Lead(NodeId(node)), false);
         assert_eq!(
             (lead(2), lead(4)),
             (Ok(()), Err(Objection::NoVoter(NodeId(4))))
@@ -454,7 +458,14 @@ mod tests {
     fn those_that_answer_stay_the_majority() {
         let mut now = members(&[1, 2, 3, 4, 5], &[]);
         now.reachable = set(&[1, 2, 3]);
-        let ask = |node| check(&state([]), &now, Wish::Remove(NodeId(node)), false);
+        let ask = |node| {
+            check(
+                &state([]),
+                &now,
+                MembershipRequest::Remove(NodeId(node)),
+                false,
+            )
+        };
         let lost = Objection::QuorumLost {
             voters: set(&[1, 2, 4, 5]),
             answering: 2,

@@ -8,7 +8,7 @@ use crate::ids::{ContainerId, InstanceId, RequestId, TaskId};
 
 /// A source of ids: equal seeds mint equal ids in equal order.
 #[derive(Clone, Debug)]
-pub struct Mint {
+pub struct IdGenerator {
     from: Source,
     count: u64,
     /// The first eight digits of the last task's id.
@@ -22,7 +22,7 @@ enum Source {
     Counting(BTreeMap<u8, u64>),
 }
 
-impl Mint {
+impl IdGenerator {
     /// A mint that starts at `seed`.
     #[must_use]
     pub const fn new(seed: [u8; 32]) -> Self {
@@ -92,6 +92,9 @@ impl Mint {
     }
 }
 
+#[doc(hidden)]
+pub use crate::released::mint::*;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -99,7 +102,7 @@ mod tests {
     #[test]
     fn tasks_of_one_mint_follow_each_other_and_cannot_be_guessed() {
         let ids = |seed| {
-            let mut mint = Mint::new([seed; 32]);
+            let mut mint = IdGenerator::new([seed; 32]);
             [mint.task(), mint.task(), mint.task()].map(TaskId::as_u128)
         };
         let [first, second, third] = ids(1);

@@ -77,7 +77,7 @@ pub struct Awslogs {
     pub stream_prefix: String,
     /// `awslogs-create-group`.
     pub creates_group: bool,
-    /// What a task runs without while the group does not exist.
+    /// The consequence for a task while the group does not exist.
     pub(crate) missing_group: String,
 }
 

@@ -1,6 +1,6 @@
-//! Whether nodes are fit for leading, by their disks and clocks, and who should lead in place of one that is not.
+//! Whether nodes are healthy enough to lead, by their disks and clocks, and which node should replace an unhealthy leader.
 //!
-//! Writes wait for the leader's disk, and entries carry its time: so what is sick at one node becomes everybody's trouble only while that one leads.
+//! Writes wait for the leader's disk, and entries carry its time. So a node's fault affects the whole cluster only while that node leads.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -30,7 +30,7 @@ impl fmt::Display for HealthIssue {
     }
 }
 
-/// What is known of a node at one moment, the same for all.
+/// A node's health at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeHealth {
     /// The node.
@@ -68,8 +68,9 @@ pub fn better_leader(leader: NodeId, all: &[NodeHealth], voters: usize) -> Optio
 }
 
 // Names of the first release.
+
 #[doc(hidden)]
-pub use self::{HealthIssue as Ailment, NodeHealth as Vitals, health_issues as ailments};
+pub use crate::released::node_health::*;
 
 #[cfg(test)]
 mod tests {

@@ -1,11 +1,11 @@
 //! A validated RunTask or StartTask, and the command that places it.
 
-use crate::command::{Asked, ClientToken, Missed, NewTask, NewWaiting, Wish};
+use crate::command::{Asked, ClientToken, Missed, NewTask, NewWaiting, TaskDemand};
 use crate::documents::{Document, Overrides, StrategyItem, Tags};
 use crate::ids::{ClusterName, DefinitionId, InstanceId, RequestId};
 use crate::network::NetworkRequest;
-use crate::placement::{Need, Order, Refused, Rules, Tender, place_beside};
-use crate::{Command, Mint, Plan, Problem, State, place};
+use crate::placement::{Need, Order, ProviderRequest, Refused, Rules, place_beside};
+use crate::{Command, IdGenerator, Plan, Problem, State, place};
 
 /// RunTask or StartTask, parsed and checked.
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ pub struct RunTaskRequest {
     pub overrides: Overrides,
     /// `family:NAME` unless the caller gave another.
     pub group: String,
-    /// Empty if nobody said.
+    /// Empty if it was not given.
     pub started_by: String,
     /// Tags of the tasks.
     pub tags: Tags,
@@ -66,7 +66,7 @@ pub fn decide(
     state: &State,
     request: RequestId,
     ask: &RunTaskRequest,
-    mint: &mut Mint,
+    mint: &mut IdGenerator,
 ) -> Decision {
     let Some(definition) = state.definition(&ask.definition) else {
         return Decision {
@@ -140,9 +140,9 @@ fn share_out(
     ask: &RunTaskRequest,
     problem: Problem<'_>,
     order: Order<'_>,
-    mint: &mut Mint,
+    mint: &mut IdGenerator,
 ) -> Decision {
-    let tender = Tender {
+    let tender = ProviderRequest {
         problem,
         order,
         strategy: &ask.strategy,
@@ -152,7 +152,7 @@ fn share_out(
     let shared = tender.place(mint);
     let mut waiting: Vec<NewWaiting> = Vec::new();
     for (provider, count) in shared.short {
-        let wish = Wish {
+        let wish = TaskDemand {
             definition: ask.definition.clone(),
             provider,
             group: ask.group.clone(),
@@ -184,7 +184,7 @@ fn share_out(
     }
 }
 
-/// What is kept of how an ask was placed.
+/// The placement rules of a request, as they are stored.
 fn asked(ask: &RunTaskRequest, seed: u64) -> Option<Box<Asked>> {
     Some(Box::new(Asked {
         seed,

@@ -1,6 +1,6 @@
 //! State to bytes and back. Rows in table order, indexes rebuilt at reading. Equal states have equal bytes, hence equal digests.
 //!
-//! Damage is the business of whoever keeps the bytes (checked files); here only what does not parse is noticed.
+//! The storage layer detects damage with checksums; here only parse errors are noticed.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -29,7 +29,7 @@ use crate::version::StateVersion;
 ///
 /// Format 8 is format 7 followed by named sections, so a new table needs a name and a state version but no new format.
 pub const FORMAT: u32 = 8;
-/// What a state of version 1 is written in.
+/// The format of a state of version 1.
 const FORMAT_WITHOUT_SECTIONS: u32 = 7;
 /// The section that holds the rows of the generic table.
 const ROWS: &str = "rows";
@@ -204,7 +204,7 @@ fn read_sections(from: &mut impl Read, state: &mut State) -> Result<(), Snapshot
 struct Remembered<R> {
     /// How much time the state had lived through.
     at: Millis,
-    /// What was replied.
+    /// The reply.
     reply: R,
 }
 
@@ -262,7 +262,7 @@ pub fn read(from: &mut impl Read) -> Result<State, SnapshotError> {
         read_table(from, |queue: Queue| state.put_queue(queue))?;
         state.lived = read_row(from)?;
     } else {
-        // What is remembered of requests carries the log's time there.
+        // In that format, remembered requests carry the log's time.
         state.lived = now;
     }
     if found > FORMAT_WITHOUT_SETTINGS {

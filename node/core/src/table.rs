@@ -52,7 +52,7 @@ impl fmt::Display for RowKey {
     }
 }
 
-/// What a transaction writes into a row.
+/// The content of a row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowValue {
     /// The record. Its type belongs to the service that owns the kind.

@@ -3,7 +3,7 @@
 use crate::ids::NodeId;
 use crate::version::StateVersion;
 
-/// What a member runs, as far as the one who asks knows.
+/// A member's version, as far as the caller knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Runs {
     /// Which.
@@ -21,20 +21,20 @@ pub struct Runs {
 /// The way from here to the next program on every node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpgradePlan {
-    /// Who is left to be restarted with the newest program, in order; all of them where all run the same.
+    /// The nodes that are still to be restarted with the newest program, in order; all of them if all run the same.
     pub restart: Vec<NodeId>,
     /// Whether some nodes run a newer program than others.
     pub is_under_way: bool,
     /// The version that the state could have if all ran the newest program that is there.
     pub possible: StateVersion,
-    /// Who does not know that version.
+    /// The nodes that do not know that version.
     pub held_back_by: Vec<NodeId>,
 }
 
 /// Plans for `members`, in a state that has `version`.
 ///
-/// Whoever does not answer comes first: starting it takes nobody away. The leader comes last, so that leadership moves once, and to a node that
-/// need not be restarted again.
+/// A node that does not answer comes first, because restarting it costs no availability. The leader comes last, so that leadership moves once, to a
+/// node that need not be restarted again.
 #[must_use]
 pub fn plan(version: StateVersion, members: &[Runs]) -> UpgradePlan {
     let newest = members.iter().map(age).max();
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_is_restarted_last_and_whoever_is_down_first() {
+    fn the_leader_is_restarted_last_and_a_stopped_node_first() {
         let old = ("0.9.0", Some(1));
         let mut all = members([old; 3]);
         let before = plan(StateVersion(1), &all);
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_runs_the_newest_program_is_left_alone() {
+    fn a_node_with_the_newest_program_is_not_restarted() {
         let (old, new) = (("0.9.0", Some(1)), ("0.10.0", Some(2)));
         let half = plan(StateVersion(1), &members([old, new, old]));
         assert_eq!(half.restart, nodes([3, 1]));

@@ -1,8 +1,8 @@
-//! Versions of the replicated state: what nodes may write, what their programs know, and when a cluster goes on to the next.
+//! Versions of the replicated state: what nodes may write, what their programs know, and when a cluster moves to the next.
 //!
-//! A program must never meet a command in the log that it does not know: a node that left it out would differ from the others for good. So each
-//! node records the newest version that its program knows, a command is written only where the cluster has the version that brought it, and a
-//! cluster goes on to a version once all its members know it. Until then each of them can go back to the program it ran before.
+//! A program must never meet an unknown command in the log: a node that skipped it would diverge permanently. So each node records the newest version
+//! that its program knows, a command is written only if the cluster has the version that introduced it, and a cluster moves to a version once all its
+//! members know it. Until then each of them can be rolled back.
 
 use std::fmt;
 
@@ -22,7 +22,7 @@ impl StateVersion {
     pub const FIRST: Self = Self(1);
     /// Adds the generic table, sticky volumes, pinned image digests, runtime health and `healthy-after`.
     pub const WORKLOADS: Self = Self(2);
-    /// Adds IAM, join tokens and the security settings. Every node authorizes calls and speaks TLS.
+    /// Adds IAM, join tokens and the security settings. Every node authorizes calls and uses TLS.
     pub const SECURITY: Self = Self(3);
     /// Adds the task network, VPCs, security groups and Cloud Map.
     pub const NETWORK: Self = Self(4);
@@ -73,7 +73,7 @@ pub struct Outdated {
     pub needs: StateVersion,
 }
 
-/// The step that a leader owes the cluster: to the newest version that all `members` know.
+/// The command that raises the state to the newest version that all `members` know, if it is lower.
 #[must_use]
 pub fn raise(state: &State, members: &[NodeId]) -> Option<Raise> {
     let known = members.iter().map(|member| state.node(*member));

@@ -19,7 +19,7 @@ use proptest::sample::Index;
 use quorate_core::codec::{decode_outcome, encode_outcome};
 use quorate_core::state::{ContainerStatus, DesiredStatus, Task, TaskStatus};
 use quorate_core::{
-    Change, Command, Entry, Item, Liveness, Millis, Mint, Policy, State, reconcile, snapshot,
+    Change, Command, Entry, IdGenerator, Item, Liveness, Millis, Policy, State, reconcile, snapshot,
 };
 
 use world::{after, after_nothing, entry, next};
@@ -131,7 +131,7 @@ proptest! {
         let mut state = after(&log);
         let (heard, policy) = (Liveness { office_ms, silent_ms }, Policy::default());
         let now = state.now().plus_ms(wait_ms);
-        let mut mint = Mint::new([7; 32]);
+        let mut mint = IdGenerator::new([7; 32]);
         let mut rounds = 0;
         loop {
             let owed = reconcile(&state, &heard, &policy, now, &mut mint);

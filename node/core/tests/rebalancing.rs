@@ -19,14 +19,14 @@ proptest! {
         wanted in wanted(),
     ) {
         let mut town = Town::new(&machines, &[wanted], Policy::default());
-        let planned = town.foretold();
+        let planned = town.forecast_moves();
         let moves = town.settle()?;
         // A task is moved once a level at most.
         prop_assert!(moves.len() <= 2 * town.tasks_of(0).len(), "{} moves", moves.len());
         town.is_as_good_as_can_be(0)?;
         let done = moves.iter().flat_map(|one| [(What::Start, one.to), (What::Stop, one.from)]);
         prop_assert_eq!(planned, done.collect::<Vec<_>>());
-        prop_assert_eq!(town.foretold(), []);
+        prop_assert_eq!(town.forecast_moves(), []);
     }
 
     #[test]
@@ -75,6 +75,6 @@ proptest! {
         }
         let mut town = Town::new(&machines, &[still], policy);
         prop_assert_eq!(town.settle()?.len(), 0);
-        prop_assert_eq!(town.foretold(), []);
+        prop_assert_eq!(town.forecast_moves(), []);
     }
 }

@@ -28,7 +28,7 @@ fn scripts() -> Vec<PathBuf> {
 }
 
 #[test]
-fn every_script_comes_to_what_it_says() {
+fn every_script_has_its_expected_result() {
     let is_update = std::env::var_os("UPDATE_SCRIPTS").is_some();
     let mut wrong = Vec::new();
     for path in scripts() {

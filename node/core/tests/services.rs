@@ -47,7 +47,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_is_foretold_is_what_happens(story in vec(happening(), 0..25), thought in thought()) {
+    fn a_forecast_matches_what_happens(story in vec(happening(), 0..25), thought in thought()) {
         let mut fleet = Fleet::new(SCARCE_MIB);
         for happening in &story {
             fleet.go(happening)?;

@@ -1,4 +1,4 @@
-//! Where the operator commands call and as whom: flags, else the variables and the profile of AWS tools, else a `quorate dev` here.
+//! The endpoint and the credentials of operator commands: from flags, else the variables and the profile of AWS tools, else a local `quorate dev`.
 
 use std::time::Duration;
 

@@ -155,7 +155,7 @@ fn judge(error: &ClientError) -> (Exit, Option<&'static str>) {
             "ServerException" | "ServiceUnavailableException" => (
                 Exit::Unreachable,
                 Some(
-                    "`quorate node ls` shows which nodes answer; of those that vote more than half must. If they are lost for good, the log of one that runs says how to go on",
+                    "`quorate node ls` shows which nodes answer; more than half of the voters must. If they are permanently lost, the log of a running node has the command that recovers the cluster",
                 ),
             ),
             _ => (Exit::Failed, None),
@@ -192,7 +192,7 @@ fn judge(error: &ClientError) -> (Exit, Option<&'static str>) {
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
         Self::new(Exit::Config, error.to_string()).next(
-            "see `quorate help` for the variables and flags that say where and as whom to call",
+            "see `quorate help` for the variables and flags that set the endpoint and the credentials",
         )
     }
 }
@@ -214,7 +214,7 @@ impl From<WaitError> for Failure {
     }
 }
 
-/// Output that nobody reads any more (`quorate task ls | head`) is the usual cause of these.
+/// A closed pipe (`quorate task ls | head`) is the usual cause of these.
 impl From<std::io::Error> for Failure {
     fn from(error: std::io::Error) -> Self {
         Self::new(Exit::Failed, "input or output").because(error)

@@ -12,8 +12,8 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::failure::{Exit, Failure};
 
-/// What is logged unless set: every decision of ours, and of libraries only what went wrong. openraft warns of each
-/// heartbeat that a dead node does not answer; that the node is gone, we log once ourselves.
+/// The default filter: every decision of Quorate, and only problems of libraries. openraft warns of each heartbeat that a dead node misses, so it is
+/// limited further; Quorate logs the loss of a node once.
 pub(crate) const FILTER_DEFAULT: &str =
     "warn,openraft=error,quorate=info,quorate_server=info,quorate_agent=info";
 

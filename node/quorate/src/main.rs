@@ -28,8 +28,9 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::commands::setup::Joining;
 use crate::commands::{
-    Asking, agent, backup, cluster, deploy, diff, env, events, instance, key, network, node, plan,
-    recover, secret, security, server, service, setup, status, task, token, upgrade, volume, why,
+    ClientArgs, agent, backup, cluster, deploy, diff, env, events, instance, key, network, node,
+    plan, recover, secret, security, server, service, setup, status, task, token, upgrade, volume,
+    why,
 };
 use crate::failure::{Exit, Failure};
 use crate::signals::die_with;
@@ -76,42 +77,42 @@ enum Command {
         #[command(subcommand)]
         command: token::TokenCommand,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Search the audit logs of all nodes
     Audit {
         #[command(flatten)]
         args: commands::audit::AuditArgs,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// List and change the limits on what can be stored
     Quota {
         #[command(subcommand)]
         command: commands::quota::QuotaCommand,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Show or rotate the cluster's certificate authority
     Ca {
         #[command(subcommand)]
         command: security::CaCommand,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Rotate the key file, which encrypts secrets and access keys
     KeyFile {
         #[command(subcommand)]
         command: security::KeyFileCommand,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Refuse plain HTTP and agents without a token from now on. Shows first who would be locked out
     Secure {
         #[command(flatten)]
         args: security::SecureArgs,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Show what needs attention, then nodes and clusters
     Status {
@@ -119,61 +120,61 @@ enum Command {
         #[arg(long)]
         check: bool,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Print a link that signs in to the web console with this access key. It works once, within 15 minutes
     Console {
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Run, list, describe and stop tasks
     Task {
         #[command(subcommand)]
         command: task::TaskCommand,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Create, change, list, describe and delete services
     Service {
         #[command(subcommand)]
         command: service::ServiceCommand,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Start tasks at set times, and show the runs of schedules and rules
     Schedule {
         #[command(subcommand)]
         command: commands::schedule::ScheduleCommand,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Deploy an image or a definition to a service, and watch until it is there
     Deploy {
         #[command(flatten)]
         args: deploy::DeployArgs,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Run the services of a Compose file. Shows the plan, and changes only what differs
     Up {
         #[command(flatten)]
         args: commands::compose::UpArgs,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Remove what `up` made. Volumes are kept
     Down {
         #[command(flatten)]
         args: commands::compose::ProjectArgs,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Show the output of a service's tasks, or of one task
     Logs {
         #[command(flatten)]
         args: commands::logs::LogsArgs,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Run a command in a container, and exit with its code
     Exec {
@@ -194,33 +195,33 @@ enum Command {
         #[command(flatten)]
         args: commands::top::TopArgs,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// List, create and delete clusters
     Cluster {
         #[command(subcommand)]
         command: cluster::ClusterCommand,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// List, describe, drain and patch container instances
     Instance {
         #[command(subcommand)]
         command: instance::InstanceCommand,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Show the machines of capacity providers with managed scaling
     Capacity {
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Say why a task is where it is, or where the next task of a service goes and why not elsewhere
     Why {
         #[command(flatten)]
         args: why::WhyArgs,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Say what would come of a change, and change nothing: every move, and what would not fit
     #[command(after_help = plan::EXIT_CODES)]
@@ -228,63 +229,63 @@ enum Command {
         #[command(subcommand)]
         command: plan::PlanCommand,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Say what happened, or with --watch what happens: tasks, instances, services, deployments
     Events {
         #[command(flatten)]
         args: events::EventsArgs,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Say what is different between two moments, and whose calls made it so
     Diff {
         #[command(flatten)]
         args: diff::DiffArgs,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Create, list, switch off and on, and delete the access keys with which the API is called
     Key {
         #[command(subcommand)]
         command: key::KeyCommand,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Set, list and delete secrets (Secrets Manager)
     Secret {
         #[command(subcommand)]
         command: secret::SecretCommand,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// List the copies of sticky volumes; release a volume, choose a copy or delete one
     Volume {
         #[command(subcommand)]
         command: volume::VolumeCommand,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Check the network between tasks, and list where they can be reached
     Network {
         #[command(subcommand)]
         command: network::NetworkCommand,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Load balancers: list, describe with targets and their health, configure
     Lb {
         #[command(subcommand)]
         command: commands::lb::LbCommand,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Save the cluster's state to a file, look into such a file, begin a new cluster with it
     Backup {
         #[command(subcommand)]
         command: backup::BackupCommand,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// When most nodes are lost for good: let the one whose disk is left go on alone. Says first what that would save
     Recover(recover::RecoverArgs),
@@ -293,14 +294,14 @@ enum Command {
         #[command(subcommand)]
         command: node::NodeCommand,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Plan the way to a new version of the program on all nodes
     Upgrade {
         #[command(subcommand)]
         command: upgrade::UpgradeCommand,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Check this machine, and say how to fix each finding. Exits with 1 if a check fails
     Doctor(commands::doctor::DoctorArgs),
@@ -309,7 +310,7 @@ enum Command {
         #[command(subcommand)]
         command: commands::debug::DebugCommand,
         #[command(flatten)]
-        asking: Asking,
+        client_args: ClientArgs,
     },
     /// Print the completion script for a shell
     Completion { shell: clap_complete::Shell },
@@ -344,7 +345,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) if failure.is_silent() => ExitCode::from(failure.code),
         Err(failure) => {
-            // Not `eprintln!`, which panics where nobody reads it any more.
+            // Not `eprintln!`, which panics on a closed pipe.
             let _ = writeln!(
                 std::io::stderr(),
                 "quorate: {}",
@@ -387,44 +388,105 @@ fn run(command: Command) -> Result<(), Failure> {
 async fn run_small(command: Command) -> Result<(), Failure> {
     match command {
         Command::Dev(args) => commands::dev::run(args).await,
-        Command::Status { check, asking } => status::run(&asking, check).await,
-        Command::Console { asking } => commands::console::run(&asking).await,
-        Command::Task { command, asking } => task::run(command, &asking).await,
-        Command::Service { command, asking } => service::run(command, &asking).await,
-        Command::Deploy { args, asking } => deploy::run(&args, &asking).await,
-        Command::Logs { args, asking } => commands::logs::run(&args, &asking).await,
+        Command::Status { check, client_args } => status::run(&client_args, check).await,
+        Command::Console { client_args } => commands::console::run(&client_args).await,
+        Command::Task {
+            command,
+            client_args,
+        } => task::run(command, &client_args).await,
+        Command::Service {
+            command,
+            client_args,
+        } => service::run(command, &client_args).await,
+        Command::Deploy { args, client_args } => deploy::run(&args, &client_args).await,
+        Command::Logs { args, client_args } => commands::logs::run(&args, &client_args).await,
         Command::Exec { args, access } => commands::exec::run(&args, &access.client()?).await,
         Command::PortForward { args, access } => {
             commands::port_forward::run(args, access.client()?).await
         }
-        Command::Top { args, asking } => commands::top::run(&args, &asking).await,
-        Command::Cluster { command, asking } => cluster::run(command, &asking).await,
-        Command::Instance { command, asking } => instance::run(command, &asking).await,
-        Command::Key { command, asking } => key::run(command, &asking).await,
-        Command::Token { command, asking } => token::run(command, &asking).await,
-        Command::Audit { args, asking } => commands::audit::run(args, &asking).await,
-        Command::Quota { command, asking } => commands::quota::run(command, &asking).await,
-        Command::Ca { command, asking } => security::run_ca(command, &asking).await,
-        Command::KeyFile { command, asking } => security::run_key_file(command, &asking).await,
-        Command::Secure { args, asking } => security::run_secure(&args, &asking).await,
-        Command::Schedule { command, asking } => commands::schedule::run(command, &asking).await,
-        Command::Secret { command, asking } => secret::run(command, &asking).await,
-        Command::Volume { command, asking } => volume::run(command, &asking).await,
-        Command::Network { command, asking } => network::run(command, &asking).await,
-        Command::Lb { command, asking } => commands::lb::run(command, &asking).await,
-        Command::Backup { command, asking } => backup::run(command, &asking).await,
+        Command::Top { args, client_args } => commands::top::run(&args, &client_args).await,
+        Command::Cluster {
+            command,
+            client_args,
+        } => cluster::run(command, &client_args).await,
+        Command::Instance {
+            command,
+            client_args,
+        } => instance::run(command, &client_args).await,
+        Command::Key {
+            command,
+            client_args,
+        } => key::run(command, &client_args).await,
+        Command::Token {
+            command,
+            client_args,
+        } => token::run(command, &client_args).await,
+        Command::Audit { args, client_args } => commands::audit::run(args, &client_args).await,
+        Command::Quota {
+            command,
+            client_args,
+        } => commands::quota::run(command, &client_args).await,
+        Command::Ca {
+            command,
+            client_args,
+        } => security::run_ca(command, &client_args).await,
+        Command::KeyFile {
+            command,
+            client_args,
+        } => security::run_key_file(command, &client_args).await,
+        Command::Secure { args, client_args } => security::run_secure(&args, &client_args).await,
+        Command::Schedule {
+            command,
+            client_args,
+        } => commands::schedule::run(command, &client_args).await,
+        Command::Secret {
+            command,
+            client_args,
+        } => secret::run(command, &client_args).await,
+        Command::Volume {
+            command,
+            client_args,
+        } => volume::run(command, &client_args).await,
+        Command::Network {
+            command,
+            client_args,
+        } => network::run(command, &client_args).await,
+        Command::Lb {
+            command,
+            client_args,
+        } => commands::lb::run(command, &client_args).await,
+        Command::Backup {
+            command,
+            client_args,
+        } => backup::run(command, &client_args).await,
         Command::Recover(args) => recover::run(&args).await,
-        Command::Node { command, asking } => node::run(command, &asking).await,
-        Command::Upgrade { command, asking } => upgrade::run(command, &asking).await,
-        Command::Events { args, asking } => events::run(&args, &asking).await,
-        Command::Diff { args, asking } => diff::run(&args, &asking).await,
-        Command::Why { args, asking } => why::run(&args, &asking).await,
-        Command::Plan { command, asking } => plan::run(command, &asking).await,
-        Command::Up { args, asking } => Box::pin(commands::compose::up(&args, &asking)).await,
-        Command::Down { args, asking } => Box::pin(commands::compose::down(&args, &asking)).await,
-        Command::Capacity { asking } => commands::capacity::run(&asking).await,
+        Command::Node {
+            command,
+            client_args,
+        } => node::run(command, &client_args).await,
+        Command::Upgrade {
+            command,
+            client_args,
+        } => upgrade::run(command, &client_args).await,
+        Command::Events { args, client_args } => events::run(&args, &client_args).await,
+        Command::Diff { args, client_args } => diff::run(&args, &client_args).await,
+        Command::Why { args, client_args } => why::run(&args, &client_args).await,
+        Command::Plan {
+            command,
+            client_args,
+        } => plan::run(command, &client_args).await,
+        Command::Up { args, client_args } => {
+            Box::pin(commands::compose::up(&args, &client_args)).await
+        }
+        Command::Down { args, client_args } => {
+            Box::pin(commands::compose::down(&args, &client_args)).await
+        }
+        Command::Capacity { client_args } => commands::capacity::run(&client_args).await,
         Command::Doctor(args) => commands::doctor::run(&args).await,
-        Command::Debug { command, asking } => commands::debug::run(command, &asking).await,
+        Command::Debug {
+            command,
+            client_args,
+        } => commands::debug::run(command, &client_args).await,
         Command::Completion { shell } => commands::manual::completion(shell, Cli::command()),
         Command::Manual { directory } => commands::manual::pages(&directory, Cli::command()),
         Command::SampleApp(args) => sample_app::run(&args).await,

@@ -58,7 +58,7 @@ pub(crate) fn show(
     }
 }
 
-/// Writes to standard output, with control characters escaped. That nobody reads it any more (`| head`) is no failure.
+/// Writes to standard output, with control characters escaped. A closed pipe (`| head`) is not a failure.
 pub(crate) fn print(text: &str) -> Result<(), Failure> {
     write(&escape::lines(text))
 }

@@ -19,9 +19,9 @@ use tokio::time::{Duration, timeout};
 
 use crate::failure::{Exit, Failure};
 use crate::render::short;
-use crate::signals::until_told;
+use crate::signals::until_signal;
 
-/// Connections that are in use at SIGTERM get this long, well within the agent's own patience.
+/// Connections that are in use at SIGTERM get this long, well within the agent's stop timeout.
 const CLOSING: Duration = Duration::from_secs(2);
 
 /// Where to listen.
@@ -32,7 +32,7 @@ pub(crate) struct SampleAppArgs {
     port: u16,
 }
 
-/// Serves until told to end.
+/// Serves until a shutdown signal.
 pub(crate) async fn run(args: &SampleAppArgs) -> Result<(), Failure> {
     let address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, args.port));
     let failed = |error: std::io::Error| {
@@ -41,7 +41,7 @@ pub(crate) async fn run(args: &SampleAppArgs) -> Result<(), Failure> {
     let listener = TcpListener::bind(address).await.map_err(failed)?;
     let _ = writeln!(std::io::stdout(), "listening on {address}");
     let greeting = Bytes::from(format!("{}\n", greeting(|name| std::env::var(name).ok())));
-    until_told(async |told| {
+    until_signal(async |told| {
         let open = GracefulShutdown::new();
         loop {
             let stream = tokio::select! {
@@ -73,7 +73,7 @@ pub(crate) async fn run(args: &SampleAppArgs) -> Result<(), Failure> {
     .await
 }
 
-/// What is answered: which task this is, on which instance and host.
+/// The response: this task, its instance and its host.
 fn greeting(variable: impl Fn(&str) -> Option<String>) -> Value {
     let id = |name: &str| variable(name).map(|arn| short(&arn).to_owned());
     let hostname = rustix::system::uname()

@@ -1,4 +1,4 @@
-//! How a process is told to end: SIGTERM, SIGINT or SIGHUP once to close in order, and once more to stop at once.
+//! Shutdown signals: the first SIGTERM, SIGINT or SIGHUP starts a graceful shutdown, and a second stops at once.
 
 use std::io;
 use std::process::exit;
@@ -41,12 +41,12 @@ pub(crate) async fn unless_interrupted<T>(
     work: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
     let finished =
-        until_told(async |token| token.run_until_cancelled(Box::pin(work)).await).await?;
+        until_signal(async |token| token.run_until_cancelled(Box::pin(work)).await).await?;
     finished.unwrap_or_else(|| Err(Failure::new(Exit::Interrupted, "interrupted")))
 }
 
 /// Runs `work` with a token that the first signal cancels; the second ends the process with exit code 130.
-pub(crate) async fn until_told<T>(
+pub(crate) async fn until_signal<T>(
     work: impl AsyncFnOnce(CancellationToken) -> T,
 ) -> Result<T, Failure> {
     let mut endings = Endings::new()

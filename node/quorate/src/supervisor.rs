@@ -1,5 +1,4 @@
-//! What started this process and watches it, where that is systemd or speaks as it does (sd_notify): it is told when the process
-//! serves, that it lives, and when it ends. Without `NOTIFY_SOCKET` nobody is told anything.
+//! Notifies systemd, or a compatible supervisor (sd_notify), when the process is ready, alive and stopping. Without `NOTIFY_SOCKET` it does nothing.
 
 use std::time::Duration;
 
@@ -8,14 +7,15 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::failure::Failure;
-use crate::signals::until_told;
+use crate::signals::until_signal;
 
-/// Runs a node or an agent until it ends or is told to. `work` calls the [`Turns`] it is given when it serves, and on and on while it is well.
+/// Runs a node or an agent until it ends or gets a shutdown signal. `work` calls the given [`Watchdog`] once it serves, and repeatedly while it is
+/// healthy.
 pub(crate) async fn supervised<T>(
-    work: impl AsyncFnOnce(CancellationToken, Turns) -> T,
+    work: impl AsyncFnOnce(CancellationToken, Watchdog) -> T,
 ) -> Result<T, Failure> {
-    until_told(async move |told| {
-        let working = work(told.clone(), Turns::new());
+    until_signal(async move |told| {
+        let working = work(told.clone(), Watchdog::new());
         tokio::pin!(working);
         let ended = tokio::select! {
             biased;
@@ -32,13 +32,13 @@ pub(crate) async fn supervised<T>(
 }
 
 /// Turns of a main loop, of which the supervisor hears the first, and later ones as often as it asked for.
-pub(crate) struct Turns {
+pub(crate) struct Watchdog {
     /// Half the time after which the supervisor takes a silent process for dead; none if it does not watch.
     every: Option<Duration>,
     told: Option<Instant>,
 }
 
-impl Turns {
+impl Watchdog {
     fn new() -> Self {
         Self {
             every: sd_notify::watchdog_enabled().map(|patience| patience / 2),
@@ -59,9 +59,9 @@ impl Turns {
     }
 }
 
-/// A supervisor that cannot be told draws its own conclusions; the process goes on.
+/// A failed notification is ignored: the supervisor applies its own timeout.
 fn notify(news: NotifyState) {
     if let Err(error) = sd_notify::notify(&[news]) {
-        tracing::warn!(%error, "the supervisor at NOTIFY_SOCKET was not told");
+        tracing::warn!(%error, "the supervisor at NOTIFY_SOCKET could not be notified");
     }
 }

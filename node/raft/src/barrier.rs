@@ -30,7 +30,7 @@ pub enum BarrierError {
     #[error("no leader answered in time")]
     NoLeader,
     /// Too many nodes are missing for a leader.
-    #[error("too few nodes answer for a leader")]
+    #[error("too few nodes answer to elect a leader")]
     NoMajority,
     /// It did, but this node did not catch up with it in time.
     #[error("this node is behind and did not catch up in time")]
@@ -102,7 +102,7 @@ struct Rounds {
     leadership: watch::Receiver<Leadership>,
     leaderless: watch::Receiver<Option<Leaderless>>,
     waiting: mpsc::Receiver<Waiting>,
-    /// Who waits for the next answer.
+    /// The callers that wait for the next confirmation.
     group: Vec<Waiting>,
     probe: u64,
 }
@@ -137,14 +137,14 @@ impl Rounds {
         }
     }
 
-    /// Tells all who wait. Who gave up meanwhile does not hear it.
+    /// Answers all waiting callers. One that has given up meanwhile is skipped.
     fn answer(&mut self, answer: Result<u64, BarrierError>) {
         for waiting in self.group.drain(..) {
             let _ = waiting.send(answer);
         }
     }
 
-    /// Waits until somebody waits, and takes in all who do; false when nobody will again.
+    /// Waits for the first caller, then takes all that wait. False once the channel is closed.
     async fn gather(&mut self) -> bool {
         self.group.retain(|waiting| !waiting.is_closed());
         if self.group.is_empty() {
@@ -186,7 +186,9 @@ impl Confirm {
             reply if reply.not_leader => {
                 Err(Status::unavailable(format!("{leader} does not lead")))
             }
-            reply if reply.probe != probe => Err(Status::internal("an answer to another probe")),
+            reply if reply.probe != probe => {
+                Err(Status::internal("the response belongs to another probe"))
+            }
             reply => Ok(reply.index),
         }
     }

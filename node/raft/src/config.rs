@@ -1,4 +1,4 @@
-//! What consensus is told at its start: who this node is, who else there is, where its disk is, and how patient it is.
+//! The configuration of consensus: this node's id, the other members, the data directory and the timeouts.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -28,9 +28,9 @@ const DIGEST_EVERY: Duration = Duration::from_secs(300);
 /// Entries of one append. It is cut by bytes as well, on disk and on the wire.
 const APPEND_ENTRIES: u64 = 1024;
 /// How long a node may take to check, read and install a snapshot after it has it all: seconds for each gigabyte, and a slow disk.
-const INSTALL_PATIENCE: Duration = Duration::from_secs(300);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Everything consensus is told.
+/// The settings of consensus.
 #[derive(Clone, Debug)]
 pub struct ConsensusConfig {
     /// This node; one of `members`. A directory of another node is refused.
@@ -41,7 +41,7 @@ pub struct ConsensusConfig {
     pub is_new_cluster: bool,
     /// What ARNs say here; nodes that found a cluster have to agree on it.
     pub realm: ArnScope,
-    /// The nodes that found a cluster, the same on each of them. Of a node that has begun only its own addresses count.
+    /// The founding nodes, the same on each of them. An initialized node uses only its own addresses from it.
     pub members: Vec<Member>,
     /// A directory of its own.
     pub directory: PathBuf,
@@ -49,7 +49,7 @@ pub struct ConsensusConfig {
     pub engine: EngineKind,
     /// How often the leader shows that it is there.
     pub heartbeat: Duration,
-    /// How long followers wait for it, drawn anew from this range each time.
+    /// The election timeout, drawn from this range each time.
     pub election: Range<Duration>,
     /// Goes into every backup as it is.
     pub backup_settings: String,
@@ -59,7 +59,7 @@ pub struct ConsensusConfig {
     pub entries_kept: u64,
     /// How far back calls may look.
     pub history: HistoryLimits,
-    /// What the log may take on disk, however few its entries.
+    /// The log's disk limits, however few its entries.
     pub log_limits: LogLimits,
     /// Where it runs.
     pub threads: Threads,
@@ -73,7 +73,7 @@ pub struct ConsensusConfig {
     pub version: String,
     /// The newest version of the state that this program knows.
     pub knows: StateVersion,
-    /// What it speaks with other nodes.
+    /// The versions of the peer protocol that it supports.
     pub wire: WireVersions,
     /// How much of the log's time lies between two digests of the state, which nodes compare.
     pub digest_every: Duration,
@@ -138,14 +138,14 @@ impl ConsensusConfig {
             election_timeout_max: lease_ms,
             enable_tick: false,
             enable_elect: false,
-            // By default a restarted leader goes on leading in its old term. But its followers may have committed entries that its
-            // own disk never got: it would write other entries under the same ids. It has to stand for election like anybody else.
+            // By default a restarted leader keeps leading in its old term. But its followers may have committed entries that never reached its own
+            // disk, and it would write other entries under the same ids. So it has to win an election like any other node.
             enable_leader_restore: Some(false),
             max_payload_entries: APPEND_ENTRIES,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every),
             max_in_snapshot_log_to_keep: self.entries_kept,
             replication_lag_threshold: self.entries_kept + self.snapshot_every,
-            install_snapshot_timeout: as_ms(INSTALL_PATIENCE),
+            install_snapshot_timeout: as_ms(INSTALL_TIMEOUT),
             ..Config::default()
         };
         config.validate().map(Arc::new)

@@ -47,7 +47,7 @@ impl Digests {
         }
     }
 
-    /// What the state came to at `index`, if that is known.
+    /// The state's digest at `index`, if it is known.
     pub(crate) fn at(&self, index: u64) -> Option<Digest> {
         self.known.lock().taken.get(&index).copied()
     }

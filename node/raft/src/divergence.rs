@@ -1,5 +1,5 @@
 //! Detects replica divergence. Nodes that applied the same entries must have the same digest. A node that a majority contradicts has a faulty disk,
-//! memory or binary, and stops for good.
+//! memory or binary, and stops permanently.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::storage::log_store::LogStore;
 /// The catalogue's entry that says that the state on this disk is wrong.
 const CATALOGUED: &str = "wrong-state";
 
-/// How often others are asked for theirs until they have answered: they may still be applying, or reckoning.
+/// How often peers are asked for their digests until they answer: they may still be applying or computing.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// Refuses a disk whose state was found to be wrong.
@@ -31,11 +31,11 @@ pub(crate) fn check(log: &LogStore) -> Result<(), StartError> {
     })
 }
 
-/// What is said of the state at one entry.
+/// The digests reported for one log index.
 struct Round {
     index: u64,
     said: BTreeMap<NodeId, Digest>,
-    /// Who need not be asked again.
+    /// The nodes that need not be asked again.
     answered: BTreeSet<NodeId>,
     /// What this node made of it last.
     verdict: Verdict,
@@ -67,7 +67,7 @@ impl Round {
         matches!(&self.verdict, Verdict::Wrong(nodes) if nodes.contains(&shared.me.node))
     }
 
-    /// Asks whoever has not answered, all at one time.
+    /// Queries all nodes that have not answered, concurrently.
     async fn ask(&mut self, shared: &Shared, members: &[Member]) {
         let (index, calls) = (self.index, &shared.submitter.calls);
         let silent = members
@@ -103,7 +103,7 @@ fn log_verdict(index: u64, said: &BTreeMap<NodeId, Digest>, verdict: &Verdict) {
         Verdict::Undecided => tracing::error!(
             index,
             ?said,
-            "nodes that applied the same entries have different states, and none a majority: nobody can tell yet which of them is wrong"
+            "nodes that applied the same entries have different states, and no state has a majority, so it is not known yet which is wrong"
         ),
     }
 }
@@ -138,11 +138,11 @@ async fn give_up(shared: &Shared, index: u64) -> StopReason {
         "after entry {index} the state of node {} was not that of the majority",
         shared.me.node
     );
-    tracing::error!(%why, "this node is wrong, and stops");
+    tracing::error!(%why, "this node's state has diverged; stopping");
     let note = Some(why.clone().into());
     // The node stops either way; without the note it would have to be found out again.
     if let Err(error) = shared.log.catalogue_put(CATALOGUED, note).await {
-        tracing::error!(%error, "the disk could not be marked as wrong");
+        tracing::error!(%error, "the disk could not be marked as diverged");
     }
     StopReason::WrongState(why)
 }

@@ -1,22 +1,22 @@
 //! The one place that draws entropy.
 
-use quorate_core::Mint;
+use quorate_core::IdGenerator;
 use rand::rngs::StdRng;
 use rand::{Rng as _, RngCore as _, SeedableRng as _};
 
-/// A mint with a seed that nobody can guess.
+/// An id generator with an unpredictable seed.
 #[must_use]
-pub fn mint() -> Mint {
-    Mint::new(StdRng::from_os_rng().random())
+pub fn mint() -> IdGenerator {
+    IdGenerator::new(StdRng::from_os_rng().random())
 }
 
-/// A number that nobody can guess.
+/// An unpredictable number.
 #[must_use]
 pub fn number() -> u128 {
     StdRng::from_os_rng().random()
 }
 
-/// Bytes that nobody can guess.
+/// Unpredictable bytes.
 #[must_use]
 pub fn bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];

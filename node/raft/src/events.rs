@@ -1,7 +1,7 @@
 //! Recent events of the entries that this node applied, kept so that a watcher can start late or resume.
 //!
-//! Kept in memory on every node; a node that was started anew has what it took from its log. A point is a place in the log, so it means
-//! the same on all nodes, whoever leads.
+//! Kept in memory on every node; a restarted node has the events of the entries that it replayed. A cursor is a position in the log, so it means the
+//! same on every node and under every leader.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ const KEPT_MAX: usize = 10_000;
 const KEPT_FOR_MS: u64 = 10 * 60 * 1000;
 /// Events that are kept however old they are.
 const KEPT_ALWAYS: usize = 1_000;
-/// What a reader is given at once.
+/// The most events that a reader gets at once.
 const BATCH: usize = 256;
 
 /// An event and its place.
@@ -28,7 +28,7 @@ pub struct SequencedEvent {
     pub event: Event,
 }
 
-/// What lies behind a point.
+/// Events after a cursor.
 #[derive(Debug, PartialEq)]
 pub struct EventBatch {
     /// Events, some of them if there are many.
@@ -48,13 +48,13 @@ pub struct Gap {
 #[derive(Clone)]
 pub struct Events {
     ring: Arc<Mutex<Ring>>,
-    /// The end of what was told.
+    /// The cursor after the newest event.
     end: watch::Sender<Point>,
 }
 
 struct Ring {
     told: VecDeque<Arc<SequencedEvent>>,
-    /// All that was told behind it is kept.
+    /// Every event after it is still kept.
     kept: Point,
 }
 
@@ -71,7 +71,7 @@ impl Ring {
 impl Events {
     /// Empty, with its cursor after the entry at `index`.
     pub(crate) fn starting_after(index: u64) -> Self {
-        let kept = Point::behind(index);
+        let kept = Point::after(index);
         Self {
             ring: Arc::new(Mutex::new(Ring {
                 told: VecDeque::new(),
@@ -104,18 +104,18 @@ impl Events {
             gone.push(oldest);
         }
         drop(ring);
-        // Freed while nobody waits for the lock.
+        // Freed outside the lock.
         drop(gone);
-        self.end.send_replace(Point::behind(index));
+        self.end.send_replace(Point::after(index));
     }
 
     /// A snapshot up to `index` was installed; the events of its entries are unknown here.
     pub(crate) fn skip_to(&self, index: u64) {
         let mut ring = self.ring.lock();
         ring.told.clear();
-        ring.kept = Point::behind(index);
+        ring.kept = Point::after(index);
         drop(ring);
-        self.end.send_replace(Point::behind(index));
+        self.end.send_replace(Point::after(index));
     }
 
     /// The cursor after the newest event. It changes when there are more.
@@ -130,7 +130,7 @@ impl Events {
 
     /// The events after `point`.
     pub fn after(&self, point: Point) -> Result<EventBatch, Gap> {
-        // Before the ring: what is told meanwhile is found the next time.
+        // Read before the ring, so that an event added meanwhile is found the next time.
         let end = *self.end.borrow();
         let ring = self.ring.lock();
         if point < ring.kept {
@@ -200,8 +200,8 @@ mod tests {
         publish(&kept, 5, 3);
         publish(&kept, 6, 0);
         publish(&kept, 7, BATCH + 1);
-        let (whole, end) = read(&kept, Point::behind(4));
-        assert_eq!((whole.len(), end), (BATCH + 4, Point::behind(7)));
+        let (whole, end) = read(&kept, Point::after(4));
+        assert_eq!((whole.len(), end), (BATCH + 4, Point::after(7)));
         for (at, point) in whole.iter().enumerate() {
             assert_eq!(read(&kept, *point).0, whole[at + 1..]);
         }
@@ -213,16 +213,16 @@ mod tests {
         publish(&kept, 1, 2);
         publish(&kept, 2, KEPT_MAX - 1);
         let first = Point { index: 1, place: 1 };
-        assert_eq!(kept.after(Point::behind(0)), Err(Gap { kept: first }));
+        assert_eq!(kept.after(Point::after(0)), Err(Gap { kept: first }));
         assert_eq!(read(&kept, first).0.len(), KEPT_MAX);
         kept.skip_to(9);
         assert_eq!(
             kept.after(Point { index: 9, place: 1 }),
             Err(Gap {
-                kept: Point::behind(9)
+                kept: Point::after(9)
             })
         );
-        assert_eq!(read(&kept, Point::behind(9)).0, []);
+        assert_eq!(read(&kept, Point::after(9)).0, []);
     }
 
     #[test]

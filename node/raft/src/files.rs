@@ -1,9 +1,9 @@
 //! The disk as consensus uses it: a few directories of files that are written by position and synced. Production is [`Fs`], the file system of the
 //! machine; a simulation has one in memory that loses what was not synced. sled keeps its own files and knows nothing of this.
 //!
-//! What a power cut leaves is part of the promise. The content and the length of a file are durable after [`File::sync_data`]; before that any
-//! part of what was written since may be there. A name (created, renamed, removed) is durable after [`Files::sync_dir`] of its directory.
-//! The operations block; whoever must not wait runs them elsewhere.
+//! The contract includes what survives a power cut. The content and the length of a file are durable after [`File::sync_data`]; before that, any part
+//! of the later writes may survive. A name (created, renamed, removed) is durable after [`Files::sync_dir`] of its directory. The operations block,
+//! so async callers run them on another thread.
 
 use std::fmt::Debug;
 use std::fs::{self, OpenOptions};
@@ -25,7 +25,7 @@ pub enum Open {
     Create,
 }
 
-/// What a name stands for.
+/// The type and size of a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Metadata {
     /// Its length in bytes, if it is a file.
@@ -61,7 +61,7 @@ pub trait Files: Debug + Send + Sync + 'static {
     /// As the system says.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
 
-    /// What a name stands for.
+    /// The type and size of a path.
     ///
     /// # Errors
     /// `NotFound` if it stands for nothing, or as the system says.
@@ -73,7 +73,7 @@ pub trait Files: Debug + Send + Sync + 'static {
     /// As the system says.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Takes a file's name away. Whoever has it open keeps it.
+    /// Unlinks a file. Open handles stay valid.
     ///
     /// # Errors
     /// As the system says; `NotFound` if there is none.
@@ -85,15 +85,15 @@ pub trait Files: Debug + Send + Sync + 'static {
     /// As the system says.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 
-    /// Takes the lock that the file at `path` (created if need be) stands for, or `None` if somebody else holds it. It is let go when the value
-    /// is dropped or the process ends; the file stays.
+    /// Locks the file at `path`, creating it if necessary; `None` if another process holds the lock. The lock is released when the value is dropped
+    /// or the process ends; the file stays.
     ///
     /// # Errors
     /// If the file cannot be created, or as the system says.
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>>;
 
-    /// The time that operations since the last call would have taken on a disk that is only simulated: the log's writer lets it pass before it
-    /// tells anybody that their change is durable. A real disk takes its time by itself, so this is zero.
+    /// The simulated duration of the operations since the last call. The log's writer waits that long before it reports a change as durable. It is
+    /// zero for a real disk.
     fn take_latency(&self) -> Duration;
 }
 

@@ -19,8 +19,8 @@ impl OfPeers {
         }
     }
 
-    /// Puts the figures into the metrics. What is not known any more, because this node leads no longer or the other is no member, becomes no number:
-    /// the last one known would stand there for ever, and somebody would be woken for it.
+    /// Updates the gauges. A figure that is no longer known, because this node stopped leading or the peer left, becomes NaN: otherwise its last
+    /// value would stay for ever and could keep an alert firing.
     pub(crate) fn measure(&mut self, figures: &BTreeMap<NodeId, f64>) {
         let known: BTreeSet<NodeId> = figures.keys().copied().collect();
         for node in self.told.difference(&known) {
@@ -37,7 +37,7 @@ impl OfPeers {
     }
 }
 
-/// What stands still for want of room. Callers of RunTask are told when there is none; of these nobody is.
+/// Counts the tasks that wait for capacity. RunTask reports a lack of capacity to its caller; these have no caller.
 pub(crate) fn measure_want(state: &State) {
     let services = state.services_without_room().count();
     metrics::gauge!("quorate_services_without_room").set(services as f64);
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_is_woken_for_a_node_that_is_gone() {
+    fn the_gauges_of_a_removed_node_are_cleared() {
         let recorder = PrometheusBuilder::new().build_recorder();
         let handle = recorder.handle();
         let mut lags = OfPeers::new("quorate_peer_lag_entries");

@@ -1,4 +1,4 @@
-//! Who leads: openraft's view, as a value that others can watch.
+//! The current leader, as openraft sees it, in a value that others can watch.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::membership::Member;
 use crate::storage::log_store::StoreError;
 use crate::types::Types;
 
-/// Who leads, as this node knows it. A node that is cut off may go on believing in itself; what must not be stale asks for a barrier.
+/// The leader, as this node knows it. A partitioned node may still consider itself the leader, so a read that must not be stale uses a barrier.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     /// The term; there is at most one leader in each.
@@ -36,22 +36,20 @@ pub enum StopReason {
     Failed(String),
     /// The cluster knows this node with another disk: voting with an empty one could undo what it promised before.
     #[error(
-        "{0}. It must not vote with a disk that may hold less than it promised. Bring the old data directory back, or remove the node from the cluster \
-         and let the machine join under a new id, with an empty data directory: quorate node replace ID"
+        "{0}. It must not vote, because its disk may lack data that it acknowledged. Restore the old data directory, or remove the node from the cluster and let the machine join under a new id, with an empty data directory: quorate node replace ID"
     )]
     Refused(String),
     /// The node runs elsewhere, on the disk of which this one's is a copy.
     #[error(
-        "{0}. That node stays as it is. Give this machine an empty data directory and let it join as a node of its own: quorate node join"
+        "{0}. That node is unaffected. Give this machine an empty data directory and let it join as a new node: quorate node join"
     )]
     Copy(String),
-    /// Those with whom this node would found a cluster say another region or account.
+    /// The other founding nodes have another region or account.
     #[error("this node does not belong to the others: {0}")]
     OtherRealm(String),
     /// The leader lacks what this node knows to be committed.
     #[error(
-        "{0}: a node that voted for it has lost that, and writes that were acknowledged may be only here now. Keep this data directory. To go back to them, stop \
-         all nodes and run quorate recover on it; to go on without them, let this machine join under a new id on an empty one: quorate node replace ID"
+        "{0}: a node that voted for it has lost its data, so acknowledged writes may now exist only here. Keep this data directory. To keep those writes, stop all nodes and run quorate recover on it. To discard them, let this machine join under a new id with an empty directory: quorate node replace ID"
     )]
     Overruled(String),
     /// The node was removed from its cluster.
@@ -98,8 +96,8 @@ pub(crate) async fn follow(
                 return;
             }
             changed = metrics.changed() => if changed.is_err() {
-                // openraft's core is gone without a word: it panicked. A node without it must not go on looking alive.
-                report_end(&stopped, "raft ended by itself; the log says why");
+                // openraft's core has ended without a reason, which means that it panicked. The node must not appear healthy without it.
+                report_end(&stopped, "Raft stopped unexpectedly; see this node's log");
                 return;
             },
             Ok(()) = disk.changed() => {}
@@ -142,7 +140,7 @@ fn publish(leadership: &watch::Sender<Leadership>, contacts: &Contacts, now: Lea
     });
 }
 
-/// A node that is on its way out leads no more, as far as anybody asks it: nothing that it is told now would be carried out.
+/// A node that is shutting down no longer reports itself as the leader, because it would execute nothing.
 fn step_down(leadership: &watch::Sender<Leadership>) {
     leadership.send_if_modified(|known| {
         let has_led = std::mem::take(&mut known.is_me);

@@ -29,6 +29,7 @@ mod node;
 mod proposals;
 mod read_index;
 mod recovery;
+mod released;
 mod shared;
 mod start;
 mod start_error;
@@ -57,8 +58,10 @@ pub use proposals::{ProposeError, Proposed};
 pub use recovery::backup::{
     About, Backup, BackupError, check as check_backup, read as read_backup,
 };
-pub use recovery::new_cluster::{Beginning, NewClusterError, force_new_cluster};
+pub use recovery::new_cluster::{BootstrapOptions, NewClusterError, force_new_cluster};
 pub use recovery::offline::{Contents, InspectError, OfflineStore, inspect};
+#[doc(hidden)]
+pub use released::*;
 pub use start::start;
 pub use start_error::StartError;
 pub use state_machine::ChangeSet;

@@ -1,6 +1,6 @@
-//! Signs of life of instances: noted on whichever node an agent is connected to, and told to the leader each second.
+//! Heartbeats of instances: recorded on the node that an agent is connected to, and sent to the leader each second.
 //!
-//! None of it is replicated or kept: a new leader starts with an empty table and its own time in office, which no silence can exceed.
+//! None of it is replicated or stored: a new leader starts with an empty table, and no silence counts as longer than its time as leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,23 +11,24 @@ use quorate_core::Liveness;
 use quorate_core::ids::InstanceId;
 use tokio::time::Instant;
 
-/// Notes kept between two tellings: as many instances as a node is made for. More are told with the next sign of life.
+/// Heartbeats buffered between two reports to the leader: the most instances that a node supports. Further ones are reported with their next
+/// heartbeat.
 const NOTES_KEPT: usize = 100_000;
 
-/// What this node heard, and what it was told as a leader. Clones share the tables.
+/// The heartbeats that this node received, and those reported to it as the leader. Clones share the tables.
 #[derive(Clone, Default)]
 pub(crate) struct Contacts(Arc<Mutex<Tables>>);
 
 #[derive(Default)]
 struct Tables {
-    /// Heard here, not told yet.
+    /// Received here, and not yet reported.
     notes: BTreeMap<InstanceId, Instant>,
     /// Present on the leader only.
-    office: Option<Office>,
+    office: Option<LeaderTerm>,
 }
 
 /// A leader's term.
-struct Office {
+struct LeaderTerm {
     term: u64,
     began: Instant,
     last: BTreeMap<InstanceId, Instant>,
@@ -42,7 +43,7 @@ impl Contacts {
         }
     }
 
-    /// What was heard since the last call, and how long ago.
+    /// The heartbeats since the last call, with their ages.
     pub(crate) fn take_notes(&self, now: Instant) -> Vec<(InstanceId, Duration)> {
         let notes = std::mem::take(&mut self.0.lock().notes);
         notes
@@ -53,14 +54,14 @@ impl Contacts {
 
     /// This node leads from now on.
     pub(crate) fn begin(&self, term: u64, now: Instant) {
-        self.0.lock().office = Some(Office {
+        self.0.lock().office = Some(LeaderTerm {
             term,
             began: now,
             last: BTreeMap::new(),
         });
     }
 
-    /// Takes in what a node heard. Later signs of life win, whoever tells of them first.
+    /// Merges a node's report. The later heartbeat wins, in whatever order reports arrive.
     pub(crate) fn take_in(
         &self,
         told: impl IntoIterator<Item = (InstanceId, Duration)>,
@@ -87,7 +88,7 @@ impl Contacts {
         }
     }
 
-    /// What the leader of `term` knows; nothing, and no time in office, where that is not this node.
+    /// The liveness known to the leader of `term`. Empty, with no time as leader, on any other node.
     pub(crate) fn heard(&self, term: u64, now: Instant) -> Liveness {
         let tables = self.0.lock();
         let Some(office) = tables.office.as_ref().filter(|office| office.term == term) else {
@@ -128,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_sign_of_life_counts_whoever_tells_it_first() {
+    fn the_latest_heartbeat_wins_in_any_order_of_reports() {
         let contacts = Contacts::default();
         let (instance, began) = (InstanceId::from_u128(7), Instant::now());
         contacts.begin(1, began);
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn notes_are_told_once() {
+    fn heartbeats_are_reported_once() {
         let contacts = Contacts::default();
         let now = Instant::now();
         contacts.note(InstanceId::from_u128(7), now);

@@ -25,7 +25,7 @@ use crate::shared::Shared;
 use crate::state_machine::ChangeSet;
 use crate::status::Status;
 use crate::storage::disk::bytes_below;
-use crate::transport::{Greeting, Handshake, Lane, MESSAGE_BYTES, RaftService, Wire};
+use crate::transport::{ChannelKind, Greeting, Handshake, MESSAGE_BYTES, RaftService, Wire};
 
 /// This node's part in the cluster. Clones are the same part.
 #[derive(Clone)]
@@ -34,7 +34,7 @@ pub struct Consensus {
 }
 
 impl Consensus {
-    /// The service other nodes speak to; mount it on the peer listener.
+    /// The gRPC service for other nodes; mount it on the peer listener.
     #[must_use]
     pub fn raft_service(&self) -> InterceptedService<RaftServer<RaftService>, Handshake> {
         let service = RaftServer::new(RaftService::new(Arc::clone(&self.shared)))
@@ -43,7 +43,7 @@ impl Consensus {
         InterceptedService::new(service, self.handshake())
     }
 
-    /// Refuses nodes that this one cannot speak to; put it before every service that nodes call.
+    /// Refuses nodes with an incompatible protocol version; put it before every service that nodes call.
     #[must_use]
     pub fn handshake(&self) -> Handshake {
         Handshake::of(Greeting {
@@ -83,7 +83,7 @@ impl Consensus {
         self.shared.started_at
     }
 
-    /// What the log, snapshots and all else of this node take on its disk. Walks over the files.
+    /// The disk usage of the log, the snapshots and this node's other files. It walks the directory.
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {
         let config = &self.shared.config;
@@ -102,24 +102,15 @@ impl Consensus {
         &self.shared.config.clock
     }
 
-    /// Does work that takes long where it holds up nobody.
+    /// Runs long work where it blocks no other task.
     ///
     /// # Errors
-    /// If the work panicked, or the runtime ended before it was begun.
+    /// If the work panicked, or the runtime ended before it started.
     pub async fn spawn_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
         self.shared.config.threads.spawn_blocking(work).await
-    }
-
-    /// The name of [`Self::spawn_blocking`] in the first release.
-    #[doc(hidden)]
-    pub async fn aside<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> io::Result<T> {
-        self.spawn_blocking(work).await
     }
 
     /// The state as applied here. Cheap, and never in the way of `apply`.
@@ -128,12 +119,12 @@ impl Consensus {
         self.shared.view.state()
     }
 
-    /// What was applied here lately.
+    /// The recently applied entries.
     pub fn history(&self) -> &History {
         self.shared.view.history()
     }
 
-    /// What entries told lately, as this node applied them.
+    /// The events of the recently applied entries.
     pub fn events(&self) -> &Events {
         self.shared.view.events()
     }
@@ -150,13 +141,13 @@ impl Consensus {
         self.shared.view.changes()
     }
 
-    /// Who leads.
+    /// The current leader.
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.shared.leadership.clone()
     }
 
-    /// Who is missing, where this node has not been led for a while.
+    /// The missing nodes, if this node has had no leader for a while.
     #[must_use]
     pub fn leaderless(&self) -> watch::Receiver<Option<Leaderless>> {
         self.shared.leaderless.subscribe()
@@ -174,11 +165,11 @@ impl Consensus {
         self.propose_in(Side::Callers, items, deadline).await
     }
 
-    /// The same for what the leader owes the cluster, for which there is room however many call.
+    /// The same for the controllers' commands, which have their own queue and so are admitted under any API load.
     ///
     /// # Errors
     /// As [`Consensus::propose`].
-    pub async fn propose_owed(
+    pub async fn propose_internal(
         &self,
         items: Vec<Item>,
         deadline: Instant,
@@ -197,7 +188,7 @@ impl Consensus {
         self.shared.propose(side, items, needs, deadline).await
     }
 
-    /// Proposes what agents and nodes have to say through whoever leads, again with the same request ids after a change of leader, until the deadline.
+    /// Proposes the commands of agents and nodes through the leader, and retries with the same request ids after a leader change, until the deadline.
     ///
     /// # Errors
     /// As [`Consensus::propose`].
@@ -222,7 +213,7 @@ impl Consensus {
         self.shared.contacts.note(*instance, Instant::now());
     }
 
-    /// On the leader: how long each instance has been silent. Elsewhere nothing, and no time in office.
+    /// On the leader: how long each instance has been silent. Empty on other nodes.
     #[must_use]
     pub fn heard(&self) -> Liveness {
         let now = self.shared.leadership.borrow().clone();
@@ -239,12 +230,12 @@ impl Consensus {
         self.shared.status()
     }
 
-    /// A connection to another node, for what other rooms have to say to it. Nodes are connected here only. It is carried by the runtime of whoever asks
-    /// first, not by Raft's: a call that is passed on would wake another thread on its way out, and again on its way back.
+    /// A connection to another node, for the server's other services. All connections between nodes are made here. It runs on the runtime of its
+    /// first user, not on Raft's: a forwarded call would otherwise wake another thread in each direction.
     #[must_use]
     pub fn channel(&self, to: &Member) -> Wire {
         let channels = &self.shared.channels;
-        channels.to(to.node.0, &to.peer_address, Lane::Relay)
+        channels.to(to.node.0, &to.peer_address, ChannelKind::Relay)
     }
 
     /// Whether this node's disk has been slower than an election for a while, and what its own clock shows.
@@ -284,10 +275,10 @@ impl Consensus {
         shared.tasks.close();
         shared.tasks.wait().await;
         if let Err(error) = shared.raft.shutdown().await {
-            tracing::warn!(%error, "raft did not end in order");
+            tracing::warn!(%error, "Raft did not shut down cleanly");
         }
         if let Err(error) = shared.log.stop().await {
-            tracing::warn!(%error, "the log was not closed in order");
+            tracing::warn!(%error, "the log was not closed cleanly");
         }
         if let Some(runtime) = shared.threads.own.lock().take() {
             runtime.shutdown_background();

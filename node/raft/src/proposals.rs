@@ -5,8 +5,8 @@
 //! at once were tried: they are half as large each, and 64 clients get a tenth less done.) Where many write and entries take long all the same,
 //! processors are short: then the next one waits a moment for company, which costs callers nothing and saves a tenth of the work.
 //!
-//! Calls of the API wait apart from what agents report and leaders owe, each within limits of their own, and take turns with them. So however many
-//! call, tasks are seen to start and end, and nobody is taken for lost.
+//! API calls queue separately from agents' reports and controllers' commands. Each queue has its own limits, and they are served alternately. So
+//! under any API load, task changes are still recorded and no instance is wrongly considered lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use crate::membership::Member;
 use crate::state_machine::{Raft, View};
 use crate::types::{Command, Types};
 
-/// Items of a side that may wait or be on their way. Beyond that a caller is told so at once, instead of waiting for what comes too late.
+/// Items of one queue that may be waiting or in flight. Beyond that a caller is refused at once, instead of waiting for a result that comes too late.
 const ADMITTED_ITEMS: usize = 4096;
 /// The same in bytes: what the proposals of a side may hold of this node's memory.
 const ADMITTED_BYTES: usize = 32 << 20;
@@ -42,7 +42,7 @@ const MOMENT: Duration = Duration::from_millis(1);
 const MANY: usize = 8;
 const LONG: Duration = Duration::from_millis(2);
 
-/// What a proposal came to.
+/// The result of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposed {
     /// The entry that carried it.
@@ -57,23 +57,23 @@ pub enum ProposeError {
     /// Nothing was proposed: this node does not lead.
     #[error("this node does not lead")]
     NotLeader {
-        /// Who does, as far as is known here.
+        /// The leader, if it is known here.
         leader: Option<Member>,
     },
     /// The outcome is unknown: it did not come in time, or leadership was lost or this node stopped while the entry was on its way. Try again
     /// with the same request ids.
-    #[error("no outcome in time; it may have been carried out or not")]
+    #[error("the proposal timed out, and its outcome is unknown")]
     Timeout,
     /// Nothing was proposed: this node's consensus has stopped.
     #[error("this node has stopped")]
     Stopped,
     /// Nothing was proposed: as much is on its way as this node takes.
-    #[error("too much is being written; try again later")]
+    #[error("too many writes are pending; try again later")]
     Overloaded,
     /// Nothing was proposed: the items do not fit one entry.
-    #[error("{bytes} bytes are too many for one proposal; {limit} fit")]
+    #[error("a proposal of {bytes} bytes exceeds the limit of {limit}")]
     TooLarge {
-        /// What the items have.
+        /// The size of the items.
         bytes: usize,
         /// What fits.
         limit: usize,
@@ -92,24 +92,24 @@ struct Proposal {
     admitted: [OwnedSemaphorePermit; 2],
 }
 
-/// Who proposes.
+/// The origin of a proposal, which selects its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
     /// Callers of the API.
     Callers,
-    /// Agents, nodes, and the leader's duties.
+    /// Agents, nodes and controllers.
     Cluster,
 }
 
 /// One side's way in.
 #[derive(Clone)]
-struct Entrance {
+struct Admission {
     queue: mpsc::Sender<Proposal>,
     items: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
 }
 
-impl Entrance {
+impl Admission {
     fn open() -> (Self, mpsc::Receiver<Proposal>) {
         let (queue, waiting) = mpsc::channel(ADMITTED_ITEMS);
         let entrance = Self {
@@ -125,8 +125,8 @@ impl Entrance {
 #[derive(Clone)]
 pub(crate) struct Proposer {
     view: View,
-    callers: Entrance,
-    cluster: Entrance,
+    callers: Admission,
+    cluster: Admission,
 }
 
 /// Makes the way in, and the work behind it, which runs until `stop`.
@@ -136,7 +136,7 @@ pub(crate) fn proposer(
     clock: Clock,
     stop: CancellationToken,
 ) -> (Proposer, impl Future<Output = ()>) {
-    let ((callers, called), (cluster, owed)) = (Entrance::open(), Entrance::open());
+    let ((callers, called), (cluster, owed)) = (Admission::open(), Admission::open());
     let proposal_queue = ProposalQueue {
         raft,
         clock,
@@ -164,7 +164,7 @@ impl Proposer {
         deadline: Instant,
     ) -> Answer {
         if deadline <= Instant::now() {
-            // Nobody waits for it any more: it is not made at all.
+            // Its caller has given up, so it is not proposed.
             return Err(ProposeError::Timeout);
         }
         version::admit(&self.view.state(), needs)
@@ -187,7 +187,7 @@ impl Proposer {
             mpsc::error::TrySendError::Full(_) => ProposeError::Overloaded,
             mpsc::error::TrySendError::Closed(_) => ProposeError::Stopped,
         })?;
-        // Who would have answered may be gone while the entry goes its way: then nobody here knows what came of it.
+        // The task that would answer may have ended while the entry is in flight. The outcome is then unknown.
         match timeout_at(deadline, answered).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) | Err(_) => Err(ProposeError::Timeout),
@@ -197,7 +197,7 @@ impl Proposer {
     /// Items that wait or are on their way.
     pub(crate) fn pending(&self) -> usize {
         let sides = [&self.callers, &self.cluster];
-        let pending = |side: &Entrance| ADMITTED_ITEMS - side.items.available_permits();
+        let pending = |side: &Admission| ADMITTED_ITEMS - side.items.available_permits();
         sides.into_iter().map(pending).sum()
     }
 }
@@ -246,7 +246,7 @@ impl ProposalQueue {
                 }
             }
         };
-        // Whoever still waits then hears that nobody knows.
+        // Callers that still wait then get an unknown outcome.
         stop.run_until_cancelled(working).await;
     }
 
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_does_not_wait_for_answers_is_in_the_log_in_the_order_of_asking() {
+    async fn pipelined_proposals_keep_their_order() {
         let directory = tempfile::tempdir().unwrap();
         let node = alone(directory.path()).await;
         let begun = *node.applied().borrow();

@@ -1,8 +1,8 @@
 //! The read index (Raft's thesis, 6.4): what a leader has committed, once a majority has shown that it still leads.
 //!
-//! A node that asks for it sends along what it has voted. Where it and the leader are a majority, as in a cluster of three, their two votes show it, and
-//! nobody else is asked: a later leader would have the vote of one of them, and neither had given it when the read began. Any other cluster, and the
-//! leader for its own reads, asks the others by a heartbeat.
+//! A node that requests it includes its vote. If it and the leader form a majority, as in a cluster of three, their two votes confirm the leadership
+//! without another message: a later leader would need the vote of one of them, and neither had given it when the read began. In any other cluster,
+//! and for its own reads, the leader confirms with a heartbeat.
 
 use std::collections::BTreeSet;
 
@@ -17,13 +17,13 @@ use crate::types::{NodeId, Types, Vote};
 
 /// A node that asks, and the vote that was on its disk after the read began.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Asking {
+pub(crate) struct Requester {
     node: NodeId,
     vote: Vote,
 }
 
-impl Asking {
-    /// Who sent `request`. A program of before there were votes in it sends none.
+impl Requester {
+    /// The sender of `request`, with its vote. Older programs send none.
     pub(crate) fn of(request: &peer::ReadBarrierRequest) -> Option<Self> {
         Some(Self {
             node: request.node,
@@ -36,7 +36,7 @@ impl Asking {
 ///
 /// # Errors
 /// If it does not lead, or no majority says so.
-pub(crate) async fn read_index(raft: &Raft, asking: Option<Asking>) -> Result<u64, Status> {
+pub(crate) async fn read_index(raft: &Raft, asking: Option<Requester>) -> Result<u64, Status> {
     if let Some(asking) = asking {
         let shown = raft.with_raft_state(move |state| shown_by(asking, state));
         if let Ok(Some(index)) = shown.await {
@@ -50,7 +50,7 @@ pub(crate) async fn read_index(raft: &Raft, asking: Option<Asking>) -> Result<u6
 }
 
 /// What this leader has committed, if who asks follows it, and no others are needed for a majority.
-fn shown_by(asking: Asking, state: &RaftState<Types>) -> Option<u64> {
+fn shown_by(asking: Requester, state: &RaftState<Types>) -> Option<u64> {
     let vote = *state.vote_ref();
     let leader = vote.leader_id.voted_for;
     // A deposed leader has the same vote as the other followers of the new one.

@@ -23,7 +23,7 @@ use crate::liveness::Contacts;
 use crate::membership::Member;
 use crate::membership::gate::Gate;
 use crate::membership::leaderless::Leaderless;
-use crate::membership::watermarks::{Kept, PeerWatermarks};
+use crate::membership::watermarks::{PeerWatermarks, Watermarks};
 use crate::proposals::{ProposeError, Proposed, Side};
 use crate::state_machine::{Raft, View};
 use crate::status::{CANDIDATE, Known, LEADER, Status};
@@ -32,7 +32,7 @@ use crate::storage::snapshot::Snapshots;
 use crate::submit::Submitter;
 use crate::transport::{Address, Awaited, Channels};
 
-/// What the handle and the wire share.
+/// The state that the handle and the transport share.
 pub(crate) struct Shared {
     pub(crate) config: ConsensusConfig,
     /// The cluster's time.
@@ -52,13 +52,13 @@ pub(crate) struct Shared {
     pub(crate) barriers: Barriers,
     pub(crate) contacts: Contacts,
     pub(crate) gate: Gate,
-    pub(crate) witness: PeerWatermarks,
-    /// What the disk held when this node started.
-    pub(crate) found: Kept,
-    /// Who has answered whether this node may vote, and so may hear what it holds.
+    pub(crate) peer_watermarks: PeerWatermarks,
+    /// The disk's watermarks when this node started.
+    pub(crate) found: Watermarks,
+    /// The peers that have answered this node's admission check, and so may receive its watermarks.
     pub(crate) admitted_by: Mutex<BTreeSet<NodeId>>,
     /// When a leader last spoke to this node.
-    pub(crate) heard_leader: Mutex<Instant>,
+    pub(crate) last_leader_contact: Mutex<Instant>,
     /// Held while Raft installs a snapshot.
     pub(crate) installing: tokio::sync::Mutex<()>,
     /// Held while a change of the membership is decided and made.
@@ -109,7 +109,7 @@ impl Shared {
         // In this order: what openraft says next is never behind this.
         let applied_index = *self.view.applied().borrow();
         let known = Known::of(&self.raft.metrics().borrow_watched());
-        // What is reported follows what openraft says a moment later; who does not lead by either does not lead.
+        // The reported leadership lags openraft's by a moment, so both must agree that this node leads.
         let mut leadership = self.leadership.borrow().clone();
         leadership.is_me &= known.role == LEADER;
         // Nor does it call itself leader in a term of which it has not said yet that it leads it.

@@ -17,7 +17,7 @@ use crate::config::ConsensusConfig;
 use crate::leadership::{self, Leadership};
 use crate::liveness::Contacts;
 use crate::membership::gate::Gate;
-use crate::membership::watermarks::{Kept, PeerWatermarks};
+use crate::membership::watermarks::{PeerWatermarks, Watermarks};
 use crate::membership::{Member, cluster_id, join, quorum, steps};
 use crate::node::Consensus;
 use crate::shared::{RaftThreads, Shared};
@@ -35,8 +35,8 @@ use crate::transport::{
 use crate::types::LogId;
 use crate::{divergence, proposals, tick, time};
 
-/// Takes up this node's part. It serves others once [`Consensus::raft_service`] is mounted, and has a leader some time after; until then calls
-/// wait. What ends its part later, [`Consensus::stopped`] tells.
+/// Starts consensus on this node. It serves peers once [`Consensus::raft_service`] is mounted, and calls wait until there is a leader.
+/// [`Consensus::stopped`] returns why it ends.
 ///
 /// # Errors
 /// If the settings or the disk do not allow it. An empty disk of a node that is already known is found out later, from the other nodes.
@@ -90,8 +90,8 @@ struct Opened {
     store_id: StoreId,
     raft: Raft,
     log: LogStore,
-    witness: PeerWatermarks,
-    found: Kept,
+    peer_watermarks: PeerWatermarks,
+    found: Watermarks,
     view: View,
     snapshots: Snapshots,
     contacts: Contacts,
@@ -105,13 +105,13 @@ async fn open_raft(config: &ConsensusConfig) -> Result<Opened, StartError> {
         .cloned()
         .ok_or(StartError::NotAMember(config.node))?;
     let (log, machine) = open(config).await?;
-    // The disk's word, not the settings'.
+    // The value on disk wins over the settings.
     let cluster = log.identity().cluster_id.clone();
     let raft_config = config
         .for_raft(&cluster)
         .map_err(|error| StartError::Settings(error.into()))?;
-    let found = Kept::on(&log).with_snapshot(machine.last());
-    let witness = PeerWatermarks::open(log.clone());
+    let found = Watermarks::on(&log).with_snapshot(machine.last());
+    let peer_watermarks = PeerWatermarks::open(log.clone());
     let store_id = log.identity().store_id.parse::<StoreId>();
     let store_id = store_id.map_err(|error| StartError::Settings(error.into()))?;
     let (view, snapshots, contacts) = (machine.view(), machine.snapshots(), machine.contacts());
@@ -139,7 +139,7 @@ async fn open_raft(config: &ConsensusConfig) -> Result<Opened, StartError> {
         store_id,
         raft,
         log,
-        witness,
+        peer_watermarks,
         found,
         view,
         snapshots,
@@ -215,10 +215,10 @@ fn wire_up(config: ConsensusConfig, threads: RaftThreads, opened: Opened) -> Sha
         barriers,
         contacts: opened.contacts,
         gate: Gate::default(),
-        witness: opened.witness,
+        peer_watermarks: opened.peer_watermarks,
         found: opened.found,
         admitted_by: Mutex::default(),
-        heard_leader: Mutex::new(Instant::now()),
+        last_leader_contact: Mutex::new(Instant::now()),
         installing: tokio::sync::Mutex::default(),
         changing_membership: tokio::sync::Mutex::default(),
         leadership,
@@ -274,26 +274,25 @@ pub(crate) async fn open(config: &ConsensusConfig) -> Result<(LogStore, Machine)
 async fn take_part(shared: &Arc<Shared>) -> Result<(), StartError> {
     let is_initialized = shared.raft.is_initialized().await;
     let is_initialized = is_initialized.map_err(|fatal| StartError::Raft(fatal.into()))?;
-    let has_begun = is_initialized || !shared.log.identity().hosts.is_empty();
+    let is_initialized = is_initialized || !shared.log.identity().hosts.is_empty();
     let others = others(shared).await?;
     let joining = Arc::clone(shared);
     shared.tasks.spawn(async move {
         let joined = joining
             .stop
-            .run_until_cancelled(Box::pin(join::join(&joining, has_begun, others)))
+            .run_until_cancelled(Box::pin(join::join(&joining, is_initialized, others)))
             .await;
         if let Some(Err(reason)) = joined {
-            tracing::error!(%reason, "this node cannot take part");
+            tracing::error!(%reason, "this node cannot join consensus");
             joining.stopped.send_replace(Some(reason));
         }
     });
     spawn(shared, |it| async move { steps::follow_records(&it).await });
     spawn(shared, |it| async move { tick::pulse(&it).await });
     spawn(shared, |it| async move { quorum::watch(&it).await });
-    spawn(
-        shared,
-        |it| async move { it.witness.keep_periodically().await },
-    );
+    spawn(shared, |it| async move {
+        it.peer_watermarks.keep_periodically().await;
+    });
     spawn(shared, |it| async move { divergence::compare(&it).await });
     Ok(())
 }

@@ -15,7 +15,7 @@ pub enum StartError {
     #[error("node {0} is not among the members of the cluster")]
     NotAMember(quorate_core::ids::NodeId),
     /// The settings cannot work together.
-    #[error("the settings of consensus do not fit each other")]
+    #[error("the consensus settings are inconsistent")]
     Settings(#[source] Box<dyn Error + Send + Sync>),
     /// The log cannot be opened, or holds less than this node promised.
     #[error(transparent)]

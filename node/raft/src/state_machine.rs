@@ -1,7 +1,7 @@
 //! The state machine: holds the state in memory, is the only caller of `quorate_core::apply`, and shows everyone else what came of it.
 //!
-//! What is applied becomes visible in this order: the state, the index, the changes, the answers. So whoever has an answer, or waited for an
-//! index, finds it in the state.
+//! An applied entry becomes visible in this order: the state, the index, the changes, the responses. So a caller that has a response, or has waited
+//! for an index, finds it in the state.
 
 use std::any::Any;
 use std::io;
@@ -26,7 +26,9 @@ use crate::events::{Events, SequencedEvent};
 use crate::liveness::Contacts;
 use crate::storage::disk::Disk;
 use crate::storage::log_store::LogStore;
-use crate::storage::snapshot::{CATALOGUED, Kept, Moment, SNAPSHOTS, SnapshotError, Snapshots};
+use crate::storage::snapshot::{
+    AppliedState, CATALOGUED, SNAPSHOTS, SnapshotError, Snapshots, Watermarks,
+};
 use crate::storage::state_version::{self, Unknown};
 use crate::types::{Entry, LogId, Payload, Response, SnapshotFile, StoredMembership, Types};
 
@@ -36,7 +38,7 @@ const PUBLISH_AFTER: usize = 16;
 /// Change sets a reader may fall behind before it has to start over from the state.
 const CHANGES_KEPT: usize = 1024;
 
-/// What one entry touched. Entries that nobody follows have none.
+/// The changes of one entry. An entry without changes that are watched has none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangeSet {
     /// The entry.
@@ -76,12 +78,12 @@ impl View {
         self.state.load_full()
     }
 
-    /// What was applied lately.
+    /// The recently applied entries.
     pub(crate) fn history(&self) -> &History {
         &self.history
     }
 
-    /// What entries told lately.
+    /// The events of the recently applied entries.
     pub(crate) fn events(&self) -> &Events {
         &self.events
     }
@@ -102,9 +104,9 @@ impl View {
     }
 }
 
-/// What entries touched and told, until it is published.
+/// The changes and events of applied entries, until they are published.
 #[derive(Default)]
-struct News {
+struct Unpublished {
     touched: Vec<Arc<ChangeSet>>,
     told: Vec<Arc<SequencedEvent>>,
 }
@@ -112,7 +114,7 @@ struct News {
 /// The replicated state, and its place in the log.
 pub(crate) struct Machine {
     state: State,
-    moment: Moment,
+    moment: AppliedState,
     view: View,
     snapshots: Snapshots,
     log: LogStore,
@@ -131,7 +133,7 @@ impl Machine {
         let (directory, cluster) = (config.directory.join(SNAPSHOTS), &log.identity().cluster_id);
         let (snapshots, state) = Snapshots::open(disk, &directory, cluster, &log)?;
         let moment = snapshots.newest().map_or(
-            Moment {
+            AppliedState {
                 last: None,
                 membership: StoredMembership::default(),
             },
@@ -161,7 +163,7 @@ impl Machine {
         self.snapshots.clone()
     }
 
-    /// Who was heard: where this node leads, a registration is a sign of life, and is known before the state shows it.
+    /// On the leader, a registration counts as a heartbeat, and is recorded before the state shows it.
     pub(crate) fn contacts(&self) -> Contacts {
         self.contacts.clone()
     }
@@ -171,7 +173,7 @@ impl Machine {
         self.moment.last
     }
 
-    fn take(&mut self, entry: Entry, news: &mut News) -> io::Result<Response> {
+    fn take(&mut self, entry: Entry, unpublished: &mut Unpublished) -> io::Result<Response> {
         let index = entry.log_id.index();
         let outcomes = match entry.payload {
             Payload::Blank => Response::new(),
@@ -197,9 +199,11 @@ impl Machine {
                     Ok(_) | Err(_) => None,
                 });
                 self.contacts.take_in(registered, Instant::now());
-                news.told.extend(Events::number(index, applied.events));
+                unpublished
+                    .told
+                    .extend(Events::number(index, applied.events));
                 if applied.changes.iter().any(is_followed) {
-                    news.touched.push(Arc::new(ChangeSet {
+                    unpublished.touched.push(Arc::new(ChangeSet {
                         index,
                         changes: applied.changes,
                         replaced: false,
@@ -229,23 +233,23 @@ impl Machine {
         self.view.state.store(Arc::new(self.state.clone()));
         self.view.applied.send_replace(self.index());
         for set in touched {
-            // Nobody may be listening, which is not an error.
+            // Having no subscriber is not an error.
             let _ = self.view.changes.send(set);
         }
     }
 
     fn take_all(&mut self, batch: Vec<EntryResponder<Types>>) -> io::Result<()> {
         let mut answers: Vec<(ApplyResponder<Types>, Response)> = Vec::new();
-        let mut news = News::default();
+        let mut unpublished = Unpublished::default();
         for (entry, responder) in batch {
-            let outcomes = self.take(entry, &mut news)?;
+            let outcomes = self.take(entry, &mut unpublished)?;
             if let Some(responder) = responder {
                 answers.push((responder, outcomes));
             }
         }
-        // Told before it is published: who waited for these entries to be applied finds what they told.
-        self.view.events.publish(news.told, self.index());
-        self.publish(news.touched);
+        // Events are added before the state is published, so that a caller that waited for these entries finds them.
+        self.view.events.publish(unpublished.told, self.index());
+        self.publish(unpublished.touched);
         for (responder, outcomes) in answers {
             responder.send(outcomes);
         }
@@ -253,7 +257,7 @@ impl Machine {
     }
 }
 
-/// Definitions are looked up where they are used, and never waited for: whoever follows changes is not woken for them alone.
+/// Definitions are looked up on use and never waited for, so their changes alone wake no subscriber.
 fn is_followed(change: &Change) -> bool {
     !matches!(change, Change::Definition(_))
 }
@@ -343,7 +347,7 @@ impl RaftStateMachine<Types> for Machine {
 /// Writes the state of one moment, while the machine goes on.
 pub(crate) struct Builder {
     state: State,
-    moment: Moment,
+    moment: AppliedState,
     snapshots: Snapshots,
     log: LogStore,
 }
@@ -382,7 +386,7 @@ async fn blocking<T: Send + 'static>(
     done.map_err(io::Error::other)
 }
 
-fn as_openraft(kept: Kept) -> alias::SnapshotOf<Types, SnapshotFile> {
+fn as_openraft(kept: Watermarks) -> alias::SnapshotOf<Types, SnapshotFile> {
     let meta = openraft::SnapshotMeta {
         last_log_id: kept.moment.last,
         last_membership: kept.moment.membership,

@@ -16,13 +16,13 @@ pub struct Status {
     pub node: NodeId,
     /// Its cluster.
     pub cluster_id: String,
-    /// Who leads.
+    /// The current leader.
     pub leadership: Leadership,
     /// leader, follower, candidate, learner or stopping.
     pub role: &'static str,
-    /// Who there is.
+    /// The members.
     pub members: Vec<Member>,
-    /// Who of them votes.
+    /// The voting members.
     pub voters: Vec<NodeId>,
     /// The sets of voters of each of which a majority has to agree: one, or while they are changed those of before and those of after.
     pub quorums: Vec<BTreeSet<NodeId>>,

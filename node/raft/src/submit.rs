@@ -1,4 +1,4 @@
-//! Proposals from any node: made here, or one hop on by whoever leads, and made again with the same request ids for as long as the caller waits.
+//! Submits proposals from any node: locally or through the leader, and retried with the same request ids until the caller's deadline.
 
 use std::time::Duration;
 
@@ -40,11 +40,11 @@ impl Submitter {
         fits(bytes)?;
         loop {
             let now = leadership.borrow_and_update().clone();
-            // What fills an entry has no company. What came to nothing in company is tried without: the fault may have been another's, or its own.
+            // A proposal that fills an entry is sent alone. One that failed in a batch is retried alone, because the fault may have been another's.
             let goes_alone = is_unknown || bytes >= ENTRY_BYTES;
             let tried = tokio::select! {
                 tried = self.attempt(&now, &items, needs, deadline, goes_alone) => tried,
-                // Whoever led does not any more, and may never answer.
+                // The leader has changed, and the old one may never answer.
                 () = other_leader(&mut leadership, &now) => Err(ProposeError::Timeout),
             };
             match tried {

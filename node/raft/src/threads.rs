@@ -37,10 +37,10 @@ impl Threads {
         processors.saturating_sub(of_raft(processors)).max(1)
     }
 
-    /// Does work that takes long or waits for a disk where it holds up nobody; without threads, here and now.
+    /// Runs long or blocking work where it blocks no other task; without threads, inline.
     ///
     /// # Errors
-    /// If the work panicked, or the runtime ended before it was begun.
+    /// If the work panicked, or the runtime ended before it started.
     pub(crate) async fn spawn_blocking<T: Send + 'static>(
         self,
         work: impl FnOnce() -> T + Send + 'static,

@@ -1,5 +1,5 @@
-//! Background work, about once a second: the node tells the leader who was heard, and the others what its disk holds, keeps
-//! its log within bounds, sets metrics, and as the leader takes the cluster to a new version, or gives way to a node that is fitter.
+//! Background work, about once a second: sends agents' heartbeats to the leader and watermarks to the peers, compacts the log and sets metrics. The
+//! leader also raises the state version, or transfers leadership to a healthier node.
 
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
@@ -7,14 +7,14 @@ use crate::config::TICK;
 use crate::gauges::{self, OfPeers};
 use crate::membership::leader_health::Checks;
 use crate::membership::versions;
-use crate::membership::watermarks::Telling;
+use crate::membership::watermarks::Broadcaster;
 use crate::shared::Shared;
 use crate::status::{self, Status};
-use crate::storage::snapshot::LogSight;
+use crate::storage::snapshot::LogUsage;
 
 /// Goes on until dropped.
 pub(crate) async fn pulse(shared: &Shared) {
-    let (mut telling, mut checks) = (Telling::default(), Checks::default());
+    let (mut telling, mut checks) = (Broadcaster::default(), Checks::default());
     let mut lags = OfPeers::new("quorate_peer_lag_entries");
     let mut newest = Newest {
         index: 0,
@@ -29,8 +29,8 @@ pub(crate) async fn pulse(shared: &Shared) {
         lags.measure(&status.lags());
         gauges::measure_want(&shared.view.state());
         tokio::join!(
-            tell_heard(shared),
-            tell_promised(shared, &status, &mut telling),
+            report_heartbeats(shared),
+            report_watermarks(shared, &status, &mut telling),
             versions::raise(shared),
             tend_log(shared, &status, &mut newest),
             checks.check(shared, &status)
@@ -54,7 +54,7 @@ async fn tend_log(shared: &Shared, status: &Status, newest: &mut Newest) {
             since: Instant::now(),
         };
     }
-    let log = LogSight {
+    let log = LogUsage {
         purged: shared.log.purged().map_or(0, |id| id.index),
         snapshot: newest.index,
         age: newest.since.elapsed(),
@@ -68,25 +68,25 @@ async fn tend_log(shared: &Shared, status: &Status, newest: &mut Newest) {
         let _ = shared.raft.trigger().snapshot().await;
     }
     if let Some(upto) = log.purge_due() {
-        tracing::debug!(upto, ?log, "the log takes too much");
+        tracing::debug!(upto, ?log, "the log exceeds its size limit");
         let _ = shared.raft.trigger().purge_log(upto).await;
     }
 }
 
-async fn tell_promised(shared: &Shared, status: &Status, telling: &mut Telling) {
-    let may_hear = shared.admitted_by.lock().clone();
+async fn report_watermarks(shared: &Shared, status: &Status, telling: &mut Broadcaster) {
+    let may_receive = shared.admitted_by.lock().clone();
     telling
         .broadcast(
             shared.log.promised(),
             &status.members,
-            &may_hear,
+            &may_receive,
             &shared.submitter.calls,
             TICK,
         )
         .await;
 }
 
-async fn tell_heard(shared: &Shared) {
+async fn report_heartbeats(shared: &Shared) {
     let now = shared.leadership.borrow().clone();
     if now.is_me {
         let now = Instant::now();
@@ -102,10 +102,10 @@ async fn tell_heard(shared: &Shared) {
         if notes.is_empty() {
             return;
         }
-        // Lost notes come again with the next sign of life; the leader's patience is many of these.
+        // A lost report is repeated with the next heartbeat, and the leader's timeout spans many of them.
         let told = timeout(TICK, shared.submitter.calls.heard(leader, &notes, TICK)).await;
         if !matches!(told, Ok(Ok(()))) {
-            tracing::debug!(%leader, instances = notes.len(), "the leader was not told who was heard");
+            tracing::debug!(%leader, instances = notes.len(), "the liveness of agents could not be sent to the leader");
         }
     }
 }

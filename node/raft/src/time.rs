@@ -1,8 +1,8 @@
-//! The cluster's time, which a leader stamps on entries: it never goes back, and it never stands still.
+//! The cluster's time, which a leader stamps on entries. It never goes back and never stops.
 //!
-//! The state's time only rises, and wall clocks jump: one that was ahead for a moment would stop the state's time until all others have
-//! caught up, and for so long nothing would become due. While the wall is behind, time goes on by the monotonic clock, at half its pace: what is
-//! due comes, though later, and the wall catches up.
+//! The state's time only rises, and wall clocks jump: a clock that was briefly ahead would stop the state's time until all others had caught up, and
+//! nothing would become due meanwhile. So while the wall clock is behind, time advances by the monotonic clock at half speed: timers still fire,
+//! later, and the wall clock catches up.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::clock::Clock;
 
-/// How much slower time is while the wall is behind it.
+/// The factor by which time slows down while the wall clock is behind it.
 const SLOWER: u32 = 2;
 
 /// A clock that shows `wall`, or what goes on from the time that was `reached`.

@@ -1,5 +1,5 @@
-//! The one choice of openraft's type parameters, and short names for what follows from it. This crate speaks these
-//! names, so that a change of openraft's generics is an edit of this page.
+//! openraft's type parameters, and aliases for the types that follow from them. The crate uses these aliases, so that a change of openraft's generics
+//! touches only this file.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use openraft::alias;
 /// A member of the control plane. Never reused: a node that lost its disk comes back under a new id.
 pub(crate) type NodeId = u64;
 
-/// What the log replicates: an encoded entry of quorate-core, opaque to Raft and to the disk. Cloning shares the bytes.
+/// The log's payload: an encoded entry of quorate-core, opaque to Raft and to the disk. Cloning shares the bytes.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Command(pub(crate) Bytes);
 
@@ -32,9 +32,9 @@ pub(crate) type Response = Vec<quorate_core::Outcome>;
 /// How to reach a node; part of the replicated membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Member {
-    /// Where other nodes and agents speak to it (gRPC), `host:port`.
+    /// Its address for other nodes and agents (gRPC), `host:port`.
     pub(crate) peer_address: String,
-    /// Where people and SDKs speak to it (HTTP), `host:port`.
+    /// Its address for API clients (HTTP), `host:port`.
     pub(crate) api_address: String,
 }
 
@@ -44,7 +44,7 @@ impl fmt::Display for Member {
     }
 }
 
-/// A snapshot body: a complete, checked file on this node's disk. Whoever receives the value may read the file, not change it.
+/// A snapshot body: a complete, verified file on this node's disk. Holders of the value may read the file, not change it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SnapshotFile {
     /// Where the file lies.
@@ -66,13 +66,13 @@ openraft::declare_raft_types!(
 
 /// Position of an entry: term and index.
 pub(crate) type LogId = alias::LogIdOf<Types>;
-/// Whom this node voted for or follows, and whether a quorum granted it.
+/// The node that this one voted for or follows, and whether a quorum granted the vote.
 pub(crate) type Vote = alias::VoteOf<Types>;
 /// One slot of the log.
 pub(crate) type Entry = alias::EntryOf<Types>;
-/// What a slot of the log holds: nothing, a command, or a membership.
+/// A log entry's content: nothing, a command, or a membership.
 pub(crate) type Payload = alias::PayloadOf<Types>;
-/// Who votes, who learns, and where they are.
+/// The voters, the learners and their addresses.
 pub(crate) type Membership = openraft::Membership<NodeId, Member>;
 /// A membership with the position of the entry that set it.
 pub(crate) type StoredMembership = alias::StoredMembershipOf<Types>;

@@ -1,8 +1,8 @@
 //! Backups by the clock: each node writes the state as it has it into a directory, and keeps the newest few.
 //!
-//! Every node does so, not only the leader: what a disaster takes is machines, and which of them is left nobody knows before. It asks nobody either: a
-//! node that is cut off goes on saving what it has. Where nothing has changed since the last one, that one is as good as new and no older one is given up
-//! for its copy. A backup that fails is told by a log line and by metrics; it never stops the node.
+//! Every node does so, because any machine may be the one that survives a disaster. It needs no other node, so a partitioned one keeps saving what it
+//! has. If nothing has changed since the last backup, none is written and no older one is deleted. A failure is logged and counted; it never stops
+//! the node.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -95,7 +95,7 @@ pub(crate) async fn keep(
         published.send_replace(Some(status.clone()));
         let is_done = done.map(told).map_err(|error| {
             metrics::counter!("quorate_backups_total", "result" => "failed").increment(1);
-            tracing::error!(directory = %schedule.directory.display(), %error, "no backup was written; it is tried again");
+            tracing::error!(directory = %schedule.directory.display(), %error, "the backup failed, and will be retried");
         });
         let pause = match is_done {
             Ok(()) => schedule.every,

@@ -1,4 +1,4 @@
-//! What a node is told at its start. Read from flags, environment and file by the binary; checked here.
+//! A node's settings. The binary reads them from flags, the environment and a file; they are validated here.
 
 mod scaling;
 mod shared;
@@ -43,9 +43,9 @@ pub struct Config {
     pub nodes: Nodes,
     /// Host by which others reach this node, where it listens on all addresses.
     pub advertise: Option<String>,
-    /// Found a cluster of this node alone, in a directory in which none has begun.
+    /// Found a cluster of this node alone, in an uninitialized directory.
     pub init: bool,
-    /// Join the cluster that made this token, in a directory in which no node has begun.
+    /// Join the cluster that made this token, in an uninitialized directory.
     pub join: Option<Token>,
     /// Name of a control plane that is founded; nodes of another name are refused.
     pub cluster_name: String,
@@ -53,7 +53,7 @@ pub struct Config {
     pub region: String,
     /// Account in ARNs: twelve digits.
     pub account: String,
-    /// Who may call at this node, beside those that `quorate key` made: `ID:SECRET`.
+    /// Access keys of this node, beside those of `quorate key`: `ID:SECRET`.
     pub access_key: Vec<AccessKey>,
     /// The deployment's secret, the same at every node; `secret.key` in the data directory unless set.
     pub key_file: Option<PathBuf>,
@@ -81,7 +81,7 @@ pub struct Config {
     pub vxlan_port: u16,
     /// An address of the nodes' LAN that one of them holds. The binary holds it; the API's certificate names it.
     pub floating_address: Option<std::net::Ipv4Addr>,
-    /// How often the leader speaks to followers.
+    /// The interval of the leader's heartbeats.
     pub heartbeat: Span,
     /// How long a follower waits before it stands for election: at random within this range.
     pub election: SpanRange,
@@ -162,7 +162,7 @@ impl Default for Config {
 pub struct ConfigError {
     /// The key, as in the file.
     pub key: &'static str,
-    /// What is wrong with it, and what would be right.
+    /// The problem, and the valid values.
     pub why: String,
 }
 
@@ -279,14 +279,14 @@ impl Config {
 
     /// Where ARNs say that things are.
     #[must_use]
-    pub fn realm(&self) -> ArnScope {
+    pub fn arn_scope(&self) -> ArnScope {
         ArnScope {
             region: self.region.clone(),
             account: self.account.clone(),
         }
     }
 
-    /// Settings of the duties.
+    /// The settings of reconciliation.
     #[must_use]
     pub fn policy(&self) -> Policy {
         Policy {
@@ -406,7 +406,7 @@ impl fmt::Display for Nodes {
     }
 }
 
-/// What `quorate node join` printed: who the new node is, of which cluster, what lets it in, and whom it asks. `NODE.CLUSTER.SECRET@PEER,...`.
+/// The output of `quorate node join`: the new node's id, the cluster, the secret and the peers to contact. `NODE.CLUSTER.SECRET@PEER,...`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
     /// The id of the new node.

@@ -1,4 +1,4 @@
-//! A deployment's first access key: made by whoever leads when there is none, and written where only its operator can read it.
+//! A deployment's first access key: created by the leader when there is none, and written to a file that only the operator can read.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -26,8 +26,8 @@ pub const FILE: &str = "first-access-key";
 /// Whose it is.
 const USER: &str = "root";
 
-/// How long one look, or one proposal, may take.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The timeout of one check or one proposal.
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// Before the next try, where there was no answer.
 const AGAIN: Duration = Duration::from_millis(200);
 /// How soon a change of the members is in the file.
@@ -38,18 +38,18 @@ const ENDPOINTS: &str = "export QUORATE_ENDPOINTS=";
 /// What there is to do, by the state.
 #[derive(Debug, PartialEq, Eq)]
 enum Standing {
-    /// Nobody has a key.
+    /// No key exists.
     Open,
     /// Ours is the first.
     Ours,
-    /// Somebody else was there before.
+    /// Another key was created first.
     Theirs,
 }
 
-/// Makes the first key when this node leads and nobody has one, and ends when somebody has.
+/// Creates the first key if this node leads and none exists. Returns once one does.
 ///
-/// The file is there before the key is, so that no crash leaves a key that nobody can use; a key that did not come to be takes its file with it.
-/// `endpoint` is more lines for that file.
+/// The file is written before the key is committed, so that no crash leaves an unusable key; if the key is not committed, the file is removed.
+/// `endpoint` is further lines for that file.
 pub(crate) async fn make(
     consensus: Consensus,
     keychain: Arc<Keychain>,
@@ -72,7 +72,7 @@ pub(crate) async fn make(
     let mut leadership = consensus.leadership();
     let mut is_written = false;
     while leadership.wait_for(|now| now.is_me).await.is_ok() {
-        if consensus.barrier(Instant::now() + PATIENCE).await.is_err() {
+        if consensus.barrier(Instant::now() + TIMEOUT).await.is_err() {
             sleep(AGAIN).await;
             continue;
         }
@@ -84,19 +84,19 @@ pub(crate) async fn make(
         }
         if !is_written {
             if let Err(error) = write(&path, &id, &secret, &endpoint) {
-                tracing::error!(path = %path.display(), %error, "the first access key can not be written: nobody can call");
+                tracing::error!(path = %path.display(), %error, "the first access key cannot be written, so no client can authenticate");
                 return;
             }
             is_written = true;
         }
-        let proposed = consensus.propose_owed(vec![item.clone()], Instant::now() + PATIENCE);
+        let proposed = consensus.propose_internal(vec![item.clone()], Instant::now() + TIMEOUT);
         match proposed.await.map(|done| done.outcomes.into_iter().next()) {
             Ok(Some(Ok(_))) => break,
             Ok(Some(Err(Rejection::AccessKey(AccessKeyRejection::NotFirst)))) => {
                 return give_up(&path, &id);
             }
             other => {
-                tracing::warn!(?other, "the first access key is not made yet");
+                tracing::warn!(?other, "the first access key is not created yet");
                 sleep(AGAIN).await;
             }
         }

@@ -22,7 +22,7 @@ const TOKEN_TTL_S: u64 = 24 * 3600;
 /// Enough for five nodes.
 const NODE_USES: u32 = 4;
 const AGENT_USES: u32 = 100;
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(100);
 
 /// Tries until it is done. A crash in between repeats it, which leaves at most unused tokens.
@@ -32,7 +32,7 @@ pub(crate) async fn finish(consensus: Consensus, gateway: Gateway, data_dir: Pat
     }
     while let Err(why) = attempt(&consensus, &gateway, &data_dir).await {
         tracing::warn!(why, "the cluster is not founded yet");
-        sleep(PATIENCE).await;
+        sleep(TIMEOUT).await;
     }
 }
 
@@ -44,7 +44,7 @@ async fn attempt(consensus: &Consensus, gateway: &Gateway, data_dir: &Path) -> R
         by: None,
     };
     consensus
-        .submit(vec![item], Instant::now() + PATIENCE)
+        .submit(vec![item], Instant::now() + TIMEOUT)
         .await
         .map_err(|error| error.to_string())?;
     let mut tokens = json!({});

@@ -1,5 +1,4 @@
-//! A new machine joins a control plane: it shows a member the token that it was given, learns who else there is, and gets the deployment's secret.
-//! After that it is a node like any other.
+//! Joins a new machine to a control plane: it presents its token to a member, and receives the member list and the key file.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -19,7 +18,7 @@ use crate::security;
 use crate::security::store::{self, Stored};
 
 /// A member passes the question on to the leader, which may have to be elected first.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(10);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before all members are asked again.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
@@ -37,7 +36,7 @@ pub enum JoinError {
         address: String,
     },
     /// A member says no.
-    #[error("the cluster does not let this node in: {0}")]
+    #[error("the cluster refuses this node: {0}")]
     Refused(String),
     /// No member could be asked.
     #[error("no node of the token could be used: {0}")]
@@ -78,7 +77,7 @@ pub(crate) async fn join(
         api_address: here.api,
     };
     let mut arriving = ConsensusConfig::new(me.node, vec![me], directory.to_owned());
-    arriving.realm = config.realm();
+    arriving.realm = config.arn_scope();
     arriving.engine = config.log_engine;
     arriving.connect = security::connect_as_stranger(trust, None);
     let keep = |key: &str, settings: &str| {
@@ -97,8 +96,8 @@ pub(crate) async fn join(
     arrive_with(&arriving, token, keep).await
 }
 
-/// Has the node of `config` join with the disk and the network given there, however long that takes; `members` has it alone. `keep_key`
-/// puts the deployment's secret where the node reads it. On return the directory says who it is; where it did before, nobody is asked.
+/// Joins the node of `config`, with the disk and the network given there, and retries without a limit; `members` holds only this node. `keep_key`
+/// stores the key file where the node reads it. On return the directory is initialized. If it already was, no peer is contacted.
 ///
 /// # Errors
 /// [`JoinError`]; what can pass by itself is waited for.
@@ -137,7 +136,7 @@ async fn arrive_with(
     let key = token.secret.open(welcome.key.into())?;
     keep(&key, &welcome.security)?;
     arrival.settle(welcome.members.into_iter().map(Member::from).collect())?;
-    tracing::info!(node = token.node, cluster = %token.cluster_id, "this node was let in");
+    tracing::info!(node = token.node, cluster = %token.cluster_id, "this node was admitted");
     Ok(())
 }
 
@@ -146,14 +145,14 @@ async fn ask(
     connect: &Connect,
     hosts: &[String],
     request: &JoinRequest,
-    realm: &ArnScope,
+    arn_scope: &ArnScope,
 ) -> Result<JoinReply, JoinError> {
     loop {
         for host in hosts {
             let mut client = RelayClient::new(connect.to(host));
             let mut message = tonic::Request::new(request.clone());
-            put_arn_scope(&mut message, realm);
-            let reply = timeout(ANSWER_PATIENCE, client.join(message)).await;
+            put_arn_scope(&mut message, arn_scope);
+            let reply = timeout(ANSWER_TIMEOUT, client.join(message)).await;
             let why = match reply.map(|reply| reply.map(tonic::Response::into_inner)) {
                 Ok(Ok(reply)) if reply.refused.is_empty() => return Ok(reply),
                 Ok(Ok(reply)) if !reply.try_again => return Err(JoinError::Refused(reply.refused)),
@@ -161,7 +160,7 @@ async fn ask(
                 Ok(Err(status)) => status.message().to_owned(),
                 Err(late) => late.to_string(),
             };
-            tracing::warn!(%host, %why, "no member has let this node in yet; it goes on asking");
+            tracing::warn!(%host, %why, "no member has admitted this node yet; retrying");
         }
         sleep(ASK_AGAIN).await;
     }

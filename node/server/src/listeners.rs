@@ -17,7 +17,7 @@ const BACKLOG: u32 = 4096;
 /// Why a node cannot even begin.
 #[derive(Debug, thiserror::Error)]
 pub enum BeginError {
-    /// Somebody listens there already.
+    /// The address is in use.
     #[error(
         "{key}: {address} is in use by another process; stop it (`ss -ltnp` names it) or choose another address"
     )]
@@ -75,7 +75,7 @@ pub(crate) fn open_many_files() {
         ..limit
     };
     if let Err(error) = setrlimit(Resource::Nofile, most) {
-        tracing::warn!(%error, "the limit of open files stays as it is");
+        tracing::warn!(%error, "the limit of open files could not be raised");
     }
 }
 

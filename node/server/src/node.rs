@@ -1,4 +1,4 @@
-//! One node, whole: opens what it needs, puts listeners on its rooms, and closes all in order.
+//! One whole node: opens its resources, serves its listeners, and shuts everything down in order.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -41,10 +41,10 @@ use crate::{first_key, founding, members_file};
 const LAG_READY_MAX: u64 = 5_000;
 /// Where the logs of tasks are.
 const LOGS: &str = "logs";
-/// How often a node asks itself whether it is alive: often enough for whoever ends what is silent for some seconds.
-const TURN: Duration = Duration::from_millis(500);
+/// How often a node checks that it is alive: often enough for a watchdog with a timeout of a few seconds.
+const WATCHDOG_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the last listeners may take to finish what they are at.
-const LAST_PATIENCE: Duration = Duration::from_millis(500);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Why a node did not start, or ended by itself.
 #[derive(Debug, thiserror::Error)]
@@ -58,13 +58,12 @@ pub enum ServerError {
     /// There is no key file, or it is not to be used.
     #[error(transparent)]
     KeyFile(#[from] KeyFileError),
-    /// The settings found or join a cluster, and a node has begun here.
+    /// The settings found or join a cluster, but the data directory is already initialized.
     #[error(
-        "data-dir: {} is that of node {node} of cluster {cluster_id} already. To go on as that node, start without --init and --join; to begin \
-         anew, choose another directory",
+        "data-dir: {} already belongs to node {node} of cluster {cluster_id}. To continue as that node, start without --init and --join; to start a new node, choose another directory",
         directory.display()
     )]
-    Begun {
+    AlreadyInitialized {
         /// The data directory.
         directory: PathBuf,
         /// Whose it is.
@@ -72,18 +71,16 @@ pub enum ServerError {
         /// And of which cluster.
         cluster_id: String,
     },
-    /// Nothing is in the data directory, and no setting says what this node is to be. A member whose disk is gone would found another cluster.
+    /// The data directory is empty, and no setting founds or joins a cluster. Founding one by default would turn a member that lost its disk into a new cluster.
     #[error(
-        "data-dir: no node has begun in {}, and nothing says what it is to be. Found a cluster with `quorate init`, or join one with `quorate join` \
-         (the flags --init, --nodes and --join work too). If this machine was a member before, its disk is gone: `quorate node replace` at \
-         another node prints how it comes back",
+        "data-dir: {} holds no node, and no setting creates one. Found a cluster with `quorate init`, or join one with `quorate join` (the flags --init, --nodes and --join work too). If this machine was a member before, its disk is gone: `quorate node replace` at another node prints how to rejoin",
         directory.display()
     )]
-    Unsaid {
+    NotConfigured {
         /// The data directory.
         directory: PathBuf,
     },
-    /// This machine was not let in.
+    /// This machine was not admitted.
     #[error(transparent)]
     Join(#[from] JoinError),
     /// Metrics could not be set up.
@@ -92,7 +89,7 @@ pub enum ServerError {
     /// The disk, or what it holds.
     #[error("start consensus")]
     Consensus(#[from] StartError),
-    /// Consensus ended while the node ran: a disk that failed, or that another node found to hold less than it promised.
+    /// Consensus ended while the node ran: a disk that failed, or that another node found to lack acknowledged data.
     #[error("{0}")]
     Stopped(StopReason),
 }
@@ -102,7 +99,10 @@ impl ServerError {
     #[must_use]
     pub fn exit_code(&self) -> u8 {
         match self {
-            Self::Config(_) | Self::KeyFile(_) | Self::Begun { .. } | Self::Unsaid { .. } => 64,
+            Self::Config(_)
+            | Self::KeyFile(_)
+            | Self::AlreadyInitialized { .. }
+            | Self::NotConfigured { .. } => 64,
             Self::Join(JoinError::Store(_) | JoinError::Security(_)) => 73,
             Self::Join(JoinError::Unreachable(_)) => 7,
             Self::Join(_) | Self::Stopped(StopReason::OtherRealm(_)) => 64,
@@ -143,21 +143,23 @@ pub async fn run(
     listeners::open_many_files();
     listeners::prepare_directory(&config.data_dir)?;
     let listeners = Listeners::bind(&config)?;
-    let Some((config, begun)) = stop
+    let Some((config, initialized)) = stop
         .run_until_cancelled(identify(config))
         .await
         .transpose()?
     else {
         return Ok(());
     };
-    let mut consensus_config = consensus_config(&config, begun.as_ref())?;
+    let mut consensus_config = consensus_config(&config, initialized.as_ref())?;
     let node_id = consensus_config.node;
     let first = consensus_config.members.iter().map(|member| member.node);
-    // Who was let in was given the key file.
-    let is_founder = begun.as_ref().is_none_or(|known| known.hosts.is_empty());
-    // And who has taken part had one: another would open nothing, and lock out whoever has the right one.
-    let has_begun = begun.as_ref().is_some_and(|known| known.initialized);
-    let is_first = is_founder && !has_begun && first.min() == Some(node_id);
+    // An admitted node was given the key file.
+    let is_founder = initialized
+        .as_ref()
+        .is_none_or(|known| known.hosts.is_empty());
+    // A former member had one too. A new one would decrypt nothing, and would lock out the nodes that have the right one.
+    let is_initialized = initialized.as_ref().is_some_and(|known| known.initialized);
+    let is_first = is_founder && !is_initialized && first.min() == Some(node_id);
     let makes_key_file = is_first && !config.key_file().exists();
     let keychain = Arc::new(keychain(&config, is_first)?);
     let metrics = Metrics::start()?;
@@ -168,7 +170,7 @@ pub async fn run(
     tracing::info!(node = node_id.0, api = %config.api, peer = %config.peer, health = %config.health, "node started");
     let services = NodeServices::open_with(
         consensus,
-        config.realm(),
+        config.arn_scope(),
         config.policy(),
         Arc::clone(&keychain),
         |executor| {
@@ -183,7 +185,7 @@ pub async fn run(
     let ended = tokio::select! {
         () = stop.cancelled() => None,
         reason = node.services.consensus().stopped() => Some(reason),
-        never = tell_turns(node.services.consensus(), turn) => match never {},
+        never = feed_watchdog(node.services.consensus(), turn) => match never {},
     };
     let has_founded = node.services.consensus().status().last_index > 0;
     node.close().await;
@@ -199,31 +201,34 @@ pub async fn run(
 async fn identify(mut config: Config) -> Result<(Config, Option<StoreIdentity>), ServerError> {
     let directory = config.consensus_dir();
     let identity = || quorate_raft::identity(&Fs, &directory).map_err(StartError::from);
-    let mut begun = identity()?;
-    if let Some(known) = begun.as_ref().filter(|known| is_other(&config, known)) {
-        return Err(ServerError::Begun {
+    let mut initialized = identity()?;
+    if let Some(known) = initialized
+        .as_ref()
+        .filter(|known| is_other(&config, known))
+    {
+        return Err(ServerError::AlreadyInitialized {
             directory: config.data_dir.clone(),
             node: known.node,
             cluster_id: known.cluster_id.clone(),
         });
     }
     let is_prepared = config.data_dir.join(founding::MARKER).exists();
-    if begun.is_none() {
+    if initialized.is_none() {
         config.init |= is_prepared;
     }
     let founds = config.init || !config.nodes.0.is_empty();
-    if begun.is_none() && !founds && config.join.is_none() {
-        return Err(ServerError::Unsaid {
+    if initialized.is_none() && !founds && config.join.is_none() {
+        return Err(ServerError::NotConfigured {
             directory: config.data_dir,
         });
     }
-    if begun.is_none() && !is_prepared {
+    if initialized.is_none() && !is_prepared {
         store::remove(&config.data_dir).map_err(|source| BeginError::DataDirectory {
             path: config.data_dir.clone(),
             source,
         })?;
     }
-    let hosts = match (&config.join, &begun) {
+    let hosts = match (&config.join, &initialized) {
         (Some(token), _) => token.hosts.clone(),
         (None, Some(known)) => known
             .hosts
@@ -233,11 +238,11 @@ async fn identify(mut config: Config) -> Result<(Config, Option<StoreIdentity>),
         (None, None) => Vec::new(),
     };
     default_advertise(&mut config, &hosts);
-    if let Some(token) = config.join.as_ref().filter(|_| begun.is_none()) {
+    if let Some(token) = config.join.as_ref().filter(|_| initialized.is_none()) {
         joining::join(&config, token, &directory, Trust::Anyone).await?;
-        begun = identity()?;
+        initialized = identity()?;
     }
-    Ok((config, begun))
+    Ok((config, initialized))
 }
 
 /// A node that listens on all addresses advertises the one by which it reaches `hosts`.
@@ -270,15 +275,15 @@ fn security(
     .map_err(|(key, why)| ConfigError { key, why })
 }
 
-/// Whether the settings would make somebody else of a node that has begun. A token that it came by may stay in them.
+/// Whether the settings contradict the identity of an initialized node. The token that it joined with may stay in them.
 fn is_other(config: &Config, known: &StoreIdentity) -> bool {
     let is_same = |token: &Token| token.node == known.node && token.cluster_id == known.cluster_id;
     config.init || config.join.as_ref().is_some_and(|token| !is_same(token))
 }
 
 /// Calls `turn` as long as Raft answers.
-async fn tell_turns(consensus: &Consensus, mut turn: impl FnMut()) -> Infallible {
-    let mut ticks = interval(TURN);
+async fn feed_watchdog(consensus: &Consensus, mut turn: impl FnMut()) -> Infallible {
+    let mut ticks = interval(WATCHDOG_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
@@ -316,7 +321,7 @@ impl Node {
             limit_bytes: config.logs_mib << 20,
             data_dir: config.data_dir.clone(),
             key_file: config.key_file(),
-            arn_scope: config.realm(),
+            arn_scope: config.arn_scope(),
             keychain: Arc::clone(keychain),
             connect: security.connect(),
         };
@@ -342,7 +347,7 @@ impl Node {
             node.api_stop.clone(),
         ));
         node.found(config, keychain);
-        node.watch_over(config, keychain);
+        node.spawn_background_tasks(config, keychain);
         let checks = checks(
             node.services.consensus().clone(),
             config.data_dir.clone(),
@@ -363,7 +368,7 @@ impl Node {
             .spawn(self.api_stop.clone().run_until_cancelled_owned(work));
     }
 
-    /// What a new cluster needs once: its first access key, and after `quorate init` its settings and tokens.
+    /// One-time work for a new cluster: its first access key, and after `quorate init` its settings and tokens.
     fn found(&self, config: &Config, keychain: &Arc<Keychain>) {
         let (consensus, current) = (self.services.consensus(), self.security.current());
         if config.data_dir.join(founding::MARKER).exists() {
@@ -387,8 +392,8 @@ impl Node {
         }
     }
 
-    /// The background work: security, logs and metrics, backups, and the alarm when nobody leads.
-    fn watch_over(&self, config: &Config, keychain: &Arc<Keychain>) {
+    /// The background work: security, logs and metrics, backups, and the warning when there is no leader.
+    fn spawn_background_tasks(&self, config: &Config, keychain: &Arc<Keychain>) {
         let (consensus, data_dir) = (self.services.consensus().clone(), config.data_dir.clone());
         self.spawn(Arc::clone(&self.security).monitor(consensus.clone()));
         self.spawn(Box::pin(Arc::clone(&self.monitor).run()));
@@ -435,7 +440,7 @@ impl Node {
         self.services.close().await;
         self.security.audit.flush(&consensus).await;
         // Other nodes keep their streams to this one open until it is gone, so waiting for them would be waiting for ever.
-        let _ = timeout(LAST_PATIENCE, close(&self.last_stop, &self.last)).await;
+        let _ = timeout(SHUTDOWN_TIMEOUT, close(&self.last_stop, &self.last)).await;
     }
 }
 
@@ -487,15 +492,17 @@ fn http_config(config: &Config, node: &Node) -> HttpConfig {
     }
 }
 
-/// What consensus is told. Where a node has `begun`, its directory says which one it is, and `nodes` need not name it any more.
+/// The settings of consensus. An initialized directory decides the node's id, and `nodes` need not list it any more.
 fn consensus_config(
     config: &Config,
-    begun: Option<&StoreIdentity>,
+    initialized: Option<&StoreIdentity>,
 ) -> Result<ConsensusConfig, ServerError> {
-    let node = config.node_id.or(begun.map(|begun| begun.node));
+    let node = config
+        .node_id
+        .or(initialized.map(|initialized| initialized.node));
     let node = node.unwrap_or(1);
     let members = match config.founders(node) {
-        Err(_) if begun.is_some() => BTreeMap::from([(node, config.address(node))]),
+        Err(_) if initialized.is_some() => BTreeMap::from([(node, config.address(node))]),
         founders => founders?,
     };
     let members = members.into_iter().map(|(id, address)| Member {
@@ -506,7 +513,7 @@ fn consensus_config(
     let mut consensus =
         ConsensusConfig::new(NodeId(node), members.collect(), config.consensus_dir());
     consensus.cluster_name.clone_from(&config.cluster_name);
-    consensus.realm = config.realm();
+    consensus.realm = config.arn_scope();
     consensus.is_new_cluster = config.init;
     consensus.engine = config.log_engine;
     consensus.backup_settings = config.settings_for_backups();

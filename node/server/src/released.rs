@@ -18,7 +18,9 @@ pub mod operations {
     pub use quorate_aws::exception;
     pub use quorate_core::history::At;
 
-    pub use crate::executor::{Executor as Operations, Request, Response as Shown, Unsettled};
+    pub use crate::executor::{
+        Executor as Operations, Request, Response as Shown, RetryReason as Unsettled,
+    };
 }
 
 pub mod steward {
@@ -77,5 +79,24 @@ pub mod reconciler {
             stop.run_until_cancelled(Box::pin(runner.run(Services::default())))
                 .await;
         }
+    }
+}
+
+pub(crate) mod in_executor {
+    pub use crate::executor::RetryReason as Unsettled;
+}
+
+pub(crate) mod in_http {
+    pub use crate::http::Handlers as Doors;
+}
+
+pub(crate) mod in_planner {
+    pub use quorate_core::run_request::RunTaskRequest as RunAsk;
+}
+
+impl crate::Config {
+    #[doc(hidden)]
+    pub fn realm(&self) -> quorate_core::ArnScope {
+        self.arn_scope()
     }
 }

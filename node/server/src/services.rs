@@ -111,8 +111,8 @@ impl NodeServices {
             .add_service(self.dispatch.service())
     }
 
-    /// Ends the services in order: agents are sent elsewhere, the leader's work ends, leadership is handed over, the log is closed. Whoever serves
-    /// calls of users has to have ended before, and serves nodes until after.
+    /// Ends the services in order: disconnects agents, stops the leader's work, transfers leadership, and closes the log. The API listener must have
+    /// stopped before, and the peer listener must serve until after.
     pub async fn close(self) {
         self.dispatch.shutdown().await;
         self.leader_stop.cancel();
@@ -143,9 +143,9 @@ mod tests {
     };
 
     /// How long a call may take, elections included: the machines that run tests are busy.
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const TIMEOUT: Duration = Duration::from_secs(60);
 
-    /// Who is reached at which address.
+    /// The routes at each address.
     type Network = Arc<Mutex<BTreeMap<String, Routes>>>;
 
     fn connect(network: &Network) -> Connect {
@@ -215,7 +215,7 @@ mod tests {
                 context: quorate_aws::sigv4::CallContext::internal(),
             },
             at: None,
-            deadline: Instant::now() + PATIENCE,
+            deadline: Instant::now() + TIMEOUT,
         };
         services.gateway().call(call).await
     }

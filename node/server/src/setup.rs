@@ -105,7 +105,7 @@ fn prepare(config: &mut Config, hosts: &[String]) -> Result<(), ServerError> {
     if let Some(known) =
         quorate_raft::identity(&Fs, &config.consensus_dir()).map_err(StartError::from)?
     {
-        return Err(ServerError::Begun {
+        return Err(ServerError::AlreadyInitialized {
             directory: config.data_dir.clone(),
             node: known.node,
             cluster_id: known.cluster_id,
@@ -117,7 +117,7 @@ fn prepare(config: &mut Config, hosts: &[String]) -> Result<(), ServerError> {
         return Err(ConfigError {
             key: "advertise",
             why:
-                "this machine's address cannot be found out; give the one by which others reach it"
+                "this machine's address cannot be detected; pass the address at which other machines reach it"
                     .to_owned(),
         }
         .into());

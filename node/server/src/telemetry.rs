@@ -1,4 +1,4 @@
-//! What a node says about itself in figures: metrics in the Prometheus format. Logs are started by the binary.
+//! A node's metrics, in the Prometheus format. The binary sets up logging.
 //!
 //! Metric names are `quorate_*` with base units; histograms have fixed buckets, so that they can be added up over nodes.
 
@@ -103,7 +103,7 @@ const GAUGES: [(&str, &str); 21] = [
     ("quorate_connections", "Open connections, by listener."),
     (
         "quorate_backup_last_success_time_seconds",
-        "When a backup by the clock was last good, in Unix time.",
+        "When a scheduled backup last succeeded, in Unix time.",
     ),
 ];
 const COUNTERS: [(&str, &str); 19] = [
@@ -137,7 +137,7 @@ const COUNTERS: [(&str, &str); 19] = [
     ),
     (
         "quorate_leader_gave_way_total",
-        "Times that this node handed leadership over because another was fitter.",
+        "Times that this node transferred leadership to a healthier one.",
     ),
     (
         "quorate_proposals_committed_total",
@@ -149,15 +149,15 @@ const COUNTERS: [(&str, &str); 19] = [
     ),
     (
         "quorate_proposals_failed_total",
-        "Changes that came to nothing, or to nothing known.",
+        "Proposals that failed, or whose outcome is unknown.",
     ),
     (
         "quorate_plans_outrun_total",
-        "Placements made again because the state had moved.",
+        "Placements that were retried because the state had changed.",
     ),
     (
         "quorate_gateway_forwarded_total",
-        "Calls sent on to the leader, by result.",
+        "Calls forwarded to the leader, by result.",
     ),
     (
         "quorate_gateway_retries_total",
@@ -165,17 +165,17 @@ const COUNTERS: [(&str, &str); 19] = [
     ),
     (
         "quorate_gateway_unanswered_total",
-        "Calls whose time was over without an outcome.",
+        "Calls that timed out with an unknown outcome.",
     ),
     (
         "quorate_agent_registrations_total",
         "Agents that registered, by outcome.",
     ),
-    ("quorate_agent_heartbeats_total", "Signs of life of agents."),
+    ("quorate_agent_heartbeats_total", "Heartbeats of agents."),
     ("quorate_agent_reports_total", "Reports of agents."),
     (
         "quorate_backups_total",
-        "Backups by the clock, by result: saved, unchanged, failed.",
+        "Scheduled backups, by result: saved, unchanged, failed.",
     ),
 ];
 const HISTOGRAMS: [(&str, &str); 4] = [
@@ -281,7 +281,7 @@ fn describe() {
     }
     describe_gauge!(
         "quorate_build_info",
-        "Always 1; its labels say what is running."
+        "Always 1; its labels have the version."
     );
     gauge!("quorate_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
     describe_counter!(
@@ -290,7 +290,7 @@ fn describe() {
     );
     describe_histogram!(
         "quorate_api_request_duration_seconds",
-        "From a request's head to its answer."
+        "Time from a request's headers to its response."
     );
     describe_counter!(
         "quorate_connections_refused_total",
@@ -321,7 +321,7 @@ impl Process {
         }
     }
 
-    /// Reads the figures anew. A system without `/proc` simply lacks them.
+    /// Reads the figures again. A system without `/proc` lacks them.
     fn record(&self) {
         gauge!("process_start_time_seconds").set(self.start.as_secs_f64());
         if let Ok(descriptors) = fs::read_dir("/proc/self/fd") {

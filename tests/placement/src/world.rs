@@ -7,7 +7,7 @@ use quorate_core::documents::{Capacity, DefinitionSpec, Document, PortSpec, Prot
 use quorate_core::ids::{ClusterName, DefinitionId, InstanceId, NodeId, SessionId, TaskId};
 use quorate_core::placement::{Need, Placement, ZONE};
 use quorate_core::state::{InstanceVersion, PortBinding, PortRange, Resources};
-use quorate_core::{Command, Entry, Item, Millis, Mint, State, apply};
+use quorate_core::{Command, Entry, IdGenerator, Item, Millis, State, apply};
 
 /// An instance: 64 GiB and 16 cores; a task takes 1/64 of it at least.
 const INSTANCE_CPU_UNITS: u64 = 16 * 1024;
@@ -24,7 +24,7 @@ const SETUP_BATCH: usize = 250;
 pub(crate) struct World {
     pub(crate) cluster: ClusterName,
     pub(crate) state: State,
-    mint: Mint,
+    mint: IdGenerator,
     definition: DefinitionId,
 }
 
@@ -34,7 +34,7 @@ impl World {
         let mut world = Self {
             cluster: ClusterName::default_cluster(),
             state: State::default(),
-            mint: Mint::new([7; 32]),
+            mint: IdGenerator::new([7; 32]),
             definition: DefinitionId {
                 family,
                 revision: 1,

@@ -140,7 +140,7 @@ async fn left_alone(operator: &Operator, any: &Ecs, stuck: &str) {
     let (code, printed, said) = operator.run(&["deploy", "web", "--file", stuck, "--timeout", "3"]);
     assert_eq!(code, 3, "{said}{printed}");
     assert!(
-        said.contains("goes on; to stop it: aws ecs stop-service-deployment"),
+        said.contains("continues; to stop it: aws ecs stop-service-deployment"),
         "{said}"
     );
 

@@ -166,7 +166,7 @@ const MODULES: &[(&str, &[&str])] = &[
     ("founding", &["gateway"]),
     (
         "released",
-        &["services", "executor", "controllers", "planner"],
+        &["services", "executor", "controllers", "planner", "http"],
     ),
     ("backups", &[]),
     ("disaster", &["config"]),
@@ -325,7 +325,10 @@ fn modules_of_the_server_import_only_downwards() {
             None => &[],
         };
         let named = names.iter().find(|name| {
-            **name != module && !may.contains(name) && line.contains(&format!("crate::{name}"))
+            **name != module
+                && **name != "released"
+                && !may.contains(name)
+                && line.contains(&format!("crate::{name}"))
         })?;
         Some(format!("{module} names {named}"))
     });

@@ -8,7 +8,7 @@ use quorate_core::forecast::{Count, Forecast, Move, Short, forecast, loses, miss
 use quorate_core::ids::{InstanceId, RequestId};
 use quorate_core::placement::Refused;
 use quorate_core::state::{Cluster, Task};
-use quorate_core::{Command, Entry, Item, Mint, Reply, State, apply};
+use quorate_core::{Command, Entry, IdGenerator, Item, Reply, State, apply};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -105,10 +105,10 @@ pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exceptio
 }
 
 /// Ids of tasks that there will never be; the same for the same call.
-fn mint(request: RequestId) -> Mint {
+fn mint(request: RequestId) -> IdGenerator {
     let mut seed = [0; 32];
     seed[..16].copy_from_slice(&request.as_u128().to_be_bytes());
-    Mint::new(seed)
+    IdGenerator::new(seed)
 }
 
 fn drains(cx: &Context<'_>, cluster: &Cluster, drain: &Drain) -> Result<Thought, Exception> {

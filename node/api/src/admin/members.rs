@@ -6,7 +6,7 @@ use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::Input;
 use quorate_core::command::{Joining, NodeChange};
 use quorate_core::ids::{NodeId, StoreId};
-use quorate_core::members::{self, Members, Objection, Wish};
+use quorate_core::members::{self, Members, MembershipRequest, Objection};
 use quorate_core::state::{Invitation, NodeRecord};
 use quorate_core::{Command, Millis, Reply};
 use serde::{Deserialize, Serialize};
@@ -155,7 +155,7 @@ pub(crate) fn promote(
 ) -> Result<Intent, Exception> {
     let asked: NodeRequest = input.read()?;
     let node = NodeId(asked.node_id);
-    check(cx, members, Wish::Promote(node), asked.force)?;
+    check(cx, members, MembershipRequest::Promote(node), asked.force)?;
     Ok(change(NodeChange::Promote { node }))
 }
 
@@ -167,7 +167,7 @@ pub(crate) fn remove(
 ) -> Result<Intent, Exception> {
     let asked: NodeRequest = input.read()?;
     let node = NodeId(asked.node_id);
-    check(cx, members, Wish::Remove(node), asked.force)?;
+    check(cx, members, MembershipRequest::Remove(node), asked.force)?;
     Ok(change(NodeChange::Remove { node }))
 }
 
@@ -179,7 +179,7 @@ pub(crate) fn transfer(
 ) -> Result<Intent, Exception> {
     let asked: NodeRequest = input.read()?;
     let node = NodeId(asked.node_id);
-    check(cx, members, Wish::Lead(node), false)?;
+    check(cx, members, MembershipRequest::Lead(node), false)?;
     Ok(if node == members.leader {
         Intent::Already(Outcome::of(Reply::Node(node)))
     } else {
@@ -196,7 +196,7 @@ pub(crate) fn changed(_: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Excep
 fn check(
     cx: &Context<'_>,
     members: &Members,
-    wish: Wish,
+    wish: MembershipRequest,
     is_forced: bool,
 ) -> Result<(), Exception> {
     members::check(cx.state, members, wish, is_forced).map_err(|objection| refused(&objection))

@@ -141,7 +141,7 @@ pub(crate) fn of_revision(
 
 /// What an update says of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Said {
+pub(crate) enum RecentEvent {
     /// Nothing.
     Nothing,
     /// An empty list: no strategy any more, but a launch type.
@@ -154,15 +154,19 @@ pub(crate) enum Said {
 pub(crate) fn of_update(
     cx: &Context<'_>,
     given: &mut Map<String, Value>,
-) -> Result<Said, Exception> {
+) -> Result<RecentEvent, Exception> {
     let said = given.remove(STRATEGY).filter(|said| !said.is_null());
     let is_said = said.is_some();
     let strategy = read_weighed(cx, &items(said)?)?;
     if !strategy.is_empty() {
         given.insert(STRATEGY.into(), render::strategy(&strategy));
-        return Ok(Said::Strategy);
+        return Ok(RecentEvent::Strategy);
     }
-    Ok(if is_said { Said::None } else { Said::Nothing })
+    Ok(if is_said {
+        RecentEvent::None
+    } else {
+        RecentEvent::Nothing
+    })
 }
 
 fn items(value: Option<Value>) -> Result<Vec<Item>, Exception> {

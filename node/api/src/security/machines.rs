@@ -4,7 +4,7 @@ use quorate_aws::exception::Exception;
 use quorate_core::ids::{ClusterName, InstanceId};
 use quorate_core::state::InstanceStatus;
 use quorate_core::table::RowKey;
-use quorate_core::{Mint, State};
+use quorate_core::{IdGenerator, State};
 use quorate_pki::{JoinToken, MachineRole};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -152,8 +152,8 @@ fn enroll_agent(
         _ => {}
     }
     token.data.consume(cx)?;
-    let instance =
-        adopted(cx, request, &cluster)?.unwrap_or_else(|| Mint::new(entropy::bytes()).instance());
+    let instance = adopted(cx, request, &cluster)?
+        .unwrap_or_else(|| IdGenerator::new(entropy::bytes()).instance());
     token.data.instance = Some(instance);
     let machine = Machine {
         instance,

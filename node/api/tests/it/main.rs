@@ -68,7 +68,7 @@ use quorate_core::run_request::decide;
 use quorate_core::state::{ContainerStatus, Health, InstanceVersion, Resources, TaskStatus};
 use quorate_core::version::Raise;
 use quorate_core::{
-    ArnScope, Command, Entry, Item, Liveness, Millis, Mint, Policy, Rejection, Reply, State,
+    ArnScope, Command, Entry, IdGenerator, Item, Liveness, Millis, Policy, Rejection, Reply, State,
     StateVersion, apply, reconcile, snapshot,
 };
 use serde_json::{Value, json};
@@ -86,7 +86,7 @@ pub(crate) struct TestApi {
     pub(crate) arn_scope: ArnScope,
     pub(crate) caller: Caller,
     rights: access::RightsCache,
-    mint: Mint,
+    mint: IdGenerator,
     /// Of the call that is under way.
     request: RequestId,
     /// Time that passed in which nothing happened.
@@ -118,7 +118,7 @@ impl TestApi {
                 context: quorate_aws::sigv4::CallContext::internal(),
             },
             rights: access::RightsCache::default(),
-            mint: Mint::new([7; 32]),
+            mint: IdGenerator::new([7; 32]),
             request: RequestId::from_u128(0),
             idle_ms: 0,
             keychain: Keychain::new([7; 32]),

@@ -120,7 +120,7 @@ fn happen(api: &mut TestApi, actions: &[Action], reason: &str) -> usize {
         let Some(command) = matcher.decide(
             &cx,
             all.filter(|(point, _)| *point > from),
-            (from, Point::behind(index)),
+            (from, Point::after(index)),
             false,
         ) else {
             return commands;

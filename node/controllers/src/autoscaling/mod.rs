@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use quorate_core::command::ServiceUpdate;
 use quorate_core::documents::Document;
 use quorate_core::state::{DesiredStatus, Rollout, Service, TaskStatus};
-use quorate_core::{Command, Millis, Mint, State};
+use quorate_core::{Command, IdGenerator, Millis, State};
 use quorate_proto::monitoring::{NodeReply, SeriesRange};
 use quorate_resources::cloudwatch::Alarm;
 
@@ -52,7 +52,7 @@ impl Controller for Autoscaling {
         }
     }
 
-    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut Mint) -> Step {
+    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut IdGenerator) -> Step {
         let Some(mut evaluation) = self.evaluation.take() else {
             return Step::waiting_for(Wake::Table);
         };

@@ -14,7 +14,7 @@ use quorate_core::placement::{Constraint, Need, Pool, Rules};
 use quorate_core::state::{
     CapacityProvider, Instance, InstanceStatus, ProviderStatus, Task, WaitingTask,
 };
-use quorate_core::{Mint, State, StateVersion};
+use quorate_core::{IdGenerator, State, StateVersion};
 
 use self::demand::{Demand, machines_needed};
 use self::lifecycle::backoff_ms;
@@ -35,7 +35,7 @@ impl Controller for Machines {
     const GATHER_MS: u64 = 500;
     const CALLS_MAX: usize = 16;
 
-    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut Mint) -> Step {
+    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut IdGenerator) -> Step {
         if !observed.finished.is_empty() {
             let results = observed
                 .finished

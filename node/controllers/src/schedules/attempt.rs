@@ -3,7 +3,7 @@
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::run_request::decide;
 use quorate_core::state::{StopCode, TaskStatus};
-use quorate_core::{Command, Mint, explain};
+use quorate_core::{Command, IdGenerator, explain};
 
 use super::{Attempt, Change, calls};
 use quorate_api::automation::runs::{self, Run, RunningTask, Status};
@@ -170,7 +170,11 @@ pub(super) fn refuse(
 }
 
 /// RunTask as the target's role: all of its tasks, or none.
-fn place(cx: &Context<'_>, invocation: &Invocation, mint: &mut Mint) -> Result<Command, Refusal> {
+fn place(
+    cx: &Context<'_>,
+    invocation: &Invocation,
+    mint: &mut IdGenerator,
+) -> Result<Command, Refusal> {
     let (caller, input, operation) = (
         invocation.assume_role(cx)?,
         invocation.run_task()?,

@@ -22,7 +22,7 @@ use quorate_api::events::rules::Rule;
 use quorate_api::records::{Changes, Record, Unparsed};
 use quorate_api::scheduler::schedules::Schedule;
 use quorate_core::table::Row;
-use quorate_core::{Command, Entry, Item, Millis, Mint, State, apply};
+use quorate_core::{Command, Entry, IdGenerator, Item, Millis, State, apply};
 use quorate_resources::Resource as _;
 
 pub use self::calls::{HttpCall, finish_call};
@@ -67,7 +67,7 @@ struct Change<'a> {
     commands: Vec<Command>,
     call: Option<HttpCall>,
     attempts: Vec<Attempt>,
-    mint: &'a mut Mint,
+    mint: &'a mut IdGenerator,
 }
 
 /// The controller. Its work does not grow with the number of schedules.
@@ -80,7 +80,12 @@ impl Controller for Schedules {
     /// A further call is made when its attempt has expired.
     const CALLS_MAX: usize = 256;
 
-    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, mint: &mut Mint) -> Step {
+    fn reconcile(
+        &mut self,
+        cx: &Context<'_>,
+        observed: Observations,
+        mint: &mut IdGenerator,
+    ) -> Step {
         let results = observed
             .finished
             .iter()
@@ -138,7 +143,7 @@ pub fn has_work(state: &State, now: Millis) -> bool {
 }
 
 /// Decides on what is due at `cx.now`, each command on the state after those before it. Unless `is_clock_trusted`, what seems long overdue is left.
-pub(crate) fn act_on_due(cx: &Context<'_>, is_clock_trusted: bool, mint: &mut Mint) -> Step {
+pub(crate) fn act_on_due(cx: &Context<'_>, is_clock_trusted: bool, mint: &mut IdGenerator) -> Step {
     if !has_work(cx.state, cx.now) {
         return Step::default();
     }
@@ -200,7 +205,7 @@ pub(crate) fn act_on_due(cx: &Context<'_>, is_clock_trusted: bool, mint: &mut Mi
 }
 
 /// Applies a command to the view, and returns whether it was accepted.
-fn try_on(view: &mut State, command: &Command, at: Millis, mint: &mut Mint) -> bool {
+fn try_on(view: &mut State, command: &Command, at: Millis, mint: &mut IdGenerator) -> bool {
     let items = vec![Item {
         request: mint.request(),
         command: command.clone(),

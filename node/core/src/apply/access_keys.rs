@@ -78,7 +78,7 @@ impl Applier<'_> {
         key.ok_or_else(|| AccessKeyRejection::NotFound(id.to_owned()))
     }
 
-    /// Somebody has to be able to call when this key is not there any more.
+    /// Another usable key must remain.
     fn check_another(&self, key: &AccessKey) -> Result<(), AccessKeyRejection> {
         let mut others = self.state.access_keys().filter(|one| one.id != key.id);
         if key.status == KeyStatus::Active && !others.any(|one| one.status == KeyStatus::Active) {

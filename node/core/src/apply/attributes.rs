@@ -1,4 +1,4 @@
-//! What people say of instances: custom attributes, put and deleted; and whether an instance takes tasks.
+//! Operators' changes to instances: custom attributes, and whether an instance takes tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -70,7 +70,7 @@ impl Applier<'_> {
                 .live_tasks_on(&instance)
                 .map(|task| task.id)
                 .collect();
-            tasks.iter().for_each(|task| self.stir(task));
+            tasks.iter().for_each(|task| self.mark_due(task));
         }
         Reply::Instances(done)
     }
@@ -103,7 +103,7 @@ impl Applier<'_> {
             self.welcome(before.as_ref(), id);
         }
         for cluster in &clusters {
-            self.stir_followers(cluster);
+            self.mark_followers_due(cluster);
         }
         ids
     }

@@ -1,4 +1,4 @@
-//! Moves of a service's tasks that begin and end; and who looks when an instance comes.
+//! Starts and ends the moves that rebalance a service, and marks services for a check when an instance is added.
 
 use super::Applier;
 use crate::command::Change;

@@ -106,7 +106,7 @@ impl Applier<'_> {
         }
     }
 
-    /// What is to run on a provider may: its cluster has it.
+    /// Checks that the provider is attached to the cluster.
     pub(super) fn check_attached(
         &self,
         cluster: &ClusterName,

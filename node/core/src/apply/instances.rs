@@ -53,7 +53,7 @@ impl Applier<'_> {
         let id = instance.id;
         self.touch(Change::Instance(id));
         self.put_instance(instance);
-        self.stir_followers(&new.cluster);
+        self.mark_followers_due(&new.cluster);
         self.welcome(before.as_ref(), id);
         Ok(reply)
     }
@@ -105,7 +105,7 @@ impl Applier<'_> {
                 cluster: instance.cluster,
             });
         }
-        // Nobody speaks for a machine whose own agent does.
+        // Reports through the API are refused for an instance whose agent is connected.
         if instance.connected && !new.connected {
             return Err(Rejection::InstanceHasAgent(id));
         }
@@ -189,7 +189,7 @@ impl Applier<'_> {
         self.cut_off(&mut instance);
         let (incarnation, cluster) = (instance.incarnation, instance.cluster.clone());
         self.put_instance(instance);
-        self.stir_followers(&cluster);
+        self.mark_followers_due(&cluster);
         self.touch(Change::Instance(id));
         Ok(Reply::Instance { id, incarnation })
     }
@@ -305,7 +305,7 @@ impl Applier<'_> {
             let lost: Vec<Task> = tasks.filter(|it| it.lost_at.is_some()).cloned().collect();
             lost.into_iter().for_each(|task| self.set_lost(task, None));
         }
-        self.stir_followers(&before.cluster);
+        self.mark_followers_due(&before.cluster);
         self.welcome(Some(&before), id);
         Ok(Reply::Done)
     }

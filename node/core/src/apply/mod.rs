@@ -38,8 +38,7 @@ use crate::version::StateVersion;
 
 /// How long a request id is remembered: longer than any caller goes on trying.
 pub(crate) const REQUEST_KEPT_MS: u64 = 5 * 60 * 1000;
-/// What one entry adds at most to the time that the state has lived through. A leader's clock may jump ahead by hours: its callers are still
-/// the same, and go on trying.
+/// The most that one entry advances the retention clock. A leader's clock may jump ahead by hours while its callers are still retrying.
 const LIVED_PER_ENTRY_MS: u64 = 60_000;
 /// How long a client token is remembered: a day, as long as people retry by hand.
 pub(crate) const TOKEN_KEPT_MS: u64 = 24 * 60 * 60 * 1000;
@@ -56,7 +55,7 @@ pub fn apply(state: &mut State, index: u64, entry: &Entry) -> Applied {
     applied
 }
 
-/// The same, with what each command did told apart: for whoever asks about the past.
+/// The same, with each command's effects reported separately, for the history.
 pub fn apply_each(state: &mut State, index: u64, entry: &Entry) -> Vec<Applied> {
     begin(state, index, entry.at);
     let mut each = Vec::with_capacity(entry.items.len());
@@ -91,7 +90,7 @@ fn forget(state: &mut State) {
     state.table.expire(state.now, FORGET_PER_ENTRY);
 }
 
-/// Starts tasks in a view for whoever plans on from there: they were placed on it, and fit.
+/// Starts tasks in a planning view. They were placed on that view, so they fit.
 pub(crate) fn foresee(view: &mut State, tasks: &[NewTask]) {
     let mut applier = Applier::of(view);
     for new in tasks {
@@ -252,7 +251,7 @@ impl Applier<'_> {
             Command::PlaceTasks(step) => self.place_tasks(step),
             Command::Transact(transaction) => {
                 self.state.table.transact(transaction)?;
-                self.stir_alarm_watchers(transaction);
+                self.mark_alarm_watchers_due(transaction);
                 Ok(Reply::Transaction(transaction.response.clone()))
             }
             Command::SetRuntimeHealth {
@@ -315,14 +314,14 @@ impl Applier<'_> {
 
     fn touch(&mut self, change: Change) {
         if let Change::Task { task, .. } = &change {
-            self.stir(task);
+            self.mark_due(task);
         }
         self.changes.insert(change);
     }
 }
 
-/// Whether doing the command twice would do more than doing it once. Reports and duties are the most frequent commands, and
-/// repeating them is harmless: remembering them would only fill the table.
+/// Whether the command is not idempotent. Reports and reconciliation are the most frequent commands and are idempotent, so remembering them would
+/// only fill the table.
 fn is_worth_remembering(command: &Command) -> bool {
     match command {
         Command::CreateCluster { .. }

@@ -1,4 +1,4 @@
-//! Nodes make themselves known, each with the one disk it votes with; they are invited, come, and leave for good.
+//! Node records: each node with the one disk that it votes with, and its invitation, arrival and permanent removal.
 
 use quorate_bugs::{Bug, is_seeded};
 

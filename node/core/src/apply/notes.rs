@@ -72,7 +72,7 @@ impl Applier<'_> {
             })
             .collect();
         self.state.put_service(service);
-        // The end of one makes room for the next: it is told first.
+        // The end of one makes room for the next, so its event comes first.
         let (begun, ended): (Vec<_>, Vec<_>) = news.into_iter().partition(has_begun);
         ended
             .into_iter()
@@ -80,8 +80,8 @@ impl Applier<'_> {
             .for_each(|what| self.note(what));
     }
 
-    /// What a service says, where it has a name. The rest (tasks started and stopped) shows in its tasks.
-    pub(super) fn note_said(&mut self, service: &ServiceKey, event: &NewEvent) {
+    /// Emits a service's events that have a name. The others (tasks started and stopped) show in its tasks' events.
+    pub(super) fn note_service_events(&mut self, service: &ServiceKey, event: &NewEvent) {
         let action = match (event.topic, event.of) {
             (Some(Topic::SteadyState), None) => Action::SteadyState,
             (Some(Topic::SteadyState), Some(_)) => Action::TaskSetSteadyState,
@@ -98,7 +98,7 @@ impl Applier<'_> {
         }));
     }
 
-    /// What the scheduler did with a service without saying so.
+    /// Emits a scheduler's action that has no service event.
     pub(super) fn note_action(&mut self, service: &ServiceKey, action: Action) {
         self.note(What::Service(ServiceAction {
             service: service.clone(),

@@ -134,7 +134,7 @@ impl Applier<'_> {
                 task.last = TaskStatus::Running;
                 task.version += 1;
             }
-            // Agents speak of PENDING, RUNNING and STOPPED only; the rest belongs to the control plane.
+            // Agents report only PENDING, RUNNING and STOPPED; the control plane sets the other statuses.
             TaskStatus::Provisioning
             | TaskStatus::Pending
             | TaskStatus::Activating

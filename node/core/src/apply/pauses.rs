@@ -1,4 +1,4 @@
-//! Deployments that wait: pauses begin at the stage of their hook, and end by what somebody says, or by time.
+//! Paused deployments: a pause starts at the stage of its hook, and ends by a call or a timeout.
 
 use super::Applier;
 use crate::command::{HookStart, Rejection, Reply};

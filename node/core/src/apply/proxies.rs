@@ -44,7 +44,7 @@ impl Applier<'_> {
             self.withdraw_votes(id);
         }
         if frees_ports {
-            self.stir_followers(&cluster);
+            self.mark_followers_due(&cluster);
         }
         Ok(Reply::Done)
     }

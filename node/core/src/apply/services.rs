@@ -60,7 +60,7 @@ impl Applier<'_> {
         Ok(Reply::Service(key()))
     }
 
-    /// What the client's token made before: the same service, whatever became of it, or a conflict.
+    /// The result of an earlier call with this client token: the same service, in its current state, or a conflict.
     fn made_before(&self, new: &NewService) -> Option<Result<Reply, Rejection>> {
         let token = new.token.as_deref()?;
         let record = self.state.service_token(&new.key.cluster, token)?;
@@ -104,7 +104,7 @@ impl Applier<'_> {
         }
     }
 
-    /// What is deployed must exist, under a new number, and be ACTIVE unless the service runs it already.
+    /// The definition must exist, and be ACTIVE unless the service already runs it. The deployment's id must be new.
     pub(super) fn check_deployment(
         &self,
         key: &ServiceKey,
@@ -159,7 +159,7 @@ impl Applier<'_> {
         self.forget_rollouts(service);
     }
 
-    /// What a deployment brings, for as long as it is needed.
+    /// Stores a deployment's revision, for as long as it is needed.
     pub(super) fn put_revision_of(&mut self, service: &ServiceKey, new: &NewDeployment) {
         self.state.put_revision(Revision {
             image_digests: std::collections::BTreeMap::new(),
@@ -312,7 +312,7 @@ impl Applier<'_> {
         Ok(Reply::Deployment(id))
     }
 
-    /// Tasks that no service has, or that have ended, are left alone: the caller is told so from the state.
+    /// Tasks without a service, and ended ones, are skipped; the response reports them from the state.
     pub(super) fn protect_tasks(&mut self, tasks: &[TaskId], for_ms: Option<u64>) -> Reply {
         let until = for_ms.map(|span_ms| self.now.plus_ms(span_ms));
         let mut protected = Vec::new();

@@ -1,4 +1,4 @@
-//! What the scheduler decided about a service, carried out whole or refused; and what a task's fate means for its service.
+//! Applies or rejects a scheduler's step for a service as a whole, and updates a service when its tasks change.
 
 use quorate_bugs::{Bug, is_seeded};
 
@@ -7,19 +7,19 @@ use super::tasks::Origin;
 use super::{Applier, task_sets};
 use crate::command::{
     Change, NewEvent, NewTask, NewWaiting, Rejection, Reply, ServiceStart, ServiceStep,
-    ServiceStop, Turn,
+    ServiceStop, Transition,
 };
 use crate::events::Action;
 use crate::ids::{ClusterName, DeploymentId, InstanceId, ServiceKey, TaskId};
 use crate::monitoring::ALARM;
 use crate::state::health::was_steady;
 use crate::state::{
-    Deployment, EVENTS_KEPT, Membership, Rollback, Rollout, RolloutStatus, Said, Service,
+    Deployment, EVENTS_KEPT, Membership, RecentEvent, Rollback, Rollout, RolloutStatus, Service,
     ServiceEvent, ServiceStatus, Stability, StopCode, Task, Topic,
 };
 use crate::table::Transaction;
 
-/// Which instance came closest to taking a task goes back and forth with whatever else is placed: so many words about it are not repeated.
+/// The instance that came closest to taking a task changes with other placements, so this many recent messages are not repeated.
 const PLACEMENTS_REMEMBERED: usize = 8;
 
 impl Applier<'_> {
@@ -62,7 +62,7 @@ impl Applier<'_> {
                 .retain(|said| said.of.is_some() || said.topic != *topic);
         }
         for (set, topic) in &step.settled_of {
-            let is_it = |said: &Said| said.of == Some(*set) && said.topic == *topic;
+            let is_it = |said: &RecentEvent| said.of == Some(*set) && said.topic == *topic;
             service.said.retain(|said| !is_it(said));
         }
         for event in &step.events {
@@ -85,7 +85,7 @@ impl Applier<'_> {
             self.note_action(&step.key, Action::RebalancingCompleted);
         }
         for event in &step.events {
-            self.note_said(&step.key, event);
+            self.note_service_events(&step.key, event);
         }
         Ok(Reply::Done)
     }
@@ -145,12 +145,12 @@ impl Applier<'_> {
         Ok(service.changes != step.seen_changes)
     }
 
-    /// Whether the turn speaks of deployments that are there, and takes none away in which the same step starts a task.
-    fn fits(&self, service: &Service, step: &ServiceStep, turn: &Turn) -> bool {
+    /// Whether the transition names existing deployments, and removes none in which the same step starts a task.
+    fn fits(&self, service: &Service, step: &ServiceStep, turn: &Transition) -> bool {
         let is_listed = |id: &DeploymentId| service.deployment(*id).is_some();
         let is_set = |id: &DeploymentId| service.task_set(*id).is_some();
         let rolls = |id: &DeploymentId| is_listed(id) && !is_set(id);
-        // Who waits after the step.
+        // The tasks that wait after the step.
         let waiting = || {
             let stays = |one: &&NewWaiting| step.stop.iter().all(|stop| stop.task != one.id);
             let known = self.state.waiting_of(&service.key).map(|one| &one.new);
@@ -165,12 +165,12 @@ impl Applier<'_> {
             !members.any(is_of) && step.start.iter().all(|start| start.deployment != *id)
         };
         match turn {
-            Turn::Want(_) | Turn::EndMove => true,
-            Turn::Move(moving) => self.may_leave(service, moving),
-            Turn::Recover(id) => is_listed(id),
-            Turn::Complete(id) | Turn::TimeOut(id) => rolls(id),
-            Turn::Fail { deployment, .. } => rolls(deployment),
-            Turn::Pause { deployment, stage } => {
+            Transition::Want(_) | Transition::EndMove => true,
+            Transition::Move(moving) => self.may_leave(service, moving),
+            Transition::Recover(id) => is_listed(id),
+            Transition::Complete(id) | Transition::TimeOut(id) => rolls(id),
+            Transition::Fail { deployment, .. } => rolls(deployment),
+            Transition::Pause { deployment, stage } => {
                 let record = self.state.service_deployment(*deployment);
                 let mut pauses = record.into_iter().flat_map(|one| &one.pauses);
                 let round = service
@@ -178,55 +178,55 @@ impl Applier<'_> {
                     .map_or(0, |one| one.round_of(*stage));
                 rolls(deployment) && !pauses.any(|one| (one.stage, one.round) == (*stage, round))
             }
-            Turn::RollBack { from, to, .. } => {
+            Transition::RollBack { from, to, .. } => {
                 let known = self.state.revision(*to);
                 rolls(from) && known.is_some_and(|revision| revision.service == service.key)
             }
-            Turn::Shift {
+            Transition::Shift {
                 deployment,
                 position,
             } => service.green().is_some_and(|(green, traffic)| {
                 green.id == *deployment && traffic.position + 1 == *position
             }),
-            Turn::Stabilize { set, .. } => is_set(set),
-            Turn::Retire(id) => is_listed(id) && is_empty(id),
-            Turn::End => {
+            Transition::Stabilize { set, .. } => is_set(set),
+            Transition::Retire(id) => is_listed(id) && is_empty(id),
+            Transition::End => {
                 let mut live = self.state.live_tasks_of(&service.key);
                 step.start.is_empty() && live.next().is_none() && waiting().next().is_none()
             }
         }
     }
 
-    fn turn(&mut self, service: &mut Service, turn: &Turn) {
+    fn turn(&mut self, service: &mut Service, turn: &Transition) {
         match turn {
-            Turn::Want(count) => self.want(service, *count),
-            Turn::Recover(id) => self.edit(service, *id, |one| one.failed_in_row = 0),
-            Turn::Complete(id) => self.complete(service, *id),
-            Turn::Fail {
+            Transition::Want(count) => self.want(service, *count),
+            Transition::Recover(id) => self.edit(service, *id, |one| one.failed_in_row = 0),
+            Transition::Complete(id) => self.complete(service, *id),
+            Transition::Fail {
                 deployment,
                 reason,
                 tripped,
             } => self.fail(service, *deployment, reason, *tripped),
-            Turn::RollBack {
+            Transition::RollBack {
                 from,
                 to,
                 reason,
                 back_reason,
             } => self.roll_back(service, (*from, *to), reason, back_reason),
-            Turn::Pause { deployment, stage } => self.pause(service, *deployment, *stage),
-            Turn::TimeOut(id) => self.time_out(*id),
-            Turn::Shift { position, .. } => self.advance_traffic(service, *position),
-            Turn::Move(moving) => self.begin_move(service, *moving),
-            Turn::EndMove => service.balance.moving = None,
-            Turn::Stabilize { set, stability } => {
+            Transition::Pause { deployment, stage } => self.pause(service, *deployment, *stage),
+            Transition::TimeOut(id) => self.time_out(*id),
+            Transition::Shift { position, .. } => self.advance_traffic(service, *position),
+            Transition::Move(moving) => self.begin_move(service, *moving),
+            Transition::EndMove => service.balance.moving = None,
+            Transition::Stabilize { set, stability } => {
                 let mut all = service.deployments.iter_mut();
                 let one = all.find(|one| one.id == *set);
                 if let Some(set) = one.and_then(|one| one.set.as_mut()) {
                     set.stabilize(*stability, self.now);
                 }
             }
-            Turn::Retire(id) => self.retire(service, *id),
-            Turn::End => {
+            Transition::Retire(id) => self.retire(service, *id),
+            Transition::End => {
                 service.status = ServiceStatus::Inactive;
                 let left: Vec<_> = service.deployments.iter().map(|one| one.id).collect();
                 for id in left {
@@ -369,11 +369,11 @@ impl Applier<'_> {
     fn say(&mut self, service: &mut Service, event: &NewEvent) {
         service.event_count += 1;
         if let Some(topic) = event.topic {
-            let is_about = |said: &Said| said.topic == topic && said.of == event.of;
+            let is_about = |said: &RecentEvent| said.topic == topic && said.of == event.of;
             service
                 .said
                 .retain(|said| !is_about(said) || said.message != event.message);
-            service.said.push(Said {
+            service.said.push(RecentEvent {
                 topic,
                 of: event.of,
                 message: event.message.clone(),
@@ -401,15 +401,15 @@ impl Applier<'_> {
     }
 
     /// A task changes that is not STOPPED: its service is to be looked at.
-    pub(super) fn stir(&mut self, task: &TaskId) {
+    pub(super) fn mark_due(&mut self, task: &TaskId) {
         let live = self.state.task(task).filter(|task| task.holds_resources());
         if let Some(key) = live.and_then(Task::service_key) {
-            self.stir_service(&key);
+            self.mark_service_due(&key);
         }
     }
 
     /// Something changed that the service is to look at.
-    pub(super) fn stir_service(&mut self, key: &ServiceKey) {
+    pub(super) fn mark_service_due(&mut self, key: &ServiceKey) {
         let service = self.state.service(key).cloned();
         let mut service = service.expect("a task's service is never removed");
         service.changes += 1;
@@ -419,7 +419,7 @@ impl Applier<'_> {
     }
 
     /// Makes the services look again whose deployment is watching an alarm that a transaction has changed.
-    pub(super) fn stir_alarm_watchers(&mut self, transaction: &Transaction) {
+    pub(super) fn mark_alarm_watchers_due(&mut self, transaction: &Transaction) {
         let changed = transaction
             .puts
             .iter()
@@ -447,11 +447,11 @@ impl Applier<'_> {
             .map(|service| service.key.clone())
             .collect::<Vec<_>>()
         {
-            self.stir_service(&key);
+            self.mark_service_due(&key);
         }
     }
 
-    /// A task is lost to its service: told to stop, ended or no longer healthy.
+    /// A service has lost a task: it is stopping, has ended or is no longer healthy.
     pub(super) fn note_loss(&mut self, task: &Task) {
         if let Some(mut service) = self.service_of(task) {
             self.count_loss(&mut service, task);
@@ -459,7 +459,7 @@ impl Applier<'_> {
         }
     }
 
-    /// A task ends. Ended before it was healthy for a while, and nobody asked it to: a failure of its deployment.
+    /// A task ends. If that was not requested and it had not been healthy for a while, it counts as a failure of its deployment.
     pub(super) fn note_end(&mut self, task: &Task) {
         let Some(mut service) = self.service_of(task) else {
             return;
@@ -499,9 +499,9 @@ impl Applier<'_> {
         self.state.service(&key).cloned()
     }
 
-    /// Instances of the cluster changed: whoever follows them is to look.
-    pub(super) fn stir_followers(&mut self, cluster: &ClusterName) {
-        self.stir_queues(cluster);
+    /// The cluster's instances have changed, so the services that depend on them become due.
+    pub(super) fn mark_followers_due(&mut self, cluster: &ClusterName) {
+        self.mark_queues_due(cluster);
         let clusters = self.state.hosted_by(cluster);
         let following: Vec<ServiceKey> = clusters
             .iter()
@@ -521,7 +521,7 @@ impl Applier<'_> {
 }
 
 /// A task set is steady only if no task of it was lost meanwhile.
-fn is_settling(turn: &Turn) -> bool {
-    matches!(turn, Turn::Shift { .. })
-        || matches!(turn, Turn::Stabilize { stability, .. } if *stability == Stability::SteadyState)
+fn is_settling(turn: &Transition) -> bool {
+    matches!(turn, Transition::Shift { .. })
+        || matches!(turn, Transition::Stabilize { stability, .. } if *stability == Stability::SteadyState)
 }

@@ -1,4 +1,4 @@
-//! Tags, put and taken away. They decide nothing: what is touched is so for whoever watches.
+//! Adds and removes tags. No decision depends on them; the resource is marked as changed only for watchers.
 
 use super::Applier;
 use crate::command::{Change, Rejection, Reply, Tagged};

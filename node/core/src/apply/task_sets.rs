@@ -151,7 +151,7 @@ impl Applier<'_> {
         }
     }
 
-    /// Who created it with a token may still ask again.
+    /// Its creator may still retry with the client token.
     fn remember_task_set(&mut self, service: &ServiceKey, deployment: Deployment) {
         let token = deployment.set.as_ref().and_then(|set| set.token.as_ref());
         let Some(token) = token.map(|token| token.token.clone()) else {

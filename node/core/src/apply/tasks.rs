@@ -1,4 +1,4 @@
-//! Tasks: started where the leader placed them, told to stop, ended without their agent, forgotten.
+//! Tasks: started where the leader placed them, stopped, ended without their agent, and deleted after retention.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 
@@ -22,7 +22,7 @@ fn in_hash_order(ids: &mut Vec<TaskId>) {
     ids.extend(hashed);
 }
 
-/// Who starts a task.
+/// The origin of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
     /// RunTask, StartTask.
@@ -90,8 +90,8 @@ impl Applier<'_> {
         })
     }
 
-    /// Checks all before any is started, and gives the instances as they will be. Tasks of one command may share an instance.
-    /// A service goes on with an INACTIVE definition, nobody else starts anything of one.
+    /// Checks all before any is started, and returns the instances as they will be. Tasks of one command may share an instance. Only a service may
+    /// start tasks of an INACTIVE definition.
     pub(super) fn check_all(
         &self,
         tasks: &[&NewTask],
@@ -137,7 +137,7 @@ impl Applier<'_> {
         Ok(view)
     }
 
-    /// Whether the id may be the task's: nobody's, or that of a task that waits for just this.
+    /// Whether the id is unused, or belongs to the waiting task that this one places.
     fn is_free_for(&self, new: &NewTask, origin: Origin) -> bool {
         let waiting = self.state.waiting_task(&new.id);
         let is_unknown = self.state.task(&new.id).is_none();
@@ -383,7 +383,7 @@ impl Applier<'_> {
         self.touch(Change::Instance(instance.id));
         let host = instance.cluster.clone();
         self.put_instance(instance);
-        self.stir_queues(&host);
+        self.mark_queues_due(&host);
     }
 }
 

@@ -204,7 +204,7 @@ impl Applier<'_> {
                 task: *task,
             });
         }
-        // An older agent never confirms a stop, but once it reports again it has been told.
+        // An older agent never confirms a stop, but once it reports again it has received it.
         let is_told = holder.is_reporting() && !holder.knows_generations();
         let is_unconfirmed = holder.sticky_volumes[name].unconfirmed_stop.is_some() && !is_told;
         if (is_unconfirmed || !tasks.is_empty()) && !force && !is_seeded(Bug::ReleaseUnchecked) {
@@ -312,7 +312,7 @@ impl Applier<'_> {
         let cluster = instance.cluster.clone();
         self.put_instance(instance);
         self.touch(Change::Instance(id));
-        self.stir_followers(&cluster);
+        self.mark_followers_due(&cluster);
         Reply::Instances(vec![id])
     }
 }

@@ -1,4 +1,4 @@
-//! Tasks that wait for room with their capacity provider: they join, are placed, are stopped before that, and are forgotten.
+//! Tasks that wait for capacity of their provider: queued, placed, stopped while queued, and deleted after retention.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ impl Applier<'_> {
             let id = &new.wish.definition;
             let definition = self.state.definition(id);
             let definition = definition.ok_or_else(|| Rejection::DefinitionNotFound(id.clone()))?;
-            // A service goes on with what it has, and counts whom it lets wait before.
+            // A service keeps its definition, and has already counted its waiting tasks.
             if definition.status != DefinitionStatus::Active && service.is_none() {
                 return Err(Rejection::DefinitionInactive(id.clone()));
             }
@@ -115,7 +115,7 @@ impl Applier<'_> {
             self.touch(Change::Waiting(id));
             self.put_waiting(task);
             match service {
-                Some(service) => self.stir_service(&service),
+                Some(service) => self.mark_service_due(&service),
                 None => self.close_queue(&cluster),
             }
         }
@@ -130,8 +130,8 @@ impl Applier<'_> {
         }
     }
 
-    /// Room may have become free on the instances of `host`: whoever waits for them is to be looked at.
-    pub(super) fn stir_queues(&mut self, host: &ClusterName) {
+    /// Capacity may have become free on the instances of `host`, so the queues that wait for them become due.
+    pub(super) fn mark_queues_due(&mut self, host: &ClusterName) {
         let waits_there = |queue: &&Queue| {
             queue.cluster == *host || self.state.fargate_host(&queue.cluster) == *host
         };

@@ -42,7 +42,7 @@ pub struct AliasSpec {
     pub port: u16,
     /// The group of the tasks behind it.
     pub group: String,
-    /// What they speak.
+    /// Their protocol.
     pub protocol: AppProtocol,
     /// 0: none.
     pub idle_timeout_s: u32,

@@ -84,7 +84,7 @@ pub struct IngressInstance {
 pub struct ConnectClient {
     /// The namespace's name.
     pub namespace: String,
-    /// The task's own address. Without one it cannot be told apart from other containers of its machine.
+    /// The task's own address. Without one it cannot be distinguished from other containers of its machine.
     pub address: Option<Ipv4Addr>,
     /// Its instance.
     pub instance: InstanceId,

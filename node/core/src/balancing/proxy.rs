@@ -36,7 +36,7 @@ pub struct Proxy {
     pub status: ProxyStatus,
 }
 
-/// What a proxy says about itself.
+/// A proxy's own status report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProxyStatus {
     /// It sends no new request to a task whose drain began at or before this log index.

@@ -41,7 +41,7 @@ pub struct RegisteredTarget {
     pub id: String,
     /// Its port.
     pub port: u16,
-    /// What the checkers say.
+    /// The checkers' results.
     pub health: TargetHealth,
     /// Set once it is deregistered.
     pub drains_until: Option<Millis>,

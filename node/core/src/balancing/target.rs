@@ -29,7 +29,7 @@ pub struct TargetSpec {
 /// One membership of a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskTarget {
-    /// What is registered, without the route.
+    /// The registration, without the route.
     pub spec: TargetSpec,
     /// Absent for Service Connect, which goes by the containers' health.
     pub health: Option<TargetHealth>,
@@ -87,7 +87,7 @@ impl TargetHealth {
     }
 }
 
-/// The time between a task leaving its target groups and its agent being told to stop it.
+/// The time between a task leaving its target groups and the stop being sent to its agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drain {
     /// The log index at which it left them.

@@ -1,4 +1,4 @@
-//! What is proposed of access keys. A secret is sealed before it is proposed: neither the log nor a snapshot holds it.
+//! Commands for access keys. A secret is encrypted before it is proposed, so neither the log nor a snapshot holds it in clear.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ pub struct NewAccessKey {
     pub user: String,
     /// Its secret half.
     pub secret: Sealed,
-    /// ARN of who made it; empty for the first of a deployment, which nobody made.
+    /// The ARN of its creator; empty for a deployment's first key.
     pub by: String,
     /// Only where there is no other key: the first of a deployment.
     pub is_first: bool,
@@ -44,7 +44,7 @@ pub struct AccessKeyDeletion {
     pub keeps_one: bool,
 }
 
-/// What is refused of access keys.
+/// Rejections of commands for access keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AccessKeyRejection {
     /// No such key.
@@ -59,7 +59,7 @@ pub enum AccessKeyRejection {
     /// IAM's limit of two keys a user.
     #[error("user {0} has two access keys")]
     TooMany(String),
-    /// Nobody could call any more.
+    /// No usable key would remain.
     #[error("access key {0} is the last one that is Active")]
     Last(String),
     /// The leader's key file is not the one that the others were sealed with.

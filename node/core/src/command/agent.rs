@@ -1,4 +1,4 @@
-//! What agents say: who they are, and what they see of their tasks.
+//! Commands from agents: registration, and reports on their tasks.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ pub struct NewInstance {
     pub resources: Resources,
     /// Where dynamic host ports are taken from.
     pub dynamic_ports: PortRange,
-    /// What it is; the value is empty where there is none.
+    /// Its attributes; a value is empty if there is none.
     pub attributes: BTreeMap<String, String>,
     /// Its tags.
     pub tags: Tags,
@@ -40,7 +40,7 @@ pub struct NewInstance {
     pub version: InstanceVersion,
     /// Its host's name.
     pub hostname: String,
-    /// Whether an agent stands behind it that is told what to run. One that was registered by a call of the API is only known.
+    /// Whether it has an agent that receives assignments. One that was registered through the API has none.
     #[serde(default = "yes")]
     pub connected: bool,
     /// Set if it joins the task network.

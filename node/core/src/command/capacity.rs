@@ -1,4 +1,4 @@
-//! What is proposed of capacity providers, and of tasks that wait for room with one.
+//! Commands for capacity providers, and for tasks that wait for capacity.
 
 use serde::{Deserialize, Serialize};
 
@@ -30,12 +30,12 @@ pub struct NewWaiting {
     /// Its cluster.
     pub cluster: ClusterName,
     /// What it waits for.
-    pub wish: Wish,
+    pub wish: TaskDemand,
     /// What it will take from its instance; no ports yet.
     pub reserved: Reservation,
     /// Its containers, in the definition's order; no bindings yet.
     pub containers: Vec<NewContainer>,
-    /// Who started it; empty if nobody said.
+    /// `startedBy`; empty if it was not given.
     pub started_by: String,
     /// Its tags.
     pub tags: Tags,
@@ -68,9 +68,9 @@ impl NewWaiting {
     }
 }
 
-/// What decides where a waiting task can go: tasks with equal wishes wait for the same room.
+/// The inputs that decide where a waiting task can go. Tasks with equal ones wait for the same capacity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wish {
+pub struct TaskDemand {
     /// What it runs.
     pub definition: DefinitionId,
     /// Whose instances.
@@ -88,7 +88,7 @@ pub struct Wish {
     pub network: NetworkRequest,
 }
 
-/// What a look at the tasks that wait in a cluster came to. All of it or nothing.
+/// The result of one pass over a cluster's waiting tasks. Applied atomically.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueStep {
     /// Whose.

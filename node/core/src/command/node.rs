@@ -1,5 +1,4 @@
-//! What is proposed of the control plane's own nodes. Who votes in the end is Raft's affair: the leader makes the membership follow
-//! these records (`members`).
+//! Commands for the control plane's own nodes. Raft's membership decides which nodes vote; the leader makes it follow these records (`members`).
 
 use serde::{Deserialize, Serialize};
 
@@ -47,13 +46,13 @@ pub struct Joining {
     pub version: String,
 }
 
-/// What is refused of nodes, and what to do.
+/// Rejections of commands for nodes, with their remedies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum NodeRejection {
     /// The id was given before.
     #[error("node id {0} has been given before; try again")]
     Known(NodeId),
-    /// Nobody invited it.
+    /// It has no invitation.
     #[error("node {0} was never invited; run at a member: quorate node join")]
     NotInvited(NodeId),
     /// What it showed is not what it was given.

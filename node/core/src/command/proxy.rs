@@ -8,7 +8,7 @@ use crate::balancing::{CheckFailure, ProxyRole, ProxyStatus};
 use crate::ids::{InstanceId, SessionId};
 use crate::state::HostPort;
 
-/// What the leader decided about one instance's proxy.
+/// The leader's decision about one instance's proxy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProxyAssignment {
     /// Whose.

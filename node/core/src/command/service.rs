@@ -1,4 +1,4 @@
-//! What is proposed of services: what their authors want, and each step that the scheduler decides.
+//! Commands for services: users' changes, and each step that the scheduler decides.
 
 use serde::{Deserialize, Serialize};
 
@@ -56,7 +56,7 @@ pub struct ServiceUpdate {
     pub deploy: Option<NewDeployment>,
 }
 
-/// What the scheduler does about a service at one look. All of it or nothing.
+/// The scheduler's decision about a service in one pass. Applied atomically.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceStep {
     /// Which.
@@ -86,10 +86,10 @@ pub struct ServiceStep {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub wait: Vec<NewWaiting>,
     /// What becomes of its deployments, in this order.
-    pub turns: Vec<Turn>,
-    /// What is said about it.
+    pub turns: Vec<Transition>,
+    /// Its service events.
     pub events: Vec<NewEvent>,
-    /// Topics whose cause is gone: what is said about them next is news.
+    /// Topics whose cause is gone, so that their next event is not suppressed as a repeat.
     pub settled: Vec<Topic>,
     /// The same of its task sets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -131,7 +131,7 @@ pub struct ServiceStop {
 
 /// What becomes of a deployment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Turn {
+pub enum Transition {
     /// A DAEMON service wants this many tasks now.
     Want(u64),
     /// A task became healthy: failures are counted from zero again.
@@ -165,7 +165,7 @@ pub enum Turn {
         /// Where it has come to.
         stage: Stage,
     },
-    /// Nobody said in time how it goes on: its pauses end.
+    /// No decision arrived in time, so its pauses end.
     TimeOut(DeploymentId),
     /// A traffic shift takes its next step.
     Shift {
@@ -182,7 +182,7 @@ pub enum Turn {
     Stabilize {
         /// Which.
         set: DeploymentId,
-        /// What it is now.
+        /// Its new stability.
         stability: Stability,
     },
     /// It has no tasks any more and leaves `deployments[]`, or `taskSets[]`.
@@ -199,7 +199,7 @@ pub struct NewEvent {
     /// Of which task set; `None`: of the service as a whole.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub of: Option<DeploymentId>,
-    /// In ECS's words.
+    /// ECS's text.
     pub message: String,
 }
 

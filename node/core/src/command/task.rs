@@ -1,4 +1,4 @@
-//! What is proposed of tasks: the tasks themselves, placed, and what they were asked for with.
+//! Commands for tasks: the placed tasks, and the parameters of their requests.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ pub struct ClientToken {
     pub token: String,
     /// SHA-256 of the request's parameters: the same token with others is a conflict.
     pub fingerprint: [u8; 32],
-    /// Why not all tasks were placed: whoever comes again with the token hears the same.
+    /// Why not all tasks were placed. A retry with the token gets the same reasons.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missed: Vec<Missed>,
 }
@@ -50,12 +50,12 @@ impl ClientToken {
     }
 }
 
-/// Instances that took no (more) tasks, in the words that the caller was given.
+/// Instances that took no (more) tasks, with the reasons that the caller got.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Missed {
     /// ECS's code.
     pub reason: String,
-    /// What is behind it, where the code does not say.
+    /// The cause, if the code does not identify it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
     /// Which; there may be thousands.
@@ -68,7 +68,7 @@ impl Missed {
     pub fn of(refused: &[Refused]) -> Vec<Self> {
         let mut by_words: BTreeMap<(String, Option<String>), Vec<InstanceId>> = BTreeMap::new();
         let named = &refused[..refused.len().min(MISSED_MAX)];
-        // Neighbours mostly have the same reason, which is put into words once.
+        // Consecutive instances mostly have the same reason, which is formatted once.
         for alike in named.chunk_by(|one, next| one.why == next.why) {
             let words = (alike[0].why.to_string(), alike[0].why.detail());
             let instances = alike.iter().map(|one| one.instance);
@@ -85,8 +85,8 @@ impl Missed {
     }
 }
 
-/// What a call asked of placement. Nothing acts on it any more: where its tasks go is decided. Kept as texts, because an entry must be read
-/// by every later version, whatever has become of the language of its expressions.
+/// The placement rules of a call, kept only for explanations. They are stored as text, because every later version must read the entry, however the
+/// expression language has changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Asked {
     /// Its constraints, without those of the definition.
@@ -116,7 +116,7 @@ pub struct NewTask {
     pub containers: Vec<NewContainer>,
     /// `family:NAME` unless the caller gave another.
     pub group: String,
-    /// Who started it; empty if nobody said.
+    /// `startedBy`; empty if it was not given.
     pub started_by: String,
     /// TaskOverride, verbatim.
     pub overrides: Document,
@@ -136,7 +136,7 @@ pub struct NewTask {
     pub network: Option<Box<TaskNetwork>>,
 }
 
-/// What a task takes from its instance.
+/// The resources that a task reserves on its instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reservation {
     /// CPU units.

@@ -1,4 +1,4 @@
-//! What is proposed of task sets, and what of it is refused.
+//! Commands for task sets, and their rejections.
 
 use serde::{Deserialize, Serialize};
 
@@ -42,7 +42,7 @@ pub struct TaskSetDeletion {
     pub force: bool,
 }
 
-/// What is refused because of task sets.
+/// Rejections of commands for task sets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum TaskSetRejection {
     /// A task set of a service whose controller is not EXTERNAL.

@@ -11,7 +11,7 @@ pub struct VolumeChange {
     pub cluster: ClusterName,
     /// Its name.
     pub name: String,
-    /// What is done.
+    /// The action.
     pub action: VolumeAction,
 }
 

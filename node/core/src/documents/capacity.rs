@@ -10,7 +10,7 @@ pub const STRATEGY_MAX: usize = 20;
 /// One entry of a capacity provider strategy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StrategyItem {
-    /// Who gets tasks.
+    /// The provider.
     pub provider: ProviderName,
     /// How many it gets before others get any.
     #[serde(default)]
@@ -20,7 +20,7 @@ pub struct StrategyItem {
     pub weight: u64,
 }
 
-/// What a cluster runs tasks on.
+/// A cluster's capacity providers and default strategy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Capacity {
     /// The providers that are attached to it.

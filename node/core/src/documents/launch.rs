@@ -1,4 +1,4 @@
-//! What an agent is told to run: a definition with the overrides of one task worked in.
+//! What an agent runs: a definition with one task's overrides applied.
 
 use super::definition::{ContainerSpec, DefinitionSpec, NetworkMode};
 use super::overrides::{ContainerOverride, Overrides};

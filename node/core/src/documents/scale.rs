@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The part of a service's desired count that a task set keeps running. The API has fractions of a percent, of which it keeps six digits:
-/// replicas reckon with whole numbers only.
+/// The part of a service's desired count that a task set keeps running. The API has fractions of a percent, of which six digits are kept, because
+/// replicas compute only with integers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Scale(u32);

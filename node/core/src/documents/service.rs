@@ -21,7 +21,7 @@ pub enum Scheduling {
 }
 
 impl Scheduling {
-    /// ECS's word for it.
+    /// Its name in ECS.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -31,7 +31,7 @@ impl Scheduling {
     }
 }
 
-/// Who decides what is deployed (`deploymentController`).
+/// The `deploymentController`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Controller {
     /// The service scheduler.
@@ -42,7 +42,7 @@ pub enum Controller {
 }
 
 impl Controller {
-    /// ECS's word for it.
+    /// Its name in ECS.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -65,7 +65,7 @@ pub enum Propagation {
 }
 
 impl Propagation {
-    /// ECS's word for it.
+    /// Its name in ECS.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -172,7 +172,7 @@ impl Stage {
         }
     }
 
-    /// ECS's word for it.
+    /// Its name in ECS.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -193,7 +193,7 @@ impl Stage {
 pub struct PauseHook {
     /// Where the deployment waits.
     pub stages: Vec<Stage>,
-    /// For how long, unless somebody says how it goes on.
+    /// Its duration, unless a call ends it earlier.
     pub timeout_ms: u64,
     /// Whether it is rolled back then; otherwise it goes on.
     pub rolls_back: bool,
@@ -202,14 +202,14 @@ pub struct PauseHook {
     pub runs: Option<HookTask>,
 }
 
-/// What a lifecycle hook runs.
+/// The task that a lifecycle hook runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HookTask {
     /// `None`: the task definition that is being deployed.
     pub definition: Option<DefinitionId>,
     /// As RunTask takes them.
     pub overrides: Document,
-    /// Whoever set it, if their rights are limited. The API authorizes each later deployment for them.
+    /// The principal that set it, if its rights are limited. The API authorizes each later deployment for that principal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<Document>,
 }
@@ -228,7 +228,7 @@ pub struct ServiceConstraint {
 pub struct ServiceStrategy {
     /// `spread`, `binpack` or `random`.
     pub kind: String,
-    /// What is spread over, or packed.
+    /// The attribute to spread over, or the resource to pack.
     pub field: String,
 }
 
@@ -306,7 +306,7 @@ impl ServiceSpec {
     }
 }
 
-/// What one deployment brings.
+/// The settings of one service revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevisionSpec {
     /// What its tasks run.

@@ -79,7 +79,7 @@ fn unchecked(task: &Task) -> impl Iterator<Item = &str> {
 }
 
 /// Whether an agent or a proxy has something to report about the task.
-pub(super) fn has_news(state: &State, id: &TaskId) -> bool {
+pub(super) fn has_report(state: &State, id: &TaskId) -> bool {
     let is_proxied = |task: &Task| {
         task.is_draining()
             || task.desired == DesiredStatus::Running && unchecked(task).next().is_some()
@@ -87,7 +87,7 @@ pub(super) fn has_news(state: &State, id: &TaskId) -> bool {
     report(state, id).is_some() || state.task(id).is_some_and(is_proxied)
 }
 
-/// What the task's agent reports next, if it is there and there is anything.
+/// The next report of the task's agent, if it is connected and has one.
 fn report(state: &State, task: &TaskId) -> Option<TaskObserved> {
     let task = state.task(task).filter(|task| task.holds_resources())?;
     state.instance(&task.instance).filter(|one| one.connected)?;

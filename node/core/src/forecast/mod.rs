@@ -1,8 +1,8 @@
-//! What would come of a change: it is made on a copy of the state, and the leader's duties are done there, with agents that do as they
-//! should, until nothing moves any more. The scheduler is the real one; only time and agents are stand-ins.
+//! Forecasts the effect of a change: applies it to a copy of the state and runs reconciliation there, with ideal agents, until nothing changes. The
+//! scheduler is the real one; only time and agents are simulated.
 //!
-//! What it takes for granted: tasks start, become healthy and end as told; nobody else changes anything; an instance whose agent is not
-//! connected stays so, and is given up when it has been silent for long enough.
+//! It assumes that tasks start, become healthy and stop as ordered; that there is no other change; and that a disconnected instance stays so, and is
+//! given up after its timeout.
 
 mod agents;
 mod outcome;
@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use crate::apply;
 use crate::command::{Change, Command, Entry, Item, Rejection};
 use crate::ids::{ClusterName, InstanceId, ServiceKey, TaskId};
-use crate::mint::Mint;
+use crate::mint::IdGenerator;
 use crate::reconcile::{Liveness, Policy, reconcile};
 use crate::state::{Instance, InstanceStatus, State};
 use crate::time::Millis;
@@ -20,15 +20,15 @@ use crate::time::Millis;
 pub use crate::reconcile::services::explain::missing;
 pub use outcome::{Count, Short};
 
-/// How long an agent takes to do what it is told.
+/// How long an agent takes to carry out an assignment.
 const AGENT_MS: u64 = 1000;
 /// Without a move for so long, nothing will move: longer than the longest gap after failures (27 minutes).
 const REST_MS: u64 = 30 * 60 * 1000;
 /// Points in time that are looked at; a change of thousands of tasks takes some hundred.
 const LOOKS_MAX: usize = 5000;
-/// Rounds of duties at one point in time: each does up to 64 steps of services.
+/// Rounds of reconciliation at one point in time: each does up to 64 steps of services.
 const ROUNDS_MAX: usize = 1000;
-/// Moves that are told of.
+/// Moves that are reported.
 const MOVES_MAX: usize = 10_000;
 
 /// What would come of a change.
@@ -66,14 +66,14 @@ pub struct Move {
 pub enum What {
     /// It is started.
     Start,
-    /// It is told to stop.
+    /// It is stopped.
     Stop,
     /// It is given up with its instance.
     Lose,
 }
 
 impl What {
-    /// The word for it.
+    /// Its name in responses.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -84,7 +84,7 @@ impl What {
     }
 }
 
-/// The instances of a cluster that have an attribute with that value are cut off: agents gone, to be given up by the duty.
+/// Disconnects the cluster's instances that have an attribute with that value, so that reconciliation gives them up.
 #[must_use]
 pub fn loses(state: &State, cluster: &ClusterName, attribute: &str, value: &str) -> Vec<Command> {
     let live = state
@@ -108,7 +108,7 @@ pub fn forecast(
     change: &[Command],
     policy: &Policy,
     now: Millis,
-    mint: &mut Mint,
+    mint: &mut IdGenerator,
 ) -> Result<Forecast, Rejection> {
     let now = now.max(state.now());
     let mut run = Run {
@@ -142,7 +142,7 @@ struct Run<'a> {
     state: State,
     cluster: &'a ClusterName,
     policy: &'a Policy,
-    mint: &'a mut Mint,
+    mint: &'a mut IdGenerator,
     began_at: Millis,
     now: Millis,
     moved_at: Millis,
@@ -176,15 +176,15 @@ impl Run<'_> {
         false
     }
 
-    /// Does what a leader owes now; false if it comes to no end.
+    /// Runs reconciliation until it has no more commands; false if it does not converge.
     fn lead(&mut self) -> bool {
         for _ in 0..ROUNDS_MAX {
             let heard = self.heard();
-            let owed = reconcile(&self.state, &heard, self.policy, self.now, self.mint);
-            if owed.is_empty() {
+            let due_commands = reconcile(&self.state, &heard, self.policy, self.now, self.mint);
+            if due_commands.is_empty() {
                 return true;
             }
-            for command in owed {
+            for command in due_commands {
                 self.record(&command);
                 // A step that others outran is refused, and found again in the next round.
                 let _ = self.work_in(&command);
@@ -193,7 +193,7 @@ impl Run<'_> {
         false
     }
 
-    /// Whoever is connected is heard; the others have been silent since their streams broke.
+    /// Connected instances count as heard; the others have been silent since they disconnected.
     fn heard(&self) -> Liveness {
         let live = || {
             let all = self.state.instances();
@@ -218,7 +218,7 @@ impl Run<'_> {
     /// When something may happen next.
     fn next(&mut self) -> Option<Millis> {
         let state = &self.state;
-        self.restless.retain(|id| agents::has_news(state, id));
+        self.restless.retain(|id| agents::has_report(state, id));
         if self.restless.is_empty() {
             self.agents_at = None;
         } else {
@@ -259,7 +259,7 @@ impl Run<'_> {
         applied.outcomes.remove(0).map(drop)
     }
 
-    /// Notes what a duty moves, from the state that it finds.
+    /// Records the moves of a command, from the state before it.
     fn record(&mut self, command: &Command) {
         let mut moved = Vec::new();
         if let Command::StepService(step) = command

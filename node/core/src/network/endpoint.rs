@@ -100,7 +100,7 @@ impl Registry {
 }
 
 impl Endpoint {
-    /// That of a task which runs, is not told to stop, and has an IPv4 address.
+    /// That of a task which runs, is not stopping, and has an IPv4 address.
     #[must_use]
     pub fn of_task(state: &State, task: &Task) -> Option<Self> {
         if (task.last, task.desired) != (TaskStatus::Running, DesiredStatus::Running) {

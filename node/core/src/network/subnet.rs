@@ -92,7 +92,7 @@ pub struct NetworkOffer {
 /// An instance's part of the task network. The instance keeps it until it is deregistered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstanceNetwork {
-    /// What the subnet was allocated for.
+    /// The offer that the subnet was allocated for.
     pub offer: NetworkOffer,
     /// Its first address is the gateway; the others are for tasks.
     pub subnet: Ipv4Net,

@@ -135,7 +135,7 @@ pub struct Name {
     pub is_default: bool,
 }
 
-/// What a security group allows.
+/// A rule of a security group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
     /// The group's id.

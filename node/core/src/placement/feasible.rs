@@ -55,7 +55,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// What is behind ECS's code, where that does not say it.
+    /// The cause, if ECS's code does not identify it.
     #[must_use]
     pub fn detail(&self) -> Option<String> {
         let detail = match self {

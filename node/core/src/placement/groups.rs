@@ -7,9 +7,9 @@ use crate::state::{Group, GroupZone};
 
 /// The group of a problem, as the state has it: tasks that are not STOPPED.
 #[derive(Clone, Copy)]
-pub(super) struct Mates<'a>(Option<&'a Group>);
+pub(super) struct GroupTasks<'a>(Option<&'a Group>);
 
-impl<'a> Mates<'a> {
+impl<'a> GroupTasks<'a> {
     pub(super) fn of(problem: &Problem<'a>) -> Self {
         let placement_index = problem.state.placement_index(problem.host());
         let group = group_in(problem.host(), problem.cluster, problem.group);

@@ -25,10 +25,10 @@ pub use rules::{
     CONSTRAINTS_MAX, Constraint, Measure, Over, RuleError, Rules, STRATEGIES_MAX, Strategy, ZONE,
 };
 pub use score::{Score, lot};
-pub use share::{Shared, Tender, share};
+pub use share::{ProviderRequest, Shared, share};
 pub use why::{Advantage, Row, Why, Winner, why, why_after};
 
-use groups::Mates;
+use groups::GroupTasks;
 use problem::Candidate;
 
 /// Places up to `problem.count` tasks, one by one, each seeing those before it.
@@ -43,12 +43,12 @@ pub fn place(problem: &Problem<'_>) -> Plan {
     Plan { placed, refused }
 }
 
-/// The same for those who do not ask why there is no room for more, which costs a look at every instance.
+/// The same without the reasons for unplaced tasks, which cost a visit to every instance.
 pub(crate) fn find(problem: &Problem<'_>) -> Vec<Placement> {
     walk::place(problem).unwrap_or_else(|| scan::place(problem))
 }
 
-/// Whether one task fits on one instance that somebody chose, and with which ports. Strategies have no say in it.
+/// Whether one task fits on a given instance, and with which ports. Strategies are ignored.
 pub fn place_on(
     problem: &Problem<'_>,
     instance: &crate::state::Instance,
@@ -62,7 +62,7 @@ pub fn place_beside(
     instance: &crate::state::Instance,
     placed: &[Placement],
 ) -> Result<Placement, Refusal> {
-    let mut candidate = Candidate::new(instance, Mates::of(problem).on(instance.id));
+    let mut candidate = Candidate::new(instance, GroupTasks::of(problem).on(instance.id));
     for before in placed.iter().filter(|one| one.instance == instance.id) {
         candidate.take(problem.need, before.ports.clone());
     }
@@ -79,7 +79,7 @@ fn refusals(problem: &Problem<'_>, placed: &[Placement]) -> Vec<Refused> {
             .or_insert_with(Vec::new)
             .push(one);
     }
-    let mates = Mates::of(problem);
+    let mates = GroupTasks::of(problem);
     let refusal = |instance: &crate::state::Instance| {
         let mut candidate = Candidate::new(instance, mates.on(instance.id));
         for one in planned.get(&instance.id).into_iter().flatten() {
@@ -93,3 +93,6 @@ fn refusals(problem: &Problem<'_>, placed: &[Placement]) -> Vec<Refused> {
     };
     problem.live().filter_map(refusal).collect()
 }
+
+#[doc(hidden)]
+pub use crate::released::placement::*;

@@ -1,10 +1,10 @@
 //! From a placement to a task that can be started: ids, containers and ports, all decided.
 
 use super::Placement;
-use crate::command::{NewContainer, NewTask, NewWaiting, Reservation, Wish};
+use crate::command::{NewContainer, NewTask, NewWaiting, Reservation, TaskDemand};
 use crate::documents::{Document, Launch, LaunchContainer, Tags};
 use crate::ids::{ClusterName, ProviderName};
-use crate::mint::Mint;
+use crate::mint::IdGenerator;
 use crate::state::{HostPort, PortBinding, TaskDefinition};
 
 /// Tasks of one kind, ready to be placed.
@@ -20,7 +20,7 @@ pub struct Order<'a> {
     pub overrides: &'a Document,
     /// Their group.
     pub group: &'a str,
-    /// Who starts them; empty if nobody said.
+    /// `startedBy`; empty if it was not given.
     pub started_by: &'a str,
     /// Their tags.
     pub tags: &'a Tags,
@@ -45,7 +45,7 @@ impl<'a> Order<'a> {
 
     /// The task that goes where `placed` says.
     #[must_use]
-    pub fn task(&self, placed: &Placement, mint: &mut Mint) -> NewTask {
+    pub fn task(&self, placed: &Placement, mint: &mut IdGenerator) -> NewTask {
         let mut ports = placed.ports.iter().copied();
         let containers = &self.launch.containers;
         let publishes = placed
@@ -79,9 +79,9 @@ impl<'a> Order<'a> {
         }
     }
 
-    /// The task that waits for room, as `wish` says; of no service.
+    /// For a waiting task without a service.
     #[must_use]
-    pub fn waiting(&self, wish: Wish, mint: &mut Mint) -> NewWaiting {
+    pub fn waiting(&self, wish: TaskDemand, mint: &mut IdGenerator) -> NewWaiting {
         let containers = self.launch.containers.iter();
         let containers = containers.map(|container| new_container(container, Vec::new(), mint));
         NewWaiting {
@@ -126,7 +126,7 @@ fn bindings(
 fn new_container(
     container: &LaunchContainer,
     bindings: Vec<PortBinding>,
-    mint: &mut Mint,
+    mint: &mut IdGenerator,
 ) -> NewContainer {
     NewContainer {
         bindings,

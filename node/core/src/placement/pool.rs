@@ -1,5 +1,4 @@
-//! Which instances a capacity provider has. An instance says so itself, by attributes; nothing else is looked at, so that whether one
-//! serves a provider never depends on another.
+//! The instances of a capacity provider. Membership follows only from an instance's own attributes, so it never depends on another instance.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! What is to be placed, on what; and what came of it.
+//! The input and the result of placement.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::state::{
 };
 use crate::version::StateVersion;
 
-/// A wish: `count` tasks of one kind, in one cluster.
+/// A placement problem: `count` tasks of one kind, in one cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Problem<'a> {
     /// The state to look at; what is reserved in it is reserved.
@@ -25,13 +25,13 @@ pub struct Problem<'a> {
     pub group: &'a str,
     /// Constraints and strategies.
     pub rules: &'a Rules,
-    /// What the strategy `random` draws its lots with.
+    /// The seed of the strategy `random`.
     pub seed: u64,
     /// How many.
     pub count: usize,
 }
 
-/// What one task needs of its instance.
+/// The requirements of one task.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Need {
     /// CPU units.
@@ -59,7 +59,7 @@ pub struct Need {
 }
 
 impl Need {
-    /// What a launch needs. `attributes` comes from its definition.
+    /// The requirements of a launch. `attributes` comes from its definition.
     #[must_use]
     pub fn new(launch: &Launch, attributes: &[String]) -> Self {
         Self {
@@ -81,7 +81,7 @@ impl Need {
         }
     }
 
-    /// What a task of `definition` with these overrides and this network needs in `cluster` now.
+    /// The current requirements of a task of `definition` in `cluster`, with these overrides and this network.
     #[must_use]
     pub fn of(
         state: &State,

@@ -1,4 +1,4 @@
-//! What a caller asks of placement: constraints, which bind, and strategies, which choose among what is left. In ECS's words.
+//! Placement rules in ECS's terms: constraints, which are mandatory, and strategies, which choose among the remaining instances.
 
 use std::fmt;
 
@@ -88,7 +88,7 @@ pub enum RuleError {
     Field {
         /// The strategy's type.
         strategy: &'static str,
-        /// What was given.
+        /// The given value.
         field: String,
     },
 }
@@ -125,7 +125,7 @@ impl Rules {
         )
     }
 
-    /// What a caller asks for, and what the definition asks for beside it.
+    /// Combines the caller's rules with the definition's.
     pub fn new(
         definition: &DefinitionSpec,
         constraints: Vec<Constraint>,
@@ -164,7 +164,7 @@ impl Rules {
     }
 }
 
-/// An instance that does not say what it is, is taken to be what is wanted.
+/// An instance without this attribute is assumed to match.
 fn of_architecture(wanted: &str) -> String {
     format!("attribute:{ARCHITECTURE} !exists or attribute:{ARCHITECTURE} == '{wanted}'")
 }

@@ -1,13 +1,13 @@
-//! The way of placing that works for all rules: looks at every instance once, then at the best of each class for each task.
+//! The placement algorithm for any rules: visits every instance once, then the best of each class for each task.
 //!
-//! A class are the instances with the same values of all attributes that are spread over. What a task changes of the scores of
-//! others, it changes for whole classes; inside a class only the instance that took it moves.
+//! A class is the set of instances with equal values of all attributes that are spread over. Placing a task changes the scores of whole classes;
+//! within a class, only the chosen instance moves.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
 use super::feasible;
-use super::groups::Mates;
+use super::groups::GroupTasks;
 use super::problem::{Candidate, Placement, Problem};
 use super::rules::{Over, Strategy};
 use super::score::{self, Score, strategies};
@@ -28,8 +28,8 @@ struct Floor<'a> {
     problem: &'a Problem<'a>,
     candidates: Vec<Candidate<'a>>,
     classes: Vec<Class>,
-    /// Classes by what their first was worth when it was looked at. It may be worth less now, and never more: what others take makes
-    /// it worse, and the class that takes is ranked anew.
+    /// Classes by the score that their best instance had when it was last evaluated. It can only have fallen since: other placements make it worse,
+    /// and the class that takes a task is ranked again.
     ranks: BinaryHeap<Reverse<(Score, usize)>>,
     spreads: Spreads<'a>,
 }
@@ -46,7 +46,7 @@ struct Class {
 
 impl<'a> Floor<'a> {
     fn new(problem: &'a Problem<'a>) -> Self {
-        let mates = Mates::of(problem);
+        let mates = GroupTasks::of(problem);
         let mut spreads = Spreads::new(problem);
         let mut by_values: BTreeMap<Vec<usize>, Vec<Reverse<(Score, usize)>>> = BTreeMap::new();
         let mut candidates = Vec::new();

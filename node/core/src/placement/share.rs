@@ -1,11 +1,11 @@
-//! How tasks are shared out among capacity providers: who gets how many, and where each one's go.
+//! Distributes tasks among capacity providers: how many each gets, and where they go.
 
 use super::{Order, Pool, Problem, Refused, place};
 use crate::apply;
 use crate::command::NewTask;
 use crate::documents::StrategyItem;
 use crate::ids::ProviderName;
-use crate::mint::Mint;
+use crate::mint::IdGenerator;
 
 /// How many of `count` new tasks each provider of the strategy gets that has `have` of them: first what its base says, then each
 /// task to the one that would have the least for its weight with it; of equals, the first in the list.
@@ -46,16 +46,16 @@ pub fn share(strategy: &[StrategyItem], have: &[usize], count: usize) -> Vec<usi
 
 /// Tasks to be shared out.
 #[derive(Clone, Copy, Debug)]
-pub struct Tender<'a> {
+pub struct ProviderRequest<'a> {
     /// What they need, without a provider.
     pub problem: Problem<'a>,
     /// What they are, without a provider.
     pub order: Order<'a>,
-    /// Among whom.
+    /// The providers and their weights.
     pub strategy: &'a [StrategyItem],
     /// How many each has already.
     pub have: &'a [usize],
-    /// How many tasks are placed now, at most. What is full does not count, so that it holds up nobody.
+    /// The most tasks to place now. A full provider's tasks do not count, so that it blocks no other.
     pub most: usize,
 }
 
@@ -70,10 +70,10 @@ pub struct Shared {
     pub refused: Vec<Refused>,
 }
 
-impl Tender<'_> {
+impl ProviderRequest<'_> {
     /// Places each provider's part on its instances, each part seeing those before it.
     #[must_use]
-    pub fn place(&self, mint: &mut Mint) -> Shared {
+    pub fn place(&self, mint: &mut IdGenerator) -> Shared {
         let mut view = self.problem.state.clone();
         let mut shared = Shared::default();
         let counts = share(self.strategy, self.have, self.problem.count);

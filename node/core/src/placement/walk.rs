@@ -1,15 +1,14 @@
-//! The way of placing by the state's indexes, for the rules that are asked for most: no strategy, or spread over zones, over
-//! instances, or both, with any constraints. It looks at instances in the order in which they would be chosen, and stops at the
-//! first that fits: what a task costs does not grow with the cluster.
+//! Placement through the state's indexes, for the most common rules: no strategy, or a spread over zones, instances or both, with any constraints. It
+//! visits instances in the order of preference and stops at the first that fits, so the cost of a task does not grow with the cluster.
 //!
-//! In each zone, the order is by tasks of the group (a *level*), then by what is left. Instances that the plan has put something on
-//! stand in a heap of their own; of the others, each is met once, level by level.
+//! In each zone, the order is by the number of the group's tasks (a *level*), then by free resources. Instances that the plan has already used are in
+//! a separate heap; each of the others is visited once, level by level.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use super::feasible;
-use super::groups::Mates;
+use super::groups::GroupTasks;
 use super::problem::{Candidate, Placement, Problem};
 use super::rules::{Constraint, Over, Strategy, ZONE};
 use super::score::{self, Score};
@@ -24,7 +23,7 @@ pub(super) fn place(problem: &Problem<'_>) -> Option<Vec<Placement>> {
     // The index does not order instances by whether a task avoids them.
     let by_zone = shape(&problem.rules.strategies).filter(|_| problem.need.avoided.is_empty())?;
     let mut zones = Zone::all(problem, by_zone);
-    // What a task changes, it changes in its own zone only.
+    // A task changes scores only in its own zone.
     let best = zones.iter_mut().enumerate();
     let best = best.filter_map(|(place, zone)| Some(Reverse((zone.best(problem)?, place))));
     let mut ranks: BinaryHeap<Reverse<(Score, usize)>> = best.collect();
@@ -72,7 +71,7 @@ struct Zone<'a> {
 
 impl<'a> Zone<'a> {
     fn all(problem: &Problem<'a>, by_zone: bool) -> Vec<Self> {
-        let mates = Mates::of(problem);
+        let mates = GroupTasks::of(problem);
         let placement_index = problem.state.placement_index(problem.host());
         let zones = placement_index
             .into_iter()
@@ -157,7 +156,7 @@ impl<'a> Zone<'a> {
 struct Untouched<'a> {
     state: &'a State,
     free: &'a ZoneMap,
-    mates: Mates<'a>,
+    mates: GroupTasks<'a>,
     group: Option<&'a GroupZone>,
     /// Only instances with so much memory left are met.
     memory_mib: u64,
@@ -170,7 +169,7 @@ impl<'a> Untouched<'a> {
     fn new(
         problem: &Problem<'a>,
         free: &'a ZoneMap,
-        mates: Mates<'a>,
+        mates: GroupTasks<'a>,
         group: Option<&'a GroupZone>,
     ) -> Self {
         let rules = problem.rules;

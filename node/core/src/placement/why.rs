@@ -1,17 +1,17 @@
-//! Why a task goes where it goes: one row for each instance, and what the best had over the next. The same filters and scores as
-//! `place`, on each instance; shown to people, so that it may cost a look at all of them.
+//! Explains a placement: one row for each instance, and why the best beat the next. It uses the filters and scores of `place` on every instance,
+//! which is affordable because only an operator's request runs it.
 
 use std::collections::BTreeMap;
 
 use super::feasible::{self, Refusal};
-use super::groups::Mates;
+use super::groups::GroupTasks;
 use super::problem::{Candidate, Problem};
 use super::rules::{Over, STRATEGIES_MAX, Strategy};
 use super::score::{self, Score};
 use crate::ids::InstanceId;
 use crate::state::Instance;
 
-/// What speaks for and against each instance, for the first task of a problem.
+/// The verdict on each instance, for the first task of a problem.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Why {
     /// Those that could take it, the best first; then those that could not, by id. None is left out but deregistered ones.
@@ -68,7 +68,7 @@ pub fn why(problem: &Problem<'_>) -> Why {
 /// The same of a later task of a plan. Those before it are in the state; `drawn` says how many each instance got, which lots count.
 #[must_use]
 pub fn why_after(problem: &Problem<'_>, drawn: &BTreeMap<InstanceId, u32>) -> Why {
-    let mates = Mates::of(problem);
+    let mates = GroupTasks::of(problem);
     let crowds = crowds(problem);
     let row = |instance: &Instance| {
         let mut candidate = Candidate::new(instance, mates.on(instance.id));
@@ -99,7 +99,7 @@ pub fn why_after(problem: &Problem<'_>, drawn: &BTreeMap<InstanceId, u32>) -> Wh
 type Crowds<'a> = Vec<BTreeMap<&'a str, u64>>;
 
 fn crowds<'a>(problem: &Problem<'a>) -> Crowds<'a> {
-    let mates = Mates::of(problem);
+    let mates = GroupTasks::of(problem);
     let of = |strategy: &'a Strategy| {
         let mut crowds = BTreeMap::new();
         if let Strategy::Spread(Over::Attribute(name)) = strategy {

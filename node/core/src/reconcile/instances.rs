@@ -71,7 +71,12 @@ fn has_tasks_to_lose(state: &State, instance: &Instance) -> bool {
     tasks.any(|task| task.lost_at.is_none())
 }
 
-pub(super) fn owed(state: &State, heard: &Liveness, policy: &Policy, now: Millis) -> Vec<Command> {
+pub(super) fn due_commands(
+    state: &State,
+    heard: &Liveness,
+    policy: &Policy,
+    now: Millis,
+) -> Vec<Command> {
     if !heard.knows_silence_of(policy.silent_after_ms) {
         return Vec::new();
     }

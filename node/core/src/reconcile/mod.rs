@@ -1,4 +1,4 @@
-//! What a leader owes the state now. Pure: called often, by whoever leads, on the state as it is; proposing twice is harmless.
+//! The commands that the leader should propose now. Pure: it is called often on the current state, and proposing its result twice is harmless.
 
 mod definitions;
 mod instances;
@@ -16,11 +16,11 @@ use quorate_bugs::{Bug, is_seeded};
 pub use self::instances::MassSilence;
 use crate::command::Command;
 use crate::ids::InstanceId;
-use crate::mint::Mint;
+use crate::mint::IdGenerator;
 use crate::state::State;
 use crate::time::Millis;
 
-/// Settings of the duties; the same on every node.
+/// The settings of reconciliation; the same on every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
     /// A connected agent that is silent for longer counts as disconnected.
@@ -56,18 +56,18 @@ impl Default for Policy {
 
 /// What only a leader knows, and may lose: how long each agent has been silent, by the leader's monotonic clock.
 ///
-/// Wall clocks have no say in whether an instance is lost, and an election never makes a healthy one lost: nobody has been silent
-/// for longer than the leader is in office.
+/// Wall clocks do not decide whether an instance is lost, and an election never makes a healthy one lost: no silence counts as longer than the leader
+/// has led.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Liveness {
-    /// How long this leader is in office.
+    /// How long this leader has led.
     pub office_ms: u64,
     /// How long ago each instance gave a sign of life in this term of office.
     pub silent_ms: BTreeMap<InstanceId, u64>,
 }
 
 impl Liveness {
-    /// Whether anybody can have been silent for so long, as far as this leader can know.
+    /// Whether this leader has led long enough to observe such a silence.
     pub(crate) fn knows_silence_of(&self, ms: u64) -> bool {
         is_seeded(Bug::LostTooEarly) || self.office_ms >= ms
     }
@@ -84,28 +84,29 @@ impl Liveness {
     }
 }
 
-/// All that a leader owes the state now, in the order in which it is to be done: what comes later counts on what comes before.
+/// All commands that are due now, in order: later ones assume the earlier ones.
 ///
-/// Costs what is due, not what exists: deadlines and services that are to be looked at are found by their time, and a look at a service costs its own
-/// tasks. Silence alone is asked of every instance; a caller who did not come for that gives an empty `heard`.
+/// Its cost depends on what is due, not on what exists: deadlines and due services are indexed by time, and a service's pass costs its own tasks.
+/// Only the check for silence visits every instance; a caller skips it by passing an empty liveness.
 #[must_use]
 pub fn reconcile(
     state: &State,
     heard: &Liveness,
     policy: &Policy,
     now: Millis,
-    mint: &mut Mint,
+    mint: &mut IdGenerator,
 ) -> Vec<Command> {
     let now = now.max(state.now());
-    let mut owed = instances::owed(state, heard, policy, now);
-    owed.extend(tasks::owed(state, policy, now));
-    owed.extend(proxies::owed(state, heard, policy, now));
-    owed.extend(definitions::owed(state, now));
-    waiting::owe(state, now, mint, &mut owed);
-    services::owe(state, policy, now, mint, &mut owed);
-    owed
+    let mut due_commands = instances::due_commands(state, heard, policy, now);
+    due_commands.extend(tasks::due_commands(state, policy, now));
+    due_commands.extend(proxies::due_commands(state, heard, policy, now));
+    due_commands.extend(definitions::due_commands(state, now));
+    waiting::append_due(state, now, mint, &mut due_commands);
+    services::append_due(state, policy, now, mint, &mut due_commands);
+    due_commands
 }
 
 // Names of the first release.
+
 #[doc(hidden)]
-pub use self::{Liveness as Heard, reconcile as duties};
+pub use crate::released::reconcile::*;

@@ -16,9 +16,14 @@ const RELEASES_MAX: usize = 500;
 /// Leaves room in a pass for the steps of services.
 const ASSIGNMENTS_MAX: usize = 100;
 
-pub(super) fn owed(state: &State, heard: &Liveness, policy: &Policy, now: Millis) -> Vec<Command> {
+pub(super) fn due_commands(
+    state: &State,
+    heard: &Liveness,
+    policy: &Policy,
+    now: Millis,
+) -> Vec<Command> {
     // Assignments cost a walk over all instances, so they wait for a pass that asks for liveness.
-    let mut owed = if heard.office_ms > 0 {
+    let mut due_commands = if heard.office_ms > 0 {
         assignments(state, heard, policy)
     } else {
         Vec::new()
@@ -35,8 +40,8 @@ pub(super) fn owed(state: &State, heard: &Liveness, policy: &Policy, now: Millis
         .take(RELEASES_MAX)
         .map(|task| task.id)
         .collect();
-    owed.extend((!tasks.is_empty()).then_some(Command::ReleaseTasks { tasks }));
-    owed
+    due_commands.extend((!tasks.is_empty()).then_some(Command::ReleaseTasks { tasks }));
+    due_commands
 }
 
 fn assignments(state: &State, heard: &Liveness, policy: &Policy) -> Vec<Command> {

@@ -1,4 +1,4 @@
-//! Tasks that were told to stop long ago, and STOPPED ones that have been shown long enough.
+//! Tasks whose stop is overdue, and STOPPED ones whose retention has ended.
 
 use super::Policy;
 use crate::command::Command;
@@ -9,7 +9,7 @@ use crate::time::Millis;
 /// Tasks in one command: keeps entries far below the limit of the log (64 KiB a chunk).
 const TASKS_PER_COMMAND: usize = 500;
 
-pub(super) fn owed(state: &State, policy: &Policy, now: Millis) -> Vec<Command> {
+pub(super) fn due_commands(state: &State, policy: &Policy, now: Millis) -> Vec<Command> {
     let overdue = state
         .overdue_stops(now.minus_ms(policy.stop_grace_ms))
         .take(TASKS_PER_COMMAND)

@@ -1,38 +1,43 @@
-//! Tasks that wait for room with their capacity provider: looked at in the order in which they came, as soon as there may be room.
+//! Tasks that wait for capacity of their provider: tried in the order of arrival, as soon as there may be capacity.
 //!
-//! One that does not fit holds up those of its own kind, and nobody else: another provider, or less need, may be served before.
+//! A task that does not fit blocks only tasks of its own kind: one for another provider, or with smaller needs, may be placed first.
 
 use super::services::work_in;
 use crate::apply::foresee;
-use crate::command::{Command, NewTask, QueueStep, Wish};
+use crate::command::{Command, NewTask, QueueStep, TaskDemand};
 use crate::documents::{Launch, Overrides};
 use crate::ids::ClusterName;
-use crate::mint::Mint;
+use crate::mint::IdGenerator;
 use crate::placement::{Need, Order, Pool, Problem, Rules, find};
 use crate::state::{Queue, State, WaitingTask};
 use crate::time::Millis;
 
 /// Tasks placed in one step: keeps an entry far below the limit of the log.
 const TASKS_PER_STEP: usize = 50;
-/// Expressions may come to hold by things that nobody is told of: whoever waits is looked at this often anyway.
-const LOOK_AGAIN_MS: u64 = 15_000;
+/// An expression can become true through changes that wake nothing, so waiting tasks are checked this often anyway.
+const RECHECK_WAITING_MS: u64 = 15_000;
 
-/// Adds what waiting tasks are owed to `owed`, counting on what is owed before. Costs nothing where none waits.
-pub(super) fn owe(state: &State, now: Millis, mint: &mut Mint, owed: &mut Vec<Command>) {
+/// Appends the waiting tasks' commands to `commands`, assuming the earlier ones. Costs nothing if none waits.
+pub(super) fn append_due(
+    state: &State,
+    now: Millis,
+    mint: &mut IdGenerator,
+    due_commands: &mut Vec<Command>,
+) {
     if state.queues().next().is_none() {
         return;
     }
     let mut view = state.clone();
-    for command in owed.iter() {
+    for command in due_commands.iter() {
         work_in(&mut view, command, now, mint);
     }
     let due = view.queues().filter(|queue| queue.look_at <= now);
     let steps = due.map(|queue| look(&view, queue, now, mint));
-    owed.extend(steps.map(Command::PlaceTasks));
+    due_commands.extend(steps.map(Command::PlaceTasks));
 }
 
-/// Who of a cluster's queue finds room now.
-fn look(state: &State, queue: &Queue, now: Millis, mint: &mut Mint) -> QueueStep {
+/// The tasks of a cluster's queue that fit now.
+fn look(state: &State, queue: &Queue, now: Millis, mint: &mut IdGenerator) -> QueueStep {
     let mut view = state.clone();
     let (mut tasks, mut full) = (Vec::new(), Vec::new());
     let waiting: Vec<&WaitingTask> = state.queued_in(&queue.cluster).collect();
@@ -60,13 +65,12 @@ fn look(state: &State, queue: &Queue, now: Millis, mint: &mut Mint) -> QueueStep
         seen_steps: queue.steps,
         seen_changes: queue.changes,
         tasks,
-        look_at: now.plus_ms(if has_more { 0 } else { LOOK_AGAIN_MS }),
+        look_at: now.plus_ms(if has_more { 0 } else { RECHECK_WAITING_MS }),
     }
 }
 
-/// As many of a run of equal wishes as there is room for, from its beginning. Lots are drawn with the steps before, so that whoever asks
-/// later why a task went where it went draws the same.
-fn place(view: &State, run: &[&WaitingTask], steps: u64, mint: &mut Mint) -> Vec<NewTask> {
+/// Places as many of a run of equal demands as fit, from its start. The seed comes from the step count, so that a later explanation reproduces it.
+fn place(view: &State, run: &[&WaitingTask], steps: u64, mint: &mut IdGenerator) -> Vec<NewTask> {
     let Some(kind) = run
         .first()
         .and_then(|first| Kind::of(view, &first.new.cluster, &first.new.wish))
@@ -103,9 +107,9 @@ fn place(view: &State, run: &[&WaitingTask], steps: u64, mint: &mut Mint) -> Vec
     placed.collect()
 }
 
-/// What tasks of one wish are, and need.
+/// The kind and the requirements of tasks with one demand.
 struct Kind<'a> {
-    wish: &'a Wish,
+    wish: &'a TaskDemand,
     definition: &'a crate::state::TaskDefinition,
     launch: Launch,
     need: Need,
@@ -114,7 +118,7 @@ struct Kind<'a> {
 
 impl<'a> Kind<'a> {
     /// `None` if its definition or provider is gone, or what was written does not parse, which `apply` and RunTask do not let happen.
-    fn of(view: &'a State, cluster: &ClusterName, wish: &'a Wish) -> Option<Self> {
+    fn of(view: &'a State, cluster: &ClusterName, wish: &'a TaskDemand) -> Option<Self> {
         let definition = view.definition(&wish.definition)?;
         let overrides = Overrides::parse(&wish.overrides.object()).ok()?;
         let launch = definition.launch(&overrides);

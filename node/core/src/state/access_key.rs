@@ -1,4 +1,4 @@
-//! Access keys: who may call, beside those of a node's own settings.
+//! Stored access keys. A node's settings can have further ones.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::State;
 use crate::time::Millis;
 
-/// Whether a key may sign. IAM's words.
+/// Whether a key may sign, with IAM's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyStatus {
     /// It may.
@@ -17,7 +17,7 @@ pub enum KeyStatus {
 }
 
 impl KeyStatus {
-    /// IAM's word for it.
+    /// Its name in IAM.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -57,7 +57,7 @@ pub struct AccessKey {
     pub created_at: Millis,
     /// ARN of who made it; empty for the first of a deployment.
     pub created_by: String,
-    /// When its status changed last, and by whom (ARN).
+    /// When its status last changed, and the ARN of the principal that changed it.
     pub changed: Option<(Millis, String)>,
     /// It has only the rights of its user's IAM row. Otherwise it is an administrator's as long as there is no such row.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

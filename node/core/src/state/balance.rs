@@ -1,4 +1,4 @@
-//! What is remembered of a service's spread: the move under way, when the last moves began, and whether a new place would help.
+//! A service's rebalancing state: the move in progress, the times of recent moves, and whether a new instance would help.
 
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +35,7 @@ pub struct Moving {
 pub struct Balance {
     /// What would help, as of the last look.
     pub crowd: Crowd,
-    /// It came: the service is to be looked at, and need not be told of another.
+    /// One was added: the service is due, and further ones need not mark it again.
     pub is_stirred: bool,
     /// The move under way; never more than one.
     pub moving: Option<Moving>,
@@ -44,7 +44,7 @@ pub struct Balance {
 }
 
 impl Service {
-    /// Whether its tasks are being moved, one after the other: people were told that it has begun, and not that it is over.
+    /// Whether its tasks are being moved one by one: the start event was emitted, and the end event not yet.
     #[must_use]
     pub fn is_rebalancing(&self) -> bool {
         let mut said = self.said.iter();
@@ -86,8 +86,7 @@ impl State {
             .filter_map(|(_, _, key)| self.service(key))
     }
 
-    /// The state as if the task did not count among its group and service; what it holds of its instance is still held. Whoever asks
-    /// where the task would go now asks this one.
+    /// The state as if the task did not count in its group and service. Its reservations remain. Used to find where the task would go now.
     pub(crate) fn without(&self, task: TaskId) -> Self {
         let mut fork = self.clone();
         fork.remove_task(task);

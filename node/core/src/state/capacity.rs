@@ -8,7 +8,7 @@ use crate::placement::Pool;
 use crate::time::Millis;
 
 impl State {
-    /// A capacity provider that somebody made, INACTIVE ones included.
+    /// A capacity provider that was created, including INACTIVE ones.
     #[must_use]
     pub fn provider(&self, name: &ProviderName) -> Option<&CapacityProvider> {
         self.providers.get(name).map(Arc::as_ref)
@@ -55,7 +55,7 @@ impl State {
         self.index.waiting_by_cluster.len()
     }
 
-    /// Those of a cluster that wait: whoever stands in its queue, in the order in which they came, then those of services.
+    /// A cluster's waiting tasks: those in its queue in the order of arrival, then those of services.
     pub fn waiting_in(&self, cluster: &ClusterName) -> impl Iterator<Item = &WaitingTask> {
         self.waiting_between(cluster, false, true)
     }

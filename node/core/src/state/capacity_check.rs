@@ -70,7 +70,7 @@ impl State {
             && self.task(&new.id).is_none();
         let waits = task.stopped.is_none();
         let is_attached = self.has(&new.cluster, &new.wish.provider);
-        // Whoever places it is there.
+        // Its queue or its service exists.
         let is_expected = match task.new.service_key() {
             Some(service) => self
                 .service(&service)

@@ -35,7 +35,7 @@ pub enum Invariant {
     /// A service has at most one deployment of an id, a revision for each, a service deployment too unless it is a task set, task sets only
     /// under an EXTERNAL controller, and no more events than are kept.
     ServiceIsWhole,
-    /// What a cluster has attached exists; what its tasks and services run on is attached to it.
+    /// A cluster's attached providers exist, and the providers of its tasks and services are attached to it.
     CapacityIsThere,
     /// A task waits or lives on an instance, not both; what it waits for is there; there is a queue where tasks wait, and only there.
     WaitingIsWhole,

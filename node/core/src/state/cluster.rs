@@ -16,7 +16,7 @@ pub enum ClusterStatus {
 }
 
 impl ClusterStatus {
-    /// ECS's word for it.
+    /// Its name in ECS.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

@@ -1,4 +1,4 @@
-//! What is remembered for a while: looked for by its key, forgotten by its age.
+//! A map whose entries expire by age.
 
 use std::sync::Arc;
 

@@ -25,7 +25,7 @@ pub enum DefinitionStatus {
 }
 
 impl DefinitionStatus {
-    /// ECS's word for it.
+    /// Its name in ECS.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -51,7 +51,7 @@ pub struct TaskDefinition {
     pub tags: Tags,
     /// When it was registered.
     pub registered_at: Millis,
-    /// By whom (ARN).
+    /// The principal's ARN.
     pub registered_by: String,
     /// When it was deregistered.
     pub deregistered_at: Option<Millis>,
@@ -67,7 +67,7 @@ pub struct TaskDefinition {
 }
 
 impl TaskDefinition {
-    /// What the document asks for beyond `spec`. Derived on first use.
+    /// The document's features beyond `spec`. Derived on first use.
     #[must_use]
     pub fn features(&self) -> &Features {
         self.feature_cache

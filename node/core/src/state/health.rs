@@ -1,5 +1,5 @@
-//! When a task of a service counts as healthy: what its containers' checks say, or for how long it runs. One place, for the
-//! scheduler's decisions and for `apply`'s accounting.
+//! When a service's task counts as healthy: by its containers' health checks, or by how long it has run. The scheduler and `apply` share this
+//! definition.
 
 use super::health_status::Health;
 use super::task::{Confirmation, DesiredStatus, Task, TaskStatus};
@@ -45,7 +45,7 @@ pub fn steady_at(task: &Task) -> Option<Millis> {
     }
 }
 
-/// Since when nothing speaks against the task: its start, or when the last of its checks and targets became healthy.
+/// Since when the task has had no failing check: its start, or when the last of its checks and targets became healthy.
 fn well_since(task: &Task) -> Option<Millis> {
     let started_at = task
         .target_healths()
@@ -82,7 +82,7 @@ fn runs(task: &Task) -> bool {
         && task.lost_at.is_none()
 }
 
-/// Whether the task has been well for long enough when it ends at `now`. Of its checks the last word counts.
+/// Whether the task has been healthy for long enough when it ends at `now`. The last result of its checks counts.
 #[must_use]
 pub(crate) fn was_steady(task: &Task, now: Millis) -> bool {
     let ended = task.execution_stopped_at.map_or(now, |at| at.min(now));

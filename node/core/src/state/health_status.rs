@@ -17,7 +17,7 @@ pub enum Health {
 }
 
 impl Health {
-    /// ECS's word for it.
+    /// Its name in ECS.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -37,8 +37,8 @@ impl Container {
 }
 
 impl Task {
-    /// How well it is, by the essential containers that have a check: HEALTHY if all are, UNHEALTHY if any is, otherwise UNKNOWN.
-    /// What is not essential, or not checked, counts for nothing (ECS, healthStatus of a task).
+    /// Its health, by the essential containers that have a check: HEALTHY if all are, UNHEALTHY if any is, otherwise UNKNOWN. Other containers are
+    /// ignored (ECS, healthStatus of a task).
     #[must_use]
     pub fn health(&self) -> Health {
         let is_any = |wanted| self.checked().any(|one| one == wanted);

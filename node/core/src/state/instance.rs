@@ -26,7 +26,7 @@ pub enum InstanceStatus {
 }
 
 impl InstanceStatus {
-    /// ECS's word for it.
+    /// Its name in ECS.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

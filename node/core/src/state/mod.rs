@@ -1,6 +1,6 @@
-//! What is: the tables of the replicated state, their indexes, and how they are read. Only `apply` writes.
+//! The tables of the replicated state, their indexes and their accessors. Only `apply` writes.
 //!
-//! All tables are persistent maps: a clone costs a few pointers, so that a reader keeps its view while `apply` goes on.
+//! All tables are persistent maps: a clone costs a few pointers, so a reader keeps its view while `apply` continues.
 
 mod access_key;
 mod balance;
@@ -55,8 +55,8 @@ pub use provider::{CapacityProvider, ProviderStatus};
 pub use resources::{HostPort, PortBinding, PortRange, Resources};
 pub use rollout::{Pause, PauseStatus, Revision, Rollback, RolloutStatus, ServiceDeployment};
 pub use service::{
-    Deployment, EVENTS_KEPT, ROLLOUTS_KEPT, Rollout, Said, Service, ServiceEvent, ServiceStatus,
-    Topic,
+    Deployment, EVENTS_KEPT, ROLLOUTS_KEPT, RecentEvent, Rollout, Service, ServiceEvent,
+    ServiceStatus, Topic,
 };
 pub use task::{
     Confirmation, Container, ContainerStatus, DesiredStatus, Membership, StopCode, Task, TaskStatus,
@@ -97,7 +97,7 @@ pub struct State {
     pub(crate) tasks: Map<TaskId, Arc<Task>>,
     pub(crate) nodes: Map<NodeId, NodeRecord>,
     pub(crate) tokens: Dated<(ClusterName, Arc<str>), TokenRecord>,
-    /// What was replied to requests that were carried out, with how much time the state had lived through.
+    /// The replies to executed requests, each with the retention clock's value.
     pub(crate) requests: Dated<RequestId, Reply>,
     pub(crate) services: Map<ServiceKey, Arc<Service>>,
     pub(crate) service_events: Map<(ServiceKey, u64), Arc<ServiceEvent>>,
@@ -133,7 +133,7 @@ pub(crate) struct Indexes {
     pub(crate) deletions: Set<(Millis, DefinitionId)>,
     /// What placement looks at.
     pub(crate) placement_index: Map<ClusterName, PlacementIndex>,
-    /// Tasks told to stop and not STOPPED, by the time they were told plus their stop timeout.
+    /// Tasks that are stopping and not STOPPED, by the time of the stop plus their stop timeout.
     pub(crate) stopping: Set<(Millis, TaskId)>,
     /// Tasks that wait for proxies before they stop, by the log index at which they began to.
     pub(crate) draining: Set<(u64, TaskId)>,
@@ -157,7 +157,7 @@ pub(crate) struct Indexes {
     pub(crate) waiting_by_cluster: Set<(ClusterName, bool, u64, TaskId)>,
 }
 
-/// What a client token started.
+/// The tasks that a client token started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenRecord {
     /// SHA-256 of the parameters.
@@ -171,7 +171,7 @@ pub struct TokenRecord {
     pub at: Millis,
 }
 
-/// What a client token of CreateService made.
+/// The service that a client token of CreateService created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceTokenRecord {
     /// SHA-256 of the parameters.
@@ -388,19 +388,19 @@ impl State {
         self.nodes.get(&id)
     }
 
-    /// What a client token of CreateService made.
+    /// The service that a client token of CreateService created.
     #[must_use]
     pub fn service_token(&self, cluster: &ClusterName, token: &str) -> Option<&ServiceTokenRecord> {
         self.service_tokens.get(&(cluster.clone(), token.into()))
     }
 
-    /// What a client token started.
+    /// The tasks that a client token started.
     #[must_use]
     pub fn token(&self, cluster: &ClusterName, token: &str) -> Option<&TokenRecord> {
         self.tokens.get(&(cluster.clone(), token.into()))
     }
 
-    /// What was replied to a request, while it is remembered.
+    /// The reply to a request, while it is remembered.
     #[must_use]
     pub fn remembered(&self, request: RequestId) -> Option<&Reply> {
         self.requests.get(&request)
@@ -439,3 +439,6 @@ impl State {
             .map(|(_, id)| *id)
     }
 }
+
+#[doc(hidden)]
+pub use crate::released::state::*;

@@ -6,7 +6,7 @@ use crate::ids::{NodeId, StoreId};
 use crate::time::Millis;
 use crate::version::StateVersion;
 
-/// What the cluster knows of a node. Records stay when their node has gone: no id is given twice.
+/// A node's record. It stays after the node has left, so that no id is reused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {
     /// Its id.
@@ -30,7 +30,7 @@ pub struct NodeRecord {
     /// Whether it is to vote also where that makes the number of voters even.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub votes_anyway: bool,
-    /// When somebody decided that it leaves, for good.
+    /// When its permanent removal was decided.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub removed_at: Option<Millis>,
 }
@@ -56,7 +56,7 @@ impl NodeRecord {
 /// What lets one new node in, once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invitation {
-    /// Into which cluster: a backup may have begun another one since.
+    /// The cluster that it is valid for: a restore may have created another one since.
     pub cluster_id: String,
     /// SHA-256 of what the node has to show.
     pub token_hash: [u8; 32],

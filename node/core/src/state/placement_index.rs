@@ -1,6 +1,5 @@
-//! What placement looks at first, kept beside the tables for each cluster: which instances take tasks, those with the most left first,
-//! and where each group's tasks are. So that placing a task costs about the same among a thousand instances as among a hundred
-//! thousand. Written by `write`, read by `placement`.
+//! The placement index of each cluster: the instances that take tasks, ordered by free resources, and where each group's tasks are. With it, placing
+//! a task costs about the same among a thousand instances as among a hundred thousand. `write` maintains it, and `placement` reads it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

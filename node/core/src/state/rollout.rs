@@ -1,4 +1,4 @@
-//! What stays of a deployment: the revision that it brought, and the service deployment that tells its story.
+//! The records of a deployment: its service revision and its service deployment.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ pub struct Revision {
     pub service: ServiceKey,
     /// The service's document when it was made.
     pub document: Document,
-    /// What the scheduler acts on.
+    /// The parsed settings.
     pub spec: RevisionSpec,
     /// When.
     pub created_at: Millis,
@@ -48,7 +48,7 @@ pub enum RolloutStatus {
 }
 
 impl RolloutStatus {
-    /// ECS's word for it.
+    /// Its name in ECS.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -92,18 +92,18 @@ pub struct Rollback {
 /// How a pause stands (`lifecycleHookDetails[].status`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PauseStatus {
-    /// Somebody has to say how it goes on.
+    /// It waits for a decision.
     Awaiting,
     /// It goes on.
     Succeeded,
     /// It is rolled back.
     Failed,
-    /// Nobody said anything in time.
+    /// No decision arrived in time.
     TimedOut,
 }
 
 impl PauseStatus {
-    /// ECS's word for it.
+    /// Its name in ECS.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

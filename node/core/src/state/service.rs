@@ -1,4 +1,4 @@
-//! A service, as it is: what it should be, what is being deployed, what it has said, and when the scheduler looks at it again.
+//! A service: its desired state, its deployments, its events, and when the scheduler checks it next.
 
 use serde::{Deserialize, Serialize};
 
@@ -27,7 +27,7 @@ pub enum ServiceStatus {
 }
 
 impl ServiceStatus {
-    /// ECS's word for it.
+    /// Its name in ECS.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -50,7 +50,7 @@ pub enum Rollout {
 }
 
 impl Rollout {
-    /// ECS's word for it.
+    /// Its name in ECS.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -91,7 +91,7 @@ pub struct Deployment {
     pub traffic: Option<Traffic>,
 }
 
-/// What is said again only when its cause has changed, or after six hours.
+/// A kind of event that is repeated only when its cause has changed, or after six hours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Topic {
     /// All is as it should be.
@@ -108,13 +108,13 @@ pub enum Topic {
 
 /// Something said lately that is not to be said again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Said {
+pub struct RecentEvent {
     /// About what.
     pub topic: Topic,
     /// Of which task set; `None`: of the service as a whole.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub of: Option<DeploymentId>,
-    /// In these words.
+    /// Its text.
     pub message: String,
     /// When.
     pub at: Millis,
@@ -148,7 +148,7 @@ pub struct Service {
     pub tags: Tags,
     /// When it was made.
     pub created_at: Millis,
-    /// By whom (ARN).
+    /// The principal's ARN.
     pub created_by: String,
     /// SHA-256 of the request that made it: the same again is no error.
     pub fingerprint: [u8; 32],
@@ -163,8 +163,8 @@ pub struct Service {
     pub rolling_back: Option<DeploymentId>,
     /// How many events it has had; the newest has this number.
     pub event_count: u64,
-    /// What is not to be said again.
-    pub said: Vec<Said>,
+    /// Recent events, which are not repeated.
+    pub said: Vec<RecentEvent>,
     /// Rises when its author changes it, or a rollback does: an update built on an older count is refused.
     pub updates: u64,
     /// Rises with each update and each step: a step decided on an older count is refused.
@@ -174,7 +174,7 @@ pub struct Service {
     pub step_mark: u64,
     /// Rises when one of its tasks changes.
     pub changes: u64,
-    /// Rises when one of its tasks is lost to it: ended, told to stop, no longer healthy.
+    /// Rises when it loses a task: one that has ended, is stopping or is no longer healthy.
     pub losses: u64,
     /// When the scheduler has to look at it; `None`: not before something changes.
     pub look_at: Option<Millis>,
@@ -227,7 +227,7 @@ impl Service {
     /// Whether `message` about `topic` was said less than `again_ms` before `now`, and nothing else about it since.
     #[must_use]
     pub fn has_said(&self, topic: Topic, message: &str, now: Millis, again_ms: u64) -> bool {
-        let same = |said: &&Said| said.topic == topic && said.message == message;
+        let same = |said: &&RecentEvent| said.topic == topic && said.message == message;
         let last = self.said.iter().find(same);
         last.is_some_and(|said| now.since_ms(said.at) < again_ms)
     }

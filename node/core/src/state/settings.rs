@@ -1,9 +1,9 @@
-//! Account settings, as somebody set them.
+//! Account settings.
 
 use super::State;
 
 impl State {
-    /// What a principal (ARN) set, or the account's default without one; `None` where nobody set anything.
+    /// The setting of a principal (ARN), or the account's default without one; `None` if it was never set.
     #[must_use]
     pub fn setting(&self, principal: Option<&str>, name: &str) -> Option<&str> {
         let key = (principal.unwrap_or_default().to_owned(), name.to_owned());

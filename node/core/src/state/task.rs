@@ -29,7 +29,7 @@ pub enum TaskStatus {
     Running,
     /// Deregistering targets.
     Deactivating,
-    /// Told to stop.
+    /// Its stop was requested.
     Stopping,
     /// Work after its end.
     Deprovisioning,
@@ -38,7 +38,7 @@ pub enum TaskStatus {
 }
 
 impl TaskStatus {
-    /// ECS's word for it.
+    /// Its name in ECS.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -70,7 +70,7 @@ pub enum DesiredStatus {
 }
 
 impl DesiredStatus {
-    /// ECS's word for it.
+    /// Its name in ECS.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -100,7 +100,7 @@ pub enum StopCode {
 }
 
 impl StopCode {
-    /// ECS's word for it.
+    /// Its name in ECS.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -142,7 +142,7 @@ pub enum ContainerStatus {
 }
 
 impl ContainerStatus {
-    /// ECS's word for it.
+    /// Its name in ECS.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -205,7 +205,7 @@ pub struct Task {
     pub incarnation: u64,
     /// Raft index of its assignment: greater wins (fencing token).
     pub assigned_index: u64,
-    /// What the leader wants.
+    /// The desired status.
     pub desired: DesiredStatus,
     /// What its agent saw.
     pub last: TaskStatus,
@@ -217,7 +217,7 @@ pub struct Task {
     pub reserved: Reservation,
     /// `family:NAME` unless the caller gave another.
     pub group: String,
-    /// Who started it; empty if nobody said.
+    /// `startedBy`; empty if it was not given.
     pub started_by: String,
     /// TaskOverride, verbatim.
     pub overrides: Document,
@@ -240,7 +240,7 @@ pub struct Task {
     pub pull_started_at: Option<Millis>,
     /// Last image pull ended.
     pub pull_stopped_at: Option<Millis>,
-    /// Was told to stop, or began to end.
+    /// When its stop was requested, or it began to end.
     pub stopping_at: Option<Millis>,
     /// Its containers ended.
     pub execution_stopped_at: Option<Millis>,

@@ -23,7 +23,7 @@ pub enum Stability {
 }
 
 impl Stability {
-    /// ECS's word for it.
+    /// Its name in ECS.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -33,7 +33,7 @@ impl Stability {
     }
 }
 
-/// What a task set is to its service (`status`).
+/// A task set's `status`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TaskSetStatus {
     /// It serves, and its parameters are the service's.
@@ -45,7 +45,7 @@ pub enum TaskSetStatus {
 }
 
 impl TaskSetStatus {
-    /// ECS's word for it.
+    /// Its name in ECS.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -65,7 +65,7 @@ pub struct TaskSetToken {
     pub fingerprint: [u8; 32],
 }
 
-/// What a deployment is more if it is a task set.
+/// The further fields of a deployment that is a task set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskSet {
     /// How much of the service it is.
@@ -132,7 +132,7 @@ impl Service {
         all.filter_map(|one| Some((one, one.set.as_ref()?)))
     }
 
-    /// What a task set is to the service.
+    /// A task set's status in the service.
     #[must_use]
     pub fn status_of(&self, one: &Deployment) -> TaskSetStatus {
         if one.is_draining() {
@@ -156,7 +156,7 @@ impl Service {
 }
 
 impl State {
-    /// What a client token of CreateTaskSet made for this service, also if it has left.
+    /// The task set that a client token of CreateTaskSet created for this service, even if it was deleted.
     #[must_use]
     pub fn task_set_made_with<'a>(
         &'a self,
@@ -195,7 +195,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
     use crate::codec::{decode, encode};
-    use crate::state::{Rollout, Said, Topic};
+    use crate::state::{RecentEvent, Rollout, Topic};
 
     #[test]
     fn what_was_written_before_there_were_task_sets_is_read_and_written_the_same() {
@@ -212,7 +212,7 @@ mod tests {
             set: None,
             traffic: None,
         };
-        let said = Said {
+        let said = RecentEvent {
             topic: Topic::SteadyState,
             of: None,
             message: "steady".into(),
@@ -224,6 +224,6 @@ mod tests {
         assert!(tells(&bytes[0], b"\xa9failed_at") && !tells(&bytes[0], b"\xa3set"));
         assert!(tells(&bytes[1], b"\xa5topic") && !tells(&bytes[1], b"\xa2of"));
         assert_eq!(decode::<Deployment>("deployment", &bytes[0]).unwrap(), one);
-        assert_eq!(decode::<Said>("said", &bytes[1]).unwrap(), said);
+        assert_eq!(decode::<RecentEvent>("said", &bytes[1]).unwrap(), said);
     }
 }

@@ -6,8 +6,7 @@ use std::ops::RangeInclusive;
 use super::Set;
 use crate::ids::TaskId;
 
-/// Tasks by what they belong to. Those that live stand apart from those that have ended: however many these are, whoever looks for the
-/// living passes none of them, and a task that begins is written once.
+/// Tasks by their owner. Live tasks are separate from ended ones, so that listing the live ones skips no ended one, and a new task is written once.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct TasksOf<K: Ord> {
     live: Set<(K, TaskId)>,

@@ -288,7 +288,7 @@ impl State {
             let newest = all().map(|copy| copy.generation).max();
             return newest.unwrap_or(0).saturating_add(1);
         }
-        // Nobody was promised an empty volume, so the first task uses what its machine already has.
+        // An empty volume was not requested, so the first task uses the copy that its machine already has.
         let own = instance.volume_copies.iter().filter(|it| it.name == name);
         own.map(|copy| copy.generation).max().unwrap_or(1)
     }

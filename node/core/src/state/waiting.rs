@@ -1,8 +1,8 @@
 //! Tasks in PROVISIONING: they wait for room with their capacity provider, on no instance.
 //!
-//! They stand in a table of their own, because a [`super::Task`] is on one instance for life: all that holds of it (reservations, ports,
-//! who is told to run it) would otherwise hold unless. One that finds room leaves the table and becomes a task under the same id; one
-//! that is stopped before stays, STOPPED, until it is forgotten like others.
+//! They have their own table, because a [`super::Task`] is on one instance for life, and its invariants (reservations, ports, assignments) would
+//! otherwise need exceptions. One that is placed leaves the table and becomes a task with the same id; one that is stopped first stays, STOPPED,
+//! until its retention ends.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,13 +17,13 @@ pub(crate) const WAITING_MAX: usize = 500;
 /// A task that waits, or was stopped while it did.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitingTask {
-    /// What was asked for.
+    /// The requested task.
     pub new: NewWaiting,
     /// Its place in the queue of its cluster: the lowest is looked at first. 0 for one of a service, which stands in none.
     pub number: u64,
     /// When it was asked for.
     pub created_at: Millis,
-    /// Its end, if nobody waits for it any more.
+    /// Its end, if it was stopped while it waited.
     pub stopped: Option<WaitingStop>,
 }
 
@@ -79,7 +79,7 @@ impl WaitingTask {
 pub struct Queue {
     /// Whose.
     pub cluster: ClusterName,
-    /// Rises with each look: one decided on an older count is refused.
+    /// Rises with each pass; a step that was decided on an older count is rejected.
     pub steps: u64,
     /// Rises when a task joins, or room may have become free.
     pub changes: u64,

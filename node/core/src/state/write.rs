@@ -20,8 +20,7 @@ impl State {
             .insert(cluster.name.clone(), Arc::new(cluster));
     }
 
-    /// What is recorded of a family, which may be nothing yet, and its name as it stands there. All revisions share that text, so that keys
-    /// which are compared are near at hand.
+    /// A family's record, which may be empty, and its stored name. All revisions share that string, so that key comparisons stay in the cache.
     pub(crate) fn family(&self, name: &Family) -> (Family, FamilyRecord) {
         match self.families.get_key_value(name) {
             Some((known, record)) => (known.clone(), *record),
@@ -245,7 +244,7 @@ pub(super) fn shift<K: Ord + Clone>(index: &mut Set<K>, was: Option<K>, is: Opti
     }
 }
 
-/// Where the index `stopping` has the task: told to stop, not STOPPED.
+/// The task's key in the index `stopping`, if it is stopping and not STOPPED.
 pub(super) fn stopping_key(task: &Task) -> Option<(Millis, TaskId)> {
     let told = task.must_stop() && task.holds_resources();
     let at = task

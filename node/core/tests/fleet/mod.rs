@@ -20,7 +20,9 @@ use quorate_core::ids::{
 use quorate_core::state::{
     DesiredStatus, InstanceVersion, PortRange, Resources, ServiceStatus, StopCode, Task, TaskStatus,
 };
-use quorate_core::{Command, Entry, Item, Millis, Mint, Outcome, Policy, State, apply, reconcile};
+use quorate_core::{
+    Command, Entry, IdGenerator, Item, Millis, Outcome, Policy, State, apply, reconcile,
+};
 
 use crate::reader::Reader;
 use sets::{Move, any_move};
@@ -101,7 +103,7 @@ pub(crate) fn happening() -> impl Strategy<Value = Happening> {
 pub(crate) struct Fleet {
     pub(crate) state: State,
     now: Millis,
-    mint: Mint,
+    mint: IdGenerator,
     deployments: u64,
     /// Of each instance.
     memory_mib: u64,
@@ -146,7 +148,7 @@ impl Fleet {
         let mut fleet = Self {
             state: State::default(),
             now: Millis(1000),
-            mint: Mint::counting(0),
+            mint: IdGenerator::counting(0),
             deployments: 0,
             memory_mib,
             silent: BTreeMap::new(),

@@ -7,7 +7,7 @@ use quorate_core::documents::{
 };
 use quorate_core::ids::{ClusterName, ProviderName, TaskId};
 use quorate_core::placement::{Order, Rules, Tender, share};
-use quorate_core::{Command, Liveness, Mint, Policy, Problem, State, reconcile};
+use quorate_core::{Command, IdGenerator, Liveness, Policy, Problem, State, reconcile};
 
 use super::placement::need;
 use super::world::capacity::waits;
@@ -94,7 +94,7 @@ proptest! {
             enable_execute_command: false,
         };
         let tender = Tender { problem, order, strategy: &strategy, have: &[], most: count };
-        let shared = tender.place(&mut Mint::new([7; 32]));
+        let shared = tender.place(&mut IdGenerator::new([7; 32]));
         for (item, gets) in strategy.iter().zip(share(&strategy, &[], count)) {
             let mine = shared.tasks.iter().filter(|task| task.provider.as_ref() == Some(&item.provider));
             let mine: Vec<_> = mine.collect();
@@ -129,7 +129,7 @@ fn a_long_queue_is_placed_step_by_step() {
     };
     let now = later(&state);
     assert!(next(&mut state, &entry(now, 0, queue)).outcomes[0].is_ok());
-    let (mut mint, mut placed) = (Mint::new([7; 32]), Vec::new());
+    let (mut mint, mut placed) = (IdGenerator::new([7; 32]), Vec::new());
     for number in 1..10 {
         let owed = reconcile(
             &state,

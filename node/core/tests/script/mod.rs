@@ -40,8 +40,8 @@ use quorate_core::placement::{
 };
 use quorate_core::state::{StopCode, Task, TaskStatus};
 use quorate_core::{
-    Change, Command, Entry, Item, Liveness, Millis, Mint, Outcome, Policy, Problem, State, apply,
-    forecast, place, reconcile, snapshot,
+    Change, Command, Entry, IdGenerator, Item, Liveness, Millis, Outcome, Policy, Problem, State,
+    apply, forecast, place, reconcile, snapshot,
 };
 use serde_json::Value;
 
@@ -59,7 +59,7 @@ pub(crate) fn run(name: &str, text: &str, seen: &mut Seen) -> String {
     let mut stage = Stage {
         state: State::default(),
         requests: OWN_REQUESTS,
-        mint: Mint::counting(MINTED),
+        mint: IdGenerator::counting(MINTED),
         out: String::new(),
         decided: Vec::new(),
     };
@@ -82,7 +82,7 @@ pub(crate) fn run(name: &str, text: &str, seen: &mut Seen) -> String {
 struct Stage {
     state: State,
     requests: u128,
-    mint: Mint,
+    mint: IdGenerator,
     out: String,
     decided: Vec<tell::Decided>,
 }

@@ -1,7 +1,7 @@
 //! A duty as scripts show it: a step of a service or of a queue in a few lines, everything else as JSON.
 
 use quorate_core::Command;
-use quorate_core::command::{NewTask, QueueStep, ServiceStep, Turn};
+use quorate_core::command::{NewTask, QueueStep, ServiceStep, Transition};
 use quorate_core::state::Crowd;
 
 use super::words::{readable, short};
@@ -86,25 +86,29 @@ fn of_step(step: &ServiceStep) -> String {
     lines.join("\n")
 }
 
-fn of_turn(turn: &Turn) -> String {
+fn of_turn(turn: &Transition) -> String {
     match turn {
-        Turn::Want(count) => format!("wants {count}"),
-        Turn::Recover(id) => format!("{id} recovers"),
-        Turn::Complete(id) => format!("{id} is complete"),
-        Turn::Fail {
+        Transition::Want(count) => format!("wants {count}"),
+        Transition::Recover(id) => format!("{id} recovers"),
+        Transition::Complete(id) => format!("{id} is complete"),
+        Transition::Fail {
             deployment, reason, ..
         } => format!("{deployment} fails: {reason}"),
-        Turn::RollBack { from, to, .. } => format!("{from} is rolled back to {to}"),
-        Turn::Pause { deployment, stage } => format!("{deployment} waits at {}", stage.as_str()),
-        Turn::TimeOut(id) => format!("{id} has waited long enough"),
-        Turn::Move(moving) => format!("moves {} to {}", short(&moving.from), short(&moving.to)),
-        Turn::Shift {
+        Transition::RollBack { from, to, .. } => format!("{from} is rolled back to {to}"),
+        Transition::Pause { deployment, stage } => {
+            format!("{deployment} waits at {}", stage.as_str())
+        }
+        Transition::TimeOut(id) => format!("{id} has waited long enough"),
+        Transition::Move(moving) => {
+            format!("moves {} to {}", short(&moving.from), short(&moving.to))
+        }
+        Transition::Shift {
             deployment,
             position,
         } => format!("{deployment} takes step {position} of its traffic shift"),
-        Turn::EndMove => "ends its move".to_owned(),
-        Turn::Stabilize { set, stability } => format!("{set} is {}", stability.as_str()),
-        Turn::Retire(id) => format!("{id} retires"),
-        Turn::End => "ends".to_owned(),
+        Transition::EndMove => "ends its move".to_owned(),
+        Transition::Stabilize { set, stability } => format!("{set} is {}", stability.as_str()),
+        Transition::Retire(id) => format!("{id} retires"),
+        Transition::End => "ends".to_owned(),
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 use quorate_core::State;
-use quorate_core::command::{ServiceStep, Turn};
+use quorate_core::command::{ServiceStep, Transition};
 use quorate_core::ids::ServiceKey;
 use quorate_core::state::{DesiredStatus, Instance, Service, Task, TaskStatus};
 
@@ -67,7 +67,9 @@ pub(super) fn check(
     prop_assert!(healthy >= service.spec.desired_count, "{:?}", step);
     prop_assert!(step.start.len() + step.stop.len() <= 1, "{:?}", step);
     for turn in &step.turns {
-        let Turn::Move(moving) = turn else { continue };
+        let Transition::Move(moving) = turn else {
+            continue;
+        };
         let was = standing(before, &staying(before, &step.key));
         let mut moved = tasks.clone();
         moved.retain(|task| task.id != moving.from);

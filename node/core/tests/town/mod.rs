@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 use quorate_core::command::{
     NewContainer, NewDeployment, NewInstance, NewService, NewTask, Reservation, ServiceStart,
-    ServiceStep, ServiceUpdate, TaskObserved, Turn,
+    ServiceStep, ServiceUpdate, TaskObserved, Transition,
 };
 use quorate_core::documents::{
     Capacity, DefinitionSpec, Document, RevisionSpec, ServiceSpec, ServiceStrategy,
@@ -22,7 +22,9 @@ use quorate_core::ids::{
 use quorate_core::state::{
     Crowd, DesiredStatus, InstanceVersion, PortRange, Resources, Task, TaskStatus,
 };
-use quorate_core::{Command, Entry, Item, Liveness, Millis, Mint, Policy, State, apply, reconcile};
+use quorate_core::{
+    Command, Entry, IdGenerator, Item, Liveness, Millis, Policy, State, apply, reconcile,
+};
 
 /// More machines than zones and racks, so that all are shared.
 pub(crate) const MACHINES_MAX: usize = 8;
@@ -78,7 +80,7 @@ pub(crate) struct Town {
     pub(crate) state: State,
     pub(crate) now: Millis,
     policy: Policy,
-    mint: Mint,
+    mint: IdGenerator,
 }
 
 impl Town {
@@ -87,7 +89,7 @@ impl Town {
             state: State::default(),
             now: Millis(1000),
             policy,
-            mint: Mint::counting(0),
+            mint: IdGenerator::counting(0),
         };
         town.must(Command::CreateCluster {
             name: ClusterName::default_cluster(),
@@ -286,7 +288,7 @@ impl Town {
     }
 
     /// What is foretold of the first service if its author asks it to rebalance: what starts and stops where, in order.
-    pub(crate) fn foretold(&mut self) -> Vec<(What, InstanceId)> {
+    pub(crate) fn forecast_moves(&mut self) -> Vec<(What, InstanceId)> {
         let key = self.key(0);
         let service = self.state.service(&key).unwrap();
         let update = Command::UpdateService(Box::new(ServiceUpdate {
@@ -297,7 +299,7 @@ impl Town {
             deploy: None,
         }));
         let (state, policy) = (&self.state, &self.policy);
-        let mut mint = Mint::new([0; 32]);
+        let mut mint = IdGenerator::new([0; 32]);
         let come = forecast(state, &key.cluster, &[update], policy, self.now, &mut mint).unwrap();
         assert!(come.is_at_rest);
         let moves = come.moves.iter();
@@ -344,7 +346,7 @@ impl Town {
 
     fn begun(&self, step: &ServiceStep) -> Option<Moved> {
         let moving = step.turns.iter().find_map(|turn| match turn {
-            Turn::Move(moving) => Some(moving),
+            Transition::Move(moving) => Some(moving),
             _ => None,
         })?;
         let on = |task: &TaskId| self.state.task(task).unwrap().instance;

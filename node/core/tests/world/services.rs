@@ -8,7 +8,7 @@ use quorate_core::Command;
 use quorate_core::Millis;
 use quorate_core::command::{
     NewDeployment, NewEvent, NewService, NewTaskSet, ServiceStart, ServiceStep, ServiceStop,
-    ServiceUpdate, TaskSetDeletion, TaskSetUpdate, Turn,
+    ServiceUpdate, TaskSetDeletion, TaskSetUpdate, Transition,
 };
 use quorate_core::documents::{
     Controller, Document, PauseHook, RevisionSpec, Scale, Scheduling, ServiceSpec, Stage,
@@ -71,36 +71,36 @@ fn spec() -> impl Strategy<Value = ServiceSpec> {
     })
 }
 
-fn turn() -> impl Strategy<Value = Turn> {
-    let fail = (deployment(), any::<bool>()).prop_map(|(deployment, tripped)| Turn::Fail {
+fn turn() -> impl Strategy<Value = Transition> {
+    let fail = (deployment(), any::<bool>()).prop_map(|(deployment, tripped)| Transition::Fail {
         deployment,
         reason: "failed".into(),
         tripped,
     });
-    let back = (deployment(), deployment()).prop_map(|(from, to)| Turn::RollBack {
+    let back = (deployment(), deployment()).prop_map(|(from, to)| Transition::RollBack {
         from,
         to,
         reason: "failed".into(),
         back_reason: "back".into(),
     });
     prop_oneof![
-        (0_u64..4).prop_map(Turn::Want),
-        deployment().prop_map(Turn::Recover),
-        deployment().prop_map(Turn::Complete),
-        deployment().prop_map(Turn::Retire),
+        (0_u64..4).prop_map(Transition::Want),
+        deployment().prop_map(Transition::Recover),
+        deployment().prop_map(Transition::Complete),
+        deployment().prop_map(Transition::Retire),
         fail,
         back,
         (deployment(), select(Stage::ALL.to_vec()))
-            .prop_map(|(deployment, stage)| Turn::Pause { deployment, stage }),
-        deployment().prop_map(Turn::TimeOut),
-        (task(), task()).prop_map(|(from, to)| Turn::Move(Moving { from, to })),
-        Just(Turn::EndMove),
+            .prop_map(|(deployment, stage)| Transition::Pause { deployment, stage }),
+        deployment().prop_map(Transition::TimeOut),
+        (task(), task()).prop_map(|(from, to)| Transition::Move(Moving { from, to })),
+        Just(Transition::EndMove),
         (
             deployment(),
             select(vec![Stability::Stabilizing, Stability::SteadyState])
         )
-            .prop_map(|(set, stability)| Turn::Stabilize { set, stability }),
-        Just(Turn::End),
+            .prop_map(|(set, stability)| Transition::Stabilize { set, stability }),
+        Just(Transition::End),
     ]
 }
 

@@ -169,7 +169,7 @@ pub(crate) struct AgentArgs {
     pub(crate) die_with: Option<i32>,
 }
 
-/// Runs an agent until it is told to end. Its tasks go on without it; the next agent on this directory adopts them.
+/// Runs an agent until a shutdown signal. Its tasks keep running; the next agent on this directory adopts them.
 pub(crate) async fn run(args: AgentArgs) -> Result<(), Failure> {
     serve(Given::here(&args, args.config.clone())).await
 }

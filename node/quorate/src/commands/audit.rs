@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::Asking;
+use super::ClientArgs;
 use super::logs::since;
 use crate::failure::{Exit, Failure};
 use crate::render::{list, show, table, text};
@@ -35,18 +35,18 @@ pub(crate) struct AuditArgs {
     limit: u32,
 }
 
-pub(crate) async fn run(args: AuditArgs, asking: &Asking) -> Result<(), Failure> {
+pub(crate) async fn run(args: AuditArgs, client_args: &ClientArgs) -> Result<(), Failure> {
     let input = json!({
         "startTime": args.since.unwrap_or(0).max(0), "endTime": args.until.map(|ms| ms.max(0) + 1), "limit": args.limit,
         "principal": args.principal.unwrap_or_default(), "action": args.action.unwrap_or_default(),
         "resource": args.resource.unwrap_or_default(), "decision": args.decision.unwrap_or_default(),
     });
-    let answer = asking
+    let answer = client_args
         .access
         .client()?
         .call_quorate("ReadAuditLog", input)
         .await?;
-    show(asking.output, &answer, lines_table)?;
+    show(client_args.output, &answer, lines_table)?;
     if answer["hasOlder"] == true {
         writeln!(
             io::stderr(),

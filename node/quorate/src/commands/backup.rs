@@ -10,7 +10,7 @@ use quorate_api::keychain::{Encryptor, Keychain, decrypted, remove_secret};
 use quorate_raft::{About, check_backup, read_backup};
 use serde_json::{Value, json};
 
-use super::Asking;
+use super::ClientArgs;
 use super::restore::{self, RestoreArgs};
 use crate::escape;
 use crate::failure::{Exit, Failure};
@@ -43,20 +43,20 @@ pub(crate) enum BackupCommand {
     Restore(RestoreArgs),
 }
 
-pub(crate) async fn run(command: BackupCommand, asking: &Asking) -> Result<(), Failure> {
+pub(crate) async fn run(command: BackupCommand, client_args: &ClientArgs) -> Result<(), Failure> {
     let told = match command {
         BackupCommand::Save { file, key_file } => {
             save(
                 file.unwrap_or_else(default_name),
                 key_file.as_deref(),
-                asking,
+                client_args,
             )
             .await?
         }
         BackupCommand::Inspect { file, key_file } => inspect(&file, key_file.as_deref())?,
-        BackupCommand::Restore(args) => return restore::run(&args, asking.output),
+        BackupCommand::Restore(args) => return restore::run(&args, client_args.output),
     };
-    show(asking.output, &told, outline)
+    show(client_args.output, &told, outline)
 }
 
 fn default_name() -> PathBuf {
@@ -65,12 +65,16 @@ fn default_name() -> PathBuf {
 }
 
 /// Receives a backup under another name, and gives it its own once it is whole and on disk.
-async fn save(path: PathBuf, key_file: Option<&Path>, asking: &Asking) -> Result<Value, Failure> {
+async fn save(
+    path: PathBuf,
+    key_file: Option<&Path>,
+    client_args: &ClientArgs,
+) -> Result<Value, Failure> {
     let keychain = key_file
         .map(Keychain::load)
         .transpose()
         .map_err(|error| Failure::new(Exit::Config, "nothing was saved").because(error))?;
-    let client = asking.access.client()?;
+    let client = client_args.access.client()?;
     // The newest of several keys may be of a rotation that failed, and missing from other copies of the file.
     if let Some(keychain) = keychain
         .as_ref()

@@ -2,18 +2,18 @@
 
 use serde_json::{Value, json};
 
-use super::Asking;
+use super::ClientArgs;
 use crate::escape;
 use crate::failure::Failure;
 use crate::render::{list, show, table, text, time};
 
-pub(crate) async fn run(asking: &Asking) -> Result<(), Failure> {
-    let answer = asking
+pub(crate) async fn run(client_args: &ClientArgs) -> Result<(), Failure> {
+    let answer = client_args
         .access
         .client()?
         .call_quorate("DescribeManagedScaling", json!({}))
         .await?;
-    show(asking.output, &answer, |answer| {
+    show(client_args.output, &answer, |answer| {
         match list(answer, "/capacityProviders") {
             [] => "No capacity provider has managed scaling.\n".to_owned(),
             providers => providers

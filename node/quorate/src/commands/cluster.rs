@@ -4,7 +4,7 @@ use clap::Subcommand;
 use quorate_client::Client;
 use serde_json::{Value, json};
 
-use super::Asking;
+use super::ClientArgs;
 use crate::failure::Failure;
 use crate::render::{list, show, table, text};
 
@@ -25,8 +25,8 @@ pub(crate) enum ClusterCommand {
     },
 }
 
-pub(crate) async fn run(command: ClusterCommand, asking: &Asking) -> Result<(), Failure> {
-    let client = asking.access.client()?;
+pub(crate) async fn run(command: ClusterCommand, client_args: &ClientArgs) -> Result<(), Failure> {
+    let client = client_args.access.client()?;
     let answer = match command {
         ClusterCommand::Ls => describe_all(&client).await?,
         ClusterCommand::Create { name } => {
@@ -40,7 +40,7 @@ pub(crate) async fn run(command: ClusterCommand, asking: &Asking) -> Result<(), 
                 .await?
         }
     };
-    show(asking.output, &answer, clusters_table)
+    show(client_args.output, &answer, clusters_table)
 }
 
 /// Every cluster that the caller may describe.

@@ -3,14 +3,14 @@
 use quorate_client::Client;
 use serde_json::{Value, json};
 
-use super::Asking;
+use super::ClientArgs;
 use crate::failure::Failure;
 use crate::render::{show, text};
 
-pub(crate) async fn run(asking: &Asking) -> Result<(), Failure> {
+pub(crate) async fn run(client_args: &ClientArgs) -> Result<(), Failure> {
     show(
-        asking.output,
-        &link(&asking.access.client()?).await?,
+        client_args.output,
+        &link(&client_args.access.client()?).await?,
         |link| text(link, "/url") + "\n",
     )
 }

@@ -56,7 +56,7 @@ pub(crate) struct DevArgs {
     empty: bool,
 }
 
-/// Runs the cluster until told to end, and takes it down in order.
+/// Runs the cluster until a shutdown signal, and stops it in order.
 pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
     let mut endings = Endings::new()
         .map_err(|error| Failure::new(Exit::Failed, "watch for signals").because(error))?;
@@ -112,7 +112,7 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
             .push(("QUORATE_AGENT_JOIN".to_owned(), token.clone()));
     }
     let mut agents = Group::start(&program, layout.agents.iter().cloned());
-    let scene = Scene {
+    let scene = RunningCluster {
         args: &args,
         layout: &layout,
         client: &client,
@@ -141,8 +141,8 @@ fn not_ready(data: &str) -> Failure {
     .next(format!("look at the logs in {data}"))
 }
 
-/// What is there while the cluster serves.
-struct Scene<'a> {
+/// The running cluster.
+struct RunningCluster<'a> {
     args: &'a DevArgs,
     layout: &'a Layout,
     client: &'a Client,
@@ -153,7 +153,7 @@ struct Scene<'a> {
     program: String,
 }
 
-impl Scene<'_> {
+impl RunningCluster<'_> {
     /// Waits for the cluster, tells of it, runs the sample. Comes back only with a failure.
     async fn play(&self) -> Failure {
         match self.present().await {

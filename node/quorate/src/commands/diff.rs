@@ -3,11 +3,11 @@
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::Asking;
+use super::ClientArgs;
 use crate::failure::Failure;
 use crate::render::{list, short, show, table, text};
 
-/// What one difference shows of its members in a table; JSON has all.
+/// The members that a table shows of one difference; JSON has all.
 const MEMBERS_SHOWN: usize = 3;
 
 #[derive(Args, Debug)]
@@ -23,16 +23,16 @@ pub(crate) struct DiffArgs {
     cluster: Option<String>,
 }
 
-pub(crate) async fn run(args: &DiffArgs, asking: &Asking) -> Result<(), Failure> {
+pub(crate) async fn run(args: &DiffArgs, client_args: &ClientArgs) -> Result<(), Failure> {
     let mut body = json!({ "from": args.from });
     for (member, value) in [("to", &args.to), ("cluster", &args.cluster)] {
         if let Some(value) = value {
             body[member] = value.as_str().into();
         }
     }
-    let client = asking.access.client()?;
+    let client = client_args.access.client()?;
     let answer = client.call_quorate("DescribeChanges", body).await?;
-    show(asking.output, &answer, differences)
+    show(client_args.output, &answer, differences)
 }
 
 /// One row for each object. It shows the first cause of a created object; of any other, the newest API call, or else the newest cause.
@@ -69,7 +69,7 @@ fn differences(answer: &Value) -> String {
     match answer["leftOutCount"].as_u64() {
         Some(count) if count > 0 => {
             shown.push_str(&format!(
-                "{count} more are left out: look at a shorter time.\n"
+                "{count} more are left out: choose a shorter time range.\n"
             ));
         }
         _ => {}

@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_shell_gets_its_own_words() {
+    fn each_shell_gets_its_own_syntax() {
         let variables = [("AWS_REGION".to_owned(), "it's".to_owned())];
         assert_eq!(
             rendered(Shell::Sh, &variables),

@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 use quorate_client::{ClientError, EventQuery, Events, ToldEvent};
 use serde_json::Value;
 
-use super::Asking;
+use super::ClientArgs;
 use crate::failure::Failure;
 use crate::render::{Format, list, short, text};
 
@@ -41,16 +41,16 @@ enum Kind {
 }
 
 impl Kind {
-    /// What the stream calls it: as the flag does.
+    /// Its name in the stream and in the flag.
     fn name(self) -> String {
         let value = self.to_possible_value().expect("no type is hidden");
         value.get_name().to_owned()
     }
 }
 
-pub(crate) async fn run(args: &EventsArgs, asking: &Asking) -> Result<(), Failure> {
+pub(crate) async fn run(args: &EventsArgs, client_args: &ClientArgs) -> Result<(), Failure> {
     let kept = || (!args.watch).then(|| "kept".to_owned());
-    let mut events = asking.access.client()?.events(EventQuery {
+    let mut events = client_args.access.client()?.events(EventQuery {
         after: args.after.clone().or_else(kept),
         cluster: args.cluster.clone(),
         kind: args.kind.map(Kind::name),
@@ -62,7 +62,7 @@ pub(crate) async fn run(args: &EventsArgs, asking: &Asking) -> Result<(), Failur
             Ok(None) => return Ok(()),
             Err(error) => return Err(lost(error, &events)),
         };
-        let line = match asking.output {
+        let line = match client_args.output {
             Format::Table => line(&told),
             Format::Json => json_line(told),
         };
@@ -72,26 +72,26 @@ pub(crate) async fn run(args: &EventsArgs, asking: &Asking) -> Result<(), Failur
     }
 }
 
-/// Whoever watches must know what was missed, or where to go on.
+/// The reader must learn what was missed, or where to resume.
 fn lost(error: ClientError, events: &Events) -> Failure {
     let is_gone = error.code() == Some("EventsGoneException");
     let is_passing = error.is_passing();
     let failure = Failure::from(error);
     if is_gone {
-        return failure.next("look at what is now, and watch on without --after");
+        return failure.next("list the resources again, then watch without --after");
     }
     match events
         .point()
         .filter(|point| is_passing && *point != "kept")
     {
         Some(point) => failure.next(format!(
-            "`quorate events --after {point}` goes on from here"
+            "`quorate events --after {point}` resumes from here"
         )),
         None => failure,
     }
 }
 
-/// Writes a line now: whoever reads it may be waiting for it. Whether anybody still reads.
+/// Writes and flushes a line, since a reader may be waiting for it. Returns whether the pipe is still open.
 fn write(line: &str) -> Result<bool, Failure> {
     let mut out = std::io::stdout().lock();
     let written = writeln!(out, "{}", crate::escape::value(line)).and_then(|()| out.flush());

@@ -7,7 +7,7 @@ use quorate_client::{Client, ClientError};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::Asking;
+use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::id_prefix::Kind;
 use crate::outline::outline;
@@ -18,7 +18,7 @@ const CHANGED_AT_ONCE: usize = 10;
 /// Asks DescribeContainerInstances for `healthStatus`.
 const HEALTH: &str = "CONTAINER_INSTANCE_HEALTH";
 /// Between two looks at what still runs.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const POLL_EVERY: Duration = Duration::from_secs(1);
 
 /// What can be done with container instances.
 #[derive(Debug, Subcommand)]
@@ -80,8 +80,11 @@ pub(crate) struct GiveUpArgs {
     cluster: String,
 }
 
-pub(crate) async fn run(mut command: InstanceCommand, asking: &Asking) -> Result<(), Failure> {
-    let client = asking.access.client()?;
+pub(crate) async fn run(
+    mut command: InstanceCommand,
+    client_args: &ClientArgs,
+) -> Result<(), Failure> {
+    let client = client_args.access.client()?;
     if let InstanceCommand::Describe(which)
     | InstanceCommand::Activate(which)
     | InstanceCommand::Drain(DrainArgs { which, .. }) = &mut command
@@ -93,22 +96,22 @@ pub(crate) async fn run(mut command: InstanceCommand, asking: &Asking) -> Result
     match command {
         InstanceCommand::Ls { cluster } => {
             let instances = describe_all(&client, &cluster).await?;
-            show(asking.output, &instances, instances_table)
+            show(client_args.output, &instances, instances_table)
         }
         InstanceCommand::Describe(which) => {
             let answer = describe(&client, &which).await?;
-            match asking.output {
+            match client_args.output {
                 Format::Table => print(&in_full(&answer))?,
                 Format::Json => print(&format!("{answer:#}\n"))?,
             }
             refused(&answer).map_or(Ok(()), Err)
         }
-        InstanceCommand::GiveUp(args) => give_up(&client, args, asking.output).await,
-        InstanceCommand::Roll(args) => super::roll::run(&client, &args, asking.output).await,
-        InstanceCommand::Drain(args) => drain(&client, &args, asking.output).await,
+        InstanceCommand::GiveUp(args) => give_up(&client, args, client_args.output).await,
+        InstanceCommand::Roll(args) => super::roll::run(&client, &args, client_args.output).await,
+        InstanceCommand::Drain(args) => drain(&client, &args, client_args.output).await,
         InstanceCommand::Activate(which) => {
             let answer = set_status(&client, &which, "ACTIVE").await?;
-            show(asking.output, &answer, instances_table)?;
+            show(client_args.output, &answer, instances_table)?;
             refused(&answer).map_or(Ok(()), Err)
         }
     }
@@ -215,13 +218,13 @@ async fn empty(client: &Client, args: &DrainArgs) -> Result<Value, Failure> {
             Err(error) if error.is_passing() => {}
             Err(error) => return Err(error.into()),
         }
-        if Instant::now() + LOOK_AGAIN >= deadline {
+        if Instant::now() + POLL_EVERY >= deadline {
             let what = format!("not empty after {} s: {seen}", args.timeout);
             return Err(Failure::new(Exit::WaitTimedOut, what).next(
                 "`quorate task ls --instance INSTANCE` shows them; those of no service have to be stopped",
             ));
         }
-        sleep(LOOK_AGAIN).await;
+        sleep(POLL_EVERY).await;
     }
 }
 

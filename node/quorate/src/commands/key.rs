@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use super::Asking;
+use super::ClientArgs;
 use crate::failure::Failure;
 use crate::render::{list, show, table, text, time};
 
@@ -58,8 +58,8 @@ pub(crate) enum KeyCommand {
     },
 }
 
-pub(crate) async fn run(command: KeyCommand, asking: &Asking) -> Result<(), Failure> {
-    let client = asking.access.client()?;
+pub(crate) async fn run(command: KeyCommand, client_args: &ClientArgs) -> Result<(), Failure> {
+    let client = client_args.access.client()?;
     let status = |key: String, status: &str| json!({"accessKeyId": key, "status": status});
     let (operation, input) = match command {
         KeyCommand::Create {
@@ -90,7 +90,7 @@ pub(crate) async fn run(command: KeyCommand, asking: &Asking) -> Result<(), Fail
                     json!({"userName": user, "requiresUser": access.is_some()}),
                 )
                 .await?;
-            return show(asking.output, &made, variables);
+            return show(client_args.output, &made, variables);
         }
         KeyCommand::Ls { user } => ("ListAccessKeys", json!({ "userName": user })),
         KeyCommand::Disable { key } => ("UpdateAccessKey", status(key, "Inactive")),
@@ -102,7 +102,7 @@ pub(crate) async fn run(command: KeyCommand, asking: &Asking) -> Result<(), Fail
         KeyCommand::Delete { key } => ("DeleteAccessKey", json!({ "accessKeyId": key })),
     };
     let answer = client.call_quorate(operation, input).await?;
-    show(asking.output, &answer, keys_table)
+    show(client_args.output, &answer, keys_table)
 }
 
 fn seconds(text: &str) -> Result<u64, String> {
@@ -115,7 +115,7 @@ fn seconds(text: &str) -> Result<u64, String> {
         .ok_or_else(|| "expected a span such as 12h or 90d".to_owned())
 }
 
-/// What a shell takes over: `eval "$(quorate key create USER)"`.
+/// Shell assignments, for `eval "$(quorate key create USER)"`.
 fn variables(made: &Value) -> String {
     let of = |member: &str| text(&made["accessKey"], member);
     format!(

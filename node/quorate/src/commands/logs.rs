@@ -9,7 +9,7 @@ use quorate_client::Client;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::Asking;
+use super::ClientArgs;
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::render::{Format, list, text};
@@ -153,8 +153,8 @@ impl Prefix {
     }
 }
 
-pub(crate) async fn run(args: &LogsArgs, asking: &Asking) -> Result<(), Failure> {
-    let (client, target) = (asking.access.client()?, &args.target);
+pub(crate) async fn run(args: &LogsArgs, client_args: &ClientArgs) -> Result<(), Failure> {
+    let (client, target) = (client_args.access.client()?, &args.target);
     let mut request = json!({
         "cluster": target.cluster, "container": target.container.as_deref().unwrap_or_default(), "startTime": args.since.unwrap_or(0),
         "acceptsPartial": !args.follow, "tail": args.tail, "grep": args.grep.as_deref().unwrap_or_default(),
@@ -181,7 +181,7 @@ pub(crate) async fn run(args: &LogsArgs, asking: &Asking) -> Result<(), Failure>
         let events = list(&page, "/events");
         let lines = events
             .iter()
-            .map(|event| prefix.render_as(asking.output, event));
+            .map(|event| prefix.render_as(client_args.output, event));
         match io::stdout().write_all(lines.collect::<String>().as_bytes()) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
             other => other?,
@@ -193,7 +193,7 @@ pub(crate) async fn run(args: &LogsArgs, asking: &Asking) -> Result<(), Failure>
             (false, false) => break,
         }
     }
-    if is_empty && asking.output == Format::Table {
+    if is_empty && client_args.output == Format::Table {
         warn("no lines were found");
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! One file per noun of the command line. Each parses its words, calls the cluster, and prints what came.
+//! One file for each noun of the command line. Each parses its arguments, calls the cluster, and prints the result.
 
 pub(crate) mod agent;
 pub(crate) mod audit;
@@ -49,7 +49,7 @@ use crate::render::Format;
 
 /// The flags of every command that asks the cluster something.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Asking {
+pub(crate) struct ClientArgs {
     #[command(flatten)]
     pub(crate) access: Access,
     /// Form of the output

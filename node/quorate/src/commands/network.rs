@@ -7,7 +7,7 @@ use quorate_client::Client;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::Asking;
+use super::ClientArgs;
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::render::{list, rows, show, table, text};
@@ -31,12 +31,12 @@ pub(crate) enum NetworkCommand {
     },
 }
 
-pub(crate) async fn run(command: NetworkCommand, asking: &Asking) -> Result<(), Failure> {
-    let client = asking.access.client()?;
+pub(crate) async fn run(command: NetworkCommand, client_args: &ClientArgs) -> Result<(), Failure> {
+    let client = client_args.access.client()?;
     match command {
         NetworkCommand::Check => {
             let network = check(&client).await?;
-            show(asking.output, &network, check_report)?;
+            show(client_args.output, &network, check_report)?;
             match list(&network, "/problems").len() {
                 0 => Ok(()),
                 count => Err(Failure::new(
@@ -52,7 +52,7 @@ pub(crate) async fn run(command: NetworkCommand, asking: &Asking) -> Result<(), 
                     json!({"cluster": cluster, "service": service}),
                 )
                 .await?;
-            show(asking.output, &answer, endpoints_table)
+            show(client_args.output, &answer, endpoints_table)
         }
     }
 }

@@ -8,14 +8,14 @@ use quorate_client::Client;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::{Asking, status};
+use super::{ClientArgs, status};
 use crate::failure::{Exit, Failure};
 use crate::render::{list, show, table, text};
 
 /// How long a change may take: an election and a hand-over fit in.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between two looks at it.
-const LOOK_AGAIN: Duration = Duration::from_millis(300);
+const POLL_EVERY: Duration = Duration::from_millis(300);
 
 /// What can be done with nodes.
 #[derive(Debug, Subcommand)]
@@ -52,12 +52,14 @@ pub(crate) enum NodeCommand {
     },
 }
 
-pub(crate) async fn run(command: NodeCommand, asking: &Asking) -> Result<(), Failure> {
-    let client = asking.access.client()?;
+pub(crate) async fn run(command: NodeCommand, client_args: &ClientArgs) -> Result<(), Failure> {
+    let client = client_args.access.client()?;
     match command {
-        NodeCommand::Ls => show(asking.output, &nodes(&client).await?, nodes_table),
-        NodeCommand::Join => invite(&client, asking, json!({})).await,
-        NodeCommand::Replace { node } => invite(&client, asking, json!({ "replaces": node })).await,
+        NodeCommand::Ls => show(client_args.output, &nodes(&client).await?, nodes_table),
+        NodeCommand::Join => invite(&client, client_args, json!({})).await,
+        NodeCommand::Replace { node } => {
+            invite(&client, client_args, json!({ "replaces": node })).await
+        }
         NodeCommand::Promote { node, force } => {
             let input = json!({ "nodeId": node, "force": force });
             client.call_quorate("PromoteNode", input).await?;
@@ -66,13 +68,19 @@ pub(crate) async fn run(command: NodeCommand, asking: &Asking) -> Result<(), Fai
                 let found = of(all, node);
                 found.is_some_and(|one| one["votes"] == true && one["role"] != "LEARNER")
             };
-            until(&client, asking, votes, format!("node {node} votes")).await
+            until(&client, client_args, votes, format!("node {node} votes")).await
         }
         NodeCommand::Remove { node, force } => {
             let input = json!({ "nodeId": node, "force": force });
             client.call_quorate("RemoveNode", input).await?;
             let is_gone = |all: &Value| of(all, node).is_none();
-            until(&client, asking, is_gone, format!("node {node} is removed")).await
+            until(
+                &client,
+                client_args,
+                is_gone,
+                format!("node {node} is removed"),
+            )
+            .await
         }
         NodeCommand::Transfer { node } => {
             let next = match node {
@@ -82,7 +90,7 @@ pub(crate) async fn run(command: NodeCommand, asking: &Asking) -> Result<(), Fai
             let input = json!({ "nodeId": next });
             client.call_quorate("TransferLeader", input).await?;
             let leads = |all: &Value| role(all, next) == Some("LEADER");
-            until(&client, asking, leads, format!("node {next} leads")).await
+            until(&client, client_args, leads, format!("node {next} leads")).await
         }
     }
 }
@@ -107,9 +115,9 @@ pub(super) async fn nodes(client: &Client) -> Result<Value, Failure> {
 }
 
 /// Prints the line that makes another machine a node.
-async fn invite(client: &Client, asking: &Asking, input: Value) -> Result<(), Failure> {
+async fn invite(client: &Client, client_args: &ClientArgs, input: Value) -> Result<(), Failure> {
     let invited = client.call_quorate("InviteNode", input).await?;
-    show(asking.output, &invited, invitation)
+    show(client_args.output, &invited, invitation)
 }
 
 fn invitation(invited: &Value) -> String {
@@ -125,8 +133,7 @@ fn invitation(invited: &Value) -> String {
         }
     }
     format!(
-        "# Makes a machine node {}; good once, and for an hour. Where the others have settings, give it the same, without nodes and node-id.\n\
-         quorate server --api 0.0.0.0:6570 --peer 0.0.0.0:6571 {realm}--join {}\n",
+        "# Makes a machine node {}; valid once, for an hour. If the other nodes have settings, give it the same, without nodes and node-id.\nquorate server --api 0.0.0.0:6570 --peer 0.0.0.0:6571 {realm}--join {}\n",
         text(invited, "/nodeId"),
         text(invited, "/token")
     )
@@ -135,25 +142,25 @@ fn invitation(invited: &Value) -> String {
 /// Waits until the nodes are as they should be, and says so.
 async fn until(
     client: &Client,
-    asking: &Asking,
+    client_args: &ClientArgs,
     is_so: impl Fn(&Value) -> bool,
     what: String,
 ) -> Result<(), Failure> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         // The node that is asked may be the one that leaves.
         let seen = nodes(client).await.ok();
         if let Some(all) = seen.filter(&is_so) {
-            return show(asking.output, &all, |_| format!("{what}\n"));
+            return show(client_args.output, &all, |_| format!("{what}\n"));
         }
         if Instant::now() > deadline {
             return Err(Failure::new(
                 Exit::WaitTimedOut,
                 format!("it was accepted, and not in time: {what}"),
             )
-            .next("`quorate node ls` shows who answers; the change is made as soon as enough do"));
+            .next("`quorate node ls` shows which nodes answer; the change is made as soon as enough do"));
         }
-        sleep(LOOK_AGAIN).await;
+        sleep(POLL_EVERY).await;
     }
 }
 
@@ -299,7 +306,7 @@ mod tests {
                 access_key_id: "id".to_owned(),
                 secret_access_key: "secret".to_owned(),
                 session_token: None,
-                timeout: PATIENCE,
+                timeout: TIMEOUT,
             });
             let listed = nodes(&client.unwrap()).await.unwrap();
             assert_eq!(listed["nodes"][0]["role"], shown);

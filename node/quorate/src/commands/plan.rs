@@ -6,13 +6,12 @@ use clap::{Args, Subcommand};
 use quorate_presentation::definition::registrable;
 use serde_json::{Value, json};
 
-use super::{Asking, pair};
+use super::{ClientArgs, pair};
 use crate::failure::{Exit, Failure};
 use crate::input_file;
 use crate::render::{list, short, show, table, text};
 
-pub(crate) const EXIT_CODES: &str = "\
-Exit codes: 0 all tasks fit, 1 some would not fit or it does not come to rest; others as of every command (`quorate help`).";
+pub(crate) const EXIT_CODES: &str = "Exit codes: 0 all tasks fit, 1 some would not fit or the plan does not converge; the others are those of every command (`quorate help`).";
 
 /// What may be thought of.
 #[derive(Debug, Subcommand)]
@@ -89,8 +88,8 @@ struct Within {
     cluster: String,
 }
 
-pub(crate) async fn run(mut command: PlanCommand, asking: &Asking) -> Result<(), Failure> {
-    let client = asking.access.client()?;
+pub(crate) async fn run(mut command: PlanCommand, client_args: &ClientArgs) -> Result<(), Failure> {
+    let client = client_args.access.client()?;
     if let PlanCommand::Drain(args) = &mut command {
         args.instances = crate::id_prefix::Kind::Instance
             .complete(&client, &args.within.cluster, &args.instances)
@@ -98,7 +97,7 @@ pub(crate) async fn run(mut command: PlanCommand, asking: &Asking) -> Result<(),
     }
     let body = thought(&command)?;
     let answer = client.call_quorate("DescribePlan", body).await?;
-    show(asking.output, &answer, plan)?;
+    show(client_args.output, &answer, plan)?;
     verdict(&answer).map_or(Ok(()), Err)
 }
 
@@ -247,7 +246,7 @@ fn verdict(answer: &Value) -> Option<Failure> {
         ));
     }
     (answer["settled"] == json!(false)).then(|| {
-        let what = "it does not come to rest; the moves above are the first";
+        let what = "the plan does not converge; the moves above are the first";
         Failure::new(Exit::Failed, what).next("plan a smaller change")
     })
 }

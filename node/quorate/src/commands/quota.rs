@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use super::Asking;
+use super::ClientArgs;
 use crate::failure::Failure;
 use crate::render::{list, show, table, text};
 
@@ -25,18 +25,18 @@ pub(crate) enum QuotaCommand {
     },
 }
 
-pub(crate) async fn run(command: QuotaCommand, asking: &Asking) -> Result<(), Failure> {
+pub(crate) async fn run(command: QuotaCommand, client_args: &ClientArgs) -> Result<(), Failure> {
     let (operation, input) = match command {
         QuotaCommand::Ls => ("DescribeQuotas", json!({})),
         QuotaCommand::Set { name, value } => ("SetQuota", json!({"name": name, "value": value})),
         QuotaCommand::Reset { name } => ("SetQuota", json!({"name": name})),
     };
-    let answer = asking
+    let answer = client_args
         .access
         .client()?
         .call_quorate(operation, input)
         .await?;
-    show(asking.output, &answer, |answer| {
+    show(client_args.output, &answer, |answer| {
         let row = |quota: &Value| {
             ["/name", "/used", "/value", "/default", "/counts"]
                 .map(|it| text(quota, it))

@@ -27,15 +27,14 @@ pub(crate) async fn run(args: &RecoverArgs) -> Result<(), Failure> {
     let data_dir = args.data_dir.display();
     if !args.confirm {
         return print(&format!(
-            "Nothing was changed. If disks of other nodes are left, look at them first in the same way, and take the one whose log ends last: the \
-             greatest term, then the greatest entry.\nnext, for good: quorate recover --data-dir {data_dir} --confirm\n"
+            "Nothing was changed. If disks of other nodes are left, inspect them first in the same way, and take the one whose log ends last: the greatest term, then the greatest entry.\nnext, irreversibly: quorate recover --data-dir {data_dir} --confirm\n"
         ));
     }
     let recovered = recover(&args.data_dir, &outlook)?;
     print(&done(&args.data_dir, &outlook.survivor, &recovered))
 }
 
-/// Who there is, what this disk holds, and what it cannot know.
+/// The members, this disk's content, and what it cannot know.
 fn report(outlook: &Outlook) -> String {
     let (survivor, mut out) = (&outlook.survivor, String::new());
     let holds = &survivor.holds;
@@ -54,7 +53,7 @@ fn report(outlook: &Outlook) -> String {
     let open = holds.last.saturating_sub(holds.committed);
     if open > 0 {
         line(format!(
-            "Up to {} they are known to be committed; the {open} behind that are kept as well.",
+            "Up to {} they are known to be committed; the {open} after that are kept as well.",
             holds.committed
         ));
     }
@@ -93,9 +92,7 @@ fn standing(outlook: &Outlook, member: &Member) -> String {
 fn done(data_dir: &Path, survivor: &OfflineStore, recovered: &Recovered) -> String {
     let kept = recovered.kept.display();
     format!(
-        "Node {} IS ALONE NOW, in the new cluster {}.\nThe other nodes are strangers to it: never start them on their old disks. The old files of this one are in {kept}; \
-         remove them when all is well.\nnext: start the node as before, on {}. Agents come back by themselves, and their tasks go on. Then let other machines join, with \
-         empty data directories.\n",
+        "Node {} IS ALONE NOW, in the new cluster {}.\nThe other nodes do not belong to it: never start them on their old disks. The old files of this one are in {kept}; remove them once the cluster works.\nnext: start the node as before, on {}. Agents reconnect, and their tasks keep running. Then let other machines join, with empty data directories.\n",
         survivor.node.node,
         recovered.cluster_id,
         data_dir.display()

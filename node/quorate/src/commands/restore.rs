@@ -17,8 +17,7 @@ use crate::failure::{Exit, Failure};
 use crate::outline::outline;
 use crate::render::{Format, show};
 
-const EFFECTS: &str = "This begins a new cluster. Nodes of the old one must not run beside it.\n\
-                       Agents that find it stop tasks that the backup does not know, and go on with those it does.\n";
+const EFFECTS: &str = "This creates a new cluster. Nodes of the old one must not run beside it.\nAgents that connect to it stop the tasks that the backup lacks, and keep the others.\n";
 
 #[derive(Args, Debug)]
 pub(crate) struct RestoreArgs {
@@ -218,7 +217,7 @@ fn set_up(args: &RestoreArgs) -> Result<(Restored, String), Failure> {
     Ok((restored, next))
 }
 
-/// Who the new node is, and where it is reached.
+/// The new node's id and addresses.
 #[derive(Debug, PartialEq, Eq)]
 struct Place {
     node: u64,
@@ -227,7 +226,7 @@ struct Place {
 }
 
 impl Place {
-    /// Agents know only the old nodes' addresses, so the node takes one of these unless it is told another.
+    /// Agents know only the old nodes' addresses, so the node takes one of these unless another is given.
     fn choose(
         args: &RestoreArgs,
         about: &About,

@@ -94,7 +94,7 @@ pub(crate) async fn run(client: &Client, args: &RollArgs, output: Format) -> Res
         "FAILED" if !args.stop => Err(Failure::new(Exit::Failed, text(roll, "/reason"))
             .next("repair it, then run `quorate instance roll --resume`")),
         "STOPPED" if !args.stop => Err(Failure::new(Exit::Failed, "the roll was stopped")
-            .next("`quorate instance roll --resume` goes on")),
+            .next("`quorate instance roll --resume` continues")),
         _ => Ok(()),
     }
 }

@@ -6,7 +6,7 @@ use clap::Subcommand;
 use quorate_client::{Client, ClientError, client_token};
 use serde_json::{Value, json};
 
-use super::Asking;
+use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::render::{list, show, table, text, time};
 
@@ -33,8 +33,8 @@ pub(crate) enum SecretCommand {
     },
 }
 
-pub(crate) async fn run(command: SecretCommand, asking: &Asking) -> Result<(), Failure> {
-    let client = asking.access.client()?;
+pub(crate) async fn run(command: SecretCommand, client_args: &ClientArgs) -> Result<(), Failure> {
+    let client = client_args.access.client()?;
     match command {
         SecretCommand::Set { name } => {
             if io::stdin().is_terminal() {
@@ -47,17 +47,19 @@ pub(crate) async fn run(command: SecretCommand, asking: &Asking) -> Result<(), F
                 )));
             }
             let answer = set(&client, &name, &read_value(io::stdin())?).await?;
-            show(asking.output, &answer, |answer| text(answer, "/ARN") + "\n")
+            show(client_args.output, &answer, |answer| {
+                text(answer, "/ARN") + "\n"
+            })
         }
         SecretCommand::Ls => show(
-            asking.output,
+            client_args.output,
             &json!({ "SecretList": all(&client).await? }),
             secrets_table,
         ),
         SecretCommand::Rm { name, force } => {
             let body = json!({"SecretId": name, "ForceDeleteWithoutRecovery": force});
             let answer = client.call_secrets_manager("DeleteSecret", body).await?;
-            show(asking.output, &answer, |answer| {
+            show(client_args.output, &answer, |answer| {
                 format!("deleted {}\n", text(answer, "/Name"))
             })
         }

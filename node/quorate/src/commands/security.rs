@@ -7,7 +7,7 @@ use quorate_client::Client;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::Asking;
+use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::render::{list, show, table, text, time};
 
@@ -38,18 +38,18 @@ pub(crate) struct SecureArgs {
     force: bool,
 }
 
-pub(crate) async fn run_ca(command: CaCommand, asking: &Asking) -> Result<(), Failure> {
-    let client = asking.access.client()?;
+pub(crate) async fn run_ca(command: CaCommand, client_args: &ClientArgs) -> Result<(), Failure> {
+    let client = client_args.access.client()?;
     if matches!(command, CaCommand::Show) {
         return show(
-            asking.output,
+            client_args.output,
             &describe(&client).await?["certificateAuthority"],
             |ca| ca["bundle"].as_str().unwrap_or_default().to_owned(),
         );
     }
     rotate_ca(&client).await?;
     show(
-        asking.output,
+        client_args.output,
         &describe(&client).await?["certificateAuthority"],
         |ca| {
             format!(
@@ -68,8 +68,11 @@ async fn rotate_ca(client: &Client) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(crate) async fn run_key_file(_: KeyFileCommand, asking: &Asking) -> Result<(), Failure> {
-    let client = asking.access.client()?;
+pub(crate) async fn run_key_file(
+    _: KeyFileCommand,
+    client_args: &ClientArgs,
+) -> Result<(), Failure> {
+    let client = client_args.access.client()?;
     let distribute =
         |adds_key| client.call_quorate("DistributeKeyFile", json!({"addsKey": adds_key}));
     // An interrupted rotation of the CA has a key that the old key file opens, so it is not the one that stays.
@@ -81,7 +84,7 @@ pub(crate) async fn run_key_file(_: KeyFileCommand, asking: &Asking) -> Result<(
     distribute(false).await?;
     change(&client, "UseKey", new).await?;
     rotate_ca(&client).await?;
-    show(asking.output, &describe(&client).await?, |security| {
+    show(client_args.output, &describe(&client).await?, |security| {
         format!(
             "Secrets, access keys and encrypted backups are now written with the key {}, and the CA is {}. Sessions and unused join tokens have ended.\n\
              next: copy the key file of a node to where you keep it, give clients the new certificate (quorate ca show), and save a backup.\n\
@@ -92,17 +95,17 @@ pub(crate) async fn run_key_file(_: KeyFileCommand, asking: &Asking) -> Result<(
     })
 }
 
-pub(crate) async fn run_secure(args: &SecureArgs, asking: &Asking) -> Result<(), Failure> {
-    let client = asking.access.client()?;
+pub(crate) async fn run_secure(args: &SecureArgs, client_args: &ClientArgs) -> Result<(), Failure> {
+    let client = client_args.access.client()?;
     let mut security = describe(&client).await?;
     security["nodes"] = client.call_quorate("ListNodes", json!({})).await?["nodes"].take();
     if security["isClosed"] == true {
-        return show(asking.output, &security, |_| {
+        return show(client_args.output, &security, |_| {
             "The cluster already refuses plain HTTP and agents without a token.\n".to_owned()
         });
     }
     if !args.confirm {
-        return show(asking.output, &security, |security| {
+        return show(client_args.output, &security, |security| {
             locked_out(security)
                 + "Nothing was changed. To close the cluster: quorate secure --confirm\n"
         });
@@ -125,7 +128,7 @@ pub(crate) async fn run_secure(args: &SecureArgs, asking: &Asking) -> Result<(),
         )
         .await?;
     security["isClosed"] = true.into();
-    show(asking.output, &security, |security| {
+    show(client_args.output, &security, |security| {
         locked_out(security) + "The cluster now refuses plain HTTP and agents without a token.\n"
     })
 }

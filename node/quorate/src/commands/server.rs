@@ -145,7 +145,7 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "N")]
     #[serde(skip_serializing_if = "Option::is_none")]
     moves_per_minute: Option<String>,
-    /// How often the leader speaks to followers [default: 100ms]
+    /// The interval of the leader's heartbeats [default: 100ms]
     #[arg(long, value_name = "SPAN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     heartbeat: Option<String>,
@@ -198,8 +198,7 @@ pub(crate) struct ServerArgs {
     pub(crate) die_with: Option<i32>,
 }
 
-/// Runs a node until it is told to end.
-/// A node's settings, checked.
+/// A node's settings, validated.
 pub(crate) fn load_settings(given: Given) -> Result<(Config, LogSettings), SettingsError> {
     load(&ROLE, given, |config: &Config| {
         config.check().map_err(|wrong| (wrong.key, wrong.why))

@@ -248,7 +248,7 @@ impl Setup<Config> {
             .file
             .clone()
             .unwrap_or_else(|| Unit::SERVER.file_in(&self.config.data_dir));
-        let ServerError::Begun {
+        let ServerError::AlreadyInitialized {
             directory, node, ..
         } = &error
         else {

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Asking, cluster, node, security};
+use super::{ClientArgs, cluster, node, security};
 use crate::failure::{Exit, Failure};
 use crate::render::{list, show, table, text};
 
@@ -10,11 +10,11 @@ use crate::render::{list, show, table, text};
 const ITEMS_SHOWN: usize = 50;
 
 /// Nodes come from any node that answers; clusters need a leader.
-pub(crate) async fn run(asking: &Asking, check: bool) -> Result<(), Failure> {
-    let client = asking.access.client()?;
+pub(crate) async fn run(client_args: &ClientArgs, check: bool) -> Result<(), Failure> {
+    let client = client_args.access.client()?;
     let mut whole = node::nodes(&client).await?;
     if leader(&whole).is_none() {
-        show(asking.output, &whole, node::nodes_table)?;
+        show(client_args.output, &whole, node::nodes_table)?;
         let failure = Failure::new(
             Exit::Unreachable,
             "there is no leader: reads and writes wait",
@@ -30,7 +30,7 @@ pub(crate) async fn run(asking: &Asking, check: bool) -> Result<(), Failure> {
         Ok(attention) => attention_table(attention),
         Err(error) => format!("What needs attention is not known: {error}\n"),
     };
-    show(asking.output, &whole, |whole| {
+    show(client_args.output, &whole, |whole| {
         format!(
             "{first}\n{}\n{}{}",
             node::nodes_table(whole),
@@ -83,8 +83,7 @@ fn advice(nodes: &Value) -> &'static str {
         return "a majority is reachable, so an election should end within seconds. If not, run `quorate doctor` on each node: its disk or links \
                 may need a longer `election` setting";
     }
-    "start the nodes that are not reachable; more than half of those that vote must run. Only if they are lost for good, stop one that is left and run \
-     there: quorate recover --data-dir ITS_DATA_DIR"
+    "start the nodes that are not reachable; more than half of the voters must run. Only if they are permanently lost, stop one that is left and run there: quorate recover --data-dir ITS_DATA_DIR"
 }
 
 /// The node that leads, if one does.

@@ -5,7 +5,7 @@ use quorate_server::config::Span;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::Asking;
+use super::ClientArgs;
 use crate::failure::Failure;
 use crate::render::{list, show, table, text, time};
 
@@ -48,7 +48,7 @@ pub(crate) enum Role {
     Node,
 }
 
-pub(crate) async fn run(command: TokenCommand, asking: &Asking) -> Result<(), Failure> {
+pub(crate) async fn run(command: TokenCommand, client_args: &ClientArgs) -> Result<(), Failure> {
     let (operation, input, render): (_, _, fn(&Value) -> String) = match command {
         TokenCommand::Create {
             role,
@@ -75,8 +75,8 @@ pub(crate) async fn run(command: TokenCommand, asking: &Asking) -> Result<(), Fa
         }
     };
     show(
-        asking.output,
-        &asking
+        client_args.output,
+        &client_args
             .access
             .client()?
             .call_quorate(operation, input)

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
-use super::Asking;
+use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::render::{Format, list, print_over, show, table, text};
 
@@ -38,8 +38,8 @@ enum By {
     Instance,
 }
 
-pub(crate) async fn run(args: &TopArgs, asking: &Asking) -> Result<(), Failure> {
-    let (client, mut shown_lines) = (asking.access.client()?, 0);
+pub(crate) async fn run(args: &TopArgs, client_args: &ClientArgs) -> Result<(), Failure> {
+    let (client, mut shown_lines) = (client_args.access.client()?, 0);
     let service = match &args.service {
         Some(name) => {
             let found = client
@@ -57,7 +57,7 @@ pub(crate) async fn run(args: &TopArgs, asking: &Asking) -> Result<(), Failure> 
         }
         None => Value::Null,
     };
-    let is_live = !args.once && asking.output == Format::Table && io::stdout().is_terminal();
+    let is_live = !args.once && client_args.output == Format::Table && io::stdout().is_terminal();
     loop {
         let screen = match client
             .call_quorate(
@@ -68,7 +68,7 @@ pub(crate) async fn run(args: &TopArgs, asking: &Asking) -> Result<(), Failure> 
         {
             Ok(usage) if is_live => render(&usage, args.by),
             Err(error) if shown_lines > 0 && error.is_passing() => format!("retrying: {error}\n"),
-            usage => return show(asking.output, &usage?, |usage| render(usage, args.by)),
+            usage => return show(client_args.output, &usage?, |usage| render(usage, args.by)),
         };
         // Lines that wrap or scroll away could not be redrawn.
         let size = rustix::termios::tcgetwinsize(io::stdout())

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use super::Asking;
+use super::ClientArgs;
 use crate::failure::Failure;
 use crate::render::{list, rows, show, table, text};
 
@@ -14,16 +14,21 @@ pub(crate) enum UpgradeCommand {
     Plan,
 }
 
-pub(crate) async fn run(command: UpgradeCommand, asking: &Asking) -> Result<(), Failure> {
+pub(crate) async fn run(command: UpgradeCommand, client_args: &ClientArgs) -> Result<(), Failure> {
     match command {
         UpgradeCommand::Plan => {
-            let plan = asking
+            let plan = client_args
                 .access
                 .client()?
                 .call_quorate("DescribeUpgrade", json!({}))
                 .await?;
-            show(asking.output, &plan, |plan| {
-                format!("{}\n{}{}", nodes_table(plan), in_words(plan), agents(plan))
+            show(client_args.output, &plan, |plan| {
+                format!(
+                    "{}\n{}{}",
+                    nodes_table(plan),
+                    explanation(plan),
+                    agents(plan)
+                )
             })
         }
     }
@@ -92,8 +97,8 @@ fn agents(plan: &Value) -> String {
     )
 }
 
-/// What the table means, and what to do now.
-fn in_words(plan: &Value) -> String {
+/// Explains the table, and the next step.
+fn explanation(plan: &Value) -> String {
     let (now, possible) = (
         text(plan, "/stateVersion"),
         text(plan, "/possibleStateVersion"),
@@ -126,7 +131,7 @@ fn in_words(plan: &Value) -> String {
         "All run the same. To upgrade, restart them with the new program, one at a time in this order.".to_owned()
     };
     format!(
-        "{state}\n{next} Wait after each until its /readyz says ok. A leader that is told to stop (SIGTERM) hands over first.\n"
+        "{state}\n{next} After each, wait until its /readyz returns ok. A leader that gets SIGTERM transfers its leadership first.\n"
     )
 }
 
@@ -156,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_names_who_is_next_and_who_holds_the_state_back() {
+    fn a_plan_names_the_next_node_and_those_that_hold_the_version_back() {
         let mut plan = json!({
             "stateVersion": 1, "possibleStateVersion": 2, "heldBackBy": [1, 3], "isUnderWay": true, "restart": [3, 1],
             "nodes": [node(1, 1), node(2, 2), node(3, 1)],
@@ -168,21 +173,21 @@ NODE  VERSION  KNOWS STATE  LEADS  REACHABLE  RESTART
 3     0.1.0    1            no     yes        1
 ";
         assert_eq!(nodes_table(&plan), expected);
-        let words = in_words(&plan);
+        let words = explanation(&plan);
         assert!(
             words.contains("gets version 2 when nodes 1 and 3 run a program that knows it"),
             "{words}"
         );
         assert!(words.contains("Restart the others"), "{words}");
         plan["nodes"][2]["reachable"] = json!(false);
-        assert!(in_words(&plan).contains("First bring back node 3:"));
+        assert!(explanation(&plan).contains("First bring back node 3:"));
     }
 
     #[test]
     fn a_cluster_of_one_program_can_be_upgraded() {
         let plan = json!({"stateVersion": 1, "possibleStateVersion": 1, "heldBackBy": [], "isUnderWay": false, "restart": [2, 1],
             "nodes": [node(1, 1), node(2, 1)]});
-        let words = in_words(&plan);
+        let words = explanation(&plan);
         assert!(words.starts_with("The cluster's state has version 1, the newest that any node knows.\nAll run the same."), "{words}");
     }
 }

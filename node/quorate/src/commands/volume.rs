@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use quorate_client::Client;
 use serde_json::{Value, json};
 
-use super::Asking;
+use super::ClientArgs;
 use crate::failure::Failure;
 use crate::id_prefix::Kind;
 use crate::render::{list, short, show, table, text, time};
@@ -71,15 +71,15 @@ impl CopyArgs {
     }
 }
 
-pub(crate) async fn run(command: VolumeCommand, asking: &Asking) -> Result<(), Failure> {
-    let client = asking.access.client()?;
+pub(crate) async fn run(command: VolumeCommand, client_args: &ClientArgs) -> Result<(), Failure> {
+    let client = client_args.access.client()?;
     let instance = |answer: &Value| short(&text(answer, "/containerInstanceArn")).to_owned();
     match command {
         VolumeCommand::Ls { cluster } => {
             let answer = client
                 .call_quorate("ListVolumes", json!({ "cluster": cluster }))
                 .await?;
-            show(asking.output, &answer, copies_table)
+            show(client_args.output, &answer, copies_table)
         }
         VolumeCommand::Release {
             name,
@@ -88,7 +88,7 @@ pub(crate) async fn run(command: VolumeCommand, asking: &Asking) -> Result<(), F
         } => {
             let input = json!({"cluster": cluster, "name": name, "force": force});
             let answer = client.call_quorate("ReleaseVolume", input).await?;
-            show(asking.output, &answer, |answer| {
+            show(client_args.output, &answer, |answer| {
                 format!(
                     "released {name}; the next task starts with an empty volume, and the old data stays on {}\n{}",
                     instance(answer),
@@ -101,7 +101,7 @@ pub(crate) async fn run(command: VolumeCommand, asking: &Asking) -> Result<(), F
             force: Force { force },
         } => {
             let answer = copy.call(&client, "UseVolumeCopy", force).await?;
-            show(asking.output, &answer, |answer| {
+            show(client_args.output, &answer, |answer| {
                 format!(
                     "the next task of {} starts with the copy on {}\n{}",
                     copy.name,
@@ -112,7 +112,7 @@ pub(crate) async fn run(command: VolumeCommand, asking: &Asking) -> Result<(), F
         }
         VolumeCommand::Delete(copy) => {
             let answer = copy.call(&client, "DeleteVolumeCopy", false).await?;
-            show(asking.output, &answer, |answer| {
+            show(client_args.output, &answer, |answer| {
                 let (name, instance) = (&copy.name, instance(answer));
                 match (
                     answer["instanceStatus"].as_str(),

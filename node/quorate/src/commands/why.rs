@@ -5,7 +5,7 @@ use quorate_client::Client;
 use quorate_presentation::placement::strategy_scores;
 use serde_json::{Value, json};
 
-use super::Asking;
+use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::id_prefix::Kind;
 use crate::render::{list, short, show, table, text};
@@ -20,8 +20,8 @@ pub(crate) struct WhyArgs {
     cluster: String,
 }
 
-pub(crate) async fn run(args: &WhyArgs, asking: &Asking) -> Result<(), Failure> {
-    let client = asking.access.client()?;
+pub(crate) async fn run(args: &WhyArgs, client_args: &ClientArgs) -> Result<(), Failure> {
+    let client = client_args.access.client()?;
     let what = subject(&client, args).await?;
     let (member, next) = if is_task(&what) {
         (
@@ -46,7 +46,7 @@ pub(crate) async fn run(args: &WhyArgs, asking: &Asking) -> Result<(), Failure> 
             failure
         }
     })?;
-    show(asking.output, &answer, explanation)
+    show(client_args.output, &answer, explanation)
 }
 
 /// The argument, with the prefix of a task's id completed. A service of that name wins.
@@ -68,13 +68,13 @@ async fn subject(client: &Client, args: &WhyArgs) -> Result<String, Failure> {
     Ok(args.what.clone())
 }
 
-/// Ids of tasks are 32 hexadecimal digits; whoever calls a service so has to give its ARN.
+/// Task ids are 32 hexadecimal digits; a service with such a name has to be given by its ARN.
 fn is_task(text: &str) -> bool {
     let is_id = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_id || text.contains(":task/")
 }
 
-/// What it is about, a row for each instance, who is chosen, and what has to be known beside.
+/// The subject, a row for each instance, the chosen one, and notes.
 fn explanation(answer: &Value) -> String {
     let mut out = head(answer);
     out.push_str(&rules(answer));
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn each_instance_is_a_row_and_the_best_is_told() {
+    fn each_instance_is_a_row_and_the_best_is_named() {
         let score = |spread: u64, memory: u64| {
             json!({
                 "strategies": [{"strategy": "spread(attribute:zone)", "value": spread}], "groupTasks": spread, "memoryLeft": memory, "cpuLeft": 924,

@@ -1,4 +1,4 @@
-//! Processes that are kept running until told to end: started again when they die, with a growing pause, and said so.
+//! Supervises child processes: restarts one that dies, with a growing pause, and reports it.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -17,8 +17,8 @@ use super::layout::Member;
 use crate::failure::{Exit, Failure};
 use crate::render::print;
 
-/// The pause before a dead child is started again, doubled each time up to the maximum. The first is longer than an
-/// election, so that whoever kills the leader sees another node take over.
+/// The pause before a dead child is restarted, doubled each time up to the maximum. The first is longer than an election, so that a user who kills
+/// the leader sees another node take over.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
@@ -183,7 +183,7 @@ impl Keeper {
     }
 }
 
-/// SIGTERM, patience, SIGKILL.
+/// SIGTERM, then SIGKILL after a timeout.
 async fn close(child: &mut Child) {
     let pid = child
         .id()
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_child_that_cannot_start_is_given_up_with_its_last_words() {
+    async fn a_child_that_cannot_start_is_given_up_with_its_last_output() {
         let directory = tempfile::tempdir().unwrap();
         let (program, member) = shell(directory.path(), "echo the port is taken; exit 98");
         let failure = Group::start(&program, [member]).given_up().await;

@@ -16,7 +16,7 @@ use crate::render::{list, text};
 pub(crate) const CLUSTER: &str = "default";
 
 /// Reads of a cluster that is not ready yet fail fast; there is no reason to ask less often.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const POLL_EVERY: Duration = Duration::from_millis(100);
 
 /// No call may hold up the end of `dev`, not even while there is no leader.
 const CALL_LIMIT: Duration = Duration::from_secs(5);
@@ -113,7 +113,7 @@ pub(crate) async fn describe_network(client: &Client) -> Result<String, Failure>
     })
 }
 
-/// The cluster is there, whoever made it, and takes what deploy tools launch by default (FARGATE), unless somebody said otherwise.
+/// Creates the cluster if it is missing, and attaches FARGATE, which deployment tools launch by default, unless its providers were set.
 async fn make_default(client: &Client) -> Result<(), Failure> {
     let made = client
         .call("CreateCluster", json!({"clusterName": CLUSTER}))
@@ -142,7 +142,7 @@ pub(super) async fn until<T>(
     loop {
         match ask().await? {
             Some(answer) => return Ok(answer),
-            None => sleep(LOOK_AGAIN).await,
+            None => sleep(POLL_EVERY).await,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What `quorate dev` uses unless told otherwise, and what the other commands therefore assume.
+//! The defaults of `quorate dev`, which the other commands assume too.
 
 /// The API port of the first node; its peer and health ports follow.
 pub(crate) const BASE_PORT: u16 = 6570;

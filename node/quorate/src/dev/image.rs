@@ -53,7 +53,7 @@ pub(crate) fn of(program: &Path) -> Result<Bytes, Failure> {
     Ok(tar.into_inner()?.into())
 }
 
-/// What a Dockerfile would say of the image.
+/// The image's Dockerfile instructions.
 pub(crate) fn changes(port: u16) -> Vec<String> {
     vec![
         format!("ENTRYPOINT [\"/{PROGRAM}\"]"),

@@ -1,5 +1,4 @@
-//! A cluster on one machine, as real processes of this same executable: what runs where, who keeps it running, how it
-//! ends without a trace. `commands/dev` tells the story; the parts are here.
+//! A cluster on one machine, as child processes of this executable: its layout, its supervision and its cleanup. `commands/dev` drives these parts.
 
 pub(crate) mod child;
 pub(crate) mod cluster;

@@ -1,4 +1,4 @@
-//! What `quorate dev` says once it serves: who runs where, and what to try.
+//! What `quorate dev` prints once it serves: the addresses, and commands to try.
 
 use std::path::Path;
 
@@ -70,7 +70,7 @@ impl Report<'_> {
         let kill = leader_pid.map_or_else(|| "PID".to_owned(), |pid| pid.to_string());
         let after = match self.nodes.len() {
             1 | 2 => "calls wait until dev has started it again",
-            _ => "calls go on, another node leads, dev starts it again",
+            _ => "calls keep working, another node leads, dev restarts it",
         };
         format!(
             "{}\n{}\nruntime: {runtime} ({why})\nnetwork: {network}\ndata:    {data}\nkey:     {}, secret {} (the same in every dev, which listens on loopback only)\n\n\

@@ -1,7 +1,7 @@
 //! Which runtime the agents of `quorate dev` use, and what is left of it at the end.
 //!
-//! The rule: `docker` and `process` are done as asked. `auto` takes Docker if an engine answers and accepts the sample's
-//! image, which is made here of this executable and the libraries it has loaded; else processes, with the reason said.
+//! `docker` and `process` are used as given. `auto` takes Docker if an engine answers and accepts the sample's image, which is built from this
+//! executable and its loaded libraries; otherwise it takes processes, and prints the reason.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The annotated files in `deploy/` name every setting there is and no other, and say the defaults that hold.
+//! The annotated files in `deploy/` list exactly the existing settings, with their real defaults.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use crate::commands::{agent, server};
 use crate::logging::FILTER_DEFAULT;
 
 #[test]
-fn the_node_s_file_says_all_that_a_node_can_be_told() {
+fn the_node_s_file_lists_every_setting() {
     let config: quorate_server::Config = annotated(
         &server::ROLE,
         "node.toml",
@@ -22,8 +22,8 @@ fn the_node_s_file_says_all_that_a_node_can_be_told() {
 }
 
 #[test]
-fn the_agent_s_file_says_all_that_an_agent_can_be_told() {
-    // The packaged agent runs processes only if it is told to.
+fn the_agent_s_file_lists_every_setting() {
+    // The packaged agent runs processes only if that is configured.
     let packaged = quorate_agent::Config {
         runtime: quorate_agent::RuntimeChoice::Docker,
         ..quorate_agent::Config::default()

@@ -1,8 +1,7 @@
 //! Where the settings of a server or an agent come from: flags, then the environment, then a TOML file.
 //!
-//! The three are layers of the same keys, so a setting has one name everywhere: `--node-id`, `QUORATE_SERVER_NODE_ID`,
-//! `node-id = 1`. Which keys exist and what they mean is the affair of the crate that takes them; what is wrong with a
-//! value is said together with the place it came from.
+//! The three are layers of the same keys, so a setting has one name everywhere: `--node-id`, `QUORATE_SERVER_NODE_ID`, `node-id = 1`. The crate that
+//! takes the settings defines the keys. An error names where the value came from.
 
 pub(crate) mod ecs_config;
 mod shape;
@@ -88,7 +87,7 @@ impl Given {
 /// What no single value can know: a key and what is wrong with it in view of the others.
 pub(crate) type Objection = (&'static str, String);
 
-/// What is wrong with the settings, naming key and place.
+/// An invalid setting, with its key and its source.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SettingsError {
     #[error("read the configuration file {path}")]

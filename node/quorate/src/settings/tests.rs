@@ -187,7 +187,7 @@ fn a_bad_value_is_named_with_its_place() {
 }
 
 #[test]
-fn what_is_wrong_with_the_whole_is_said_of_a_key() {
+fn an_error_in_the_combination_names_a_key() {
     let object = |given| {
         load::<Config>(&ROLE, given, |_| {
             Err(("account", "must have twelve digits".to_owned()))

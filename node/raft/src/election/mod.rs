@@ -21,8 +21,8 @@ use crate::types::{LogId, NodeId, Types, Vote};
 
 pub use timing::Timing;
 
-/// The candidate in a vote for nobody. No node has this id.
-const NOBODY: NodeId = 0;
+/// The candidate of a vote for no node. No node has this id.
+const NO_CANDIDATE: NodeId = 0;
 
 /// Runs the timers of node `me` until Raft ends.
 pub(crate) async fn run(raft: &Raft, me: NodeId, timing: Timing) {
@@ -72,8 +72,8 @@ fn leader(metrics: &RaftMetrics<Types>, is_sole_voter: bool) -> Role {
 
 /// Ends the leadership of `vote`, and with it all heartbeats, replication and snapshots.
 ///
-/// openraft has no call for that, so this node votes for nobody in the next term. That is always safe, and does not disturb a leader whom
-/// the others elect in that term. If the node has moved on meanwhile, Raft refuses the vote.
+/// openraft has no call for that, so this node votes for a nonexistent candidate in the next term. That is always safe, and does not disturb a leader
+/// that the others elect in that term. If the node's term has advanced meanwhile, Raft refuses the vote.
 async fn step_down(raft: &Raft, vote: Vote) -> Result<(), Fatal<Types>> {
     let term = vote.leader_id.term;
     tracing::warn!(
@@ -81,7 +81,7 @@ async fn step_down(raft: &Raft, vote: Vote) -> Result<(), Fatal<Types>> {
         "no majority acknowledges heartbeats or entries in time; stepping down as leader"
     );
     let answer = raft.vote(VoteRequest {
-        vote: Vote::new(term + 1, NOBODY),
+        vote: Vote::new(term + 1, NO_CANDIDATE),
         // No entry of this leader is later.
         last_log_id: Some(LogId::new_term_index(term, u64::MAX)),
         // Overrides this node's own lease.

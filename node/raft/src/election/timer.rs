@@ -6,7 +6,7 @@ use quorate_bugs::{Bug, is_seeded};
 use rand::Rng;
 use tokio::time::Instant;
 
-use super::{NOBODY, Timing};
+use super::{NO_CANDIDATE, Timing};
 use crate::types::Vote;
 
 /// What Raft says of this node at one moment.
@@ -26,7 +26,7 @@ pub(super) enum Role {
     },
     /// `heard` is when this node last accepted a message of a leader or a candidate.
     Follower { heard: Option<Instant> },
-    /// A follower that is the only voter, and so has nobody to wait for.
+    /// A follower that is the only voter, and so need not wait.
     SoleVoter,
 }
 
@@ -81,7 +81,7 @@ impl<R: Rng> Timer<R> {
             // A leader that has stepped down lets the others try first.
             if self.is_stepping_down {
                 self.timeout += self.timing.election.end;
-            } else if seen.vote.leader_id.voted_for == NOBODY {
+            } else if seen.vote.leader_id.voted_for == NO_CANDIDATE {
                 // Such a leader has refused this node's pre-vote with its later term. There is no candidate to wait for.
                 self.timeout = Duration::ZERO;
             }
@@ -254,14 +254,14 @@ mod tests {
         assert_eq!(stalled, Some(ms(4_800)));
 
         let following = |_| Role::Follower { heard: None };
-        let wait = driver.until(Action::Campaign, Vote::new(2, NOBODY), following);
+        let wait = driver.until(Action::Campaign, Vote::new(2, NO_CANDIDATE), following);
         assert!(wait >= Some(ms(1_800)), "{wait:?}");
     }
 
     #[test]
     fn a_follower_that_learns_of_a_step_down_campaigns_again_at_once() {
         let following = |_| Role::Follower { heard: None };
-        let wait = Driver::new(1).until(Action::Campaign, Vote::new(2, NOBODY), following);
+        let wait = Driver::new(1).until(Action::Campaign, Vote::new(2, NO_CANDIDATE), following);
         assert_eq!(wait, Some(Duration::ZERO));
     }
 }

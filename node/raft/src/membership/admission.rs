@@ -1,17 +1,18 @@
 //! Whether this node may vote with the disk it has.
 //!
-//! A node whose disk is empty may be new, or may have lost what it promised: then a second vote in one term, or a forgotten entry, could undo
-//! what was acknowledged. The cluster's state knows every node with the id of its store, so a node with an empty disk asks before it takes part.
-//! It needs answers of so many others that at least one of them has seen whatever a majority with this node could have committed.
+//! A node with an empty disk may be new, or may have lost its data: then a second vote in one term, or a forgotten entry, could undo an acknowledged
+//! write. The cluster's state has the store id of every node, so a node with an empty disk queries its peers before it votes. It needs enough answers
+//! that one of them has seen whatever a majority that included this node could have committed.
 //!
-//! A disk that is not empty may be an older copy of itself, guard and all. That only others can know, and they do (`witness`). Such a node asks
-//! too, but waits for nobody: a cluster must come up again with a bare majority. Who is late is asked again until all have answered, and may
-//! still refuse.
+//! A disk that is not empty may be an older copy of itself, including its guard file. Only the peers can detect that (`watermarks`). Such a node
+//! queries them too, but does not wait: a cluster must restart with a bare majority. Slow peers are queried again until all have answered, and may
+//! still refuse the node.
 //!
-//! A leader's record of what a follower acknowledged is exact, so it is asked for that, too, however late it answers.
+//! A leader's record of what a follower acknowledged is exact, so the leader is queried too, however late it answers.
 //!
-//! What this leaves open: what was lost within about a second of its being promised, where the leader of that second is gone as well. Then two nodes
-//! have failed, and of three nobody is left who could know. If that leader's disk comes back, it stops and keeps what the others lack (`transport/overruled`).
+//! Not detected: data that was lost within about a second of being acknowledged, if the leader of that second is gone as well. Then two nodes have
+//! failed, and in a cluster of three no node is left that could know. If that leader's disk returns, it stops and keeps what the others lack
+//! (`transport/overruled`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -25,7 +26,7 @@ use quorate_proto::peer;
 use tokio::time::{Instant, sleep};
 
 use super::Member;
-use super::watermarks::{Kept, PeerWatermarks};
+use super::watermarks::{PeerWatermarks, Watermarks};
 use crate::leadership::StopReason;
 use crate::shared::Shared;
 use crate::state_machine::View;
@@ -33,50 +34,50 @@ use crate::submit::Submitter;
 use crate::transport::{Calls, difference};
 
 /// How long one answer may take.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
-/// How long a node may take to say that it runs where it was: less than its twin waits for an answer.
-const TWIN_PATIENCE: Duration = Duration::from_millis(500);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a node may take to confirm that it still runs at its old address: less than its duplicate waits for the answer.
+const DUPLICATE_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Pause before those who have not answered are asked again: peers start at their own pace.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
 /// How long one try to make this node known may take.
-const RECORD_PATIENCE: Duration = Duration::from_secs(10);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before the next.
 const RECORD_AGAIN: Duration = Duration::from_millis(500);
 
 /// How this node found the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Found {
-    /// Nobody who answered has begun.
+    /// No node that answered is initialized.
     New,
     /// The cluster is there, and will bring this node up.
     Begun,
 }
 
-/// What a node that starts says of itself.
+/// What a starting node reports about itself.
 #[derive(Clone, Copy)]
-pub(crate) struct Asker {
+pub(crate) struct Candidate {
     pub(crate) node: NodeId,
     pub(crate) store: StoreId,
-    /// What its disk held before anybody could add to it.
-    pub(crate) found: Kept,
+    /// Its watermarks before any peer could add to its log.
+    pub(crate) found: Watermarks,
 }
 
 /// The questions of a node that starts, and who has answered them.
-pub(crate) struct Asking<'a> {
+pub(crate) struct AdmissionCheck<'a> {
     calls: &'a Calls,
-    witness: &'a PeerWatermarks,
-    found: Kept,
+    peer_watermarks: &'a PeerWatermarks,
+    found: Watermarks,
     store: StoreId,
     others: Vec<Member>,
     answers: BTreeMap<NodeId, peer::AdmitReply>,
 }
 
-impl<'a> Asking<'a> {
-    /// Nobody has answered yet.
-    pub(crate) fn of(shared: &'a Shared, found: Kept, others: Vec<Member>) -> Self {
+impl<'a> AdmissionCheck<'a> {
+    /// Starts with no answers.
+    pub(crate) fn of(shared: &'a Shared, found: Watermarks, others: Vec<Member>) -> Self {
         Self {
             calls: &shared.submitter.calls,
-            witness: &shared.witness,
+            peer_watermarks: &shared.peer_watermarks,
             found,
             store: shared.store_id,
             others,
@@ -86,20 +87,20 @@ impl<'a> Asking<'a> {
 
     /// For a disk that is not empty: whether it was refused before, because it held less.
     pub(crate) fn check_remembered(&self) -> Result<(), StopReason> {
-        let known = self.witness.of(NodeId(self.calls.from.node));
+        let known = self.peer_watermarks.of(NodeId(self.calls.from.node));
         known.map_or(Ok(()), |known| self.check_held(&self.found, &known))
     }
 
-    /// What this disk lacks is noted on it: who refused it need not be there when somebody wants to go on with it.
+    /// Records on this disk what it lacks, because the node that refused it may be down at the next start.
     async fn remember(&self, held: Option<u64>) {
         if held.is_some() {
             let me = NodeId(self.calls.from.node);
-            self.witness.take_in(me, holding(held));
-            self.witness.keep().await;
+            self.peer_watermarks.take_in(me, holding(held));
+            self.peer_watermarks.keep().await;
         }
     }
 
-    /// Asks, all at one time, those who have not answered; gives those who do so now. Who may be at two places is asked at both.
+    /// Queries concurrently the nodes that have not answered, and returns the new answers. A node with two possible addresses is queried at both.
     pub(crate) async fn once(&mut self) -> Result<Vec<NodeId>, StopReason> {
         let unasked = self
             .others
@@ -107,7 +108,7 @@ impl<'a> Asking<'a> {
             .filter(|member| !self.answers.contains_key(&member.node));
         let (calls, store, found) = (self.calls, self.store, self.found);
         let asked = unasked.map(|member| async move {
-            let reply = calls.admit(member, store, found, ANSWER_PATIENCE).await;
+            let reply = calls.admit(member, store, found, ANSWER_TIMEOUT).await;
             (member, reply)
         });
         let mut answered = Vec::new();
@@ -145,14 +146,18 @@ impl<'a> Asking<'a> {
         loop {
             self.once().await?;
             if self.answers.len() >= needed {
-                let has_begun = self.answers.values().any(|reply| reply.initialized);
-                return Ok(if has_begun { Found::Begun } else { Found::New });
+                let is_initialized = self.answers.values().any(|reply| reply.initialized);
+                return Ok(if is_initialized {
+                    Found::Begun
+                } else {
+                    Found::New
+                });
             }
             if !is_told {
                 tracing::info!(
                     answered = self.answers.len(),
                     needed,
-                    "the log is empty: waiting for other nodes to say whether this node may vote"
+                    "the log is empty: waiting for other nodes to confirm that this node may vote"
                 );
                 is_told = true;
             }
@@ -161,14 +166,14 @@ impl<'a> Asking<'a> {
     }
 
     /// For an empty disk: whether this node has the region and account of those who have answered.
-    pub(crate) fn check_realm(&self, mine: &ArnScope) -> Result<(), StopReason> {
+    pub(crate) fn check_arn_scope(&self, mine: &ArnScope) -> Result<(), StopReason> {
         let why = disagreement(self.calls.from.node, mine, &self.answers);
         why.map_or(Ok(()), |why| Err(StopReason::OtherRealm(why)))
     }
 
-    /// For a disk that was not empty and holds so much by now: whether a leader has seen it hold more. A leader sends nothing to a node that has lost
-    /// something, so that this can be told from what has come since the start.
-    pub(crate) async fn check_followed(&self, now: &Kept) -> Result<(), StopReason> {
+    /// For a disk that was not empty, with its current watermarks: whether a leader has seen it hold more. A leader sends nothing to a node that has
+    /// lost data, so a loss cannot be hidden by entries received since the start.
+    pub(crate) async fn check_followed(&self, now: &Watermarks) -> Result<(), StopReason> {
         let followed = self.answers.values().filter_map(|reply| reply.followed);
         let held = followed.max();
         let checked = self.check_held(now, &holding(held));
@@ -178,20 +183,20 @@ impl<'a> Asking<'a> {
         checked
     }
 
-    fn check_held(&self, now: &Kept, known: &peer::Promised) -> Result<(), StopReason> {
+    fn check_held(&self, now: &Watermarks, known: &peer::Promised) -> Result<(), StopReason> {
         let me = self.calls.from.node;
         now.falls_short_of(known).map_or(Ok(()), |loss| {
-            let why = format!("node {me} holds less than others have seen it hold: {loss}");
+            let why = format!("node {me} lacks data that other nodes saw it acknowledge: {loss}");
             Err(StopReason::Refused(why))
         })
     }
 
-    /// Who has answered.
+    /// The nodes that have answered.
     pub(crate) fn answered(&self) -> impl Iterator<Item = NodeId> {
         self.answers.keys().copied()
     }
 
-    /// Whether there is nobody left to ask.
+    /// Whether every peer has answered.
     pub(crate) fn is_done(&self) -> bool {
         self.answers.len() == self.count()
     }
@@ -220,8 +225,8 @@ fn answers_needed(others: usize) -> usize {
     (others + 2 - majority).min(others)
 }
 
-/// Why `me` can not found a cluster with those who answered, or be in the one they have: a cluster that has begun says what region and account
-/// are, else the first of its founders.
+/// Why `me` cannot found or join a cluster with the nodes that answered. An existing cluster defines the region and the account; otherwise the first
+/// founder does.
 fn disagreement(
     me: u64,
     mine: &ArnScope,
@@ -229,18 +234,18 @@ fn disagreement(
 ) -> Option<String> {
     let begun = answers.values().find(|reply| reply.initialized);
     let first = answers.values().next().filter(|reply| reply.node < me);
-    // Who says nothing is older than this check.
+    // A node that sends no value predates this check.
     let said = begun.or(first).filter(|reply| !reply.region.is_empty())?;
     difference((&mine.region, &mine.account), (&said.region, &said.account))
 }
 
-/// Why `asker` must not vote, as far as the state, and what this node has witnessed of it, go.
+/// Why the candidate must not vote, according to the state and to this node's watermarks for it.
 pub(crate) fn objection(
     state: &State,
     witnessed: Option<&peer::Promised>,
-    asker: &Asker,
+    candidate: &Candidate,
 ) -> Option<String> {
-    let Asker { node, store, found } = asker;
+    let Candidate { node, store, found } = candidate;
     let known = state.node(*node).and_then(|record| record.store);
     if let Some(known) = known.filter(|known| known != store) {
         return Some(known_otherwise(*node, &known));
@@ -251,19 +256,19 @@ pub(crate) fn objection(
     }
     let loss = found.falls_short_of(witnessed)?;
     Some(format!(
-        "node {node} holds less than this node has seen it hold: {loss}"
+        "node {node} lacks data that this node saw it acknowledge: {loss}"
     ))
 }
 
 /// Whether `node` is no member any more; then what to tell it. One that is still voted out has to help with that.
-pub(crate) fn farewell(state: &State, members: &[Member], node: NodeId) -> Option<String> {
+pub(crate) fn removal_reason(state: &State, members: &[Member], node: NodeId) -> Option<String> {
     let record = state.node(node)?;
     let is_member = members.iter().any(|member| member.node == node);
     let is_gone = record.removed_at.is_some() && !is_member;
     is_gone.then(|| NodeRejection::Removed(node).to_string())
 }
 
-/// What a node of a replaced cluster is told, and says when it stops.
+/// The refusal that a node of a replaced cluster gets, and logs when it stops.
 pub(crate) const SUPERSEDED: &str = "this node's cluster was replaced by a recovery or a restore, and must not run beside the new one. Set this data directory \
      aside, and let the machine join the new cluster with a token: quorate token create --role node";
 
@@ -279,9 +284,13 @@ pub(crate) fn superseded(shared: &Shared, cluster_id: &str) -> Option<peer::Admi
     })
 }
 
-/// Why nobody may be `asker` at the address it names: the node runs at another one, on the disk of which this is a copy.
-pub(crate) async fn twin(shared: &Shared, asker: &Asker, peer_address: &str) -> Option<String> {
-    let node = asker.node;
+/// Why the candidate is refused at the address that it names: the node runs at another address, and this is a copy of its disk.
+pub(crate) async fn duplicate_node(
+    shared: &Shared,
+    candidate: &Candidate,
+    peer_address: &str,
+) -> Option<String> {
+    let node = candidate.node;
     let known = shared.status().members;
     let mut known = known.into_iter().find(|member| member.node == node)?;
     if let Some(place) = shared.channels.place(node.0) {
@@ -291,9 +300,14 @@ pub(crate) async fn twin(shared: &Shared, asker: &Asker, peer_address: &str) -> 
         return None;
     }
     let calls = &shared.submitter.calls;
-    let reply = calls.admit(&known, shared.store_id, shared.found, TWIN_PATIENCE);
+    let reply = calls.admit(
+        &known,
+        shared.store_id,
+        shared.found,
+        DUPLICATE_CHECK_TIMEOUT,
+    );
     let reply = reply.await.ok()?;
-    (reply.node == node.0 && reply.store_id == asker.store.to_string()).then(|| {
+    (reply.node == node.0 && reply.store_id == candidate.store.to_string()).then(|| {
         format!(
             "node {node} runs at {} already, and this is a copy of its disk",
             known.peer_address
@@ -313,7 +327,7 @@ pub(crate) async fn record(
     store: StoreId,
     (version, knows): (&str, StateVersion),
 ) -> Result<(), StopReason> {
-    // Nobody else proposes under this id, and core does not remember it: doing it twice is doing it once.
+    // Nothing else is proposed under this id, and core does not remember it: the command is idempotent.
     let request = RequestId::from_u128(store.as_u128());
     let command = Command::RecordNode {
         node: me.node,
@@ -330,7 +344,7 @@ pub(crate) async fn record(
             by: None,
         };
         let proposed = submitter
-            .submit(vec![item], Instant::now() + RECORD_PATIENCE)
+            .submit(vec![item], Instant::now() + RECORD_TIMEOUT)
             .await;
         let outcome = proposed.map(|proposed| proposed.outcomes.into_iter().next());
         match outcome {
@@ -386,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_founder_says_the_region_until_the_cluster_has_begun() {
+    fn the_first_founder_defines_the_region_until_the_cluster_is_founded() {
         let reply = |node: u64, region: &str, initialized: bool| {
             let reply = peer::AdmitReply {
                 node,

@@ -1,4 +1,4 @@
-//! A new node's data directory before its cluster has let it in: who it will be is known from its token, and noted for good once it is let in.
+//! The data directory of a new node before it is admitted. Its id comes from its token, and is stored permanently on admission.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ impl Arrival {
     /// Prepares the directory for the node of `config` in `cluster_id`. Trying again after a crash finds the same store.
     ///
     /// # Errors
-    /// If the directory cannot be used, or a node has begun there.
+    /// If the directory cannot be used, or is already initialized.
     pub fn prepare(config: &ConsensusConfig, cluster_id: &str) -> Result<Self, StoreError> {
         let (directory, node) = (&config.directory, config.node.0);
         let (lock, mut guard) = log_store::hold(&StoreConfig {
@@ -37,7 +37,7 @@ impl Arrival {
             store_id: StoreId::from_u128(crate::entropy::number()).to_string(),
         })?;
         let promises = guard.promises();
-        if promises.has_begun() {
+        if promises.is_initialized() {
             return Err(StoreError::Foreign {
                 dir: directory.clone(),
                 what: "node",
@@ -60,7 +60,7 @@ impl Arrival {
         &self.guard.promises().store_id
     }
 
-    /// Notes that the node was let in by `hosts`; from now on the directory is its own.
+    /// Records that `hosts` admitted the node. From now on the directory belongs to it.
     ///
     /// # Errors
     /// If that cannot be written.

@@ -9,26 +9,27 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::sleep;
 
 use super::Member;
-use super::admission::{self, Asking, Found};
-use super::watermarks::Kept;
+use super::admission::{self, AdmissionCheck, Found};
+use super::watermarks::Watermarks;
 use crate::config::TICK;
 use crate::election;
 use crate::leadership::StopReason;
 use crate::shared::Shared;
 
-/// Pause before those are asked again whom this node could not wait for.
+/// The pause before peers that this node could not wait for are queried again.
 const ASK_LATE: Duration = Duration::from_secs(1);
 /// A node to which no leader has spoken for so long asks whether it is a member still: who was removed hears nothing more.
-const FORSAKEN_AFTER: Duration = Duration::from_secs(3);
+const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 
-/// Takes part as soon as that is safe, then hears the rest out. `has_begun`: this node took part before, or was let in. `others` are asked.
+/// Joins Raft as soon as that is safe, then collects the remaining answers of `others`. `is_initialized`: this node was a member before, or was
+/// admitted.
 pub(crate) async fn join(
     shared: &Shared,
-    has_begun: bool,
+    is_initialized: bool,
     others: Vec<Member>,
 ) -> Result<(), StopReason> {
-    let mut asking = Asking::of(shared, shared.found, others.clone());
-    if has_begun {
+    let mut asking = AdmissionCheck::of(shared, shared.found, others.clone());
+    if is_initialized {
         asking.check_remembered()?;
         asking.once().await?;
         asking.check_followed(&shared.found).await?;
@@ -37,7 +38,7 @@ pub(crate) async fn join(
             wait_for_earlier_members(shared).await?;
         }
         let found = asking.until_enough().await?;
-        asking.check_realm(&shared.config.realm)?;
+        asking.check_arn_scope(&shared.config.realm)?;
         if found == Found::New {
             found_cluster(shared).await?;
         }
@@ -48,13 +49,13 @@ pub(crate) async fn join(
     tokio::try_join!(
         timers.map(Ok),
         record(shared),
-        hear_the_rest(shared, asking, has_begun),
+        collect_late_answers(shared, asking, is_initialized),
         notice_removal(shared, &others)
     )
     .map(drop)
 }
 
-/// A sole founder with an empty disk has nobody to ask. If it founded a cluster before, the nodes that joined it call soon, and
+/// A sole founder with an empty disk has no peer to query. If it founded a cluster before, the nodes that joined it call soon, and
 /// `transport::store_check` stops it.
 async fn wait_for_earlier_members(shared: &Shared) -> Result<(), StopReason> {
     sleep(shared.config.timing().members_call_within()).await;
@@ -84,18 +85,18 @@ async fn record(shared: &Shared) -> Result<(), StopReason> {
     }
 }
 
-/// Whoever was down when this node started may know what it has lost, and has to hear where it is.
-async fn hear_the_rest(
+/// A peer that was down when this node started may know of data that it has lost, and has to learn its address.
+async fn collect_late_answers(
     shared: &Shared,
-    mut asking: Asking<'_>,
-    has_begun: bool,
+    mut asking: AdmissionCheck<'_>,
+    is_initialized: bool,
 ) -> Result<(), StopReason> {
     while !asking.is_done() {
         sleep(ASK_LATE).await;
         let answered = asking.once().await?;
-        if has_begun && !answered.is_empty() {
+        if is_initialized && !answered.is_empty() {
             let snapshot = shared.raft.metrics().borrow_watched().snapshot;
-            let now = Kept::on(&shared.log).with_snapshot(snapshot);
+            let now = Watermarks::on(&shared.log).with_snapshot(snapshot);
             asking.check_followed(&now).await?;
         }
         shared.admitted_by.lock().extend(answered);
@@ -107,9 +108,9 @@ async fn hear_the_rest(
 async fn notice_removal(shared: &Shared, known: &[Member]) -> Result<(), StopReason> {
     loop {
         sleep(ASK_LATE).await;
-        let hears_nothing = shared.heard_leader.lock().elapsed() > FORSAKEN_AFTER;
+        let hears_nothing = shared.last_leader_contact.lock().elapsed() > ABANDONED_AFTER;
         let is_forsaken = hears_nothing && !shared.leadership.borrow().is_me;
-        // Who led when it was removed, and did not hear of it, goes on taking itself for the leader.
+        // A leader that was removed, and has not learnt of it, still considers itself the leader.
         if !is_forsaken && shared.leaderless.borrow().is_none() {
             continue;
         }
@@ -118,7 +119,7 @@ async fn notice_removal(shared: &Shared, known: &[Member]) -> Result<(), StopRea
             others = known.to_vec();
         }
         others.retain(|member| member.node != shared.me.node);
-        let mut asking = Asking::of(shared, Kept::on(&shared.log), others);
+        let mut asking = AdmissionCheck::of(shared, Watermarks::on(&shared.log), others);
         if let Err(removed @ StopReason::Removed(_)) = asking.once().await {
             return Err(removed);
         }
@@ -133,7 +134,7 @@ async fn found_cluster(shared: &Shared) -> Result<(), StopReason> {
         Err(error) => match error.into_api_error() {
             // Another node was faster: its log or its vote came in between.
             Some(refused) => {
-                tracing::debug!(%refused, "the cluster has begun");
+                tracing::debug!(%refused, "the cluster was founded");
                 Ok(())
             }
             None => Err(StopReason::Failed(

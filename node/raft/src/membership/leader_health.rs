@@ -14,9 +14,9 @@ use crate::shared::Shared;
 use crate::status::Status;
 
 /// Looks in a row, one a second, that have to find another node better: a clock that is set right, or a node that comes back, gets the time for it.
-const LOOKS: u32 = 3;
+const CHECKS: u32 = 3;
 
-/// What the leader found out about the voters.
+/// The leader's health checks of the voters.
 pub(crate) struct Checks {
     /// How many looks in a row found a better leader.
     found: u32,
@@ -52,14 +52,14 @@ impl Checks {
             return;
         };
         self.found += 1;
-        if self.found >= LOOKS {
+        if self.found >= CHECKS {
             self.found = 0;
             let me = all.iter().find(|one| one.node == status.node);
             let why = me.map(|me| health_issues(me, &all, voters));
             tracing::warn!(
                 to = next.0,
                 ?why,
-                "this node is not fit for leading; it hands over"
+                "this node is unhealthy; transferring leadership"
             );
             metrics::counter!("quorate_leader_gave_way_total").increment(1);
             // Where it comes to nothing, the next looks find the same.
@@ -74,7 +74,7 @@ impl Shared {
         self.log.is_slow(self.config.election.start)
     }
 
-    /// Whether this node's disk and clock are fit for leading, as others are told.
+    /// The health of this node's disk and clock, as reported to peers.
     pub(crate) fn vitals(&self) -> peer::VitalsReply {
         peer::VitalsReply {
             has_slow_disk: self.has_slow_disk(),
@@ -83,8 +83,8 @@ impl Shared {
     }
 }
 
-/// What the voters say, this one included; clocks as far as they are ahead of this node's. Who does not answer, or runs a program that does not know
-/// the question, is left out.
+/// The health of the voters, including this one, with clocks as offsets from this node's. A voter that does not answer, or is too old to know the
+/// call, is left out.
 async fn ask(shared: &Shared, status: &Status) -> Vec<NodeHealth> {
     let voters = status.members.iter();
     let voters = voters.filter(|member| status.voters.contains(&member.node));

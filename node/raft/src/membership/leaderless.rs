@@ -6,10 +6,10 @@ use quorate_core::ids::NodeId;
 
 use super::Member;
 
-/// What is known of a cluster that has had no leader for a while.
+/// The diagnosis of a cluster that has had no leader for a while.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leaderless {
-    /// Who says so.
+    /// The node that made the diagnosis.
     pub node: NodeId,
     /// Voting members that do not answer this node.
     pub silent: Vec<Member>,
@@ -22,13 +22,13 @@ pub struct Leaderless {
 }
 
 impl Leaderless {
-    /// Whether nobody can lead before somebody does something about it.
+    /// Whether no leader can be elected until an operator acts.
     #[must_use]
     pub fn is_stuck(&self) -> bool {
         self.voters > 0 && !self.has_majority
     }
 
-    /// What is wrong, and the next step. `data_dir` is what commands call the node's data directory.
+    /// The problem, and the next step. `data_dir` is the path to show in commands.
     #[must_use]
     pub fn advice(&self, data_dir: impl fmt::Display) -> String {
         let node = self.node;
@@ -42,7 +42,7 @@ impl Leaderless {
             );
         }
         format!(
-            "{self}. Start them again. Only if they are lost for good, stop node {node} and run there: quorate recover --data-dir {data_dir}"
+            "{self}. Start them again. Only if they are permanently lost, stop node {node} and run there: quorate recover --data-dir {data_dir}"
         )
     }
 }
@@ -51,11 +51,11 @@ impl fmt::Display for Leaderless {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.voters == 0 {
             return f.write_str(
-                "the cluster has not begun: the nodes that are to found it wait for each other",
+                "the cluster is not founded yet: its founding nodes are waiting for each other",
             );
         }
         if self.has_majority {
-            return f.write_str("a majority answers this node, and has elected nobody yet; if that lasts, run `quorate doctor` on each node");
+            return f.write_str("a majority answers this node, but no leader is elected yet; if that lasts, run `quorate doctor` on each node");
         }
         let (silent, strangers, voters) = (&self.silent, &self.strangers, self.voters);
         if !strangers.is_empty() {
@@ -70,7 +70,7 @@ impl fmt::Display for Leaderless {
         write!(f, "{} {verb} not answer, and ", names(silent))?;
         let there = voters - silent.len() - strangers.len();
         if 2 * there > voters {
-            f.write_str("while the membership changes, a majority of the old members and one of the new have to")
+            f.write_str("while the membership changes, a majority of the old members and a majority of the new ones have to")
         } else {
             write!(f, "{} of {voters} voting members have to", voters / 2 + 1)
         }

@@ -1,4 +1,4 @@
-//! Cluster membership: the member type and the cluster id here; joining, leaving, and who may vote or lead in the submodules.
+//! Cluster membership: the member type and the cluster id. The submodules handle joining, leaving, and which nodes may vote or lead.
 
 pub(crate) mod admission;
 pub(crate) mod arrival;
@@ -26,9 +26,9 @@ use crate::types;
 pub struct Member {
     /// Its id; never reused.
     pub node: NodeId,
-    /// Where nodes and agents speak to it, `host:port`.
+    /// Its address for nodes and agents, `host:port`.
     pub peer_address: String,
-    /// Where people and SDKs speak to it, `host:port`.
+    /// Its address for API clients, `host:port`.
     pub api_address: String,
 }
 
@@ -81,8 +81,8 @@ const SETTINGS_DIGITS: usize = 16;
 
 /// The id of the cluster that a node founds with these settings. `drawn` is a random number.
 ///
-/// Several founders must come to the same id. A sole founder never comes to the same one twice, because it cannot know that it has not founded
-/// before. Unless it was told to found a new cluster, the first half of its id still tells which settings it had.
+/// Several founders must derive the same id. A sole founder never derives the same one twice, because it cannot know that it has not founded before.
+/// Unless `--init` was given, the first half of its id still identifies its settings.
 pub(crate) fn cluster_id(config: &ConsensusConfig, drawn: u128) -> String {
     let (hash, drawn) = (
         settings_hash(&config.cluster_name, &config.members),

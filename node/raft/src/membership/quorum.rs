@@ -1,5 +1,5 @@
-//! Detects a loss of quorum and finds out which nodes are missing. A follower keeps naming the last leader until there is a new one, so this goes
-//! by when a leader was last heard, or when a majority last answered it.
+//! Detects a loss of quorum and which nodes are missing. A follower keeps naming the last leader until there is a new one, so this uses the time of
+//! the last message from a leader, or of the last response from a majority.
 
 use std::time::Duration;
 
@@ -18,11 +18,11 @@ use crate::transport::is_of_another_cluster;
 use crate::types::Types;
 
 /// Elections are over long before; people who look by then want to know.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// A leader that no majority has answered for so long may be none any more.
 const UNCERTAIN_AFTER: Duration = Duration::from_secs(2);
 /// How long a member may take to answer.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Checks about every second whether this node is led, until dropped. A new leader ends a reported loss of quorum at once.
 pub(crate) async fn watch(shared: &Shared) {
@@ -56,7 +56,7 @@ struct Watch {
 }
 
 impl Watch {
-    /// Looks, and tells who is missing as long as nobody leads.
+    /// Checks once, and reports the missing nodes while there is no leader.
     async fn check(&mut self, shared: &Shared) {
         let led_at = led_ago(shared).await;
         let led_at = led_at.and_then(|ago| Instant::now().checked_sub(ago));
@@ -66,7 +66,7 @@ impl Watch {
             // Agents look for a node that can answer them, and none can: their silence says nothing until there is a majority again.
             shared.contacts.begin(leadership.term, Instant::now());
         }
-        let found = if self.led_at.elapsed() < PATIENCE {
+        let found = if self.led_at.elapsed() < TIMEOUT {
             None
         } else {
             Some(ask(shared).await)
@@ -94,7 +94,7 @@ async fn led_ago(shared: &Shared) -> Option<Duration> {
                 .raft
                 .with_raft_state(|state| state.vote_last_modified());
             // Raft does not answer while it waits for a stalled disk.
-            let heard = timeout(ANSWER_PATIENCE, heard).await.ok()?;
+            let heard = timeout(ANSWER_TIMEOUT, heard).await.ok()?;
             heard.ok()?.map(|at| at.elapsed())
         }
     }
@@ -109,14 +109,14 @@ pub(crate) fn majority_ago(metrics: &RaftMetrics<Types>) -> Option<Duration> {
     metrics.last_quorum_acked.map(|at| at.elapsed())
 }
 
-/// Asks the other voting members whether they are there. What they answer is all the same, as long as they are of this cluster.
+/// Probes the other voters. Any response from a node of this cluster counts.
 async fn ask(shared: &Shared) -> Leaderless {
     let status = shared.status();
     let is_other =
         |member: &&Member| member.node != status.node && status.voters.contains(&member.node);
     let asked = status.members.iter().filter(is_other).map(async |member| {
         let calls = &shared.submitter.calls;
-        let answer = calls.admit(member, shared.store_id, shared.found, ANSWER_PATIENCE);
+        let answer = calls.admit(member, shared.store_id, shared.found, ANSWER_TIMEOUT);
         let is_stranger = match answer.await {
             Ok(_) => return None,
             Err(refused) => is_of_another_cluster(&refused),
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_missing_is_named() {
+    fn missing_nodes_are_named() {
         let member = |node: u64| Member {
             node: NodeId(node),
             peer_address: format!("n{node}:1"),
@@ -172,7 +172,7 @@ mod tests {
         );
         assert!(told(&[2, 3, 4], 5).starts_with("node 2 at n2:1, node 3 at n3:1 and node 4"));
         assert!(told(&[2], 3).starts_with("a majority answers"));
-        assert!(told(&[], 0).starts_with("the cluster has not begun"));
+        assert!(told(&[], 0).starts_with("the cluster is not founded yet"));
         let mut leaderless = Leaderless {
             node: NodeId(1),
             silent: vec![member(3)],

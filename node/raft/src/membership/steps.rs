@@ -1,5 +1,5 @@
-//! Raft's membership follows what the state says of nodes: on the leader, step by step. What has to be done next is decided in
-//! `quorate_core::members`, from what is there; so a change that its leader did not finish is finished by the next one.
+//! Makes Raft's membership match the state's node records, on the leader, one step at a time. `quorate_core::members` derives the next step from the
+//! current state, so a new leader finishes a change that its predecessor began.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,9 +23,9 @@ use crate::shared::Shared;
 use crate::types::{self, Membership, Types};
 
 /// How often the leader compares the two. People wait for it.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// A step that finds no majority within this is given up, and looked at anew: what it left in the log counts once it is committed, or never.
-const STEP_PATIENCE: Duration = Duration::from_secs(10);
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// A step that gets no majority within this is abandoned and decided again. An entry that it left in the log takes effect if it is ever committed.
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A member that has not answered for so long does not count as there: some elections would fit in.
 const SILENT_AFTER: Duration = Duration::from_millis(1500);
 /// Entries that a member may be behind and still count as caught up: what a busy cluster commits in a moment.
@@ -100,7 +100,7 @@ impl Shared {
         let unmoved = Precondition::LastMembershipLogId {
             last_membership_log_id: seen,
         };
-        // Who votes no more is no member any more.
+        // A node that no longer votes is no longer a member.
         let changed = self.raft.change_membership_if(change, false, [unmoved]);
         changed.await.map(drop)
     }
@@ -108,7 +108,7 @@ impl Shared {
 
 /// Goes on until dropped.
 pub(crate) async fn follow_records(shared: &Shared) {
-    let mut ticks = interval(LOOK_EVERY);
+    let mut ticks = interval(CHECK_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
@@ -116,11 +116,11 @@ pub(crate) async fn follow_records(shared: &Shared) {
             continue;
         }
         let _only_change = shared.changing_membership.lock().await;
-        match timeout(STEP_PATIENCE, step(shared)).await {
+        match timeout(STEP_TIMEOUT, step(shared)).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::debug!(%error, "the membership is looked at again"),
+            Ok(Err(error)) => tracing::debug!(%error, "checking the membership again"),
             Err(_) => tracing::warn!(
-                "a change of the membership finds no majority: it is made when enough members answer"
+                "a membership change has no quorum; it completes when enough members answer"
             ),
         }
     }
@@ -136,13 +136,13 @@ async fn step(shared: &Shared) -> Result<(), WriteError> {
     let (seen, membership) = (*stored.log_id(), stored.membership());
     let change = |change| shared.change_membership(seen, change);
     if membership.get_joint_config().len() > 1 {
-        tracing::info!("a change of the membership was left half-way, and goes on");
+        tracing::info!("resuming an unfinished membership change");
         return change(ChangeMembers::AddVoterIds(BTreeSet::new())).await;
     }
     let state = shared.view.state();
     let moved = moved(&state, membership);
     if !moved.is_empty() {
-        tracing::info!(?moved, "members have other addresses");
+        tracing::info!(?moved, "the addresses of members have changed");
         return change(ChangeMembers::SetNodes(moved)).await;
     }
     if members::next(&state, &shared.members()).is_none() {
@@ -199,15 +199,15 @@ fn place_of(record: &quorate_core::state::NodeRecord) -> types::Member {
     }
 }
 
-/// Notes that a node was replaced. Where that fails it is tried again at the next look.
+/// Records that a node was replaced. A failure is retried in the next pass.
 async fn retire(shared: &Shared, node: NodeId) {
     let item = Item {
         request: RequestId::from_u128(entropy::number()),
         command: Command::ChangeNode(Box::new(NodeChange::Remove { node })),
         by: None,
     };
-    let deadline = Instant::now() + STEP_PATIENCE;
+    let deadline = Instant::now() + STEP_TIMEOUT;
     if let Err(error) = shared.submitter.submit(vec![item], deadline).await {
-        tracing::debug!(%error, %node, "a node that was replaced is not recorded so yet");
+        tracing::debug!(%error, %node, "the replacement of a node is not recorded yet");
     }
 }

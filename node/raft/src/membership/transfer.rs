@@ -6,8 +6,8 @@ use quorate_core::ids::NodeId;
 use crate::shared::Shared;
 
 impl Shared {
-    /// Gives leadership to the voter that is named, or else to the one whose log is longest and who answered last, and waits until another node has it. False where
-    /// there is nobody, or this node does not lead.
+    /// Transfers leadership to the named voter, or else to the one with the longest log and the latest response, and waits until another node leads.
+    /// False if there is no candidate, or this node does not lead.
     pub(crate) async fn hand_over(&self, to: Option<NodeId>) -> bool {
         let (me, status) = (self.me.node, self.status());
         let others = status.matched.iter();

@@ -16,7 +16,7 @@ use crate::shared::Shared;
 const FIRST_VERSION_WAIT: Duration = Duration::from_secs(2);
 const FIRST_VERSION_POLL: Duration = Duration::from_millis(20);
 
-/// On the leader: takes the step to the next version where it is due. What fails is due again a moment later.
+/// On the leader: raises the state version if that is due. A failure is retried at the next tick.
 pub(crate) async fn raise(shared: &Shared) {
     let state = shared.view.state();
     if state.version() >= shared.config.knows || !shared.leadership.borrow().is_me {

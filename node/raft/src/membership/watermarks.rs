@@ -1,6 +1,6 @@
-//! What nodes remember of each other's disks. Each tells the others, about every second and only where it has changed, its last vote and how much
-//! of the committed log it holds; they keep it beside their own log. So a node that comes back on an older copy of its data directory, which looks
-//! whole to itself, is found out by whoever it meets first.
+//! What nodes remember of each other's disks. About every second, if it has changed, each node sends the others its last vote and how much of the
+//! committed log it holds. They store it beside their own log. A node that restarts on an older copy of its data directory, which is consistent in
+//! itself, is therefore detected by the first peer that it contacts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,16 +24,16 @@ use crate::types::LogId;
 /// The catalogue's entry for what is remembered.
 const CATALOGUED: &str = "witnessed";
 
-/// What a disk was found to hold.
+/// A disk's watermarks: its vote and the end of its committed log.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct Kept {
+pub(crate) struct Watermarks {
     /// The last vote.
     pub(crate) vote: Option<peer::Vote>,
     /// The end of the log.
     pub(crate) end: Option<peer::LogId>,
 }
 
-impl Kept {
+impl Watermarks {
     /// What `log`, just opened, holds.
     pub(crate) fn on(log: &LogStore) -> Self {
         Self {
@@ -52,7 +52,7 @@ impl Kept {
         self
     }
 
-    /// What is lacking, if this disk once held what was `witnessed`.
+    /// What this disk lacks, if it once held `witnessed`.
     pub(crate) fn falls_short_of(&self, witnessed: &peer::Promised) -> Option<Loss> {
         let age = |vote: peer::Vote| (vote.term, vote.committed);
         if let Some(promised) = witnessed.vote
@@ -86,7 +86,7 @@ struct Known {
 }
 
 impl PeerWatermarks {
-    /// Remembers what `log` keeps. What cannot be read is forgotten: others remember too, and soon this node does again.
+    /// Loads the watermarks that `log` stores. An unreadable one is dropped: other nodes have it too, and this node soon receives it again.
     pub(crate) fn open(log: LogStore) -> Self {
         let bytes = log.catalogue_get(CATALOGUED).unwrap_or_default();
         let nodes = peer::Witnessed::decode(bytes).unwrap_or_default().nodes;
@@ -100,7 +100,7 @@ impl PeerWatermarks {
         }
     }
 
-    /// What is known of `node`.
+    /// The watermarks of `node`.
     pub(crate) fn of(&self, node: NodeId) -> Option<peer::Promised> {
         self.known.lock().nodes.get(&node.0).cloned()
     }
@@ -155,28 +155,30 @@ impl PeerWatermarks {
     }
 }
 
-/// This node's own word to the others.
+/// Sends this node's watermarks to its peers.
 #[derive(Default)]
-pub(crate) struct Telling {
+pub(crate) struct Broadcaster {
     told: BTreeMap<NodeId, peer::Promised>,
 }
 
-impl Telling {
-    /// Tells those of `members` who may hear it and do not know it yet. Who is told before having been asked at this node's start could no
-    /// longer tell what this node had lost by then from what it has got since.
+impl Broadcaster {
+    /// Sends them to those of `members` that have answered this node's admission check and lack them. A peer that got them earlier could no longer
+    /// distinguish what this node had lost at its start from what it has received since.
     pub(crate) async fn broadcast(
         &mut self,
         promised: peer::Promised,
         members: &[Member],
-        may_hear: &BTreeSet<NodeId>,
+        may_receive: &BTreeSet<NodeId>,
         calls: &Calls,
-        patience: Duration,
+        timeout_after: Duration,
     ) {
         let unaware = members.iter().filter(|member| {
-            may_hear.contains(&member.node) && self.told.get(&member.node) != Some(&promised)
+            may_receive.contains(&member.node) && self.told.get(&member.node) != Some(&promised)
         });
         let told = unaware.map(|member| async {
-            let told = calls.witness(member, &promised, patience).await;
+            let told = calls
+                .peer_watermarks(member, &promised, timeout_after)
+                .await;
             told.is_ok().then_some(member.node)
         });
         let told = join_all(told).await.into_iter().flatten();
@@ -214,7 +216,7 @@ mod tests {
             vote: vote(3, true),
             held: at(2, 40),
         };
-        let short = |vote, end| Kept { vote, end }.falls_short_of(&witnessed);
+        let short = |vote, end| Watermarks { vote, end }.falls_short_of(&witnessed);
         assert_eq!(short(vote(3, true), at(2, 40)), None);
         assert_eq!(short(vote(4, false), at(4, 45)), None);
         assert!(matches!(

@@ -1,8 +1,8 @@
 //! A new cluster of one node that begins with a state that is there: that of a backup, or of the disk that is left of another cluster.
 //!
-//! It has an id of its own, so that nodes of the old cluster are strangers: none of them can come back and vote. And its log begins beyond any place
-//! that a log of the old one can have reached. Agents do not take back what a later index told them: they follow the new cluster at
-//! once, though it may know less than they heard, and what is left of the old one can start nothing at them any more.
+//! It has its own id, so no node of the old cluster can return and vote. Its log starts after any index that the old log can have reached. Agents
+//! ignore assignments with a lower index than they have seen, so they follow the new cluster at once, even if its state is older, and the rest of the
+//! old cluster can no longer start anything on them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,9 +22,9 @@ use crate::entropy;
 use crate::files::Files;
 use crate::membership::Member;
 use crate::storage::engine::{Batch, EngineError, EngineKind, Record};
-use crate::storage::guard::{Guard, Promises};
+use crate::storage::guard::{Guard, GuardRecord};
 use crate::storage::log_store::{LOG_DIR, StoreError};
-use crate::storage::snapshot::{CATALOGUED, Header, Moment, SNAPSHOTS, write_first};
+use crate::storage::snapshot::{AppliedState, CATALOGUED, Header, SNAPSHOTS, write_first};
 use crate::storage::state_version;
 use crate::types::{self, Entry, LogId, Membership, Payload, StoredMembership};
 
@@ -39,7 +39,7 @@ pub enum NewClusterError {
     Directory {
         /// Which.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
     /// The state cannot be written, or read back.
@@ -50,30 +50,30 @@ pub enum NewClusterError {
         /// What went wrong.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The log cannot be begun.
+    /// The log cannot be created.
     #[error("begin the log")]
     Log(#[from] EngineError),
     /// The guard file cannot be written.
     #[error(transparent)]
     Guard(#[from] StoreError),
     /// The disk does not give back what was written to it.
-    #[error("{} was written with the digest {written} and reads as {found}: the disk is not to be trusted", path.display())]
+    #[error("{} was written with the digest {written} and reads as {found}: the disk is faulty", path.display())]
     Changed {
         /// Where.
         path: PathBuf,
-        /// What was written.
+        /// The digest of what was written.
         written: Digest,
-        /// What was read.
+        /// The digest of what was read.
         found: Digest,
     },
 }
 
 /// How a new cluster begins.
 #[derive(Debug)]
-pub struct Beginning<'a> {
+pub struct BootstrapOptions<'a> {
     /// What it knows.
     pub state: &'a State,
-    /// The id of the old one, whose nodes are told to stop if they return.
+    /// The id of the old cluster, whose nodes are stopped if they return.
     pub replaces: &'a str,
     /// The last term that is known of the old one.
     pub term: u64,
@@ -96,7 +96,7 @@ pub struct Beginning<'a> {
 /// [`NewClusterError`]; what is in the directory then is of no use.
 pub fn force_new_cluster(
     directory: &Path,
-    beginning: &Beginning<'_>,
+    beginning: &BootstrapOptions<'_>,
 ) -> Result<String, NewClusterError> {
     let files = &beginning.files;
     files
@@ -136,7 +136,7 @@ pub fn force_new_cluster(
     }]);
     let (log, _) = beginning.engine.open(files, &directory.join(LOG_DIR))?;
     log.commit(&batch)?;
-    let promises = Promises {
+    let promises = GuardRecord {
         cluster_id: cluster_id.clone(),
         node: beginning.node.node.0,
         store_id: beginning.store.to_string(),
@@ -145,7 +145,7 @@ pub fn force_new_cluster(
         vote,
         confirmed_vote: vote,
         high_water: Some(end),
-        ..Promises::default()
+        ..GuardRecord::default()
     };
     Guard::create(&**files, directory, promises)?;
     Ok(cluster_id)
@@ -153,7 +153,7 @@ pub fn force_new_cluster(
 
 /// What stands first in the new log: the other nodes that the state knows are gone for good. Else a leader would wait for them to come, and agents would be
 /// sent to them.
-fn parting(beginning: &Beginning<'_>, last: LogId) -> Entry {
+fn parting(beginning: &BootstrapOptions<'_>, last: LogId) -> Entry {
     let (state, me) = (beginning.state, beginning.node.node);
     let others = state.present_nodes().filter(|other| other.node != me);
     let removals =
@@ -174,7 +174,7 @@ fn parting(beginning: &Beginning<'_>, last: LogId) -> Entry {
 
 /// Where the new log begins: microseconds since 1970. No log gets a million entries in each second of its life, so none of an earlier
 /// cluster, whichever backups it went through, has come so far; and whatever reads JSON can still hold the number.
-fn first_index(beginning: &Beginning<'_>) -> u64 {
+fn first_index(beginning: &BootstrapOptions<'_>) -> u64 {
     let now = beginning.at.0.saturating_mul(1000);
     now.max(beginning.state.applied_index() + 1)
 }
@@ -185,7 +185,7 @@ fn keep_state(
     directory: &Path,
     cluster_id: &str,
     last: LogId,
-    beginning: &Beginning<'_>,
+    beginning: &BootstrapOptions<'_>,
 ) -> Result<(), NewClusterError> {
     let path = directory.join(SNAPSHOTS);
     let (id, member) = beginning.node.as_raft();
@@ -193,7 +193,7 @@ fn keep_state(
     let membership = membership.expect("the one voter is described");
     let header = Header {
         cluster: cluster_id.to_owned(),
-        moment: Moment {
+        moment: AppliedState {
             last: Some(last),
             membership: StoredMembership::new(Some(last), membership),
         },

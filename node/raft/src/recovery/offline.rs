@@ -12,7 +12,7 @@ use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
 use quorate_core::State;
 use quorate_core::ids::{NodeId, StoreId};
 
-use super::new_cluster::{Beginning, NewClusterError, force_new_cluster};
+use super::new_cluster::{BootstrapOptions, NewClusterError, force_new_cluster};
 use crate::config::ConsensusConfig;
 use crate::files::Lock;
 use crate::membership::Member;
@@ -21,21 +21,21 @@ use crate::start;
 use crate::start_error::StartError;
 use crate::state_machine::Machine;
 use crate::status::quorums;
-use crate::storage::guard::{Guard, Promises};
+use crate::storage::guard::{Guard, GuardRecord};
 use crate::storage::log_store::{LogStore, StoreError, lock};
 use crate::types::LogId;
 
 /// Why a disk tells nothing.
 #[derive(Debug, thiserror::Error)]
 pub enum InspectError {
-    /// No node has begun there.
+    /// The directory is not initialized.
     #[error("{} is not the directory of a node that has taken part in a cluster", directory.display())]
     Nobody {
         /// Where.
         directory: PathBuf,
     },
     /// Log or snapshots cannot be opened.
-    #[error("open what the node left")]
+    #[error("open the node's data")]
     Open(#[from] StartError),
     /// The log cannot be read to its end.
     #[error("read the log to its end")]
@@ -59,14 +59,14 @@ impl From<StoreError> for InspectError {
     }
 }
 
-/// What a disk holds. No node starts on it as long as this lives.
+/// The content of a stopped node's disk. No node can start on it while this value exists.
 #[derive(Debug)]
 pub struct OfflineStore {
     /// The cluster it is of.
     pub cluster_id: String,
     /// Its node.
     pub node: Member,
-    /// What is there.
+    /// Its watermarks.
     pub holds: Contents,
     store: StoreId,
     config: ConsensusConfig,
@@ -76,9 +76,9 @@ pub struct OfflineStore {
 /// What log and snapshots come to.
 #[derive(Debug)]
 pub struct Contents {
-    /// Who there was.
+    /// The members.
     pub members: Vec<Member>,
-    /// Who of them votes.
+    /// The voting members.
     pub voters: Vec<NodeId>,
     /// The sets of voters of each of which a majority is needed.
     pub quorums: Vec<BTreeSet<NodeId>>,
@@ -97,18 +97,12 @@ pub struct Contents {
 }
 
 impl OfflineStore {
-    /// The name of [`Self::force_new_cluster`] in the first release.
-    #[doc(hidden)]
-    pub fn begin_anew(&self, directory: &Path) -> Result<String, NewClusterError> {
-        self.force_new_cluster(directory)
-    }
-
     /// Makes `directory`, which must not be there, that of the same node on the same state, alone in a new cluster; gives the cluster's id.
     ///
     /// # Errors
     /// As [`force_new_cluster`].
     pub fn force_new_cluster(&self, directory: &Path) -> Result<String, NewClusterError> {
-        let beginning = Beginning {
+        let beginning = BootstrapOptions {
             state: &self.holds.state,
             replaces: &self.cluster_id,
             term: self.holds.voted.max(self.holds.term),
@@ -122,8 +116,8 @@ impl OfflineStore {
     }
 }
 
-/// Reads all that a node left in the directory of `config`, and changes nothing that a start of the node would not change. It is refused while one runs
-/// there. Who the node was, and what kept its log, the directory says.
+/// Reads a stopped node's data from the directory of `config`, and changes only what a start of the node would change. It fails while a node runs
+/// there. The node's id and log engine come from the directory.
 ///
 /// # Errors
 /// [`InspectError`] says what is wrong with the disk.
@@ -144,7 +138,7 @@ async fn read_store(mut config: ConsensusConfig) -> Result<OfflineStore, Inspect
     let nobody = || InspectError::Nobody {
         directory: directory.clone(),
     };
-    let promises = Guard::peek(&*files, &directory)?.filter(Promises::has_begun);
+    let promises = Guard::peek(&*files, &directory)?.filter(GuardRecord::is_initialized);
     let promises = promises.ok_or_else(nobody)?;
     let node = NodeId(promises.node);
     config.node = node;
@@ -165,7 +159,7 @@ async fn read_store(mut config: ConsensusConfig) -> Result<OfflineStore, Inspect
     })
 }
 
-/// A word of the guard file as a value: a newer version may know more of them.
+/// Parses a field of the guard file. A newer version may know more values.
 fn settled<T, E: Error + Send + Sync + 'static>(parsed: Result<T, E>) -> Result<T, StartError> {
     parsed.map_err(|error| StartError::Settings(error.into()))
 }

@@ -39,7 +39,7 @@ impl Disk {
     }
 }
 
-/// The length of all files below a directory. What goes away meanwhile does not count.
+/// The total size of the files below a directory. A file that is deleted meanwhile is skipped.
 pub(crate) fn bytes_below(files: &dyn Files, dir: &Path) -> u64 {
     let names = files.list(dir).unwrap_or_default();
     let of = |name: String| {

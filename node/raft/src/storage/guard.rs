@@ -1,8 +1,8 @@
-//! What this node has promised, kept outside the log's own files: who it is, its last vote, and how far its log reached. sled
-//! can lose everything and open as if new; a node that then voted again could undo what a majority decided. So the store asks
-//! this file before it serves, and refuses when the disk holds less.
+//! The guard file, outside the log's own files: this node's identity, its last vote, and how far its log reached. sled can lose everything and open
+//! as if new; a node that then voted again could undo a majority's decision. So the store checks this file before it serves, and refuses to start if
+//! the disk holds less.
 //!
-//! The file has two slots, each checked and numbered, written in turn: a torn write leaves the other.
+//! The file has two slots, each with a checksum and a sequence number, written alternately: a torn write leaves the other intact.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ const FILE: &str = "guard";
 
 /// Everything this node must not forget, whatever happens to its log.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Promises {
+pub(crate) struct GuardRecord {
     /// Which of the slots is the newer one.
     #[prost(uint64, tag = "1")]
     pub(crate) generation: u64,
@@ -61,9 +61,9 @@ pub(crate) struct Promises {
     pub(crate) hosts: Vec<peer::Member>,
 }
 
-impl Promises {
-    /// Whether there is anything to hold this node to. Until then the directory is whoever's the settings say.
-    pub(crate) fn has_begun(&self) -> bool {
+impl GuardRecord {
+    /// Whether this node has voted or stored anything. Until then the settings decide which node the directory belongs to.
+    pub(crate) fn is_initialized(&self) -> bool {
         self.initialized
             || self.vote.is_some()
             || self.confirmed_vote.is_some()
@@ -77,7 +77,7 @@ impl Promises {
 pub(crate) struct Guard {
     path: PathBuf,
     file: Box<dyn File>,
-    promises: Promises,
+    promises: GuardRecord,
     /// Which of the two slots was synced last. It is left alone until the other one is synced too.
     synced_slot: u64,
     /// Whether the promises are on disk for certain, not only with the system.
@@ -96,7 +96,7 @@ impl Guard {
         let path = dir.join(FILE);
         let file = files.open(&path, Open::ReadWrite);
         let file = file.map_err(StoreError::guard(&path))?;
-        // What was only noted before a crash is with the system, perhaps not on disk.
+        // A record that was written without an fsync before a crash may be only in the page cache.
         file.sync_data().map_err(StoreError::guard(&path))?;
         let mut guard = Guard {
             path,
@@ -112,11 +112,11 @@ impl Guard {
         Ok(Some(guard))
     }
 
-    /// What the guard of a data directory says, whoever has it open; `None` if the directory has none.
+    /// Reads the guard file of a data directory, even while another process has it open; `None` if there is none.
     ///
     /// # Errors
     /// As [`Guard::open`].
-    pub(crate) fn peek(files: &dyn Files, dir: &Path) -> Result<Option<Promises>, StoreError> {
+    pub(crate) fn peek(files: &dyn Files, dir: &Path) -> Result<Option<GuardRecord>, StoreError> {
         Ok(read(files, dir)?.map(|(_, promises)| promises))
     }
 
@@ -127,9 +127,9 @@ impl Guard {
     pub(crate) fn create(
         files: &dyn Files,
         dir: &Path,
-        promises: Promises,
+        promises: GuardRecord,
     ) -> Result<Guard, StoreError> {
-        let promises = Promises {
+        let promises = GuardRecord {
             generation: 0,
             disk_format: DISK_FORMAT,
             ..promises
@@ -154,8 +154,8 @@ impl Guard {
         })
     }
 
-    /// What is promised now.
-    pub(crate) fn promises(&self) -> &Promises {
+    /// The current record.
+    pub(crate) fn promises(&self) -> &GuardRecord {
         &self.promises
     }
 
@@ -163,7 +163,10 @@ impl Guard {
     ///
     /// # Errors
     /// If the slot cannot be written or synced. The node must stop then.
-    pub(crate) fn update(&mut self, change: impl FnOnce(&mut Promises)) -> Result<(), StoreError> {
+    pub(crate) fn update(
+        &mut self,
+        change: impl FnOnce(&mut GuardRecord),
+    ) -> Result<(), StoreError> {
         self.note(change)?;
         self.file
             .sync_data()
@@ -178,7 +181,7 @@ impl Guard {
     ///
     /// # Errors
     /// If the slot cannot be written. The node must stop then.
-    pub(crate) fn note(&mut self, change: impl FnOnce(&mut Promises)) -> Result<(), StoreError> {
+    pub(crate) fn note(&mut self, change: impl FnOnce(&mut GuardRecord)) -> Result<(), StoreError> {
         change(&mut self.promises);
         self.promises.generation += 1;
         self.is_synced = false;
@@ -262,7 +265,7 @@ pub enum Loss {
 }
 
 /// The newest slot that is whole, and its number.
-fn read(files: &dyn Files, dir: &Path) -> Result<Option<(u64, Promises)>, StoreError> {
+fn read(files: &dyn Files, dir: &Path) -> Result<Option<(u64, GuardRecord)>, StoreError> {
     let path = dir.join(FILE);
     let bytes = match files.read(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -282,7 +285,7 @@ fn read(files: &dyn Files, dir: &Path) -> Result<Option<(u64, Promises)>, StoreE
     Ok(Some((number, promises)))
 }
 
-fn write_slot(promises: &Promises) -> Vec<u8> {
+fn write_slot(promises: &GuardRecord) -> Vec<u8> {
     let body = promises.encode_to_vec();
     assert!(
         HEADER_BYTES + body.len() <= SLOT_BYTES,
@@ -300,7 +303,7 @@ fn write_slot(promises: &Promises) -> Vec<u8> {
     slot
 }
 
-fn read_slot(slot: &[u8]) -> Option<Promises> {
+fn read_slot(slot: &[u8]) -> Option<GuardRecord> {
     let header = slot
         .get(..HEADER_BYTES)
         .filter(|header| &header[..4] == MARK)?;
@@ -309,5 +312,5 @@ fn read_slot(slot: &[u8]) -> Option<Promises> {
     if header[8..] != crc32c::crc32c(body).to_be_bytes() {
         return None;
     }
-    Promises::decode(body).ok()
+    GuardRecord::decode(body).ok()
 }

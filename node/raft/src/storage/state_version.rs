@@ -19,7 +19,7 @@ pub(crate) const CATALOGUED: &str = "state-version";
 pub(crate) struct Unknown {
     /// The entry.
     pub(crate) index: u64,
-    /// What is not known.
+    /// The unknown item.
     pub(crate) what: String,
 }
 

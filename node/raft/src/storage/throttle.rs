@@ -1,10 +1,10 @@
-//! How fast the whole state is encoded. For a large one that is a second of work that never waits, and the kernel lets such a thread keep its processor for
-//! milliseconds: so long a write waits, wherever one of its threads wakes up behind that one. So beside a node that serves, the work is done in short stretches.
+//! Throttles the encoding of the whole state. For a large state that is a second of uninterrupted CPU work, and the kernel lets such a thread keep
+//! its core for milliseconds, which delays any write whose threads wake up on that core. So in a serving node the work is done in short slices.
 
 use std::io::{self, Write};
 use std::time::Duration;
 
-/// What is encoded in one go: a fifth of a millisecond of work, less than a write takes.
+/// The size of one slice of encoding: a fifth of a millisecond of work, less than a write takes.
 const STRETCH_BYTES: usize = 32 << 10;
 /// After each stretch. All of them add 13 ms to a MiB.
 const REST: Duration = Duration::from_micros(400);
@@ -16,10 +16,10 @@ pub(crate) struct Pace {
 }
 
 impl Pace {
-    /// Without rests: nobody is served meanwhile.
+    /// Without pauses, for when nothing is being served.
     pub(crate) const FULL: Self = Self::resting_by(|_| ());
 
-    /// Leaves most of the processor's time to those who serve, if `rest` gives it up for as long as it is told.
+    /// Leaves most of the CPU to other threads, if `rest` sleeps for the time that it is given.
     pub(crate) const fn resting_by(rest: fn(Duration)) -> Self {
         Self { rest }
     }

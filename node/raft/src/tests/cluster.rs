@@ -24,11 +24,11 @@ use crate::storage::log_store::StoreError;
 use crate::{Arrival, Consensus, ConsensusConfig, EngineKind, Member, Proposed, StartError, start};
 
 /// How long anything in these tests may take: the machines that run them are busy.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Soon enough for every test, late enough for a busy machine.
 pub(super) fn deadline() -> Instant {
-    Instant::now() + PATIENCE
+    Instant::now() + TIMEOUT
 }
 
 /// Waits until `fact` holds.

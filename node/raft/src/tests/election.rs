@@ -9,9 +9,9 @@ use quorate_core::ids::NodeId;
 use quorate_proto::peer;
 use tokio::time::timeout;
 
-use super::cluster::{Cluster, PATIENCE, eventually};
+use super::cluster::{Cluster, TIMEOUT, eventually};
 use super::files::Watched;
-use crate::read_index::{Asking, read_index};
+use crate::read_index::{Requester, read_index};
 use crate::{ConsensusConfig, EngineKind, StopReason};
 
 async fn wait_for_voters(cluster: &Cluster, voters: &[u64]) {
@@ -27,7 +27,7 @@ async fn wait_for_voters(cluster: &Cluster, voters: &[u64]) {
 }
 
 async fn expect_refusal(cluster: &Cluster, node: u64) {
-    let reason = timeout(PATIENCE, cluster.on(node).stopped()).await.unwrap();
+    let reason = timeout(TIMEOUT, cluster.on(node).stopped()).await.unwrap();
     assert!(matches!(reason, StopReason::Refused(_)), "{reason:?}");
     assert!(reason.to_string().contains("quorate node replace"));
 }
@@ -142,7 +142,7 @@ async fn a_follower_gives_no_read_index_to_another_follower_of_its_leader() {
     cluster.write(leader, "committed", 1).await;
     cluster.expect_equal_states().await;
     let followers: Vec<u64> = (1..=3).filter(|node| *node != leader).collect();
-    let asking = Asking::of(&peer::ReadBarrierRequest {
+    let asking = Requester::of(&peer::ReadBarrierRequest {
         node: followers[0],
         vote: cluster.on(followers[0]).shared.log.promised().vote,
         ..Default::default()
@@ -162,7 +162,7 @@ async fn a_leader_whose_disk_hangs_hands_over() {
         let node = config.node.0;
         config.files = Arc::new(Watched::new(move || {
             let hangs = STALLED.load(Ordering::Relaxed) == node;
-            if hangs { 10 * PATIENCE } else { Duration::ZERO }
+            if hangs { 10 * TIMEOUT } else { Duration::ZERO }
         }));
     })
     .await;

@@ -67,7 +67,7 @@ async fn writes_under_way_when_the_leader_goes_are_answered() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_dies_without_a_word_is_replaced() {
+async fn a_leader_that_dies_silently_is_replaced() {
     let mut cluster = Cluster::start(3, EngineKind::Segments).await;
     let leader = cluster.leader().await;
     cluster.write(leader, "before", 1).await;
@@ -116,7 +116,7 @@ async fn a_request_tried_again_under_another_leader_is_done_once() {
 
 /// Agents of nodes that are gone can register nowhere then: their tasks are not to be given up for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_without_a_majority_counts_nobodys_silence() {
+async fn a_leader_without_a_majority_counts_no_instance_as_silent() {
     let mut cluster = Cluster::start(3, EngineKind::Segments).await;
     let leader = cluster.leader().await;
     for node in (1..=3).filter(|node| *node != leader) {

@@ -1,4 +1,4 @@
-//! The machine's files, on a disk that says how slow it is, and with somebody who looks on.
+//! The machine's files, with a simulated latency and an observer.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A leader whose disk or clock is sick makes room for another; writes go on, and the sick node stays a member.
+//! A leader with a slow disk or a wrong clock transfers its leadership; writes continue, and the node stays a member.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;

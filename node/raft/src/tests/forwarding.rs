@@ -79,7 +79,7 @@ async fn many_proposals_travel_in_few_calls_and_each_gets_its_own_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_not_understood_harms_nobody_beside_him() {
+async fn an_undecodable_proposal_affects_no_other() {
     let cluster = Cluster::start(3, EngineKind::Segments).await;
     let follower = cluster.on(cluster.follower().await);
     let hop = &follower.shared.submitter.hop;

@@ -1,5 +1,5 @@
-//! Figures of a large state, printed: how long a start takes, and what snapshots, digests and backups cost those who write meanwhile. They say
-//! something only of an optimised build on an idle machine, so no run waits for them.
+//! Prints timings for a large state: a start, and the effect of snapshots, digests and backups on concurrent writes. They are meaningful only in an
+//! optimized build on an idle machine, so they are ignored by default.
 #![allow(clippy::unwrap_used)]
 
 use std::io;

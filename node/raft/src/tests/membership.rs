@@ -1,4 +1,4 @@
-//! Who there is changes while the cluster runs; who a node is does not.
+//! Membership changes while the cluster runs; a node's identity does not.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -24,7 +24,7 @@ fn voters(consensus: &Consensus) -> Vec<u64> {
 
 /// The settings of founding are the founders': later a node may have lost them, or have those of another day.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_that_have_begun_find_each_other_by_what_their_disks_hold() {
+async fn initialized_nodes_find_each_other_by_their_stored_members() {
     let mut cluster = Cluster::start(3, EngineKind::Segments).await;
     cluster.write(1, "before", 1).await;
     cluster.expect_equal_states().await;
@@ -148,19 +148,19 @@ async fn a_copy_of_a_running_nodes_disk_is_refused() {
     let copy = cluster.copy(original);
     cluster.restart(original).await;
     cluster.on(original).barrier(deadline()).await.unwrap();
-    let twin = cluster.start_twin(original, &copy).await;
-    let reason = twin.stopped().await;
+    let duplicate_node = cluster.start_twin(original, &copy).await;
+    let reason = duplicate_node.stopped().await;
     let StopReason::Copy(_) = &reason else {
         panic!("{reason:?}")
     };
     assert!(reason.to_string().contains("quorate node join"), "{reason}");
-    twin.shutdown().await;
+    duplicate_node.shutdown().await;
     cluster.write(original, "after", 2).await;
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_majority_nobody_leaves() {
+async fn without_a_majority_no_node_leaves() {
     let mut cluster = Cluster::start(3, EngineKind::Segments).await;
     let alone = cluster.leader().await;
     let others: Vec<u64> = (1..=3).filter(|node| *node != alone).collect();

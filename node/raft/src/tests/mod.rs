@@ -1,4 +1,4 @@
-//! Several nodes in one process, speaking to each other over loopback: the promises of [`super::Consensus`], with both log engines.
+//! Several nodes in one process, connected over loopback: the guarantees of [`super::Consensus`], with both log engines.
 
 mod cluster;
 mod digests;

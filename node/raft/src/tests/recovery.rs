@@ -130,7 +130,7 @@ async fn a_node_on_an_older_copy_of_its_disk_is_refused(engine: EngineKind) {
     cluster.expect_equal_states().await;
     let held = cluster.on(old).applied().borrow().to_owned();
     eventually("the others know what it holds", || {
-        let witnessed = |node: u64| cluster.on(node).shared.witness.of(NodeId(old));
+        let witnessed = |node: u64| cluster.on(node).shared.peer_watermarks.of(NodeId(old));
         let knows = |node| witnessed(node).and_then(|promised| promised.held);
         (1..=3)
             .filter(|node| *node != old)
@@ -146,7 +146,7 @@ async fn a_node_on_an_older_copy_of_its_disk_is_refused(engine: EngineKind) {
         panic!("{reason:?}")
     };
     assert!(
-        why.contains("holds less than this node has seen it hold"),
+        why.contains("lacks data that this node saw it acknowledge"),
         "{why}"
     );
     assert!(reason.to_string().contains("new id"), "{reason}");
@@ -281,7 +281,7 @@ async fn what_others_witnessed_outlives_them() {
     cluster.expect_equal_states().await;
     let held = cluster.on(old).applied().borrow().to_owned();
     eventually("the others have it on disk", || {
-        let knows = |node| cluster.on(node).shared.witness.on_disk(NodeId(old));
+        let knows = |node| cluster.on(node).shared.peer_watermarks.on_disk(NodeId(old));
         (1..=3).filter(|node| *node != old).all(|node| {
             let promised = knows(node).and_then(|promised| promised.held);
             promised.is_some_and(|held_there| held_there.index >= held)
@@ -301,7 +301,7 @@ async fn what_others_witnessed_outlives_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_raft_core_panics_says_that_it_is_over() {
+async fn a_node_whose_raft_core_panics_reports_that_it_has_stopped() {
     let cluster = Cluster::start(3, EngineKind::Segments).await;
     let broken = cluster.follower().await;
     let raft = &cluster.on(broken).shared.raft;

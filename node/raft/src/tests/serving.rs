@@ -154,7 +154,7 @@ async fn nodes_record_themselves_and_their_stores() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leader_hears_of_instances_on_other_nodes() {
+async fn the_leader_gets_the_heartbeats_of_instances_on_other_nodes() {
     let cluster = Cluster::start(3, EngineKind::Segments).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let instance = InstanceId::from_u128(7);

@@ -1,4 +1,4 @@
-//! A node without threads, as a simulation runs it: on one runtime of one thread that has nothing but time, and a disk that only says how slow it is.
+//! A node without threads, as the simulation runs it: on a single-threaded runtime with only timers, and a disk with a simulated latency.
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Programs of different versions: who does not speak to whom, and who must not go on.
+//! Programs of different versions: which refuse each other, and which must stop.
 #![allow(clippy::unwrap_used)]
 
 use bytes::Bytes;
@@ -7,7 +7,7 @@ use quorate_core::version::{Raise, StateVersion};
 use quorate_core::{Entry, Item, Millis};
 use tonic::Code;
 
-use super::cluster::{Cluster, PATIENCE};
+use super::cluster::{Cluster, TIMEOUT};
 use crate::storage::state_version;
 use crate::types::Command;
 use crate::{EngineKind, StartError, StopReason, WireVersions};
@@ -29,7 +29,7 @@ async fn nodes_without_a_common_wire_version_refuse_each_other() {
     let older = if newer == 1 { 2 } else { 1 };
     for (one, other) in [(newer, older), (older, newer)] {
         let (one, other) = (&cluster.on(one).shared, &cluster.on(other).shared);
-        let asked = one.submitter.calls.digest(&other.me, 1, PATIENCE).await;
+        let asked = one.submitter.calls.digest(&other.me, 1, TIMEOUT).await;
         let refused = asked.unwrap_err();
         assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
         let next = format!("start node {older} with a newer program");

@@ -30,7 +30,7 @@ const WINDOW_REQUESTS: usize = 16;
 /// The same in bytes; bounds what a slow follower makes the leader hold.
 const WINDOW_BYTES: usize = 8 << 20;
 /// A follower that answers nothing for this long, with appends on their way, is treated as gone. Generous: its disk may be slow.
-const REPLY_PATIENCE: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Answer = Result<StreamAppendResult<Types>, RpcError>;
 
@@ -97,7 +97,7 @@ where
         requests: Some(requests),
         replies: Box::pin(call.try_flatten_stream()),
         in_flight: VecDeque::new(),
-        has_begun: false,
+        is_initialized: false,
         ended: false,
     };
     Box::pin(stream::unfold(session, |mut session| async move {
@@ -110,7 +110,7 @@ struct Session<S> {
     from: u64,
     to: Address,
     acknowledged: Acknowledged,
-    /// What is still to be asked for; none once it has ended.
+    /// The requests that are still to be sent; `None` once it has ended.
     input: Option<S>,
     /// Parts of one append that are cut and not yet sent.
     parts: VecDeque<peer::AppendRequest>,
@@ -121,7 +121,7 @@ struct Session<S> {
     in_flight: VecDeque<(usize, Instant)>,
     /// Something was sent. Before that the call is not made: a node that is down would refuse it at once, and openraft, which pauses
     /// before it hands over a request and nowhere else, would open stream after stream without a pause.
-    has_begun: bool,
+    is_initialized: bool,
     ended: bool,
 }
 
@@ -142,7 +142,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Session<S> {
             let oldest = self.in_flight.front().map(|(_, sent)| *sent);
             tokio::select! {
                 biased;
-                reply = self.replies.next(), if self.has_begun => {
+                reply = self.replies.next(), if self.is_initialized => {
                     let answer = self.answer(reply);
                     self.ended = !matches!(answer, Ok(Ok(_)));
                     return Some(answer);
@@ -154,7 +154,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Session<S> {
                     }
                     None => self.input = None,
                 },
-                () = until_out_of_patience(oldest), if oldest.is_some() => {
+                () = until_timeout(oldest), if oldest.is_some() => {
                     self.ended = true;
                     return Some(Err(self.timeout()));
                 }
@@ -177,7 +177,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Session<S> {
             match requests.try_send(part) {
                 Ok(()) => {
                     self.in_flight.push_back((bytes, Instant::now()));
-                    self.has_begun = true;
+                    self.is_initialized = true;
                 }
                 // The call has ended; its replies say why.
                 Err(_) => self.requests = None,
@@ -191,7 +191,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Session<S> {
             .map_err(|status| rpc_error(&status))?;
         if self.in_flight.pop_front().is_none() {
             return Err(rpc_error(&Status::internal(
-                "the follower answered what it was not asked",
+                "the follower sent a response without a request",
             )));
         }
         match reply.result {
@@ -210,7 +210,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Session<S> {
                 Ok(Err(StreamAppendError::HigherVote(to_vote(vote))))
             }
             None => Err(rpc_error(&Status::internal(
-                "the follower's answer says nothing",
+                "the follower's response is empty",
             ))),
         }
     }
@@ -234,7 +234,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Session<S> {
             action: RPCTypes::AppendEntries,
             id: self.from,
             target: self.to.node,
-            timeout: REPLY_PATIENCE,
+            timeout: REPLY_TIMEOUT,
         })
     }
 }
@@ -246,9 +246,9 @@ async fn next_of<S: Stream + Unpin>(input: &mut Option<S>) -> Option<S::Item> {
     }
 }
 
-async fn until_out_of_patience(oldest: Option<Instant>) {
+async fn until_timeout(oldest: Option<Instant>) {
     match oldest {
-        Some(sent) => sleep_until(sent + REPLY_PATIENCE).await,
+        Some(sent) => sleep_until(sent + REPLY_TIMEOUT).await,
         None => std::future::pending().await,
     }
 }

@@ -1,5 +1,5 @@
-//! Where a new node says that things are: with another region or account than the others' it would print other ARNs of the same things.
-//! `joining` says it, and `gateway` looks before it lets the node in; nodes that found a cluster compare (`admission`).
+//! Checks a new node's region and account: with other values it would print different ARNs for the same resources. `joining` sends them and `gateway`
+//! checks them before admission; founding nodes compare them in `admission`.
 
 use quorate_core::ArnScope;
 use tonic::Request;
@@ -42,7 +42,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_of_another_region_or_account_is_told_what_to_change() {
+    fn a_node_of_another_region_or_account_is_refused_with_the_remedy() {
         let ours = arn_scope("eu-west-1", "000000000000");
         let refusal = |theirs: &ArnScope| {
             let mut message = Request::new(());

@@ -1,4 +1,4 @@
-//! What a node asks another besides replication, each as one call.
+//! Unary calls between nodes, other than replication.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use quorate_proto::peer;
 use quorate_proto::peer::raft_client::RaftClient;
 use tonic::{Request, Response, Status};
 
-use super::channel::{Channels, Lane, Wire};
+use super::channel::{ChannelKind, Channels, Wire};
 use super::{Address, MESSAGE_BYTES};
 use crate::membership::Member;
-use crate::membership::watermarks::Kept;
+use crate::membership::watermarks::Watermarks;
 
 /// The way to ask other nodes. Clones share connections.
 #[derive(Clone)]
@@ -26,14 +26,14 @@ pub(crate) struct Calls {
 }
 
 impl Calls {
-    fn client(&self, to: &Member, lane: Lane) -> RaftClient<Wire> {
-        RaftClient::new(self.channels.to(to.node.0, &to.peer_address, lane))
+    fn client(&self, to: &Member, channel_kind: ChannelKind) -> RaftClient<Wire> {
+        RaftClient::new(self.channels.to(to.node.0, &to.peer_address, channel_kind))
             .max_decoding_message_size(MESSAGE_BYTES)
     }
 
-    fn request<T>(message: T, patience: Duration) -> Request<T> {
+    fn request<T>(message: T, timeout_after: Duration) -> Request<T> {
         let mut request = Request::new(message);
-        request.set_timeout(patience);
+        request.set_timeout(timeout_after);
         request
     }
 
@@ -43,7 +43,7 @@ impl Calls {
         to: &Member,
         probe: u64,
         vote: Option<peer::Vote>,
-        patience: Duration,
+        timeout_after: Duration,
     ) -> Result<peer::ReadBarrierReply, Status> {
         let message = peer::ReadBarrierRequest {
             probe,
@@ -52,8 +52,8 @@ impl Calls {
             node: self.from.node,
             vote,
         };
-        self.client(to, Lane::Urgent)
-            .read_barrier(Self::request(message, patience))
+        self.client(to, ChannelKind::Urgent)
+            .read_barrier(Self::request(message, timeout_after))
             .await
             .map(Response::into_inner)
     }
@@ -63,16 +63,16 @@ impl Calls {
         &self,
         to: &Member,
         items: Vec<Bytes>,
-        patience: Duration,
+        timeout_after: Duration,
     ) -> Result<peer::ProposeReply, Status> {
         let message = peer::ProposeRequest {
             items,
             cluster_id: self.from.cluster.clone(),
             target: to.node.0,
-            deadline_ms: u64::try_from(patience.as_millis()).unwrap_or(u64::MAX),
+            deadline_ms: u64::try_from(timeout_after.as_millis()).unwrap_or(u64::MAX),
         };
-        self.client(to, Lane::Calls)
-            .propose(Self::request(message, patience))
+        self.client(to, ChannelKind::Calls)
+            .propose(Self::request(message, timeout_after))
             .await
             .map(Response::into_inner)
     }
@@ -82,7 +82,7 @@ impl Calls {
         &self,
         to: &Member,
         notes: &[(InstanceId, Duration)],
-        patience: Duration,
+        timeout_after: Duration,
     ) -> Result<(), Status> {
         let note = |(instance, age): &(InstanceId, Duration)| peer::HeardInstance {
             instance_id: instance.to_string(),
@@ -94,8 +94,8 @@ impl Calls {
             cluster_id: self.from.cluster.clone(),
             target: to.node.0,
         };
-        self.client(to, Lane::Calls)
-            .heard(Self::request(message, patience))
+        self.client(to, ChannelKind::Calls)
+            .heard(Self::request(message, timeout_after))
             .await
             .map(drop)
     }
@@ -105,8 +105,8 @@ impl Calls {
         &self,
         to: &Member,
         store: StoreId,
-        found: Kept,
-        patience: Duration,
+        found: Watermarks,
+        timeout_after: Duration,
     ) -> Result<peer::AdmitReply, Status> {
         let message = peer::AdmitRequest {
             cluster_id: self.from.cluster.clone(),
@@ -116,21 +116,21 @@ impl Calls {
             end: found.end,
             peer_address: self.peer_address.clone(),
         };
-        let wire = self
-            .channels
-            .to_recorded_store(to.node.0, &to.peer_address, Lane::Urgent);
+        let wire =
+            self.channels
+                .to_recorded_store(to.node.0, &to.peer_address, ChannelKind::Urgent);
         RaftClient::new(wire)
-            .admit(Self::request(message, patience))
+            .admit(Self::request(message, timeout_after))
             .await
             .map(Response::into_inner)
     }
 
     /// Tells what this node's disk holds.
-    pub(crate) async fn witness(
+    pub(crate) async fn peer_watermarks(
         &self,
         to: &Member,
         promised: &peer::Promised,
-        patience: Duration,
+        timeout_after: Duration,
     ) -> Result<(), Status> {
         let message = peer::WitnessRequest {
             node: self.from.node,
@@ -138,8 +138,8 @@ impl Calls {
             cluster_id: self.from.cluster.clone(),
             target: to.node.0,
         };
-        self.client(to, Lane::Calls)
-            .witness(Self::request(message, patience))
+        self.client(to, ChannelKind::Calls)
+            .witness(Self::request(message, timeout_after))
             .await
             .map(drop)
     }
@@ -149,15 +149,15 @@ impl Calls {
         &self,
         to: &Member,
         index: u64,
-        patience: Duration,
+        timeout_after: Duration,
     ) -> Result<peer::DigestReply, Status> {
         let message = peer::DigestRequest {
             index,
             cluster_id: self.from.cluster.clone(),
             target: to.node.0,
         };
-        self.client(to, Lane::Calls)
-            .digest(Self::request(message, patience))
+        self.client(to, ChannelKind::Calls)
+            .digest(Self::request(message, timeout_after))
             .await
             .map(Response::into_inner)
     }
@@ -166,14 +166,14 @@ impl Calls {
     pub(crate) async fn vitals(
         &self,
         to: &Member,
-        patience: Duration,
+        timeout_after: Duration,
     ) -> Result<peer::VitalsReply, Status> {
         let message = peer::VitalsRequest {
             cluster_id: self.from.cluster.clone(),
             target: to.node.0,
         };
-        self.client(to, Lane::Calls)
-            .vitals(Self::request(message, patience))
+        self.client(to, ChannelKind::Calls)
+            .vitals(Self::request(message, timeout_after))
             .await
             .map(Response::into_inner)
     }

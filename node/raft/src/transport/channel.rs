@@ -22,7 +22,7 @@ use super::{Greeting, RecordedStores, store_check};
 use crate::types::NodeId;
 
 /// A node that does not take a connection within this is not there; the next try is for the caller to make.
-const CONNECT_PATIENCE: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A silent connection is probed this often, and given up after as long again: a host that lost power says no goodbye.
 const PROBE_EVERY: Duration = Duration::from_secs(2);
 /// The HTTP/2 window of a stream between nodes, which the append window of 8 MiB must fit. A window limits what its owner receives, so the peer
@@ -67,7 +67,7 @@ impl Connect {
                         .connect_with_connector_lazy(connector)
                         .map_err(|error| Status::from_error(error.into())),
                 ),
-                Err(error) => unusable(format!("{address:?} is no address: {error}")),
+                Err(error) => unusable(format!("{address:?} is not an address: {error}")),
             }
         })
     }
@@ -89,7 +89,7 @@ impl Connect {
 /// # Errors
 /// If the address does not accept it within a second.
 pub async fn connect_tcp(address: String) -> io::Result<TcpStream> {
-    let stream = timeout(CONNECT_PATIENCE, TcpStream::connect(address)).await??;
+    let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
@@ -109,9 +109,9 @@ fn unusable(why: String) -> Wire {
     BoxCloneSyncService::new(service_fn(refuse))
 }
 
-/// What a connection is for. Each kind has its own, so that bulk never delays what elections depend on.
+/// The purpose of a connection. Each has its own, so that bulk data never delays elections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Lane {
+pub(crate) enum ChannelKind {
     /// Votes, heartbeats and read barriers.
     Urgent,
     /// The log.
@@ -129,7 +129,7 @@ pub(crate) struct Channels {
     connect: Connect,
     me: Greeting,
     stores: RecordedStores,
-    open: Mutex<BTreeMap<(String, Lane), Wire>>,
+    open: Mutex<BTreeMap<(String, ChannelKind), Wire>>,
     /// Where nodes said that they are. The membership follows, and a stream of the log does not look there again.
     places: Mutex<BTreeMap<NodeId, String>>,
 }
@@ -146,20 +146,25 @@ impl Channels {
         }
     }
 
-    /// The connection for `lane` to a node that is known to be at `peer_address`, unless it has said another since. Call it in the runtime that
+    /// The connection for `channel_kind` to a node that is known to be at `peer_address`, unless it has said another since. Call it in the runtime that
     /// is to carry the connection.
-    pub(crate) fn to(&self, node: NodeId, peer_address: &str, lane: Lane) -> Wire {
+    pub(crate) fn to(&self, node: NodeId, peer_address: &str, channel_kind: ChannelKind) -> Wire {
         let address = self.place(node);
         let address = address.unwrap_or_else(|| peer_address.to_owned());
         let mut open = self.open.lock();
-        let wire = open.entry((address, lane));
+        let wire = open.entry((address, channel_kind));
         wire.or_insert_with_key(|(address, _)| self.me.on(self.connect.to(address)))
             .clone()
     }
 
     /// The same for calls that only the store on record for `node` may answer.
-    pub(crate) fn to_recorded_store(&self, node: NodeId, peer_address: &str, lane: Lane) -> Wire {
-        self.with_recorded_store(node, self.to(node, peer_address, lane))
+    pub(crate) fn to_recorded_store(
+        &self,
+        node: NodeId,
+        peer_address: &str,
+        channel_kind: ChannelKind,
+    ) -> Wire {
+        self.with_recorded_store(node, self.to(node, peer_address, channel_kind))
     }
 
     /// Has every call on `wire` name the store on record for `node`.
@@ -180,7 +185,7 @@ impl Channels {
         self.places.lock().get(&node).cloned()
     }
 
-    /// A node says where it is. It tells every member, for as long as that takes, so that the last word is known everywhere.
+    /// Records a node's address. The node sends it to every member until each has it, so the newest one is known everywhere.
     pub(crate) fn put_place(&self, node: NodeId, peer_address: &str) {
         self.places.lock().insert(node, peer_address.to_owned());
     }

@@ -1,5 +1,6 @@
-//! That more is committed is told with the next entries, where those come soon. A notice of its own costs both nodes a dozen wake-ups, and just when the
-//! answer to the write is on its way: for one caller who writes again and again, a third of all messages. It is not held back from a node where a read waits for it.
+//! A new commit index is piggybacked on the next entries if they follow soon. A separate notice costs both nodes a dozen wake-ups, just when the
+//! write's response is being sent: for one caller that writes in a loop, a third of all messages. It is not delayed for a node on which a read waits
+//! for it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -120,7 +121,7 @@ mod tests {
         (committed, append.entries.len(), begun.elapsed())
     }
 
-    /// A stream to node 2, which has been told that entry 1 is committed.
+    /// A stream to node 2, which knows that entry 1 is committed.
     async fn begun(awaited: &Awaited) -> (mpsc::Sender<Append>, BoxStream<'static, Append>) {
         let (sender, receiver) = mpsc::channel(8);
         let mut appends = with_what_follows(ReceiverStream::new(receiver), awaited.at(2));
@@ -145,7 +146,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn entries_and_the_last_word_neither_wait_nor_are_lost() {
+    async fn entries_and_the_last_notice_are_neither_delayed_nor_lost() {
         let awaited = Awaited::default();
         let (sender, mut appends) = begun(&awaited).await;
         let all = [(1, 1), (2, 1), (3, 0)];

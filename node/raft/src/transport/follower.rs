@@ -102,14 +102,14 @@ fn requests(
     )
 }
 
-/// What the leader wants to be appended, if this node can follow it.
+/// The leader's append request, if this node can follow it.
 async fn take(
     request: peer::AppendRequest,
     shared: &Shared,
 ) -> Result<AppendEntriesRequest<Types>, Status> {
     let request = append_of(request, &shared.address)?;
     let Some(reason) = overruled(&shared.log, &request).await else {
-        *shared.heard_leader.lock() = Instant::now();
+        *shared.last_leader_contact.lock() = Instant::now();
         return Ok(request);
     };
     let why = reason.to_string();

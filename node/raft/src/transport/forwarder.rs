@@ -1,8 +1,7 @@
-//! The hop of proposals to another node, which leads. What waits while a call is under way, or was a moment ago, goes with the next: all in one
-//! message, and there into one entry. Sent by itself, each would cost both nodes a call with its headers and a dozen wake-ups, and hundreds of agents
-//! report at the same time.
+//! Forwards proposals to the leader. Proposals that arrive during a call, or just after one, are batched into the next message and there into one
+//! entry. Sent alone, each would cost both nodes a call with headers and a dozen wake-ups, and hundreds of agents report at once.
 //!
-//! Everybody gets his own part of the answer. Whether and how often to try is `submit`'s affair.
+//! Each caller gets its own part of the response. `submit` decides on retries.
 
 use std::time::Duration;
 
@@ -19,9 +18,9 @@ use crate::leadership::{Leadership, other_leader};
 use crate::membership::Member;
 use crate::proposals::{ENTRY_BYTES, ENTRY_ITEMS, ProposeError, Proposed};
 
-/// Proposals that may wait for the next call. Whoever finds no room waits with his own.
+/// Proposals that may wait for the next call. Further callers block.
 const WAITING: usize = 1024;
-/// Calls leave so far apart at least. Nobody waits for a report of an agent, and where there are few, none finds a call before it.
+/// The least time between two calls. An agent's report is not urgent, and under light load none has to wait.
 const APART: Duration = Duration::from_millis(10);
 /// The next call waits so long for the one before. That may be lost, or at a leader who is gone: then it is waited for beside the others.
 const HELD_UP: Duration = Duration::from_millis(500);
@@ -35,7 +34,7 @@ struct Waiting {
     answer: oneshot::Sender<Answer>,
 }
 
-/// The way to whoever leads. Clones share it.
+/// The connection to the leader. Clones share it.
 #[derive(Clone)]
 pub(crate) struct ProposalForwarder {
     queue: mpsc::Sender<Waiting>,
@@ -66,7 +65,7 @@ impl ProposalForwarder {
         let carried = async {
             let queued = self.queue.send(waiting).await;
             queued.map_err(|_| ProposeError::Stopped)?;
-            // Who would have answered may be gone while the call is under way: then nobody here knows what came of it.
+            // The task that would answer may have ended during the call. The outcome is then unknown.
             answered.await.unwrap_or(Err(ProposeError::Timeout))
         };
         let carried = timeout_at(deadline, carried).await;
@@ -97,7 +96,7 @@ async fn carry(
 /// What travels together, and who waits for which part of the answer.
 struct Group {
     items: Vec<Bytes>,
-    /// The last of theirs: until then somebody waits.
+    /// The latest deadline of its callers.
     deadline: Instant,
     waiting: Vec<(usize, oneshot::Sender<Answer>)>,
 }
@@ -140,7 +139,7 @@ impl Group {
         let answer = match &now.leader {
             Some(leader) if !now.is_me => tokio::select! {
                 answer = pass_on(calls, leader, items, deadline) => answer,
-                // Whoever led does not any more, and may never answer.
+                // The leader has changed, and the old one may never answer.
                 () = other_leader(&mut leadership, &now) => Err(ProposeError::Timeout),
             },
             // It moved while they waited.
@@ -150,7 +149,7 @@ impl Group {
     }
 }
 
-/// Gives everybody his part of the answer. Who does not wait any more does not hear it.
+/// Gives each caller its part of the response. One that has given up is skipped.
 fn share_out(answer: Answer, waiting: Vec<(usize, oneshot::Sender<Answer>)>) {
     match answer {
         Ok(Proposed { index, outcomes }) => {
@@ -183,9 +182,9 @@ pub(crate) async fn pass_on(
     deadline: Instant,
 ) -> Answer {
     let count = items.len();
-    let patience = deadline.saturating_duration_since(Instant::now());
+    let timeout_after = deadline.saturating_duration_since(Instant::now());
     let reply = calls
-        .propose(leader, items, patience)
+        .propose(leader, items, timeout_after)
         .await
         .map_err(|status| error_of(&status))?;
     if reply.not_leader {
@@ -223,7 +222,7 @@ pub(crate) fn status_of(error: &ProposeError) -> Status {
     Status::new(code, error.to_string())
 }
 
-/// The same on its arrival. What does not say that nothing was proposed leaves the outcome unknown.
+/// Decodes it at the sender. Any error that does not state that nothing was proposed leaves the outcome unknown.
 fn error_of(status: &Status) -> ProposeError {
     match status.code() {
         Code::ResourceExhausted => ProposeError::Overloaded,

@@ -1,5 +1,5 @@
-//! Which versions of the wire between nodes a program speaks. Every call says so of its sender, and is refused where there is none in common: a
-//! connection may be made again at any time, and then lead to another program than before.
+//! The versions of the peer protocol that a program supports. Every call carries its sender's range and is refused if none is shared, because a
+//! connection can be re-established at any time and then reach another program.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -18,10 +18,10 @@ use crate::types::NodeId;
 /// Where a call says it.
 const HEADER: &str = "quorate-wire";
 
-/// Versions of the wire, from the oldest to the newest that a program speaks.
+/// The oldest and the newest version of the peer protocol that a program supports.
 ///
-/// A new member, or a new call that a node can do without, needs no version. What others have to understand gets one, is said only to those who
-/// speak it, and the version before stays until no program in use needs it.
+/// A new field, or a new call that a node can do without, needs no version. A change that peers have to understand gets one, and is sent only to
+/// peers that support it. The previous version stays until no program in use needs it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WireVersions {
     /// The first.
@@ -31,7 +31,7 @@ pub struct WireVersions {
 }
 
 impl WireVersions {
-    /// What this program speaks.
+    /// This program's versions.
     pub const SPOKEN: Self = Self {
         oldest: 1,
         newest: 1,
@@ -44,7 +44,7 @@ impl fmt::Display for WireVersions {
     }
 }
 
-/// A node, and what it speaks. As text `node oldest newest`.
+/// A node and its protocol versions. As text `node oldest newest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Greeting {
     pub(crate) node: NodeId,
@@ -62,7 +62,7 @@ impl FromStr for Greeting {
     type Err = Status;
 
     fn from_str(text: &str) -> Result<Self, Status> {
-        let unreadable = || Status::invalid_argument(format!("{HEADER}: {text:?} says nothing"));
+        let unreadable = || Status::invalid_argument(format!("{HEADER}: {text:?} is invalid"));
         let numbers: Result<Vec<u64>, _> = text.split(' ').map(str::parse).collect();
         let Ok([node, oldest, newest]) = numbers.as_deref() else {
             return Err(unreadable());
@@ -79,7 +79,7 @@ impl FromStr for Greeting {
 }
 
 impl Greeting {
-    /// Why this node and `other` cannot speak to each other, and which of them to upgrade.
+    /// Why this node and `other` are incompatible, and which of them to upgrade.
     fn refusal(&self, other: &Self) -> Option<String> {
         let older = if other.speaks.newest < self.speaks.oldest {
             other
@@ -89,7 +89,7 @@ impl Greeting {
             return None;
         };
         Some(format!(
-            "node {} speaks versions {} of the wire between nodes, and node {} versions {}: start node {} with a newer program",
+            "node {} supports versions {} of the peer protocol, and node {} versions {}: start node {} with a newer program",
             other.node, other.speaks, self.node, self.speaks, older.node
         ))
     }
@@ -123,7 +123,7 @@ impl Handshake {
 
 impl Interceptor for Handshake {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
-        // Who says nothing is older than this check, and speaks the first version.
+        // A node that sends no greeting predates this check, and supports the first version.
         let header = request.metadata().get(HEADER);
         let text = header.map_or(Ok("0 1 1"), |value| value.to_str());
         let other: Greeting = text.unwrap_or_default().parse()?;
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_have_no_version_in_common_say_who_is_too_old() {
+    fn nodes_without_a_common_version_name_the_older_one() {
         let (old, middle, new) = (greeting(1, 1, 2), greeting(2, 2, 3), greeting(3, 3, 4));
         for (one, other) in [(old, middle), (middle, new), (new, new)] {
             assert_eq!(one.refusal(&other), None);

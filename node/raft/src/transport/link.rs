@@ -19,7 +19,7 @@ use quorate_proto::peer::raft_client::RaftClient;
 use tonic::{Request, Status};
 
 use super::append::{self, Acknowledged};
-use super::channel::{Channels, Lane, Wire};
+use super::channel::{ChannelKind, Channels, Wire};
 use super::commit_notice::{Awaited, with_what_follows};
 use super::{Address, MESSAGE_BYTES, RpcError, rpc_error, snapshots};
 use crate::convert::{from_log_id, from_vote, to_log_id, to_vote};
@@ -65,7 +65,7 @@ impl Links {
         self.awaited.clone()
     }
 
-    fn link(&self, target: NodeId, member: &Member, lane: Lane) -> Link {
+    fn link(&self, target: NodeId, member: &Member, channel_kind: ChannelKind) -> Link {
         let to = Address {
             cluster: self.from.cluster.clone(),
             node: target,
@@ -75,7 +75,7 @@ impl Links {
             from: self.from.node,
             to,
             peer_address,
-            lane,
+            channel_kind,
             channels: Arc::clone(&self.channels),
             acknowledged: self.acknowledged.clone(),
             awaited: self.awaited.clone(),
@@ -88,15 +88,15 @@ impl RaftNetworkFactory<Types> for Links {
     type Network = Link;
 
     async fn new_client(&mut self, target: NodeId, node: &Member) -> Link {
-        self.link(target, node, Lane::Log)
+        self.link(target, node, ChannelKind::Log)
     }
 
     async fn new_heartbeat_client(&mut self, target: NodeId, node: &Member) -> Link {
-        self.link(target, node, Lane::Urgent)
+        self.link(target, node, ChannelKind::Urgent)
     }
 
     async fn new_snapshot_client(&mut self, target: NodeId, node: &Member) -> Link {
-        self.link(target, node, Lane::Snapshot)
+        self.link(target, node, ChannelKind::Snapshot)
     }
 }
 
@@ -105,7 +105,7 @@ pub(crate) struct Link {
     from: NodeId,
     to: Address,
     peer_address: String,
-    lane: Lane,
+    channel_kind: ChannelKind,
     channels: Arc<Channels>,
     acknowledged: Acknowledged,
     awaited: Awaited,
@@ -113,11 +113,12 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    fn client(&self, lane: Lane) -> RaftClient<Wire> {
-        RaftClient::new(
-            self.channels
-                .to_recorded_store(self.to.node, &self.peer_address, lane),
-        )
+    fn client(&self, channel_kind: ChannelKind) -> RaftClient<Wire> {
+        RaftClient::new(self.channels.to_recorded_store(
+            self.to.node,
+            &self.peer_address,
+            channel_kind,
+        ))
         .max_decoding_message_size(MESSAGE_BYTES)
     }
 
@@ -137,7 +138,7 @@ impl Link {
         });
         request.set_timeout(option.hard_ttl());
         let reply = self
-            .client(Lane::Urgent)
+            .client(ChannelKind::Urgent)
             .vote(request)
             .await
             .map_err(|status| rpc_error(&status))?
@@ -183,7 +184,9 @@ impl RaftNetworkV2<Types> for Link {
     ) -> Result<AppendEntriesResponse<Types>, RpcError> {
         let one = stream::iter([rpc]);
         let mut answers = self.stream_append(one, option).await?;
-        let mut last = Err(rpc_error(&Status::aborted("the follower answered nothing")));
+        let mut last = Err(rpc_error(&Status::aborted(
+            "the follower's response is empty",
+        )));
         while let Some(answer) = answers.next().await {
             last = answer;
         }
@@ -200,8 +203,8 @@ impl RaftNetworkV2<Types> for Link {
     {
         let input = input.take_while(|request| ready(has_own_commit(request)));
         let answers = append::pipeline(
-            self.client(self.lane),
-            self.lane == Lane::Urgent,
+            self.client(self.channel_kind),
+            self.channel_kind == ChannelKind::Urgent,
             self.from,
             self.to.clone(),
             self.acknowledged.clone(),
@@ -235,7 +238,7 @@ impl RaftNetworkV2<Types> for Link {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let last = snapshot.meta.last_log_id.map(|id| id.index);
         let sent = snapshots::send(
-            self.client(Lane::Snapshot),
+            self.client(ChannelKind::Snapshot),
             self.to.clone(),
             self.disk.clone(),
             vote,
@@ -270,7 +273,7 @@ impl RaftNetworkV2<Types> for Link {
         });
         request.set_timeout(option.hard_ttl());
         let reply = self
-            .client(Lane::Urgent)
+            .client(ChannelKind::Urgent)
             .transfer_leader(request)
             .await
             .map_err(|status| rpc_error(&status))?

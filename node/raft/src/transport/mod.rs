@@ -22,7 +22,7 @@ pub(crate) use arn_scope::difference;
 pub use arn_scope::{arn_scope_mismatch, put_arn_scope};
 pub(crate) use calls::Calls;
 pub use channel::{CONNECTION_WINDOW, Connect, STREAM_WINDOW, Wire, connect_tcp};
-pub(crate) use channel::{Channels, Lane};
+pub(crate) use channel::{ChannelKind, Channels};
 pub(crate) use commit_notice::Awaited;
 pub(crate) use greeting::Greeting;
 pub use greeting::{Handshake, WireVersions};
@@ -35,7 +35,7 @@ use crate::types::{NodeId, Types};
 
 /// Bytes of entries in one append message. Bigger appends are cut, so that no message holds up what shares the connection for long.
 const APPEND_BYTES: usize = 1 << 20;
-/// What gRPC is told to take: an append may hold one entry of the greatest size besides, and frames.
+/// gRPC's message limit: an append may also hold one entry of the greatest size, and framing.
 pub(crate) const MESSAGE_BYTES: usize = 4 * APPEND_BYTES;
 
 /// The cluster and node a conversation is meant for, and whether that is us.

@@ -1,6 +1,6 @@
-//! A leader that lacks what was committed. While disks keep what they promised there is none; where one did not, and nobody was there who knew, its
-//! node has voted for such a leader. openraft takes for granted that what is committed is equal everywhere: it would take the leader's entries for
-//! its own, and go on with another state. So whoever still has what is lacking stops, and keeps it.
+//! Detects a leader that lacks committed entries. That happens only if a disk lost acknowledged data undetected and its node then voted for such a
+//! leader. openraft assumes that committed entries are equal everywhere: it would accept the leader's entries and continue with another state. So a
+//! node that still has the missing entries stops, and keeps them.
 
 use openraft::raft::AppendEntriesRequest;
 
@@ -15,7 +15,7 @@ pub(super) async fn overruled(
 ) -> Option<StopReason> {
     let (committed, term) = log.settled();
     let (committed, leader) = (committed?, request.vote.leader_id);
-    // Who led before may still believe in entries of its own.
+    // A former leader may still have uncommitted entries of its own.
     if leader.term < term {
         return None;
     }

@@ -1,5 +1,5 @@
-//! The way in: what other nodes ask of this one. Every conversation says for which cluster and node it is meant; Raft passes only once this node
-//! may vote.
+//! The gRPC service that other nodes call. Every call names the cluster and the node that it is meant for. Raft's calls are accepted only once this
+//! node may vote.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,10 +21,10 @@ use crate::convert::{
     from_log_id, from_member, from_vote, to_log_id, to_stored_membership, to_vote,
 };
 use crate::membership::Member;
-use crate::membership::admission::{self, Asker};
-use crate::membership::watermarks::Kept;
+use crate::membership::admission::{self, Candidate};
+use crate::membership::watermarks::Watermarks;
 use crate::proposals::{ProposeError, Side};
-use crate::read_index::{Asking, read_index};
+use crate::read_index::{Requester, read_index};
 use crate::shared::Shared;
 use crate::types::{SnapshotFile, StoredMembership, Vote};
 
@@ -193,7 +193,7 @@ impl RaftRpc for RaftService {
         self.check_raft(&request.cluster_id, request.target)?;
         let leadership = self.shared.leadership.borrow().clone();
         let reply = if leadership.is_me {
-            let index = read_index(&self.shared.raft, Asking::of(&request)).await?;
+            let index = read_index(&self.shared.raft, Requester::of(&request)).await?;
             self.shared.awaited.raise(request.node, index);
             peer::ReadBarrierReply {
                 index,
@@ -293,38 +293,38 @@ impl RaftRpc for RaftService {
         let store: StoreId = request
             .store_id
             .parse()
-            .map_err(|_| Status::invalid_argument("store_id is no store id"))?;
+            .map_err(|_| Status::invalid_argument("store_id is not a store id"))?;
         let initialized = self
             .shared
             .raft
             .is_initialized()
             .await
             .map_err(|fatal| Status::unavailable(fatal.to_string()))?;
-        let asker = Asker {
+        let candidate = Candidate {
             node: NodeId(request.node),
             store,
-            found: Kept {
+            found: Watermarks {
                 vote: request.vote,
                 end: request.end,
             },
         };
         let shared = &self.shared;
         let (state, status) = (shared.view.state(), shared.status());
-        let farewell = admission::farewell(&state, &status.members, asker.node);
-        let removed = farewell.is_some();
-        let twin = match farewell {
-            None => admission::twin(shared, &asker, &request.peer_address).await,
+        let removal_reason = admission::removal_reason(&state, &status.members, candidate.node);
+        let removed = removal_reason.is_some();
+        let duplicate_node = match removal_reason {
+            None => admission::duplicate_node(shared, &candidate, &request.peer_address).await,
             Some(_) => None,
         };
-        let copy = twin.is_some();
-        let witnessed = shared.witness.of(asker.node);
+        let copy = duplicate_node.is_some();
+        let witnessed = shared.peer_watermarks.of(candidate.node);
         let held = witnessed.as_ref().and_then(|known| Some(known.held?.index));
-        let objection = farewell
-            .or(twin)
-            .or_else(|| admission::objection(&state, witnessed.as_ref(), &asker));
+        let objection = removal_reason
+            .or(duplicate_node)
+            .or_else(|| admission::objection(&state, witnessed.as_ref(), &candidate));
         if objection.is_none() {
             let channels = &shared.channels;
-            channels.put_place(asker.node.0, &request.peer_address);
+            channels.put_place(candidate.node.0, &request.peer_address);
         }
         Ok(Response::new(peer::AdmitReply {
             admitted: objection.is_none(),
@@ -335,7 +335,7 @@ impl RaftRpc for RaftService {
             removed,
             region: shared.config.realm.region.clone(),
             account: shared.config.realm.account.clone(),
-            followed: status.followed(asker.node).max(held),
+            followed: status.followed(candidate.node).max(held),
             copy,
         }))
     }
@@ -349,7 +349,9 @@ impl RaftRpc for RaftService {
         let promised = request
             .promised
             .ok_or_else(|| Status::invalid_argument("nothing is promised"))?;
-        self.shared.witness.take_in(NodeId(request.node), promised);
+        self.shared
+            .peer_watermarks
+            .take_in(NodeId(request.node), promised);
         Ok(Response::new(peer::WitnessReply {}))
     }
 

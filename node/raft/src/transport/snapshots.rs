@@ -1,5 +1,5 @@
-//! The transfer of a snapshot: the file as it lies on the sender's disk, in pieces. What arrives is checked by the file's own checksums before it
-//! is installed. A transfer that breaks off is begun again by openraft, and goes on behind what the receiver has of the same file.
+//! Transfers a snapshot file in pieces. The receiver verifies the file's own checksums before it installs it. openraft restarts an interrupted
+//! transfer, which resumes after what the receiver already has.
 
 use std::io;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ const PIECE_BYTES: u64 = 512 << 10;
 /// Pieces read ahead of the connection.
 const PIECES_AHEAD: usize = 4;
 /// A receiver that takes no piece for this long is treated as gone; each piece renews it.
-const PIECE_PATIENCE: Duration = Duration::from_secs(30);
+const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends `snapshot` and waits until it is installed, at most `install` after its last piece went out.
 pub(super) async fn send(
@@ -64,13 +64,13 @@ pub(super) async fn send(
         .map(tonic::Response::into_inner)
 }
 
-/// What the receiver has of this snapshot from an earlier try. A version that does not know the question has nothing.
+/// How much of this snapshot the receiver has from an earlier attempt. An older version, which lacks this call, has nothing.
 async fn ask_for_held(
     client: &mut RaftClient<Wire>,
     header: &peer::SnapshotHeader,
 ) -> Result<peer::SnapshotHeldReply, Status> {
     let mut request = Request::new(header.clone());
-    request.set_timeout(PIECE_PATIENCE);
+    request.set_timeout(PIECE_TIMEOUT);
     match client.snapshot_held(request).await {
         Err(status) if status.code() == Code::Unimplemented => Ok(Default::default()),
         held => held.map(tonic::Response::into_inner),
@@ -85,14 +85,14 @@ async fn feed(
     let mut part = Part::Header(header);
     loop {
         let sent = timeout(
-            PIECE_PATIENCE,
+            PIECE_TIMEOUT,
             pieces.send(peer::SnapshotChunk { part: Some(part) }),
         )
         .await;
         match sent {
             Err(_) => {
                 return Err(Status::deadline_exceeded(
-                    "the receiver takes no more of the snapshot",
+                    "the receiver stopped reading the snapshot",
                 ));
             }
             // The call is over; it says itself why.
@@ -136,11 +136,7 @@ impl Outgoing {
         let own = self.disk.spawn_blocking(move || checksum(&*file, bytes));
         if own.await?? == crc {
             self.position = bytes;
-            tracing::info!(
-                bytes,
-                of = self.length,
-                "the transfer of a snapshot goes on"
-            );
+            tracing::info!(bytes, of = self.length, "resuming a snapshot transfer");
         }
         Ok(self.position)
     }
@@ -175,18 +171,20 @@ pub(super) async fn receive(
     mut arriving: Arrival,
 ) -> Result<Incoming, Status> {
     while arriving.position() < length {
-        let piece = timeout(PIECE_PATIENCE, pieces.message())
+        let piece = timeout(PIECE_TIMEOUT, pieces.message())
             .await
-            .map_err(|_| Status::deadline_exceeded("the sender sends no more of the snapshot"))??;
+            .map_err(|_| Status::deadline_exceeded("the sender stopped sending the snapshot"))??;
         let Some(peer::SnapshotChunk {
             part: Some(Part::Data(data)),
         }) = piece
         else {
-            return Err(Status::invalid_argument("the snapshot broke off"));
+            return Err(Status::invalid_argument(
+                "the snapshot transfer was interrupted",
+            ));
         };
         if data.is_empty() || arriving.position() + data.len() as u64 > length {
             return Err(Status::invalid_argument(
-                "the snapshot is not as long as was said",
+                "the snapshot's length differs from its header",
             ));
         }
         arriving.add(data).await?;

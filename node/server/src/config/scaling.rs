@@ -7,7 +7,7 @@ use super::Span;
 
 const MACHINES_MAX: usize = 10_000;
 
-/// Who creates and destroys a group's machines, and within which limits.
+/// The provider that creates and destroys a group's machines, and the group's limits.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct ScalingGroup {

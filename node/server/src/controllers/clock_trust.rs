@@ -9,7 +9,7 @@ use quorate_controllers::ClockTrust;
 use quorate_core::Millis;
 use tokio::time::Instant;
 
-/// Longer than a leader with a wrong clock stays in office.
+/// Longer than a leader with a wrong clock keeps its leadership.
 const PROBATION: Duration = Duration::from_secs(10);
 const JUMP_MS: u64 = 5000;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_core::{Command, Item, Mint};
+use quorate_core::{Command, IdGenerator, Item};
 use quorate_raft::{Consensus, ProposeError};
 use tokio::time::Instant;
 
@@ -15,12 +15,12 @@ const PROPOSAL_BYTES: usize = 256 << 10;
 pub(crate) async fn propose_with(
     consensus: &Consensus,
     commands: Vec<Command>,
-    mint: &mut Mint,
+    mint: &mut IdGenerator,
 ) -> bool {
     let mut is_applied = true;
     for items in proposals(commands, mint) {
         match consensus
-            .propose_owed(items, Instant::now() + PROPOSE_TIMEOUT)
+            .propose_internal(items, Instant::now() + PROPOSE_TIMEOUT)
             .await
         {
             Ok(proposed) => {
@@ -47,7 +47,7 @@ pub(crate) async fn propose_with(
 }
 
 /// Splits commands into proposals by size, in order. If one is lost, those after it are stale: they are rejected and decided again.
-fn proposals(delta: Vec<Command>, mint: &mut Mint) -> Vec<Vec<Item>> {
+fn proposals(delta: Vec<Command>, mint: &mut IdGenerator) -> Vec<Vec<Item>> {
     let (mut all, mut bytes) = (Vec::new(), PROPOSAL_BYTES);
     for command in delta {
         let item = Item {

@@ -1,4 +1,4 @@
-//! A node that nobody leads says who is missing, and what to do about it: at once, because whoever looks may be woken for it.
+//! Logs at once which nodes are missing, and the remedy, when this node has no leader.
 
 use std::path::Path;
 

@@ -7,7 +7,7 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::config::CONSENSUS_DIR;
 
-/// What is being made; an attempt that was cut off leaves it.
+/// The directory under construction; an interrupted attempt leaves it behind.
 const UNFINISHED: &str = "consensus.unfinished";
 
 /// The directory of consensus in `data_dir`.
@@ -50,8 +50,8 @@ pub(super) fn put_in_place(data_dir: &Path) -> io::Result<()> {
     sync(data_dir)
 }
 
-/// Exchanges what was made with what is there, in one step: there is no moment in which a node that starts would find nothing and begin anew. What was
-/// there is kept under a name of its own, which this gives.
+/// Swaps the new directory with the existing one atomically, so that a starting node never finds none and initializes a new one. Returns the name
+/// under which the old one is kept.
 pub(super) fn exchange(data_dir: &Path, cluster_id: &str) -> io::Result<PathBuf> {
     let (made, place) = (data_dir.join(UNFINISHED), consensus(data_dir));
     renameat_with(CWD, &made, CWD, &place, RenameFlags::EXCHANGE)?;

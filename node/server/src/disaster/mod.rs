@@ -1,5 +1,5 @@
-//! What is done with a node's data directory while no node runs on it: a backup becomes the first node of a new cluster ([`restore()`]), and the one
-//! disk that is left of a cluster goes on alone ([`recover`]). Both make everything beside what is there, and put it in place in one step.
+//! Operations on the data directory of a stopped node: a backup becomes the first node of a new cluster ([`restore()`]), or a cluster's last disk
+//! does ([`recover`]). Both build the result beside the existing files and swap it in with one step.
 
 mod alarm;
 mod directory;

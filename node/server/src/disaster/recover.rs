@@ -1,4 +1,4 @@
-//! The last disk of a cluster that has lost its majority goes on alone, as a new cluster. First a look, which changes nothing, then the step.
+//! Turns the last disk of a cluster that has lost its majority into a new cluster. An inspection that changes nothing comes first.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use super::directory;
 
 /// A node that is there takes a connection at once; a machine that is not may never say so.
-const KNOCK_PATIENCE: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What there is to be saved, and who else is there.
 #[derive(Debug)]
@@ -45,8 +45,7 @@ pub enum RecoverError {
     Survey(#[from] InspectError),
     /// A majority may well be there.
     #[error(
-        "a majority is there: this node, and {answering} more of the {voters} that vote. Nothing is lost: start this node again. Where what answers \
-         is a new machine at an old address, stop it first; it joins the cluster afterwards"
+        "a majority answers: this node, and {answering} more of the {voters} voters. Nothing is lost: start this node again. If a new machine answers at an old address, stop it first, and let it join afterwards"
     )]
     Majority {
         /// How many of the others.
@@ -65,7 +64,7 @@ pub enum RecoverError {
     Exchange {
         /// The data directory.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
 }
@@ -115,7 +114,7 @@ pub fn recover(data_dir: &Path, outlook: &Outlook) -> Result<Recovered, RecoverE
     let made = directory::unfinished(data_dir).map_err(failed)?;
     let cluster_id = outlook.survivor.force_new_cluster(&made)?;
     let kept = directory::exchange(data_dir, &outlook.survivor.cluster_id).map_err(failed)?;
-    tracing::warn!(cluster_id, kept = %kept.display(), "this node goes on alone in a new cluster");
+    tracing::warn!(cluster_id, kept = %kept.display(), "this node is now the only member of a new cluster");
     Ok(Recovered { cluster_id, kept })
 }
 
@@ -145,7 +144,7 @@ async fn is_there(address: &str) -> bool {
         let found: Vec<SocketAddr> = lookup_host(address).await.ok()?.collect();
         TcpStream::connect(&*found).await.ok()
     };
-    matches!(timeout(KNOCK_PATIENCE, knocking).await, Ok(Some(_)))
+    matches!(timeout(PROBE_TIMEOUT, knocking).await, Ok(Some(_)))
 }
 
 #[cfg(test)]

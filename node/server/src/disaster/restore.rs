@@ -11,7 +11,7 @@ use quorate_core::ids::{NodeId, StoreId};
 use quorate_core::snapshot::Digest;
 use quorate_proto::peer;
 use quorate_raft::{
-    About, BackupError, Beginning, EngineKind, Member, NewClusterError, force_new_cluster,
+    About, BackupError, BootstrapOptions, EngineKind, Member, NewClusterError, force_new_cluster,
     read_backup,
 };
 
@@ -36,14 +36,14 @@ pub struct Target {
     pub peer_address: Option<String>,
     /// Where people reach it. The same.
     pub api_address: Option<String>,
-    /// What is to keep its log.
+    /// The log engine.
     pub log_engine: EngineKind,
 }
 
 /// What came of it.
 #[derive(Clone, Debug)]
 pub struct Restored {
-    /// What the backup says of itself.
+    /// The backup's header.
     pub about: About,
     /// The digest of its state, computed from what is on the new disk.
     pub digest: Digest,
@@ -78,7 +78,7 @@ pub enum RestoreError {
     Open {
         /// Which.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
     /// It is no backup that can be restored.
@@ -86,15 +86,15 @@ pub enum RestoreError {
     Backup {
         /// Which.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The problem.
         source: BackupError,
     },
     /// There is something in the directory.
-    #[error("{} is not empty ({found} is there); a backup is restored into an empty directory, and takes nothing over", path.display())]
+    #[error("{} is not empty ({found} is there); a backup can be restored only into an empty directory", path.display())]
     NotEmpty {
         /// The directory.
         path: PathBuf,
-        /// What is there.
+        /// An entry of the directory.
         found: String,
     },
     /// The directory cannot be used.
@@ -102,13 +102,11 @@ pub enum RestoreError {
     Directory {
         /// Which.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// Nobody says where the node will be reached.
-    #[error(
-        "the backup does not know where node {node} is reached; say so with --peer-address and --api-address"
-    )]
+    /// The node's addresses are unknown.
+    #[error("the backup has no address of node {node}; pass --peer-address and --api-address")]
     NoAddress {
         /// Which.
         node: u64,
@@ -142,7 +140,7 @@ pub fn restore(backup: &Path, target: &Target) -> Result<Restored, RestoreError>
     let store = known.unwrap_or_else(|| StoreId::from_u128(entropy::number()));
     Fs.create_dir_all(data_dir).map_err(unusable)?;
     let made = directory::unfinished(data_dir).map_err(unusable)?;
-    let beginning = Beginning {
+    let beginning = BootstrapOptions {
         state: &state,
         replaces: &about.cluster_id,
         term: about.term,

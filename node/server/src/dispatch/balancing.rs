@@ -165,12 +165,12 @@ pub(super) fn report(
             && !status.busy.contains(&task.id)
     });
     let is_idle = recorded.is_serving && recorded.role == ProxyRole::None && !given.is_serving;
-    let is_news = confirms
+    let needs_delivery = confirms
         || is_idle
         || !verdicts.is_empty()
         || (&status.problems, &status.floating)
             != (&recorded.status.problems, &recorded.status.floating);
-    is_news.then(|| {
+    needs_delivery.then(|| {
         Command::ReportProxy(Box::new(ProxyReport {
             instance: id,
             session,

@@ -1,4 +1,4 @@
-//! A stream from its first word to its last: Register, then a [`Session`] or a refusal, and a farewell that the state remembers.
+//! An agent's stream from start to end: Register, then a [`Session`] or a refusal, and a disconnect that is recorded in the state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use tonic::Streaming;
 
 use super::Dispatcher;
 use super::enrol::{Enrolled, enrol};
-use super::session::{Ending, Say, Session};
+use super::messages::{Message, SILENCE, refused};
+use super::session::{Ending, Outbox, Session};
 use super::submit::{item, submit};
-use super::words::{SILENCE, Word, refused};
 
 /// How long a new stream may take to say who it is.
-const FIRST_WORD_PATIENCE: Duration = Duration::from_secs(5);
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long this node goes on saying that an agent is gone. After that the leader has noticed its silence by itself.
-const FAREWELL_PATIENCE: Duration = Duration::from_secs(30);
+const LAST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A stream that was opened.
 pub(super) struct Conversation {
@@ -27,7 +27,7 @@ pub(super) struct Conversation {
     /// The fingerprint of the agent's certified key; `None` without TLS.
     key: Option<String>,
     hear: Streaming<FromAgent>,
-    say: Say,
+    say: Outbox,
     seat: OwnedSemaphorePermit,
 }
 
@@ -36,7 +36,7 @@ impl Conversation {
         dispatcher: Arc<Dispatcher>,
         key: Option<String>,
         hear: Streaming<FromAgent>,
-        say: Say,
+        say: Outbox,
         seat: OwnedSemaphorePermit,
     ) -> Self {
         Self {
@@ -50,12 +50,12 @@ impl Conversation {
 
     /// Runs until either side ends it.
     pub(super) async fn run(mut self) {
-        let begun = tokio::select! {
+        let initialized = tokio::select! {
             () = self.dispatcher.stop.cancelled() => return,
             () = self.say.closed() => return,
-            begun = begin(&self.dispatcher, self.key.as_deref(), &mut self.hear) => begun,
+            initialized = begin(&self.dispatcher, self.key.as_deref(), &mut self.hear) => initialized,
         };
-        let enrolled = match begun {
+        let enrolled = match initialized {
             Ok(enrolled) => enrolled,
             Err(refusal) => {
                 tracing::info!(reason = %refusal.message, "agent refused");
@@ -72,7 +72,7 @@ impl Conversation {
             .run(&mut self.hear)
             .await;
         tracing::info!(instance = %me.instance, why = %ending, "agent left");
-        if let Some(refusal) = last_word(&ending) {
+        if let Some(refusal) = last_message(&ending) {
             part(&self.say, refusal).await;
         }
         let Self {
@@ -84,7 +84,7 @@ impl Conversation {
         } = self;
         drop((hear, say, seat));
         if is_gone(&ending) {
-            bid_farewell(&dispatcher, &me).await;
+            record_disconnect(&dispatcher, &me).await;
         }
     }
 }
@@ -94,12 +94,12 @@ async fn begin(
     key: Option<&str>,
     hear: &mut Streaming<FromAgent>,
 ) -> Result<Enrolled, Refused> {
-    let first = timeout(FIRST_WORD_PATIENCE, hear.message()).await;
+    let first = timeout(REGISTER_TIMEOUT, hear.message()).await;
     let register: Register = match first {
         Ok(Ok(Some(FromAgent {
             body: Some(from_agent::Body::Register(register)),
         }))) => register,
-        Ok(Ok(_)) => return Err(refused(Code::Invalid, "the first word has to be Register")),
+        Ok(Ok(_)) => return Err(refused(Code::Invalid, "the first message must be Register")),
         Ok(Err(_)) | Err(_) => {
             return Err(refused(Code::Retry, "the stream did not begin in time"));
         }
@@ -107,8 +107,8 @@ async fn begin(
     enrol(dispatcher, register, key).await
 }
 
-/// What is said before the stream is closed, if anything.
-fn last_word(ending: &Ending) -> Option<Refused> {
+/// The last message before the stream is closed, if any.
+fn last_message(ending: &Ending) -> Option<Refused> {
     let code = match ending {
         Ending::Superseded => Code::Superseded,
         Ending::Gone => Code::Inactive,
@@ -119,7 +119,7 @@ fn last_word(ending: &Ending) -> Option<Refused> {
     Some(refused(code, ending.to_string()))
 }
 
-/// Whether the state has to be told that the agent is gone. A node that leaves does not: its agents are elsewhere before it could.
+/// Whether the disconnect has to be recorded. A node that shuts down does not record it: its agents reconnect elsewhere first.
 fn is_gone(ending: &Ending) -> bool {
     match ending {
         Ending::Parted
@@ -132,19 +132,19 @@ fn is_gone(ending: &Ending) -> bool {
     }
 }
 
-/// Says the last word, unless the agent does not listen any more.
-async fn part(say: &Say, refusal: Refused) {
-    let Word(word) = refusal.into();
-    // Whoever does not take it has gone, and needs no reason.
+/// Sends the last message, unless the agent no longer reads.
+async fn part(say: &Outbox, refusal: Refused) {
+    let Message(word) = refusal.into();
+    // An agent that does not read it has left, and needs no reason.
     let _ = timeout(SILENCE, say.send(Ok(word))).await;
 }
 
-async fn bid_farewell(dispatcher: &Dispatcher, me: &Enrolled) {
+async fn record_disconnect(dispatcher: &Dispatcher, me: &Enrolled) {
     let command = Command::Disconnect {
         instance: me.instance,
         session: me.session,
     };
-    let deadline = Instant::now() + FAREWELL_PATIENCE;
+    let deadline = Instant::now() + LAST_MESSAGE_TIMEOUT;
     let settled = tokio::select! {
         () = dispatcher.stop.cancelled() => return,
         settled = submit(&dispatcher.consensus, item(command), deadline) => settled,

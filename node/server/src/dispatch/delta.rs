@@ -1,4 +1,4 @@
-//! What an agent is owed: the difference between the state and what its stream has carried. Pure.
+//! The assignments that an agent lacks: the difference between the state and what its stream has carried. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use quorate_core::State;
 use quorate_core::ids::{InstanceId, SessionId, TaskId};
 use quorate_core::state::{InstanceStatus, Task};
 
-/// What one stream has carried so far: each task, and whether it was told to stop.
+/// The tasks that one stream has carried, each with whether its stop was sent.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Sent(BTreeMap<TaskId, bool>);
 
@@ -20,7 +20,7 @@ impl Sent {
     }
 }
 
-/// What is to be said.
+/// The assignments to send.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct AssignmentDelta {
     /// Tasks to run or, where it says so, to stop.
@@ -29,15 +29,15 @@ pub(super) struct AssignmentDelta {
     pub(super) forgotten: Vec<TaskId>,
 }
 
-/// All that the agent of `instance` is owed.
+/// Everything that the agent of `instance` lacks.
 pub(super) fn delta(state: &State, instance: InstanceId, sent: &Sent) -> AssignmentDelta {
     let live = state.live_tasks_on(&instance).map(|task| task.id);
     let tasks: BTreeSet<TaskId> = live.chain(sent.0.keys().copied()).collect();
-    owed_of(state, instance, sent, &tasks)
+    delta_of(state, instance, sent, &tasks)
 }
 
-/// What it is owed of these tasks. STOPPED ones are none of the agent's: what it still runs of them is an orphan to it.
-pub(super) fn owed_of(
+/// What it lacks of these tasks. STOPPED ones are not assigned: the agent treats their containers as orphans.
+pub(super) fn delta_of(
     state: &State,
     instance: InstanceId,
     sent: &Sent,
@@ -57,8 +57,8 @@ pub(super) fn owed_of(
     delta
 }
 
-/// Whether a change of the task at `index` can be owed to its agent. Where it goes on as it was assigned before, the news came from the agent itself.
-pub(super) fn is_news(state: &State, id: &TaskId, index: u64) -> bool {
+/// Whether a change of the task at `index` may have to be sent to its agent. If the assignment is unchanged, the change came from the agent itself.
+pub(super) fn needs_delivery(state: &State, id: &TaskId, index: u64) -> bool {
     state.task(id).is_none_or(|task| {
         task.assigned_index >= index || task.must_stop() || !task.holds_resources()
     })

@@ -1,4 +1,4 @@
-//! A registration on its way into the state, and what an agent is told when it does not get there.
+//! Commits an agent's registration, or builds the refusal.
 
 use std::time::Duration;
 
@@ -13,13 +13,13 @@ use quorate_proto::agent::{Refused, Register};
 use quorate_raft::ProposeError;
 use tokio::time::{Instant, timeout_at};
 
+use super::messages::refused;
 use super::submit::{Settled, item, submit};
-use super::words::refused;
 use super::{Dispatcher, identity, network, registration};
 use crate::entropy;
 
 /// How long a registration may take. Agents wait five seconds for a welcome; an election fits in, and the answer has to come before they leave.
-const ENROL_PATIENCE: Duration = Duration::from_secs(4);
+const ENROL_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// An agent's session, as the state has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ pub(super) async fn enrol(
             problem,
         ));
     }
-    let deadline = Instant::now() + ENROL_PATIENCE;
+    let deadline = Instant::now() + ENROL_TIMEOUT;
     let mut settled = register_once(dispatcher, &new, deadline).await?;
     if is_missing_default(&settled) {
         create_default(dispatcher, deadline).await?;
@@ -110,7 +110,7 @@ async fn register_once(
         .map_err(|error| unsettled(&error))
 }
 
-/// ECS's agents make the cluster `default` where it is missing; any other has to be made by somebody who means it.
+/// ECS's agents create the cluster `default` if it is missing; any other has to be created explicitly.
 fn is_missing_default(settled: &Settled) -> bool {
     match &settled.outcome {
         Err(Rejection::ClusterNotFound(name) | Rejection::ClusterInactive(name)) => {
@@ -162,7 +162,7 @@ pub(super) fn unsettled(error: &ProposeError) -> Refused {
     }
 }
 
-/// What a rejection means for the agent.
+/// The agent's refusal for a rejection.
 pub(super) fn refusal(rejection: &Rejection) -> Refused {
     let text = rejection.to_string();
     match rejection {
@@ -216,7 +216,7 @@ pub(super) fn refusal(rejection: &Rejection) -> Refused {
         | Rejection::TaskSet(_)
         | Rejection::AccessKey(_)
         | Rejection::Node(_) => {
-            unreachable!("no command of an agent comes to {rejection:?}")
+            unreachable!("an agent's command cannot be rejected with {rejection:?}")
         }
     }
 }

@@ -13,7 +13,7 @@ use quorate_raft::have_same_founders;
 use subtle::ConstantTimeEq as _;
 
 use super::Dispatcher;
-use super::words::refused;
+use super::messages::refused;
 use crate::security::warn_rarely;
 
 /// The registration token of an instance that a key created starts with this.
@@ -111,7 +111,7 @@ pub(super) fn check_not_superseded(
     Ok(())
 }
 
-/// Refuses an agent of the cluster that this node founded on an earlier disk. Told that its instance is unknown, it would stop its tasks.
+/// Refuses an agent of the cluster that this node founded on an earlier disk. If its instance were reported as unknown, it would stop its tasks.
 pub(super) fn check_not_founded_again(
     dispatcher: &Dispatcher,
     agents_cluster: &str,

@@ -1,4 +1,4 @@
-//! What heartbeats say of an agent's machine, as commands, and the orders for its sticky volumes. Pure.
+//! Turns what heartbeats report about a machine into commands, and builds the orders for its sticky volumes. Pure.
 //!
 //! Every heartbeat repeats its report, so a command is made only where the state differs, and one that fails needs no retry.
 

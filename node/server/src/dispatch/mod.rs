@@ -1,7 +1,7 @@
 //! One conversation per connected agent, on whichever node the agent came to.
 //!
-//! What an agent is told follows from this node's own state ([`delta`]); what it says becomes commands, submitted through whoever leads.
-//! Nothing here is kept: when a node dies its agents go to another and hear and say everything again.
+//! An agent's assignments follow from this node's own state ([`delta`]); its reports become commands that are submitted through the leader. Nothing
+//! here is stored: when a node dies, its agents reconnect to another and resynchronize.
 
 mod assignment;
 mod balancing;
@@ -11,6 +11,7 @@ mod endpoints;
 mod enrol;
 mod identity;
 mod machine;
+mod messages;
 mod network;
 mod redaction;
 mod registration;
@@ -21,7 +22,6 @@ mod session;
 mod submit;
 #[cfg(test)]
 mod tests;
-mod words;
 
 use std::sync::Arc;
 
@@ -50,10 +50,10 @@ pub struct AgentKey(pub String);
 
 /// Streams open at once: as many instances as a node is made for, in case it is the last one standing.
 const STREAMS_MAX: usize = 20_000;
-/// Words on their way to one agent. An agent that does not take them in time is cut off and starts over elsewhere.
-const OUTBOX_WORDS: usize = 64;
-/// What one word of an agent may have: agents of the first release send a full report in one message.
-const WORD_BYTES: usize = 16 << 20;
+/// Messages queued for one agent. An agent that does not read them in time is disconnected, and reconnects elsewhere.
+const OUTBOX_MESSAGES: usize = 64;
+/// The limit of one message from an agent: agents of the first release send a full report in one message.
+const AGENT_MESSAGE_BYTES: usize = 16 << 20;
 
 /// A node's side of all conversations with agents. Clones are the same side.
 #[derive(Clone)]
@@ -127,10 +127,10 @@ impl Dispatch {
         Self { dispatcher }
     }
 
-    /// The service agents speak to; mount it on the peer listener.
+    /// The gRPC service for agents; mount it on the peer listener.
     #[must_use]
     pub fn service(&self) -> AgentGatewayServer<Self> {
-        AgentGatewayServer::new(self.clone()).max_decoding_message_size(WORD_BYTES)
+        AgentGatewayServer::new(self.clone()).max_decoding_message_size(AGENT_MESSAGE_BYTES)
     }
 
     /// Closes all streams in order, so that agents move on at once, and waits until that is done. Consensus has to outlive it.
@@ -154,10 +154,10 @@ impl AgentGateway for Dispatch {
         }
         let Ok(seat) = Arc::clone(&self.dispatcher.streams).try_acquire_owned() else {
             return Err(Status::resource_exhausted(
-                "this node has as many agents as it takes",
+                "this node has reached its limit of agents",
             ));
         };
-        let (say, outbox) = mpsc::channel(OUTBOX_WORDS);
+        let (say, outbox) = mpsc::channel(OUTBOX_MESSAGES);
         let conversation = Conversation::new(
             Arc::clone(&self.dispatcher),
             Connection::key(&request)
@@ -184,18 +184,18 @@ async fn follow(dispatcher: Arc<Dispatcher>) {
             read = changes.recv() => read,
         };
         match read {
-            Ok(set) if set.replaced => dispatcher.roster.tell_all(),
+            Ok(set) if set.replaced => dispatcher.roster.notify_all(),
             Ok(set) => {
                 let state = dispatcher.consensus.state();
-                let is_news = |task: &TaskId| delta::is_news(&state, task, set.index);
-                dispatcher.roster.notify(&set.changes, is_news);
+                let needs_delivery = |task: &TaskId| delta::needs_delivery(&state, task, set.index);
+                dispatcher.roster.notify(&set.changes, needs_delivery);
             }
             Err(RecvError::Lagged(missed)) => {
                 tracing::info!(
                     missed,
-                    "fell behind the state's changes; all conversations start over"
+                    "missed changes of the state; all agent sessions are resynchronized"
                 );
-                dispatcher.roster.tell_all();
+                dispatcher.roster.notify_all();
             }
             Err(RecvError::Closed) => return,
         }

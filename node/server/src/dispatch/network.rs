@@ -1,4 +1,4 @@
-//! The task network in an agent's session: whether its instance may join, and the delay between a task leaving DNS and being told to stop.
+//! The task network in an agent's session: whether its instance may join, and the delay between removing a task from DNS and stopping it.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What an agent says of itself, parsed once: a registration that cannot be right is refused here, with a text for its operator.
+//! Parses and validates an agent's registration. An invalid one is refused with a message for the operator.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ const ATTRIBUTES_MAX: usize = 512;
 /// ECS's limit for names and values of attributes; also taken for all other short texts of a registration.
 const TEXT_MAX_CHARS: usize = 255;
 
-/// A word of an agent that no right agent says.
+/// A message that no correct agent sends.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct Invalid(pub(super) String);
@@ -126,7 +126,7 @@ fn dynamic_ports(first: u32, last: u32) -> Result<PortRange, Invalid> {
     match (u16::try_from(first), u16::try_from(last)) {
         (Ok(first), Ok(last)) if 0 < first && first <= last => Ok(PortRange { first, last }),
         _ => Err(Invalid(format!(
-            "dynamic ports {first} to {last} are no range of ports"
+            "dynamic ports {first} to {last} are not a valid range"
         ))),
     }
 }

@@ -10,7 +10,7 @@ use super::registration::Invalid;
 
 /// Reasons are for people; ECS cuts its own at 1024 characters.
 const REASON_MAX_CHARS: usize = 1024;
-/// What a container printed last; agents of ours send no more.
+/// The end of a container's output; Quorate's agents send no more.
 const OUTPUT_MAX_BYTES: usize = 1024;
 /// Ids and digests of engines have 64 hexadecimal digits and a prefix.
 const ENGINE_TEXT_MAX_CHARS: usize = 255;
@@ -19,7 +19,7 @@ const CONTAINERS_MAX: usize = 100;
 /// Reported ports of one task that enter the log. With more, the task keeps the ports that were placed, which are the ones its agent uses.
 const BINDINGS_MAX: usize = 100;
 
-/// What the agent saw of one task. If that cannot be parsed, only the task's status is taken, or nothing; other tasks are not affected.
+/// The agent's observation of one task. If it cannot be parsed, only the task's status is taken, or nothing; other tasks are not affected.
 pub(super) fn parse_or_salvage(seen: wire::TaskObserved) -> Option<TaskObserved> {
     let essentials = seen.task_id.parse().ok().zip(task_status(&seen.status));
     parse(seen).map(Some).unwrap_or_else(|Invalid(error)| {
@@ -31,7 +31,7 @@ pub(super) fn parse_or_salvage(seen: wire::TaskObserved) -> Option<TaskObserved>
     })
 }
 
-/// What the agent saw of one task.
+/// The agent's observation of one task.
 fn parse(mut seen: wire::TaskObserved) -> Result<TaskObserved, Invalid> {
     let task = seen
         .task_id
@@ -123,7 +123,7 @@ fn health(text: &str) -> Result<Option<Health>, Invalid> {
 fn binding(seen: wire::PortMapping) -> Result<PortBinding, Invalid> {
     let wrong = || {
         Invalid(format!(
-            "port {}:{}/{} is none",
+            "port {}:{}/{} is invalid",
             seen.container_port, seen.host_port, seen.protocol
         ))
     };
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_says_in_core_what_it_said_on_the_wire() {
+    fn a_report_converts_without_loss() {
         let observed = parse(seen()).unwrap();
         assert_eq!(observed.task.as_u128(), 7);
         assert_eq!(observed.status, TaskStatus::Stopped);
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_agent_says_is_refused() {
+    fn an_invalid_agent_message_is_refused() {
         let wrong = |change: fn(&mut wire::TaskObserved)| {
             let mut seen = seen();
             change(&mut seen);

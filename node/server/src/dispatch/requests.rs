@@ -20,7 +20,7 @@ use super::submit::{item, submit};
 use crate::clock;
 
 /// Agents repeat a request after five seconds.
-const PATIENCE: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(4);
 /// A SHA-512 digest with its prefix is shorter.
 const DIGEST_MAX_BYTES: usize = 255;
 
@@ -225,7 +225,7 @@ async fn protection(
 
 /// Returns when this node has applied the command.
 async fn commit(dispatcher: &Dispatcher, command: Command) -> Result<(), Failure> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let settled = submit(&dispatcher.consensus, item(command), deadline).await;
     let settled = settled.map_err(|error| Failure::Transient(error.to_string()))?;
     settled

@@ -1,6 +1,6 @@
-//! Which conversations stand on this node, and what changed for each since it looked last.
+//! The agent sessions on this node, and the changes that each has yet to process.
 //!
-//! Wake-ups are summaries, not a queue: each conversation has one set of touched tasks, and past a limit the word "everything".
+//! Wake-ups are summaries, not a queue: each session has one set of changed tasks, which above a limit becomes "everything".
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,8 +15,8 @@ const TASKS_NOTED: usize = 1000;
 
 /// What changed for one conversation.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct News {
-    /// Nobody knows what: look at everything.
+pub(super) struct PendingChanges {
+    /// The changes are unknown: check everything.
     pub(super) everything: bool,
     /// The instance itself.
     pub(super) instance: bool,
@@ -26,7 +26,7 @@ pub(super) struct News {
     pub(super) tasks: BTreeSet<TaskId>,
 }
 
-impl News {
+impl PendingChanges {
     fn note(&mut self, task: TaskId) {
         if self.tasks.len() < TASKS_NOTED {
             self.tasks.insert(task);
@@ -42,12 +42,12 @@ pub(super) struct Roster(Arc<Mutex<BTreeMap<InstanceId, Vec<Arc<Mailbox>>>>>);
 
 #[derive(Default)]
 struct Mailbox {
-    news: Mutex<News>,
+    news: Mutex<PendingChanges>,
     came: Notify,
 }
 
 impl Mailbox {
-    fn put(&self, write: impl FnOnce(&mut News)) {
+    fn put(&self, write: impl FnOnce(&mut PendingChanges)) {
         write(&mut self.news.lock());
         self.came.notify_one();
     }
@@ -67,16 +67,16 @@ impl Roster {
         }
     }
 
-    /// Tells each conversation which of `changes` are its own, and of tasks those that are news to its agent. What the agent reported itself would
-    /// wake it for nothing.
-    pub(super) fn notify(&self, changes: &[Change], is_news: impl Fn(&TaskId) -> bool) {
+    /// Notifies each session of its own `changes`. A task's change that the agent itself reported is skipped, because it would wake the session for
+    /// nothing.
+    pub(super) fn notify(&self, changes: &[Change], needs_delivery: impl Fn(&TaskId) -> bool) {
         let list = self.0.lock();
         let at = |instance: &InstanceId| list.get(instance).into_iter().flatten();
         for change in changes {
             match change {
                 Change::Task { task, instance } => {
                     at(instance)
-                        .filter(|_| is_news(task))
+                        .filter(|_| needs_delivery(task))
                         .for_each(|mailbox| mailbox.put(|news| news.note(*task)));
                 }
                 Change::Instance(instance) => {
@@ -96,7 +96,7 @@ impl Roster {
     }
 
     /// Tells all conversations that anything may have changed.
-    pub(super) fn tell_all(&self) {
+    pub(super) fn notify_all(&self) {
         let list = self.0.lock();
         let all = list.values().flatten();
         all.for_each(|mailbox| mailbox.put(|news| news.everything = true));
@@ -111,12 +111,12 @@ pub(super) struct Entered {
 }
 
 impl Entered {
-    /// Waits for news, and takes all there is. Dropping the future loses nothing.
-    pub(super) async fn news(&self) -> News {
+    /// Waits for changes, and takes all of them. Cancel-safe.
+    pub(super) async fn news(&self) -> PendingChanges {
         loop {
             self.mailbox.came.notified().await;
             let news = std::mem::take(&mut *self.mailbox.news.lock());
-            if news != News::default() {
+            if news != PendingChanges::default() {
                 return news;
             }
         }
@@ -148,14 +148,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_conversation_hears_what_is_its_own_and_all_of_it_at_once() {
+    async fn each_session_gets_only_its_own_changes_and_all_at_once() {
         let roster = Roster::default();
         let mine = roster.enter(InstanceId::from_u128(1));
         let other = roster.enter(InstanceId::from_u128(2));
         roster.notify(&[task(7, 1), task(8, 2)], |_| true);
         let instance = Change::Instance(InstanceId::from_u128(1));
-        let is_news = |task: &TaskId| task.as_u128() != 10;
-        roster.notify(&[task(9, 1), task(10, 1), instance], is_news);
+        let needs_delivery = |task: &TaskId| task.as_u128() != 10;
+        roster.notify(&[task(9, 1), task(10, 1), instance], needs_delivery);
         let news = mine.news().await;
         let tasks: Vec<_> = news.tasks.iter().map(|id| id.as_u128()).collect();
         assert_eq!(
@@ -172,12 +172,12 @@ mod tests {
         let changes: Vec<_> = (0..=TASKS_NOTED as u128).map(|n| task(n, 1)).collect();
         roster.notify(&changes, |_| true);
         assert!(mine.news().await.everything);
-        roster.tell_all();
+        roster.notify_all();
         assert!(mine.news().await.everything);
     }
 
     #[test]
-    fn who_left_is_not_in_the_list() {
+    fn a_removed_node_is_not_listed() {
         let roster = Roster::default();
         let (old, new) = (
             roster.enter(InstanceId::from_u128(1)),

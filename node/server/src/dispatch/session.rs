@@ -12,7 +12,7 @@ use quorate_api::fleet::hooks;
 use quorate_core::command::TaskObserved;
 use quorate_core::ids::TaskId;
 use quorate_core::network::PROBLEM_ATTRIBUTE;
-use quorate_core::{Command, Item, Mint, Rejection, Reply, State, StateVersion};
+use quorate_core::{Command, IdGenerator, Item, Rejection, Reply, State, StateVersion};
 use quorate_proto::agent::{
     Ack, FromAgent, Heartbeat, Nodes, Report, Request, Response, TableUpdate, Welcome, from_agent,
 };
@@ -20,26 +20,26 @@ use quorate_raft::ProposeError;
 use tokio::time::{Duration, Instant, sleep, sleep_until, timeout};
 use tonic::{Status, Streaming};
 
-use super::delta::{Sent, Standing, delta, owed_of, standing};
+use super::delta::{Sent, Standing, delta, delta_of, standing};
 use super::endpoints::Subscription;
 use super::enrol::Enrolled;
+use super::messages::{Message, SILENCE, as_ms, nodes};
 use super::network::{DelayedStops, full_set_delay};
-use super::roster::{Entered, News};
+use super::roster::{Entered, PendingChanges};
 use super::submit::{item, submit};
-use super::words::{SILENCE, Word, as_ms, nodes};
 use super::{Dispatcher, assignment, machine, report, requests};
 use crate::{entropy, heartbeats};
 
-/// Words to one agent, in order.
-pub(super) type Say = tokio::sync::mpsc::Sender<Result<quorate_proto::agent::ToAgent, Status>>;
+/// The ordered messages to one agent.
+pub(super) type Outbox = tokio::sync::mpsc::Sender<Result<quorate_proto::agent::ToAgent, Status>>;
 
 /// How long a report may take to be committed. Agents take a node that needs longer than five seconds for one that is cut off.
-const REPORT_PATIENCE: Duration = Duration::from_secs(4);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(4);
 /// Tasks in one command: with the limits of each part, a command stays far below what one proposal may have.
 const TASKS_PER_COMMAND: usize = 25;
 /// Tasks that may wait while an earlier report is being committed: two full reports of the fullest instance.
 const TASKS_WAITING: usize = 20_000;
-/// Requests of one agent that are answered at once. Further ones are told to retry.
+/// Requests of one agent that are handled at once. Further ones get a retry response.
 const REQUESTS_MAX: usize = 256;
 
 /// Why a session ends.
@@ -49,9 +49,9 @@ pub(super) enum Ending {
     Leaving,
     #[error("the agent closed the stream")]
     Parted,
-    #[error("the agent fell silent")]
+    #[error("the agent stopped sending heartbeats")]
     Silent,
-    #[error("the agent does not take what it is told")]
+    #[error("the agent does not read its messages")]
     Stuck,
     #[error("a newer session of this container instance exists")]
     Superseded,
@@ -71,19 +71,19 @@ pub(super) enum Ending {
 pub(super) struct Session {
     dispatcher: Arc<Dispatcher>,
     me: Enrolled,
-    say: Say,
+    say: Outbox,
     entered: Entered,
     sent: Sent,
     nodes: Nodes,
     reports: Reports,
     /// Of the ids under which reports are proposed.
-    mint: Mint,
+    mint: IdGenerator,
     /// The last sign of life: a message from the agent, or its taking one that had to wait.
     heard_at: Instant,
     /// How long the agent may be silent.
     silence: Duration,
     responses: FuturesUnordered<BoxFuture<'static, Response>>,
-    /// What a heartbeat reported and is being committed: the machine's health, its volumes, or a network check.
+    /// The heartbeat's report that is being committed: the machine's health, its volumes, or a network check.
     health_update: Fuse<BoxFuture<'static, ()>>,
     /// Set if the instance is on the task network.
     endpoints: Option<Subscription>,
@@ -91,7 +91,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn new(dispatcher: Arc<Dispatcher>, me: Enrolled, say: Say) -> Self {
+    pub(super) fn new(dispatcher: Arc<Dispatcher>, me: Enrolled, say: Outbox) -> Self {
         let entered = dispatcher.roster.enter(me.instance);
         Self {
             dispatcher,
@@ -129,7 +129,7 @@ impl Session {
             self.send_updates(updates).await?;
         }
         self.start_over().await?;
-        // What ends a session is waited for once, and not anew with every word.
+        // The futures that end a session are created once, not for every message.
         let (dispatcher, say) = (Arc::clone(&self.dispatcher), self.say.clone());
         let mut leaving = pin!(dispatcher.stop.cancelled());
         let mut parting = pin!(say.closed());
@@ -234,7 +234,7 @@ impl Session {
         Ok(())
     }
 
-    async fn send_changes(&mut self, mut news: News) -> Result<(), Ending> {
+    async fn send_changes(&mut self, mut news: PendingChanges) -> Result<(), Ending> {
         if news.everything {
             self.start_over().await?;
         }
@@ -259,7 +259,7 @@ impl Session {
     }
 
     async fn send_tasks(&mut self, state: &State, tasks: &BTreeSet<TaskId>) -> Result<(), Ending> {
-        let changed = owed_of(state, self.me.instance, &self.sent, tasks);
+        let changed = delta_of(state, self.me.instance, &self.sent, tasks);
         self.sent.note(&changed);
         for delta in assignment::deltas(
             state,
@@ -285,9 +285,9 @@ impl Session {
                 self.take_report(report).await
             }
             Some(from_agent::Body::Register(_)) => {
-                Err(Ending::Invalid("Register was said twice".into()))
+                Err(Ending::Invalid("Register was sent twice".into()))
             }
-            // A word of a newer agent, which has to get along without our understanding it.
+            // An unknown message of a newer agent, which must work without a response to it.
             None => Ok(()),
         }
     }
@@ -352,7 +352,7 @@ impl Session {
         .await
     }
 
-    /// One command of a heartbeat is in flight at a time. What is skipped comes again with the next heartbeat.
+    /// One command of a heartbeat is in flight at a time. A skipped report is repeated with the next heartbeat.
     fn record(&mut self, command: Option<Command>) {
         if let Some(command) = command.filter(|_| self.health_update.is_terminated()) {
             self.health_update = commit(Arc::clone(&self.dispatcher), vec![item(command)])
@@ -411,23 +411,25 @@ impl Session {
         Ok(())
     }
 
-    async fn committed(&mut self, committed: Result<(), Setback>) -> Result<(), Ending> {
+    async fn committed(&mut self, committed: Result<(), ReportCommitError>) -> Result<(), Ending> {
         match committed {
             Ok(()) => {
                 self.settled().await?;
                 self.commit_next().await
             }
-            Err(Setback::Unsettled(error)) => Err(Ending::Uncommitted(error)),
-            Err(Setback::Rejected(Rejection::StaleSession(_))) => Err(Ending::Superseded),
-            Err(Setback::Rejected(
+            Err(ReportCommitError::RetryReason(error)) => Err(Ending::Uncommitted(error)),
+            Err(ReportCommitError::Rejected(Rejection::StaleSession(_))) => Err(Ending::Superseded),
+            Err(ReportCommitError::Rejected(
                 Rejection::InstanceInactive(_) | Rejection::InstanceNotFound(_),
             )) => Err(Ending::Gone),
-            Err(Setback::Rejected(other)) => unreachable!("Observe is not rejected with {other:?}"),
+            Err(ReportCommitError::Rejected(other)) => {
+                unreachable!("Observe is not rejected with {other:?}")
+            }
         }
     }
 
-    /// The reports under way are committed. Who waits for that hears it now, and others with their next heartbeat: a word of its own costs both ends a
-    /// dozen wake-ups.
+    /// The reports in flight are committed. An agent that waits for that is notified now, and others with their next heartbeat: a separate message
+    /// costs both ends a dozen wake-ups.
     async fn settled(&mut self) -> Result<(), Ending> {
         let reports = &mut self.reports;
         reports.committed = reports.underway;
@@ -443,8 +445,8 @@ impl Session {
         self.say(Ack { seq }).await
     }
 
-    async fn say(&mut self, word: impl Into<Word>) -> Result<(), Ending> {
-        let Word(word) = word.into();
+    async fn say(&mut self, word: impl Into<Message>) -> Result<(), Ending> {
+        let Message(word) = word.into();
         let has_to_wait = self.say.capacity() == 0;
         match timeout(SILENCE, self.say.send(Ok(word))).await {
             Ok(Ok(())) => {
@@ -473,26 +475,26 @@ fn stands(standing: Standing) -> Result<(), Ending> {
 }
 
 /// Why observations are not in the state.
-enum Setback {
-    Unsettled(ProposeError),
+enum ReportCommitError {
+    RetryReason(ProposeError),
     Rejected(Rejection),
 }
 
 /// Commits one after the other. However many they are, each has its time: a large report that is getting on is not given up.
-async fn commit(dispatcher: Arc<Dispatcher>, items: Vec<Item>) -> Result<(), Setback> {
+async fn commit(dispatcher: Arc<Dispatcher>, items: Vec<Item>) -> Result<(), ReportCommitError> {
     for item in items {
-        let deadline = Instant::now() + REPORT_PATIENCE;
+        let deadline = Instant::now() + REPORT_TIMEOUT;
         let settled = submit(&dispatcher.consensus, item, deadline)
             .await
-            .map_err(Setback::Unsettled)?;
-        let _: Reply = settled.outcome.map_err(Setback::Rejected)?;
+            .map_err(ReportCommitError::RetryReason)?;
+        let _: Reply = settled.outcome.map_err(ReportCommitError::Rejected)?;
     }
     Ok(())
 }
 
 /// Reports by their numbers: one lot is being committed, the others wait together, in order, for the next.
 struct Reports {
-    committing: Fuse<BoxFuture<'static, Result<(), Setback>>>,
+    committing: Fuse<BoxFuture<'static, Result<(), ReportCommitError>>>,
     /// The newest report in the lot that is being committed.
     underway: u64,
     waiting: Vec<TaskObserved>,

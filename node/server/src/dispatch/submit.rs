@@ -1,4 +1,4 @@
-//! Commands of agents on their way to the leader: one item at a time, tried until there is an answer or patience ends.
+//! Submits agents' commands to the leader, one item at a time, with retries until a timeout.
 
 use std::time::Duration;
 

@@ -33,20 +33,20 @@ use crate::monitoring::{Blocking, Monitor};
 use crate::planner::{PlanError, Planner};
 use crate::security::Security;
 
-/// How often a change is built on the newest state before its caller is told that the state moves too fast. Several who change one service all the
-/// time each lose to the others now and then, and on a busy machine more often.
+/// How often a change is rebuilt on the newest state before its caller gets a conflict. Concurrent writers of one service each lose a race now and
+/// then, more often on a busy machine.
 const TRIES: usize = 12;
 /// Expensive reads at once. Each takes a core from the rest of the node.
 const EXPENSIVE_READS_MAX: usize = 2;
 
-/// A call as operations see it: what, by whom, until when.
+/// A call with its input, its caller and its deadline.
 #[derive(Debug, Clone)]
 pub struct Request {
     /// Equal ids are carried out once.
     pub id: RequestId,
     /// The input, which the listener has checked.
     pub body: Bytes,
-    /// Who asks.
+    /// The caller.
     pub caller: Caller,
     /// The moment that a read looks at; `None`: now.
     pub at: Option<At>,
@@ -88,7 +88,7 @@ impl Response {
 
 /// Why a write has no answer yet. The same request may be tried again, here or elsewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Unsettled {
+pub enum RetryReason {
     /// This node cannot decide it, and nothing was changed.
     #[error("this node does not lead")]
     NotLeader,
@@ -170,7 +170,7 @@ impl Executor {
         &self.keychain
     }
 
-    /// Answers on this node's state as it is. Whoever wants a linearizable answer has waited for a barrier.
+    /// Answers from this node's current state. For a linearizable answer, the caller has waited for a barrier.
     pub async fn answer(
         &self,
         operation: &'static Operation,
@@ -211,7 +211,7 @@ impl Executor {
         }
     }
 
-    /// The same for an answer that may take seconds of work: where it holds up nobody, and few at once.
+    /// The same for an answer that may take seconds of CPU: on a blocking thread, and few at once.
     async fn expensive_read(
         &self,
         operation: &'static Operation,
@@ -286,7 +286,7 @@ impl Executor {
         &self,
         operation: &Operation,
         request: &Request,
-    ) -> Result<Result<Response, Exception>, Unsettled> {
+    ) -> Result<Result<Response, Exception>, RetryReason> {
         let (Handler::Write(_, answer) | Handler::Membership(_, answer)) = operation.handler else {
             unreachable!("the gateway takes reads to answer()")
         };
@@ -295,7 +295,7 @@ impl Executor {
         let _membership = match operation.handler {
             Handler::Membership(..) => {
                 let locked = timeout_at(request.deadline, self.consensus.lock_membership()).await;
-                Some(locked.map_err(|_| Unsettled::NotLeader)?)
+                Some(locked.map_err(|_| RetryReason::NotLeader)?)
             }
             _ => None,
         };
@@ -329,7 +329,7 @@ impl Executor {
                 **is_unknown = !matches!(executed, Ok(_) | Err(PlanError::Rejected(_)));
             });
             match executed {
-                // What it was built on has moved: it is built anew.
+                // The state that it was built on has changed, so it is rebuilt.
                 Err(PlanError::Rejected(
                     Rejection::ServiceMoved(_)
                     | Rejection::Transaction(TransactionError::Conflict(_)),
@@ -356,7 +356,7 @@ impl Executor {
         &self,
         operation: &Operation,
         request: &Request,
-    ) -> Result<Option<MutexGuard<'_, bool>>, Unsettled> {
+    ) -> Result<Option<MutexGuard<'_, bool>>, RetryReason> {
         if !operation.is_serialized
             && !access::may_remove_administrator(
                 &self.context(&self.consensus.state(), operation, request),
@@ -376,7 +376,7 @@ impl Executor {
             self.planner
                 .change(item, request.deadline)
                 .await
-                .map_err(|_| Unsettled::NotLeader)?;
+                .map_err(|_| RetryReason::NotLeader)?;
             *is_unknown = false;
         }
         Ok(Some(is_unknown))
@@ -424,7 +424,7 @@ impl Executor {
     }
 
     /// Sees to it, once in each term, that this leader's state holds all that was acknowledged before the term. Gives the term.
-    async fn catch_up(&self, deadline: Instant) -> Result<u64, Unsettled> {
+    async fn catch_up(&self, deadline: Instant) -> Result<u64, RetryReason> {
         let term = self.consensus.leadership().borrow().term;
         if self.caught_up_term.load(Ordering::Acquire) < term {
             self.confirm(term, deadline).await?;
@@ -435,17 +435,17 @@ impl Executor {
     }
 
     /// Makes sure that the cluster still follows this node in `term`. A barrier alone does not say so: any node may pass one.
-    async fn confirm(&self, term: u64, deadline: Instant) -> Result<(), Unsettled> {
+    async fn confirm(&self, term: u64, deadline: Instant) -> Result<(), RetryReason> {
         let passed = self.consensus.barrier(deadline).await.is_ok();
         let now = self.consensus.leadership().borrow().clone();
         if passed && now.is_me && now.term == term {
             Ok(())
         } else {
-            Err(Unsettled::NotLeader)
+            Err(RetryReason::NotLeader)
         }
     }
 
-    /// What the request wants. One that was carried out before is not looked at again: the state has moved on since.
+    /// Validates the request. One that was already executed is not validated again, because the state has changed since.
     fn intent(
         &self,
         operation: &Operation,
@@ -521,7 +521,7 @@ impl Executor {
         }
     }
 
-    fn unplanned(&self, error: PlanError) -> Result<Result<Response, Exception>, Unsettled> {
+    fn unplanned(&self, error: PlanError) -> Result<Result<Response, Exception>, RetryReason> {
         match error {
             PlanError::Rejected(rejection) => {
                 let state = self.consensus.state();
@@ -532,8 +532,8 @@ impl Executor {
                 "Too many requests are waiting; nothing was changed.",
             ))),
             PlanError::TooEarly(why) => Ok(Err(Exception::new(Kind::UnsupportedFeature, why))),
-            PlanError::NotLeader(_) | PlanError::Stopped => Err(Unsettled::NotLeader),
-            PlanError::TimedOut => Err(Unsettled::Unknown),
+            PlanError::NotLeader(_) | PlanError::Stopped => Err(RetryReason::NotLeader),
+            PlanError::TimedOut => Err(RetryReason::Unknown),
         }
     }
 }
@@ -560,3 +560,6 @@ fn state_at(consensus: &Consensus, at: Option<At>) -> Result<Arc<State>, Excepti
             .map_err(admin::gone),
     }
 }
+
+#[doc(hidden)]
+pub use crate::released::in_executor::*;

@@ -1,5 +1,5 @@
-//! The nodes of the control plane: Quorate's own ListNodes. Each node speaks for itself; one that cannot be reached is listed as
-//! such. No leader is needed: this is what people look at when there is none.
+//! ListNodes. Each node reports its own status, and one that cannot be reached is listed as such. It needs no leader, because it is used when there
+//! is none.
 
 use std::io;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::Executor;
 
 /// A node that takes longer to say how it is counts as unreachable: people are waiting.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// A digest that takes longer is left out, so that a node with a large state still answers in time.
 const DIGEST_WAIT: Duration = Duration::from_secs(1);
 
@@ -41,13 +41,13 @@ struct NodeJson {
     votes: bool,
     reachable: bool,
     #[serde(flatten)]
-    said: Option<SaidJson>,
+    said: Option<NodeReportJson>,
 }
 
-/// What a node says of itself.
+/// A node's own status report.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct SaidJson {
+struct NodeReportJson {
     role: String,
     term: u64,
     /// The end of its log.
@@ -133,7 +133,7 @@ pub(crate) async fn ask_all(
     request: StatusRequest,
     deadline: Instant,
 ) -> Vec<(Member, Option<StatusReply>)> {
-    let deadline = deadline.min(Instant::now() + PATIENCE);
+    let deadline = deadline.min(Instant::now() + TIMEOUT);
     let consensus = &executor.consensus;
     let status = consensus.status();
     let asked = status.members.into_iter().map(async |member| {
@@ -176,7 +176,7 @@ pub(crate) async fn here(executor: &Executor, request: StatusRequest) -> StatusR
         })
         .await
         .expect("it does not panic, and is never aborted");
-    // Who led, and hears from no majority any more, goes on calling itself leader.
+    // A leader that has lost its majority may still report itself as the leader.
     let is_led = consensus.leaderless().borrow().is_none();
     let role = match status.role {
         "leader" if !is_led => "candidate",
@@ -258,7 +258,7 @@ fn node(member: Member, votes: bool, said: Option<StatusReply>, ailments: Vec<St
         api_address: member.api_address,
         votes,
         reachable: said.is_some(),
-        said: said.map(|reply| SaidJson {
+        said: said.map(|reply| NodeReportJson {
             role: reply.role,
             term: reply.term,
             last_index: reply.last_index,
@@ -295,7 +295,7 @@ mod tests {
             }
         };
         assert_eq!(digest_in_time(&turn, taking(10)).await, None);
-        assert!(began.elapsed() < PATIENCE);
+        assert!(began.elapsed() < TIMEOUT);
         assert_eq!(digest_in_time(&turn, taking(0)).await, None);
         drop(turn.lock().await);
         assert_eq!(digest_in_time(&turn, taking(0)).await.unwrap(), "ab");

@@ -1,5 +1,5 @@
-//! What the nodes run and how the next program gets onto each of them: Quorate's own DescribeUpgrade. Each node speaks for itself; for one that
-//! does not answer its record speaks. No leader is needed.
+//! DescribeUpgrade: the version that each node runs, and the steps of an upgrade. Each node reports its own; for one that does not answer, its stored
+//! record is used. It needs no leader.
 
 use std::collections::BTreeMap;
 
@@ -23,11 +23,11 @@ struct Answer {
     state_version: StateVersion,
     /// What they could write if all ran the newest program that is there.
     possible_state_version: StateVersion,
-    /// Who does not know that version.
+    /// The nodes that do not know that version.
     held_back_by: Vec<NodeId>,
     /// Whether some run a newer program than others.
     is_under_way: bool,
-    /// Who is left to be restarted, in order.
+    /// The nodes that are still to be restarted, in order.
     restart: Vec<NodeId>,
     nodes: Vec<NodeJson>,
     agents: Vec<AgentsJson>,

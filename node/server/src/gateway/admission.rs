@@ -1,5 +1,5 @@
-//! What calls that other nodes pass on may take of this one. Each node lets in as many writes as it has room for itself, and all of them come to the node
-//! that leads: what is more than that has room for is refused as soon as it is heard, and the node that it came by tells its caller.
+//! Backpressure for forwarded calls. Each node admits writes up to its own limit, and all of them reach the leader. The leader refuses those above
+//! its limit on arrival, and the forwarding node returns the error to its caller.
 //!
 //! This node's own callers have limits of their own, at the listener.
 
@@ -11,7 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::WRITES;
 
-/// Calls at once: all writes that two other nodes let in.
+/// Concurrent calls: all the writes that two other nodes admit.
 const CALLS: usize = 2 * WRITES;
 /// Bytes of their bodies: half of what those of this node's own callers may have.
 const BYTES: usize = 64 << 20;
@@ -23,7 +23,7 @@ pub(super) struct AdmissionLimit {
     bytes: Arc<Semaphore>,
 }
 
-/// What one call takes, until it is dropped.
+/// The permits of one call, until it is dropped.
 pub(super) type Share = [OwnedSemaphorePermit; 2];
 
 impl Default for AdmissionLimit {

@@ -1,4 +1,4 @@
-//! A backup for whoever asks: the state as of now, written on a thread of its own into a stream, as fast as its reader takes it.
+//! Streams a backup of the current state, encoded on its own thread at the reader's pace.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -16,11 +16,11 @@ use super::Gateway;
 /// Pieces between the writer and the connection; one is a block of up to 1 MiB.
 const PIECES: usize = 4;
 /// A reader who takes nothing for so long is gone, and holds up a thread no longer.
-const READER_PATIENCE: Duration = Duration::from_secs(30);
+const READER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A backup on its way.
 pub struct Saving {
-    /// Its bytes, in order. If they end early, the backup itself says so to whoever checks it.
+    /// Its bytes, in order. Verification detects an early end.
     pub pieces: mpsc::Receiver<Bytes>,
     /// The work behind it.
     pub writing: BoxFuture<'static, ()>,
@@ -65,7 +65,7 @@ struct Pipe {
 impl Write for Pipe {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let piece = self.send.send(Bytes::copy_from_slice(bytes));
-        match self.runtime.block_on(timeout(READER_PATIENCE, piece)) {
+        match self.runtime.block_on(timeout(READER_TIMEOUT, piece)) {
             Ok(Ok(())) => Ok(bytes.len()),
             Ok(Err(_)) => Err(io::ErrorKind::BrokenPipe.into()),
             Err(_) => Err(io::ErrorKind::TimedOut.into()),

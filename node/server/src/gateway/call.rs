@@ -23,16 +23,15 @@ pub struct Call {
     pub body: Bytes,
     /// The id in the answer's `x-amzn-RequestId` and in every log line about this call.
     pub request_id: String,
-    /// Who signed the call.
+    /// The principal that signed the call.
     pub principal: Principal,
     /// The moment that it looks at, for calls that read; `None`: now.
     pub at: Option<At>,
-    /// When the caller is told that time ran out; whatever is awaited for this call ends by then.
+    /// When the caller gets a timeout. Everything that is awaited for this call ends by then.
     pub deadline: Instant,
 }
 
-/// The reply to a [`Call`], already rendered as JSON in the service's own shape. A listener whose caller speaks another
-/// format translates it.
+/// The reply to a [`Call`], already rendered as JSON in the service's own shape. A listener translates it for a caller that uses another format.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
     /// The HTTP status: 200, or the exception's.

@@ -1,5 +1,5 @@
-//! Watching: what happens in the cluster, told in order, from any point that this node still keeps. A reader has a place and nothing else, so
-//! a slow one costs no memory; it falls behind what is kept, and is told so.
+//! Streams the cluster's events in order, from any cursor that this node still has. A reader holds only a cursor, so a slow one costs no memory; it
+//! gets an error when its cursor expires.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use tokio::time::{Instant, timeout};
 
 use super::Gateway;
 
-/// So often a reader who is told nothing hears where it is: one who wants few events would fall behind what is kept.
+/// How often a reader without events gets its cursor. Otherwise the cursor of one with a narrow filter would expire.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 
-/// What a reader asks for.
+/// A reader's request.
 #[derive(Debug, Clone)]
 pub struct WatchAsk {
     /// Where it begins.
@@ -59,12 +59,12 @@ struct Watch {
     at: Point,
     /// Where it ends; `None`: never.
     until: Option<Point>,
-    /// What it is given next, and where it is then.
+    /// The next items, each with the cursor after it.
     ahead: (VecDeque<Arc<SequencedEvent>>, Point),
     is_over: bool,
 }
 
-/// What a reader is given.
+/// An item of the stream.
 #[derive(Debug)]
 pub enum Seen {
     /// Nothing, so far: it is here, and may go on from here at another node.
@@ -88,7 +88,7 @@ impl Gateway {
     /// Begins to tell what happens: first where that is.
     ///
     /// # Errors
-    /// If what lies behind the point is not kept here, or the point is none of this cluster's.
+    /// If the cursor has expired on this node, or is not of this cluster.
     pub async fn watch(&self, ask: WatchAsk) -> Result<BoxStream<'static, Seen>, Exception> {
         let arn_scope = self.executor.arn_scope();
         let cluster = ask.cluster.map(|text| arn_scope.parse_cluster(&text));
@@ -142,7 +142,7 @@ impl Watch {
         Some((seen, self))
     }
 
-    /// What comes next, if anything does. Whoever stops waiting loses nothing.
+    /// The next item, if there is one. Cancel-safe.
     async fn next(&mut self) -> Option<Seen> {
         loop {
             while let Some(told) = self.ahead.0.pop_front() {

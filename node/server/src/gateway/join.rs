@@ -1,4 +1,4 @@
-//! A new node's first words: it has no part in Raft yet, so a member makes the call for it.
+//! A new node's first call. It is not in Raft yet, so a member makes the call for it.
 
 use std::time::Duration;
 
@@ -13,9 +13,9 @@ use super::{Call, Gateway, Principal, Service};
 use crate::entropy;
 
 /// An election fits in.
-const PATIENCE: Duration = Duration::from_secs(8);
+const TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Has the leader decide whether the node is let in.
+/// Has the leader decide whether the node is admitted.
 pub(super) async fn pass_on(gateway: &Gateway, message: Request<JoinRequest>) -> JoinReply {
     let elsewhere = arn_scope_mismatch(&message, gateway.executor.arn_scope());
     let come = message.into_inner();
@@ -96,6 +96,6 @@ fn call(gateway: &Gateway, come: &JoinRequest) -> Call {
             context: quorate_aws::sigv4::CallContext::internal(),
         },
         at: None,
-        deadline: Instant::now() + PATIENCE,
+        deadline: Instant::now() + TIMEOUT,
     }
 }

@@ -19,7 +19,7 @@ use crate::security::{AuditRecord, Connection, Security, since_epoch};
 use crate::{clock, entropy, heartbeats};
 
 /// An election fits in, and agents wait a little longer.
-const PATIENCE: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(4);
 const REQUEST_BYTES_MAX: usize = 8 << 10;
 
 /// Serves machines that have no certificate yet. The copy that handles a request has its client's address.
@@ -60,7 +60,7 @@ impl Gateway {
                 },
             },
             at: None,
-            deadline: Instant::now() + PATIENCE,
+            deadline: Instant::now() + TIMEOUT,
         };
         let answer = self.call(call).await;
         let output: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
@@ -142,7 +142,7 @@ impl MachineService {
             let more = json!({"instanceId": request.instance_id, "registrationToken": request.registration_token});
             self.use_token(&fingerprint, &request.token, "agent", more)
                 .await?;
-            let caught_up = self.0.barrier(Instant::now() + PATIENCE).await;
+            let caught_up = self.0.barrier(Instant::now() + TIMEOUT).await;
             caught_up.map_err(|error| Status::unavailable(error.message()))?;
         }
         let machine = match find() {

@@ -1,7 +1,7 @@
 //! Routes each authenticated call to the node that may answer it.
 //!
-//! Reads are answered here, after a barrier that makes them linearizable. Writes are executed by the leader: here, or one hop away, and retried
-//! under the same request id until the caller's deadline, whoever leads by then.
+//! Reads are answered here, after a barrier that makes them linearizable. Writes are executed by the leader, here or one hop away, and are retried
+//! with the same request id until the caller's deadline, across leader changes.
 
 mod admission;
 mod backup;
@@ -36,7 +36,7 @@ use tonic::service::interceptor::InterceptedService;
 
 use self::admission::AdmissionLimit;
 use self::relay::RelayService;
-use self::route::{Route, TRY_PAUSE, Tried, other_leader};
+use self::route::{Attempt, Route, TRY_PAUSE, other_leader};
 use crate::executor::{Executor, Request};
 use crate::planner::Planner;
 use crate::security::Security;
@@ -49,8 +49,8 @@ pub use self::events::{From, Seen, WatchAsk};
 const WRITES: usize = 2048;
 /// The longest pause before a leader who had no room is tried again. Each try carries the body there once more.
 const ROOM_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// What is known of missing nodes is looked at again within this time.
-const LOOKED_AGAIN: Duration = Duration::from_millis(2500);
+/// The diagnosis of missing nodes is refreshed within this time.
+const DIAGNOSIS_REFRESH: Duration = Duration::from_millis(2500);
 /// How long calls go on after this node's consensus has stopped: those that are with the leader are answered by then.
 const LAST_ANSWERS: Duration = Duration::from_secs(1);
 
@@ -115,7 +115,7 @@ impl Gateway {
         InterceptedService::new(RelayServer::new(relay), self.consensus.handshake())
     }
 
-    /// Who has the access key, as far as this node has heard; with a session token, whose session it is.
+    /// The owner of the access key, or of the session if there is a session token, according to this node's state.
     #[must_use]
     pub fn access_key(&self, id: &str, token: Option<&str>) -> Option<KnownKey> {
         match token {
@@ -164,7 +164,7 @@ impl Gateway {
         let secret = self.executor.keychain().open(&key.id, &key.secret);
         let secret = secret.inspect_err(|error| {
             tracing::warn!(key = %key.id, ours = self.executor.keychain().fingerprint(), wanted = %key.secret.with, %error,
-                "an access key can not be used here: copy the key file of another node");
+                "an access key cannot be decrypted here: copy the key file of another node");
         });
         Some(KnownKey {
             secret: secret.ok()?,
@@ -187,15 +187,15 @@ impl Gateway {
             Ok(operation) => tokio::select! {
                 biased;
                 answer = self.answer(operation, &call) => answer,
-                exception = self.farewell(operation.kind()) => Err(exception),
+                exception = self.shutdown_error(operation.kind()) => Err(exception),
             },
             Err(exception) => Err(exception),
         };
         answer.unwrap_or_else(Answer::from)
     }
 
-    /// What a caller is told who still waits when this node's consensus is over, as when its disk has failed: no answer will come any more.
-    async fn farewell(&self, kind: Kind) -> Exception {
+    /// The error for callers that still wait when this node's consensus stops, as after a disk failure.
+    async fn shutdown_error(&self, kind: Kind) -> Exception {
         let reason = self.consensus.stopped().await;
         sleep(LAST_ANSWERS).await;
         let outcome = match kind {
@@ -285,7 +285,7 @@ impl Gateway {
             .map(|leaderless| leaderless.advice("ITS_DATA_DIR"))
     }
 
-    /// Who can not be served before somebody does something is told so, not held up. What is known is as old as a look, so that it has to last as long.
+    /// Fails fast when quorum is lost and an operator has to act. The diagnosis can be one check old, so it has to persist for that long.
     async fn expect_majority(
         &self,
         leaderless: &mut watch::Receiver<Option<Leaderless>>,
@@ -294,18 +294,18 @@ impl Gateway {
         if !is_stuck(&leaderless.borrow()) {
             return Ok(());
         }
-        let again = deadline.min(Instant::now() + LOOKED_AGAIN);
+        let again = deadline.min(Instant::now() + DIAGNOSIS_REFRESH);
         let changed = timeout_at(again, leaderless.wait_for(|now| !is_stuck(now))).await;
         changed
             .map(drop)
             .map_err(|_| unanswered(false, self.advice()))
     }
 
-    /// Tries at whoever leads, until there is an answer or the caller's time is up. It watches leadership while it waits: whoever
-    /// led may be gone and never answer.
+    /// Retries at the leader until there is a response or the deadline passes. It watches leadership while it waits, because a former leader may
+    /// never answer.
     async fn write(&self, operation: &'static Operation, call: &Call) -> Result<Answer, Exception> {
         let mut leadership = self.consensus.leadership();
-        // The term of the last try of which nobody knows what came.
+        // The term of the last attempt whose outcome is unknown.
         let (mut unknown_in, mut moment) = (None, TRY_PAUSE);
         let mut leaderless = self.consensus.leaderless();
         loop {
@@ -315,20 +315,23 @@ impl Gateway {
             let now = leadership.borrow_and_update().clone();
             let tried = tokio::select! {
                 tried = self.route.attempt(&now, operation, call) => tried,
-                () = other_leader(&mut leadership, &now) => Tried::Unknown,
-                () = tokio::time::sleep_until(call.deadline) => Tried::Unknown,
+                () = other_leader(&mut leadership, &now) => Attempt::Unknown,
+                () = tokio::time::sleep_until(call.deadline) => Attempt::Unknown,
             };
             match tried {
                 // A leader may still hear of an earlier try, or have it in its log, and carry out then what it refuses now. In another term it can not.
-                Tried::Answered(answer) if answer.status >= 400 && unknown_in == Some(now.term) => {
+                Attempt::Answered(answer)
+                    if answer.status >= 400 && unknown_in == Some(now.term) =>
+                {
                     return Err(unanswered(true, None));
                 }
-                Tried::Answered(answer) => return Ok(answer),
-                Tried::Unknown if now.leader.is_some() => unknown_in = Some(now.term),
-                Tried::Unknown | Tried::NotThere => {}
-                Tried::Overloaded if unknown_in.is_none() => return Err(Exception::throttled()),
-                // Whoever is sent away comes again with another id. What may have been done would be done twice: so the call itself waits for room.
-                Tried::Overloaded => moment = (moment * 2).min(ROOM_PAUSE_MAX),
+                Attempt::Answered(answer) => return Ok(answer),
+                Attempt::Unknown if now.leader.is_some() => unknown_in = Some(now.term),
+                Attempt::Unknown | Attempt::NotThere => {}
+                Attempt::Overloaded if unknown_in.is_none() => return Err(Exception::throttled()),
+                // A refused caller retries with another request id, so a call that may have been executed would run twice. Such a call therefore
+                // waits for capacity.
+                Attempt::Overloaded => moment = (moment * 2).min(ROOM_PAUSE_MAX),
             }
             let is_time_left = tokio::select! {
                 is_left = route::pause(&mut leadership, &now, moment, call.deadline) => is_left,
@@ -346,7 +349,7 @@ fn is_stuck(leaderless: &Option<Leaderless>) -> bool {
     leaderless.as_ref().is_some_and(Leaderless::is_stuck)
 }
 
-/// What a caller is told who is not answered. `advice`: who is missing and what to do, as far as that is known.
+/// The error for a call that gets no response. `advice` names the missing nodes and the remedy, if they are known.
 fn unanswered(outcome_unknown: bool, advice: Option<String>) -> Exception {
     metrics::counter!("quorate_gateway_unanswered_total", "kind" => "write").increment(1);
     Exception::server(if outcome_unknown {

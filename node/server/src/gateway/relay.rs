@@ -1,4 +1,4 @@
-//! The way in for calls that other nodes pass on: writes, carried out if this node leads and has room for them, and never passed on again.
+//! Receives the writes that other nodes forward. They are executed if this node leads and is below its limit, and never forwarded again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request as Message, Response, Status, Streaming};
 
 use super::{Answer, CallContext, Gateway, forward, join, route};
-use crate::executor::{Request, Unsettled};
+use crate::executor::{Request, RetryReason};
 
-/// Nobody waits longer for a call; a longer wish is a mistake, and this keeps it within what a clock can add.
-const PATIENCE_MAX: Duration = Duration::from_secs(300);
+/// The longest timeout of a call. A longer one is a mistake, and the cap keeps the deadline from overflowing.
+const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 
 /// Serves other nodes.
 pub struct RelayService {
@@ -117,8 +117,8 @@ async fn lead(gateway: &Gateway, submitted: SubmitRequest) -> SubmitReply {
                 ..SubmitReply::default()
             }
         }
-        Err(Unsettled::NotLeader) => not_leader(String::new()),
-        Err(Unsettled::Unknown) => SubmitReply {
+        Err(RetryReason::NotLeader) => not_leader(String::new()),
+        Err(RetryReason::Unknown) => SubmitReply {
             outcome_unknown: true,
             ..SubmitReply::default()
         },
@@ -157,7 +157,7 @@ fn no_room() -> SubmitReply {
 /// The call as operations see it. A node that sends no context predates IAM, and every key is an administrator there.
 fn request(submitted: SubmitRequest) -> Request {
     let account = submitted.principal.split(':').nth(4).unwrap_or_default();
-    let patience = Duration::from_millis(submitted.deadline_ms).min(PATIENCE_MAX);
+    let patience = Duration::from_millis(submitted.deadline_ms).min(TIMEOUT_MAX);
     Request {
         id: route::request_id(&submitted.request_id),
         body: submitted.body,

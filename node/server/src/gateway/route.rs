@@ -18,19 +18,19 @@ use tonic::Code;
 use super::forward::{Lines, Passed};
 use super::{Answer, Call, request};
 use crate::entropy;
-use crate::executor::{Executor, Unsettled};
+use crate::executor::{Executor, RetryReason};
 
 /// Pause before a new try where no change of leader is seen: about a commit, so as neither to be late nor to hammer.
 pub(super) const TRY_PAUSE: Duration = Duration::from_millis(50);
 /// A hop gets this much less time than its caller, so that its answer, or what is known without one, still arrives.
 const HOP_MARGIN: Duration = Duration::from_millis(20);
 
-/// What one try came to.
+/// The result of one attempt.
 #[derive(Debug)]
-pub(super) enum Tried {
+pub(super) enum Attempt {
     /// The answer, be it a success or a refusal.
     Answered(Answer),
-    /// Nobody was there who could decide, and nothing was changed.
+    /// No leader received it, and nothing was changed.
     NotThere,
     /// The leader has no room for the call, and has not looked at it.
     Overloaded,
@@ -62,26 +62,26 @@ impl Route {
         leadership: &Leadership,
         operation: &'static Operation,
         call: &Call,
-    ) -> Tried {
+    ) -> Attempt {
         match &leadership.leader {
             _ if leadership.is_me => here(&self.executor, operation, call).await,
             Some(leader) => {
                 let tried = self.forward(leader, leadership.term, call).await;
                 let result = match tried {
-                    Tried::Answered(_) => "answered",
-                    Tried::NotThere => "not_leader",
-                    Tried::Overloaded => "no_room",
-                    Tried::Unknown => "unknown",
+                    Attempt::Answered(_) => "answered",
+                    Attempt::NotThere => "not_leader",
+                    Attempt::Overloaded => "no_room",
+                    Attempt::Unknown => "unknown",
                 };
                 metrics::counter!("quorate_gateway_forwarded_total", "result" => result)
                     .increment(1);
                 tried
             }
-            None => Tried::NotThere,
+            None => Attempt::NotThere,
         }
     }
 
-    async fn forward(&self, leader: &Member, term: u64, call: &Call) -> Tried {
+    async fn forward(&self, leader: &Member, term: u64, call: &Call) -> Attempt {
         let patience = call
             .deadline
             .saturating_duration_since(Instant::now())
@@ -104,14 +104,14 @@ impl Route {
         let line = self.lines.to(leader.node, term, connect);
         match line.pass_on(message).await {
             Passed::Answered(reply) => settled(reply),
-            Passed::Unsent => Tried::NotThere,
-            Passed::Lost => Tried::Unknown,
+            Passed::Unsent => Attempt::NotThere,
+            Passed::Lost => Attempt::Unknown,
             Passed::ByItself(message) => self.submit(leader, message, patience).await,
         }
     }
 
     /// The hop to a leader whose program takes calls one by one.
-    async fn submit(&self, leader: &Member, message: SubmitRequest, patience: Duration) -> Tried {
+    async fn submit(&self, leader: &Member, message: SubmitRequest, patience: Duration) -> Attempt {
         let mut message = tonic::Request::new(message);
         message.set_timeout(patience);
         let mut client = RelayClient::new(self.consensus.channel(leader));
@@ -120,11 +120,11 @@ impl Route {
             Err(status) => {
                 tracing::debug!(%leader, code = ?status.code(), message = status.message(), "hop failed");
                 match status.code() {
-                    // What the leader could not read it did not carry out.
+                    // The leader did not execute a call that it could not decode.
                     Code::InvalidArgument | Code::Unimplemented | Code::Unauthenticated => {
-                        Tried::NotThere
+                        Attempt::NotThere
                     }
-                    _ => Tried::Unknown,
+                    _ => Attempt::Unknown,
                 }
             }
         }
@@ -132,25 +132,25 @@ impl Route {
 }
 
 /// Tries here.
-async fn here(executor: &Executor, operation: &'static Operation, call: &Call) -> Tried {
+async fn here(executor: &Executor, operation: &'static Operation, call: &Call) -> Attempt {
     match executor.change(operation, &request(call)).await {
-        Ok(answer) => Tried::Answered(answer.map_or_else(Answer::from, Answer::from)),
-        Err(Unsettled::NotLeader) => Tried::NotThere,
-        Err(Unsettled::Unknown) => Tried::Unknown,
+        Ok(answer) => Attempt::Answered(answer.map_or_else(Answer::from, Answer::from)),
+        Err(RetryReason::NotLeader) => Attempt::NotThere,
+        Err(RetryReason::Unknown) => Attempt::Unknown,
     }
 }
 
-fn settled(reply: SubmitReply) -> Tried {
+fn settled(reply: SubmitReply) -> Attempt {
     match u16::try_from(reply.status) {
-        _ if reply.not_leader => Tried::NotThere,
-        _ if reply.outcome_unknown => Tried::Unknown,
-        _ if reply.no_room => Tried::Overloaded,
-        Ok(status) => Tried::Answered(Answer {
+        _ if reply.not_leader => Attempt::NotThere,
+        _ if reply.outcome_unknown => Attempt::Unknown,
+        _ if reply.no_room => Attempt::Overloaded,
+        Ok(status) => Attempt::Answered(Answer {
             status,
             body: reply.body,
             index: (reply.index > 0).then_some(reply.index),
         }),
-        Err(_) => Tried::Unknown,
+        Err(_) => Attempt::Unknown,
     }
 }
 
@@ -160,12 +160,12 @@ pub(super) async fn other_leader(leadership: &mut watch::Receiver<Leadership>, k
         now.leader.is_some() && (now.leader != known.leader || now.is_me != known.is_me)
     };
     if leadership.wait_for(is_other).await.is_err() {
-        // Consensus is gone, and with it all news; the deadline ends the wait.
+        // Consensus has stopped, so leadership no longer changes; the deadline ends the wait.
         std::future::pending::<()>().await;
     }
 }
 
-/// Waits for a `moment`, or for another leader; false when the deadline has come. Without a leader it is the news that are waited for.
+/// Waits for a `moment`, or for another leader; false at the deadline. Without a leader it waits for the next change of leadership.
 pub(super) async fn pause(
     leadership: &mut watch::Receiver<Leadership>,
     known: &Leadership,

@@ -36,7 +36,7 @@ use crate::gateway::{Answer, Call, Service};
 use crate::security::{AuditRecord, Limiter, Security};
 use crate::{clock, entropy};
 
-/// Calls at once. Far above what the log can take in a call's time; the rest is told to come back.
+/// Concurrent calls. Far above what the log can commit within a call's timeout; further ones are throttled.
 const CALLS: usize = 4096;
 /// From a request's head to its answer.
 pub(super) const CALL_TIME: Duration = Duration::from_secs(30);
@@ -48,7 +48,7 @@ const NODES: HeaderName = HeaderName::from_static("x-quorate-nodes");
 const FAILED_SIGN_INS_PER_MINUTE: u32 = 20;
 /// Of a refusal, which may quote the request.
 const LOGGED_BYTES_MAX: usize = 1024;
-/// What a handler may take beyond the deadline that it was told, before it is given up.
+/// How long a handler may run past its deadline before it is abandoned.
 const GRACE: Duration = Duration::from_secs(1);
 
 /// Answers requests.
@@ -68,7 +68,7 @@ pub(super) struct ApiService {
     consensus: Option<quorate_raft::Consensus>,
 }
 
-/// What is known of a request by the time that it is answered.
+/// The facts about a request that are known when it is answered.
 struct Seen {
     wire_format: WireFormat,
     service: Option<Service>,
@@ -397,7 +397,7 @@ impl ApiService {
 
     /// The handler's answer, or ours if it panics or forgets the time.
     async fn handle(&self, call: Call, request_id: &str) -> Answer {
-        // Only those who debug pay for it. What is logged of calls at higher levels names the request itself.
+        // Created only at debug level. Log lines at higher levels name the request themselves.
         let span = debug_span!("call", request_id, operation = %call.operation, key = %call.principal.access_key_id);
         let limit = call.deadline + GRACE;
         let answer = AssertUnwindSafe(async { (self.handler)(call).await }).catch_unwind();

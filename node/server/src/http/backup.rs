@@ -15,10 +15,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::body::busy;
-use super::outgoing::{Outgoing, Telling};
+use super::outgoing::{Outgoing, Streaming};
 use crate::gateway::Saving;
 
-/// Who makes the backup; in a node that is the gateway.
+/// The source of the backup; in a node, the gateway.
 pub type Saver =
     Arc<dyn Fn(Instant) -> BoxFuture<'static, Result<Saving, Exception>> + Send + Sync>;
 
@@ -35,7 +35,7 @@ pub(super) fn is_asked(parts: &Parts) -> bool {
 pub(super) struct Backups {
     saver: Saver,
     room: Arc<Semaphore>,
-    /// A node that ends does not wait for whoever reads slowly; another node has the same state.
+    /// A node that shuts down does not wait for a slow reader; another node has the same state.
     stop: CancellationToken,
 }
 
@@ -63,7 +63,7 @@ impl Backups {
             }
         };
         let task = AbortOnDropHandle::new(tokio::spawn(sending));
-        let mut response = Response::new(Outgoing::Stream(Telling {
+        let mut response = Response::new(Outgoing::Stream(Streaming {
             frames,
             keep: Some(keep),
             _task: task,
@@ -76,7 +76,7 @@ impl Backups {
     }
 }
 
-/// Passes on what is written; whoever writes ends when this does.
+/// Forwards the backup's bytes. The writer ends when this does.
 async fn pass_on(saving: Saving, stream: mpsc::Sender<Bytes>) {
     let Saving {
         mut pieces,

@@ -99,8 +99,8 @@ impl Bodies {
         })
     }
 
-    /// What is said of a body whose time is up. If others have found no room since it began, it may be this node that was too busy to read it: then its
-    /// caller hears what SDKs try again upon.
+    /// The error for a body that timed out. If other requests were refused for load since it began, this node may have been too busy to read it, so
+    /// the error is one that SDKs retry.
     fn late(&self, refused_before: u64) -> Exception {
         if self.refused.load(Ordering::Relaxed) > refused_before {
             Exception::throttled()
@@ -149,7 +149,7 @@ impl Bodies {
 async fn next(body: &mut (impl Body<Data = Bytes> + Unpin)) -> Result<Option<Bytes>, Exception> {
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|_| Exception::client("The request body ended early."))?;
-        // A frame that is not data is a trailer, which nobody signed and nobody reads.
+        // A frame that is not data is a trailer, which is unsigned and ignored.
         if let Ok(piece) = frame.into_data() {
             return Ok(Some(piece));
         }
@@ -157,7 +157,7 @@ async fn next(body: &mut (impl Body<Data = Bytes> + Unpin)) -> Result<Option<Byt
     Ok(None)
 }
 
-/// What is said where there is no room.
+/// The error when the memory for bodies is used up.
 pub(super) fn busy(_: TryAcquireError) -> Exception {
     Exception::throttled()
 }
@@ -173,7 +173,7 @@ mod tests {
 
     use super::*;
 
-    /// What a connection reads into at least.
+    /// The least size of a connection's read buffer.
     const READ_INTO: usize = 8 * KIB;
 
     #[tokio::test]

@@ -1,4 +1,4 @@
-//! Connections: how many, how slow, how long. What is said on them is the responder's affair.
+//! Limits on the number, the speed and the lifetime of connections. The responder handles their requests.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -48,7 +48,7 @@ const DRAIN_TIME: Duration = Duration::from_secs(10);
 
 /// How long a client may take over what only it can do.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Patience {
+pub(super) struct Timeouts {
     /// From the first byte of a request to the end of its head; also from the connection's start to its first request.
     pub(super) head: Duration,
     /// Between two requests. Longer than the SDKs keep a connection that they do not use, so that they close it first.
@@ -57,7 +57,7 @@ pub(super) struct Patience {
     pub(super) look: Duration,
 }
 
-impl Default for Patience {
+impl Default for Timeouts {
     fn default() -> Self {
         Self {
             head: Duration::from_secs(10),
@@ -73,8 +73,8 @@ pub(super) struct Service {
     /// Tells the listeners apart in metrics.
     pub(super) name: &'static str,
     pub(super) responder: Responder,
-    pub(super) patience: Patience,
-    /// With it, clients may also speak TLS.
+    pub(super) patience: Timeouts,
+    /// With it, clients may also use TLS.
     pub(super) security: Option<Arc<Security>>,
 }
 
@@ -88,13 +88,13 @@ pub(super) struct Origin {
 /// Accepts until `stop`, then waits for open connections to finish.
 pub(super) async fn accept(listener: TcpListener, service: Service, stop: CancellationToken) {
     let mut connections = JoinSet::new();
-    let census = Arc::new(Census::new(service.name));
+    let open_connections = Arc::new(OpenConnections::new(service.name));
     loop {
         tokio::select! {
             () = stop.cancelled() => break,
             Some(_) = connections.join_next() => {}
             accepted = listener.accept() => match accepted {
-                Ok((stream, peer)) => match Census::admit(&census, peer.ip().to_canonical()) {
+                Ok((stream, peer)) => match OpenConnections::admit(&open_connections, peer.ip().to_canonical()) {
                     Ok(place) => drop(connections.spawn(serve(stream, service.clone(), stop.clone(), place))),
                     Err(reason) => {
                         counter!("quorate_connections_refused_total", "listener" => service.name, "reason" => reason).increment(1);
@@ -127,7 +127,7 @@ async fn serve(stream: TcpStream, service: Service, stop: CancellationToken, pla
     if let Err(error) = stream.set_nodelay(true) {
         debug!(%error, "connection without nodelay");
     }
-    let pulse = Arc::new(Pulse::default());
+    let activity = Arc::new(Activity::default());
     let opened = stop
         .run_until_cancelled(timeout(
             service.patience.head,
@@ -143,7 +143,7 @@ async fn serve(stream: TcpStream, service: Service, stop: CancellationToken, pla
     };
     let respond = service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(origin);
-        let busy = Busy::begin(&pulse, request.version());
+        let busy = Busy::begin(&activity, request.version());
         let response = (service.responder)(request);
         async move {
             let mut response = response.await;
@@ -154,7 +154,7 @@ async fn serve(stream: TcpStream, service: Service, stop: CancellationToken, pla
     let builder = builder();
     let io = TokioIo::new(Felt {
         stream,
-        pulse: Arc::clone(&pulse),
+        activity: Arc::clone(&activity),
     });
     let mut connection = pin!(builder.serve_connection_with_upgrades(io, respond));
     let mut is_closing = false;
@@ -170,7 +170,7 @@ async fn serve(stream: TcpStream, service: Service, stop: CancellationToken, pla
                 is_closing = true;
                 connection.as_mut().graceful_shutdown();
             }
-            () = sleep(service.patience.look) => match pulse.verdict(service.patience) {
+            () = sleep(service.patience.look) => match activity.verdict(service.patience) {
                 Verdict::Fine => {}
                 Verdict::Idle if !is_closing => {
                     is_closing = true;
@@ -203,7 +203,7 @@ async fn handshake(stream: TcpStream, service: &Service) -> io::Result<Stream> {
 
 fn builder() -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
-    // The times are ours (`Pulse`): hyper knows only one for the head of a request and the pause before it.
+    // The times are ours (`Activity`): hyper knows only one for the head of a request and the pause before it.
     builder
         .http1()
         .header_read_timeout(None)
@@ -216,8 +216,8 @@ fn builder() -> auto::Builder<TokioExecutor> {
     builder
 }
 
-/// Who is connected.
-struct Census {
+/// The open connections.
+struct OpenConnections {
     addresses: Mutex<Addresses>,
     open: Gauge,
 }
@@ -228,7 +228,7 @@ struct Addresses {
     by_address: HashMap<IpAddr, usize>,
 }
 
-impl Census {
+impl OpenConnections {
     fn new(name: &'static str) -> Self {
         Self {
             addresses: Mutex::default(),
@@ -236,8 +236,8 @@ impl Census {
         }
     }
 
-    fn admit(census: &Arc<Self>, address: IpAddr) -> Result<Place, &'static str> {
-        let mut addresses = census.addresses.lock();
+    fn admit(open_connections: &Arc<Self>, address: IpAddr) -> Result<Place, &'static str> {
+        let mut addresses = open_connections.addresses.lock();
         if addresses.total >= CONNECTIONS {
             return Err("total");
         }
@@ -247,9 +247,9 @@ impl Census {
         }
         *of_address += 1;
         addresses.total += 1;
-        census.open.set(addresses.total as f64);
+        open_connections.open.set(addresses.total as f64);
         Ok(Place {
-            census: Arc::clone(census),
+            open_connections: Arc::clone(open_connections),
             address,
         })
     }
@@ -257,15 +257,15 @@ impl Census {
 
 /// A connection's place in the census, given back when it ends.
 struct Place {
-    census: Arc<Census>,
+    open_connections: Arc<OpenConnections>,
     address: IpAddr,
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut addresses = self.census.addresses.lock();
+        let mut addresses = self.open_connections.addresses.lock();
         addresses.total -= 1;
-        self.census.open.set(addresses.total as f64);
+        self.open_connections.open.set(addresses.total as f64);
         if let Some(of_address) = addresses.by_address.get_mut(&self.address) {
             *of_address -= 1;
             if *of_address == 0 {
@@ -275,8 +275,8 @@ impl Drop for Place {
     }
 }
 
-/// What a connection is doing, so that a slow or forgotten one can be told from a working one.
-struct Pulse {
+/// A connection's activity, which distinguishes a slow or abandoned one from a working one.
+struct Activity {
     phase: Mutex<Phase>,
 }
 
@@ -301,7 +301,7 @@ enum Verdict {
     Stuck,
 }
 
-impl Default for Pulse {
+impl Default for Activity {
     fn default() -> Self {
         Self {
             phase: Mutex::new(Phase::Head {
@@ -311,7 +311,7 @@ impl Default for Pulse {
     }
 }
 
-impl Pulse {
+impl Activity {
     fn received(&self) {
         let mut phase = self.phase.lock();
         if let Phase::Idle {
@@ -325,7 +325,7 @@ impl Pulse {
         }
     }
 
-    fn verdict(&self, patience: Patience) -> Verdict {
+    fn verdict(&self, patience: Timeouts) -> Verdict {
         match *self.phase.lock() {
             Phase::Head { since } if since.elapsed() > patience.head => Verdict::Stuck,
             Phase::Idle { since, .. } if since.elapsed() > patience.idle => Verdict::Idle,
@@ -335,11 +335,11 @@ impl Pulse {
 }
 
 /// A call under way.
-pub(super) struct Busy(Arc<Pulse>);
+pub(super) struct Busy(Arc<Activity>);
 
 impl Busy {
-    fn begin(pulse: &Arc<Pulse>, version: Version) -> Self {
-        let mut phase = pulse.phase.lock();
+    fn begin(activity: &Arc<Activity>, version: Version) -> Self {
+        let mut phase = activity.phase.lock();
         let calls = if let Phase::Busy { calls, .. } = *phase {
             calls + 1
         } else {
@@ -349,7 +349,7 @@ impl Busy {
             calls,
             is_multiplexed: version == Version::HTTP_2,
         };
-        Self(Arc::clone(pulse))
+        Self(Arc::clone(activity))
     }
 }
 
@@ -378,7 +378,7 @@ impl Drop for Busy {
 /// A stream that tells the periodic tick when bytes arrive.
 struct Felt {
     stream: Stream,
-    pulse: Arc<Pulse>,
+    activity: Arc<Activity>,
 }
 
 impl AsyncRead for Felt {
@@ -390,7 +390,7 @@ impl AsyncRead for Felt {
         let before = buffer.filled().len();
         let polled = Pin::new(&mut self.stream).poll_read(cx, buffer);
         if buffer.filled().len() > before {
-            self.pulse.received();
+            self.activity.received();
         }
         polled
     }

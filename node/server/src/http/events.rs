@@ -21,10 +21,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::body::busy;
-use super::outgoing::{Outgoing, Telling};
+use super::outgoing::{Outgoing, Streaming};
 use crate::gateway::{From, Seen, WatchAsk};
 
-/// Who begins to tell; in a node that is the gateway.
+/// Opens a stream of events; in a node, the gateway.
 pub type Watcher = Arc<
     dyn Fn(WatchAsk) -> BoxFuture<'static, Result<BoxStream<'static, Seen>, Exception>>
         + Send
@@ -33,12 +33,12 @@ pub type Watcher = Arc<
 
 const PATH: &str = "/events";
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
-/// Readers at once: each costs a task and a connection, and the rendering of what it is told.
+/// Concurrent readers: each costs a task, a connection and the rendering of its events.
 const READERS: usize = 256;
-/// Events between a reader's task and its connection. What waits beyond them costs nothing.
+/// Events buffered between a reader's task and its connection. Later ones cost no memory.
 const FRAMES: usize = 16;
 /// A reader who takes nothing for so long is gone.
-const READER_PATIENCE: Duration = Duration::from_secs(30);
+const READER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Whether the request is for the stream.
 pub(super) fn is_asked(parts: &Parts) -> bool {
@@ -82,11 +82,11 @@ impl Events {
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = left.closed() => {}
-                () = tell_all(seen, stream) => {}
+                () = send_all(seen, stream) => {}
             }
         };
         let task = AbortOnDropHandle::new(tokio::spawn(telling));
-        let mut response = Response::new(Outgoing::Stream(Telling {
+        let mut response = Response::new(Outgoing::Stream(Streaming {
             frames,
             keep: Some(keep),
             _task: task,
@@ -98,17 +98,17 @@ impl Events {
     }
 }
 
-/// Tells until there is no more, or nobody takes it.
-pub(super) async fn tell_all(mut seen: BoxStream<'static, Seen>, stream: mpsc::Sender<Bytes>) {
+/// Sends events until the stream ends or the client disconnects.
+pub(super) async fn send_all(mut seen: BoxStream<'static, Seen>, stream: mpsc::Sender<Bytes>) {
     while let Some(seen) = seen.next().await {
         let frame = match seen {
             Seen::At(point) => quiet(point),
             Seen::Event { point, kind, body } => event(point, kind, &body),
-            Seen::Gap(gap) => gap_told(&gap),
+            Seen::Gap(gap) => gap_reported(&gap),
             Seen::End(point) => end(point),
         };
         if !matches!(
-            timeout(READER_PATIENCE, stream.send(frame)).await,
+            timeout(READER_TIMEOUT, stream.send(frame)).await,
             Ok(Ok(()))
         ) {
             return;
@@ -116,7 +116,7 @@ pub(super) async fn tell_all(mut seen: BoxStream<'static, Seen>, stream: mpsc::S
     }
 }
 
-/// A comment, and the point: readers take note of it without being told an event.
+/// A comment with the cursor, which readers store without receiving an event.
 fn quiet(point: Point) -> Bytes {
     format!(": quorate\nid: {point}\n\n").into()
 }
@@ -126,7 +126,7 @@ fn event(point: Point, kind: Kind, body: &[u8]) -> Bytes {
     [head.as_bytes(), body, b"\n\n"].concat().into()
 }
 
-fn gap_told(gap: &Exception) -> Bytes {
+fn gap_reported(gap: &Exception) -> Bytes {
     let body = gap.render();
     [b"event: gap\ndata: ", &body[..], b"\n\n"].concat().into()
 }
@@ -136,7 +136,7 @@ fn end(point: Point) -> Bytes {
     format!("id: {point}\nevent: end\ndata: {{}}\n\n").into()
 }
 
-/// What the query and the header ask for.
+/// Parses the query and the header.
 pub(super) fn read(parts: &Parts, deadline: Instant) -> Result<WatchAsk, Exception> {
     let mut ask = WatchAsk {
         from: From::Now,

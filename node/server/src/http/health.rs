@@ -1,4 +1,4 @@
-//! The listener that machines look at: `/metrics`, `/livez`, `/readyz`. It asks no signature and shows no state of users.
+//! The health listener: `/metrics`, `/livez`, `/readyz`. It requires no signature and shows no user data.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,19 +13,19 @@ use tokio::net::TcpListener;
 use tokio::time::interval;
 use tokio_util::sync::CancellationToken;
 
-use super::connection::{self, Patience, Service};
+use super::connection::{self, Service, Timeouts};
 use super::outgoing::Outgoing;
 use crate::telemetry::Metrics;
 
-/// How often histograms are folded when nobody scrapes, so that their samples do not pile up.
+/// How often histograms are drained without a scrape, so that their samples do not pile up.
 const UPKEEP: Duration = Duration::from_secs(5);
 
 /// One thing that must hold for a node to be ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Check {
-    /// A word that `?exclude=` and alerts can name.
+    /// Its name for `?exclude=` and alerts.
     pub name: &'static str,
-    /// What is wrong, if something is.
+    /// The problem, if there is one.
     pub result: Result<(), String>,
 }
 
@@ -59,7 +59,7 @@ pub async fn serve(
         security: None,
         name: "health",
         responder,
-        patience: Patience::default(),
+        patience: Timeouts::default(),
     };
     let upkeep = async {
         let mut beat = interval(UPKEEP);

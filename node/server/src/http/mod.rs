@@ -31,7 +31,7 @@ use self::backup::Backups;
 
 use self::api_service::{ApiService, CALL_TIME};
 pub use self::backup::Saver;
-use self::connection::{Patience, Service};
+use self::connection::{Service, Timeouts};
 use self::events::Events;
 pub use self::events::Watcher;
 use crate::config::AccessKey;
@@ -39,19 +39,19 @@ use crate::gateway::{Answer, Call, Gateway};
 pub use crate::monitoring::Monitor;
 pub use crate::security::Security;
 
-/// Who answers calls; in a node that is the gateway.
+/// Answers calls; in a node, the gateway.
 pub type Handler = Arc<dyn Fn(Call) -> BoxFuture<'static, Answer> + Send + Sync>;
 
-/// What the API listener is told at its start.
+/// The settings of the API listener.
 #[derive(Clone)]
 pub struct HttpConfig {
     /// The region that signatures must name.
     pub region: String,
     /// The account that every key belongs to.
     pub account: String,
-    /// Who may call, beside those that are found.
+    /// Access keys from the settings, beside the stored ones.
     pub access_keys: Vec<AccessKey>,
-    /// Without it, the listener speaks only plain HTTP.
+    /// Without it, the listener serves only plain HTTP.
     pub security: Option<Arc<Security>>,
     /// Without it, there are no exec sessions.
     pub monitor: Option<Arc<Monitor>>,
@@ -61,7 +61,7 @@ pub struct HttpConfig {
     pub consensus: Option<quorate_raft::Consensus>,
 }
 
-/// Who stands behind the API listener.
+/// The handlers behind the API listener.
 pub struct Handlers {
     /// Answers calls.
     pub call: Handler,
@@ -90,10 +90,10 @@ pub async fn serve(
         (events, backups),
         CALL_TIME,
     );
-    connection::accept(listener, service(api_service, Patience::default()), stop).await;
+    connection::accept(listener, service(api_service, Timeouts::default()), stop).await;
 }
 
-fn service(api_service: ApiService, patience: Patience) -> Service {
+fn service(api_service: ApiService, patience: Timeouts) -> Service {
     let security = api_service.security.clone();
     let api_service = Arc::new(api_service);
     let responder = Arc::new(move |request| {
@@ -109,5 +109,6 @@ fn service(api_service: ApiService, patience: Patience) -> Service {
 }
 
 // Names of the first release.
+
 #[doc(hidden)]
-pub use self::Handlers as Doors;
+pub use crate::released::in_http::*;

@@ -1,4 +1,4 @@
-//! The body of an answer: whole, or told bit by bit for as long as its reader listens.
+//! A response body: complete, or streamed for as long as the client reads.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -17,11 +17,11 @@ pub(super) enum Outgoing {
     /// All at once.
     Whole(Full<Bytes>),
     /// As it comes.
-    Stream(Telling),
+    Stream(Streaming),
 }
 
 /// A stream that a task of its own tells; the task ends with it.
-pub(super) struct Telling {
+pub(super) struct Streaming {
     pub(super) frames: mpsc::Receiver<Bytes>,
     /// Takes what keeps the connection from being idle, until the task ends.
     pub(super) keep: Option<oneshot::Sender<Busy>>,
@@ -29,9 +29,9 @@ pub(super) struct Telling {
 }
 
 impl Outgoing {
-    /// The call is answered: a connection is busy for as long as its stream is told.
+    /// The call is answered, but its connection stays busy while the response streams.
     pub(super) fn hold(&mut self, busy: Busy) {
-        if let Self::Stream(Telling { keep, .. }) = self
+        if let Self::Stream(Streaming { keep, .. }) = self
             && let Some(keep) = keep.take()
         {
             // The stream may be over by now.

@@ -72,12 +72,12 @@ impl Monitor {
         let key = (id, claimed.task.clone(), claimed.container.clone());
         let previous = self.destinations.lock().get(&key).cloned();
         let finish = |found: Destination| {
-            let is_news = is_first
+            let needs_delivery = is_first
                 || previous
                     .as_ref()
                     .is_some_and(|(_, old)| old.source.group != found.source.group);
             Destination {
-                notice: found.notice.filter(|_| is_news),
+                notice: found.notice.filter(|_| needs_delivery),
                 ..found
             }
         };

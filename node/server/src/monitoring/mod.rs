@@ -44,7 +44,7 @@ const SCANS_AT_ONCE: usize = 4;
 const APPENDS_AT_ONCE: usize = 2;
 const API_CALLS_AT_ONCE: usize = 64;
 
-/// What a node is configured with.
+/// The settings of logs and metrics.
 pub(crate) struct Settings {
     pub(crate) directory: PathBuf,
     pub(crate) limit_bytes: u64,

@@ -171,7 +171,7 @@ impl Registry {
 }
 
 impl Monitor {
-    /// What a token allows, if it is valid.
+    /// The grant of a token, if it is valid.
     pub(crate) fn grant(&self, token: &str) -> Option<Grant> {
         Grant::open(
             &self.settings.keychain,

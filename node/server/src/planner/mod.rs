@@ -16,13 +16,11 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use self::queue::{PlanQueue, Wish};
+use self::queue::{PlanQueue, QueuedRequest};
 
-#[doc(hidden)]
-pub use quorate_core::run_request::RunTaskRequest as RunAsk;
 pub use quorate_core::run_request::{Place, RunTaskRequest};
 
-/// Asks that may wait for the queue. More are told so at once: the queue plans thousands a second, so this is seconds of work.
+/// Requests that may wait for the queue. Further ones are refused at once: the queue plans thousands a second, so this is seconds of work.
 const WAITING_MAX: usize = 4096;
 /// A burst of reports can outdate a plan once or twice.
 const PLAN_TRIES: usize = 3;
@@ -86,7 +84,7 @@ pub struct Ran {
 #[derive(Clone)]
 pub struct Planner {
     consensus: Consensus,
-    wishes: mpsc::Sender<Wish>,
+    wishes: mpsc::Sender<QueuedRequest>,
 }
 
 impl Planner {
@@ -115,7 +113,7 @@ impl Planner {
         })
     }
 
-    /// Places and starts tasks for whoever is `by`. A plan that the state outran is made again.
+    /// Places and starts tasks for the principal `by`. A plan that the state has invalidated is made again.
     pub async fn run(
         &self,
         request: RequestId,
@@ -127,8 +125,8 @@ impl Planner {
         let mut tries = 0;
         loop {
             tries += 1;
-            let wish = (request, Arc::clone(&by), Arc::clone(&ask));
-            match self.run_once(wish, deadline).await {
+            let queued = (request, Arc::clone(&by), Arc::clone(&ask));
+            match self.run_once(queued, deadline).await {
                 Err(PlanError::Rejected(Rejection::NoLongerFits { .. })) if tries < PLAN_TRIES => {
                     metrics::counter!("quorate_plans_outrun_total").increment(1);
                 }
@@ -143,14 +141,14 @@ impl Planner {
         deadline: Instant,
     ) -> Result<Ran, PlanError> {
         let (answer, answered) = oneshot::channel();
-        let wish = Wish {
+        let queued = QueuedRequest {
             request,
             by,
             ask,
             deadline,
             answer,
         };
-        self.wishes.try_send(wish).map_err(|error| match error {
+        self.wishes.try_send(queued).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => PlanError::Overloaded,
             mpsc::error::TrySendError::Closed(_) => PlanError::Stopped,
         })?;
@@ -175,3 +173,6 @@ fn only(outcomes: Vec<Outcome>) -> Outcome {
         .next()
         .expect("one outcome for each item, and one item was proposed")
 }
+
+#[doc(hidden)]
+pub use crate::released::in_planner::*;

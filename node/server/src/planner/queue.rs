@@ -1,4 +1,4 @@
-//! Where asks become commands: one at a time, on the newest state with the plans in flight applied to a copy of it.
+//! Turns placement requests into commands, one at a time, on a copy of the newest state with the proposals in flight applied.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use quorate_core::command::Missed;
 use quorate_core::ids::{RequestId, TaskId};
 use quorate_core::run_request::{Decision, RunTaskRequest, decide};
-use quorate_core::{Entry, Item, Mint, Rejection, Reply, State, apply};
+use quorate_core::{Entry, IdGenerator, Item, Rejection, Reply, State, apply};
 use quorate_raft::Consensus;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::{PlanError, only};
 use crate::entropy;
 
-/// Asks planned together on one look at the state: after it moved, a look costs the plans in flight once more, so it is shared.
+/// Requests planned on one view of the state. Rebuilding the view reapplies the plans in flight, so its cost is shared.
 const BATCH_MAX: usize = 64;
 /// Plans in flight. Beyond that the queue waits: more would only be outrun together.
 const IN_FLIGHT_MAX: usize = 256;
@@ -23,7 +23,7 @@ const IN_FLIGHT_MAX: usize = 256;
 pub(super) type Planned = Result<(Vec<TaskId>, Vec<Missed>), PlanError>;
 
 /// An ask on its way to the queue.
-pub(super) struct Wish {
+pub(super) struct QueuedRequest {
     pub(super) request: RequestId,
     /// Whose it is.
     pub(super) by: Arc<str>,
@@ -34,37 +34,37 @@ pub(super) struct Wish {
 
 pub(super) struct PlanQueue {
     consensus: Consensus,
-    waiting: mpsc::Receiver<Wish>,
-    mint: Mint,
+    waiting: mpsc::Receiver<QueuedRequest>,
+    mint: IdGenerator,
     /// Plans in flight, in their order: each as the entry that it would be by itself.
     in_flight: Vec<Entry>,
-    /// What was planned on last.
-    outlook: Option<Outlook>,
-    /// Asks whose twin is on its way: planned again as soon as something lands.
-    later: Vec<Wish>,
+    /// The view that was last planned on.
+    planning_view: Option<PlanningView>,
+    /// Requests whose duplicate is in flight. They are planned again as soon as a proposal completes.
+    later: Vec<QueuedRequest>,
 }
 
 /// A state with the plans in flight worked in. It is gone on with until the state moves, so that a plan is worked in once for each state, and not
 /// again for each ask: that would cost more than all else about it.
-struct Outlook {
+struct PlanningView {
     /// The index of that state.
     index: u64,
     view: State,
 }
 
 impl PlanQueue {
-    pub(super) fn new(consensus: Consensus, waiting: mpsc::Receiver<Wish>) -> Self {
+    pub(super) fn new(consensus: Consensus, waiting: mpsc::Receiver<QueuedRequest>) -> Self {
         Self {
             consensus,
             waiting,
             mint: entropy::mint(),
             in_flight: Vec::new(),
-            outlook: None,
+            planning_view: None,
             later: Vec::new(),
         }
     }
 
-    /// Plans until nobody asks any more.
+    /// Plans until the channel is closed.
     pub(super) async fn run(mut self) {
         let mut on_their_way = FuturesUnordered::new();
         let mut batch = Vec::with_capacity(BATCH_MAX);
@@ -87,22 +87,22 @@ impl PlanQueue {
             );
             if on_their_way.is_empty() {
                 // At rest it would only keep in memory what the state has left behind.
-                self.outlook = None;
+                self.planning_view = None;
             }
         }
     }
 
-    fn let_go(&mut self, landed: &Landed) {
+    fn let_go(&mut self, landed: &Completed) {
         let is_its_own = |item: &Item| item.request == landed.request;
         self.in_flight
             .retain(|plan| !plan.items.iter().any(is_its_own));
         if !landed.is_carried_out {
             // What it would have taken is free.
-            self.outlook = None;
+            self.planning_view = None;
         }
     }
 
-    fn plan_all(&mut self, batch: &mut Vec<Wish>) -> Vec<OnItsWay> {
+    fn plan_all(&mut self, batch: &mut Vec<QueuedRequest>) -> Vec<OnItsWay> {
         if batch.is_empty() {
             return Vec::new();
         }
@@ -110,9 +110,9 @@ impl PlanQueue {
         let mut view = self.view_with_pending(&real);
         let plans = batch
             .drain(..)
-            .filter_map(|wish| self.plan(&real, &mut view, wish))
+            .filter_map(|queued| self.plan(&real, &mut view, queued))
             .collect();
-        self.outlook = Some(Outlook {
+        self.planning_view = Some(PlanningView {
             index: real.applied_index(),
             view,
         });
@@ -122,7 +122,7 @@ impl PlanQueue {
     /// The newest state with the plans in flight worked in. Those that have been applied meanwhile are remembered by their request,
     /// and change nothing twice.
     fn view_with_pending(&mut self, real: &State) -> State {
-        if let Some(Outlook { index, view }) = self.outlook.take()
+        if let Some(PlanningView { index, view }) = self.planning_view.take()
             && index == real.applied_index()
         {
             return view;
@@ -135,17 +135,17 @@ impl PlanQueue {
     }
 
     /// Decides one ask; answers at once where nothing is to be proposed.
-    fn plan(&mut self, real: &State, view: &mut State, wish: Wish) -> Option<OnItsWay> {
-        let known = match known(real, view, &wish) {
+    fn plan(&mut self, real: &State, view: &mut State, queued: QueuedRequest) -> Option<OnItsWay> {
+        let known = match known(real, view, &queued) {
             Known::Nothing => None,
             Known::Answer(planned) => Some(planned),
             Known::InFlight => {
-                self.later.push(wish);
+                self.later.push(queued);
                 return None;
             }
         };
         let decision = known.map_or_else(
-            || Ok(decide(view, wish.request, &wish.ask, &mut self.mint)),
+            || Ok(decide(view, queued.request, &queued.ask, &mut self.mint)),
             Err,
         );
         let (command, missed) = match decision {
@@ -156,13 +156,13 @@ impl PlanQueue {
             Ok(Decision {
                 command: None,
                 missed,
-            }) => return answer(wish, Ok((Vec::new(), missed))),
-            Err(planned) => return answer(wish, planned),
+            }) => return answer(queued, Ok((Vec::new(), missed))),
+            Err(planned) => return answer(queued, planned),
         };
         let item = Item {
-            request: wish.request,
+            request: queued.request,
             command,
-            by: Some(Arc::clone(&wish.by)),
+            by: Some(Arc::clone(&queued.by)),
         };
         let plan = Entry {
             at: self.consensus.clock().wall(),
@@ -170,7 +170,11 @@ impl PlanQueue {
         };
         work_in(view, &plan);
         self.in_flight.push(plan);
-        Some(OnItsWay { item, missed, wish })
+        Some(OnItsWay {
+            item,
+            missed,
+            queued,
+        })
     }
 }
 
@@ -178,37 +182,37 @@ impl PlanQueue {
 struct OnItsWay {
     item: Item,
     missed: Vec<Missed>,
-    wish: Wish,
+    queued: QueuedRequest,
 }
 
 /// A plan whose way is over.
-struct Landed {
+struct Completed {
     request: RequestId,
-    /// The state has it. Otherwise it was refused, or nobody knows.
+    /// It was applied. Otherwise it was rejected, or its outcome is unknown.
     is_carried_out: bool,
 }
 
-/// What is known of an ask before it is planned.
+/// The state of a request before it is planned.
 enum Known {
     Nothing,
     /// It was carried out before, or its token was used for something else.
     Answer(Planned),
-    /// Its twin (same request, or same token) is on its way: wait for what becomes of that.
+    /// Its duplicate (same request id, or same token) is in flight: wait for that outcome.
     InFlight,
 }
 
 /// Looks for the request and for the client token: first in what is replicated, then in what is on its way.
-fn known(real: &State, view: &State, wish: &Wish) -> Known {
-    if let Some(Reply::Tasks(tasks)) = real.remembered(wish.request) {
-        let token = wish.ask.token.as_ref();
+fn known(real: &State, view: &State, queued: &QueuedRequest) -> Known {
+    if let Some(Reply::Tasks(tasks)) = real.remembered(queued.request) {
+        let token = queued.ask.token.as_ref();
         let token = token.map(|token| token.token.as_str());
-        let missed = real.missed(&wish.ask.cluster, token, wish.request);
+        let missed = real.missed(&queued.ask.cluster, token, queued.request);
         return Known::Answer(Ok((tasks.clone(), missed.to_vec())));
     }
-    if view.remembered(wish.request).is_some() {
+    if view.remembered(queued.request).is_some() {
         return Known::InFlight;
     }
-    let Some(token) = &wish.ask.token else {
+    let Some(token) = &queued.ask.token else {
         return Known::Nothing;
     };
     match real.token(&token.cluster, &token.token) {
@@ -224,9 +228,9 @@ fn known(real: &State, view: &State, wish: &Wish) -> Known {
     }
 }
 
-/// Answers without proposing. Whoever asked may have given up, which is no error.
-fn answer(wish: Wish, planned: Planned) -> Option<OnItsWay> {
-    let _ = wish.answer.send(planned);
+/// Answers without proposing. The caller may have given up, which is not an error.
+fn answer(queued: QueuedRequest, planned: Planned) -> Option<OnItsWay> {
+    let _ = queued.answer.send(planned);
     None
 }
 
@@ -236,21 +240,25 @@ fn work_in(view: &mut State, plan: &Entry) {
 }
 
 /// Carries a plan through Raft and answers; says what came of it, so that the queue lets go of it.
-async fn carry(consensus: Consensus, plan: OnItsWay) -> Landed {
-    let OnItsWay { item, missed, wish } = plan;
-    let proposed = consensus.propose(vec![item], wish.deadline).await;
+async fn carry(consensus: Consensus, plan: OnItsWay) -> Completed {
+    let OnItsWay {
+        item,
+        missed,
+        queued,
+    } = plan;
+    let proposed = consensus.propose(vec![item], queued.deadline).await;
     let planned = match proposed.map(|proposed| only(proposed.outcomes)) {
         Err(error) => Err(error.into()),
         Ok(Err(rejection)) => Err(rejection.into()),
         Ok(Ok(Reply::Tasks(tasks))) => Ok((tasks, missed)),
         Ok(Ok(other)) => unreachable!("a run replies with tasks, not {other:?}"),
     };
-    let landed = Landed {
-        request: wish.request,
+    let landed = Completed {
+        request: queued.request,
         is_carried_out: planned.is_ok(),
     };
-    // Whoever asked may have given up; the tasks run all the same, and the request id finds them.
-    let _ = wish.answer.send(planned);
+    // The caller may have given up; the tasks run anyway, and a retry finds them by the request id.
+    let _ = queued.answer.send(planned);
     landed
 }
 
@@ -274,7 +282,7 @@ mod tests {
 
     const TASK_MIB: u64 = 64;
 
-    /// A desk on a node of its own, which nobody else uses, and whose only instance has room for so many tasks.
+    /// A queue on a private node, whose only instance has room for so many tasks.
     async fn plan_queue(directory: &Path, room: u64) -> PlanQueue {
         let me = Member {
             node: NodeId(1),
@@ -358,14 +366,14 @@ mod tests {
             strategy: Vec::new(),
             asked: Asked::default(),
         };
-        let wish = Wish {
+        let queued = QueuedRequest {
             request: RequestId::from_u128(number),
             by: "somebody".into(),
             ask: Arc::new(ask),
             deadline: in_time(),
             answer: oneshot::channel().0,
         };
-        plan_queue.plan_all(&mut vec![wish]).pop()
+        plan_queue.plan_all(&mut vec![queued]).pop()
     }
 
     #[tokio::test]
@@ -374,7 +382,7 @@ mod tests {
         let mut plan_queue = plan_queue(directory.path(), 1).await;
         assert!(ask(&mut plan_queue, 10).is_some());
         assert!(ask(&mut plan_queue, 11).is_none(), "there is no more room");
-        plan_queue.let_go(&Landed {
+        plan_queue.let_go(&Completed {
             request: RequestId::from_u128(10),
             is_carried_out: false,
         });
@@ -387,7 +395,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_gone_on_with_is_what_would_be_made_anew() {
+    async fn an_incremental_result_equals_a_rebuilt_one() {
         let directory = tempfile::tempdir().unwrap();
         let mut plan_queue = plan_queue(directory.path(), 5).await;
         for number in 10..15 {
@@ -395,7 +403,7 @@ mod tests {
         }
         let real = plan_queue.consensus.state();
         let gone_on_with = plan_queue.view_with_pending(&real);
-        assert!(plan_queue.outlook.is_none(), "it was taken");
+        assert!(plan_queue.planning_view.is_none(), "it was taken");
         assert_eq!(gone_on_with.tasks().count(), 5);
         assert!(gone_on_with == plan_queue.view_with_pending(&real));
         plan_queue.consensus.shutdown().await;

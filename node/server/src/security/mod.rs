@@ -50,7 +50,7 @@ pub struct Security {
     /// New at every start.
     key: PrivateKey,
     current: watch::Sender<Arc<Current>>,
-    /// What the file holds.
+    /// The file's content.
     saved: Mutex<Stored>,
     pub(crate) api: ApiCertificate,
     pub(crate) audit: AuditLog,

@@ -143,7 +143,7 @@ impl Security {
     }
 
     /// A member that lost its key file with its disk has made a new CA, so no call reaches it over TLS. Until it has founded a cluster it accepts
-    /// plain calls, and can be told in one that it is known with another store.
+    /// plain calls, so one can notify it that it is known with another store.
     async fn notify_emptied_members(&self, consensus: &Consensus) {
         loop {
             sleep(NOTIFY_EVERY).await;

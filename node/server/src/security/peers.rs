@@ -1,4 +1,4 @@
-//! Who is at the other end of a connection to the peer port, and which RPCs it may call. Pure.
+//! Identifies the peer of a connection to the peer port, and decides which RPCs it may call. Pure.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -88,7 +88,7 @@ impl Peer {
             (Self::Stranger(Some(why)), _) => format!("the caller is not trusted: {why}"),
             (Self::Certified { generation, .. }, _) if *generation < stored.settings.first_trusted => "the caller's certificate predates a CA rotation".to_owned(),
             (Self::Certified { node: None, .. }, Rpc::Admit | Rpc::Node) => "an agent cannot call the RPCs of nodes".to_owned(),
-            (Self::Certified { node: Some(_), .. }, Rpc::Agent) => "a node's certificate does not speak for a container instance".to_owned(),
+            (Self::Certified { node: Some(_), .. }, Rpc::Agent) => "a node's certificate is not valid for a container instance".to_owned(),
             (Self::Certified { node: Some(id), .. }, Rpc::Node) if removed.contains(id) => format!("node {id} was removed from the cluster"),
             (Self::Certified { .. }, _) => return Ok(()),
         };

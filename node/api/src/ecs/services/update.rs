@@ -15,7 +15,7 @@ use super::create::{deployment, document, runnable};
 use super::spec::{OF_REVISION, ServiceSettings, refuse_unsupported_revision};
 use super::{asks, external, is_empty, named, registries};
 use crate::context::{Context, Intent};
-use crate::ecs::strategy::{self, Said};
+use crate::ecs::strategy::{self, RecentEvent};
 use crate::ecs::{clusters, definitions, launch_volumes, network, refusals, unsupported};
 
 #[derive(Default, Deserialize)]
@@ -133,8 +133,8 @@ fn deploys(
     };
     let mut all = revision.document.object();
     let had_strategy = !revision.spec.strategy.is_empty();
-    let loses_strategy = said == Said::None && had_strategy;
-    if said == Said::Strategy {
+    let loses_strategy = said == RecentEvent::None && had_strategy;
+    if said == RecentEvent::Strategy {
         all.remove("launchType");
     } else if loses_strategy {
         all.remove("capacityProviderStrategy");

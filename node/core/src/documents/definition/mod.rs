@@ -38,12 +38,12 @@ pub enum NetworkMode {
     Host,
     /// None at all.
     None,
-    /// One that the task's containers share with nobody else; ports are mapped. Needs an instance with `ecs.capability.task-eni`.
+    /// A network that only the task's containers share; ports are mapped. Needs an instance with `ecs.capability.task-eni`.
     Awsvpc,
 }
 
 impl NetworkMode {
-    /// ECS's word for it.
+    /// Its name in ECS.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -67,7 +67,7 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// ECS's word for it.
+    /// Its name in ECS.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -194,7 +194,7 @@ pub enum DefinitionError {
     Setting {
         /// The container.
         container: String,
-        /// What is wrong.
+        /// The problem.
         why: String,
     },
     /// A setting of the task that makes no sense.

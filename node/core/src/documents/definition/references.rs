@@ -1,4 +1,4 @@
-//! What containers of a definition say of each other and of its volumes: each name has to be there, and waiting must come to an end.
+//! Validates references between a definition's containers and to its volumes: each name must exist, and dependencies must have no cycle.
 //!
 //! Source of the rules: ECS, ContainerDefinition `dependsOn`, `links`, `mountPoints`, `volumesFrom`; TaskDefinition `volumes`.
 
@@ -175,7 +175,7 @@ fn has(spec: &DefinitionSpec, name: &str) -> bool {
         .any(|container| container.name == name)
 }
 
-/// Takes away whoever waits for nobody that is left; what stays waits in a circle.
+/// Repeatedly removes the containers with no remaining dependency; any that are left form a cycle.
 fn check_order(containers: &[Container]) -> Result<(), DefinitionError> {
     let mut waiting: BTreeMap<&str, BTreeSet<&str>> = containers
         .iter()

@@ -1,4 +1,4 @@
-//! From text to an expression. The grammar is that of ECS's guide; each error says at which character, counted from 1.
+//! Parses an expression. The grammar is that of ECS's guide; each error names the character's position, counted from 1.
 //!
 //! ```text
 //! expr      := and_expr { ("||" | "or") and_expr }
@@ -28,11 +28,11 @@ const VALUES_MAX: usize = 200;
 pub struct ExpressionError {
     /// Counted from 1.
     pub position: usize,
-    /// What is wrong there.
+    /// The problem.
     pub what: String,
 }
 
-/// What is wrong; where is what has not been read yet.
+/// The problem. Its position is the start of the unread input.
 #[derive(Clone, Debug)]
 struct Wrong(String);
 
@@ -344,7 +344,7 @@ fn is_literal(c: char) -> bool {
     !c.is_whitespace() && !"()[],\"'&|=<>!".contains(c)
 }
 
-/// A word that ends where it ends: `in` is not the beginning of `instance`.
+/// A whole word: `in` does not match the start of `instance`.
 fn word<'a>(text: &'static str) -> impl ModalParser<&'a str, &'a str, Wrong> {
     let more = one_of(|c: char| c.is_ascii_alphanumeric() || "_-.:/".contains(c));
     terminated(text, not(more))

@@ -1,5 +1,5 @@
-//! The cluster query language (ECS, "Cluster query language"): what `memberOf` constraints and the filter of ListContainerInstances
-//! say of an instance. Parsed once, in `grammar`; asked here.
+//! ECS's cluster query language, used by `memberOf` constraints and the filter of ListContainerInstances. `grammar` parses it once; it is evaluated
+//! here.
 //!
 //! Where ECS's guide is silent: `and` binds closer than `or`; a pattern has to match the whole value; an instance without the
 //! attribute satisfies `!exists` and nothing else, so that `!=` does not match it. `task:group` looks at all tasks that are not
@@ -37,7 +37,7 @@ enum Node {
     Term(Subject, Test),
 }
 
-/// What a term asks about.
+/// The subject of a term.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Subject {
     AgentConnected,

@@ -4,8 +4,8 @@ use regex_lite::{Regex, RegexBuilder};
 
 use crate::time::Millis;
 
-/// What a compiled pattern may take: enough for a list of instance types as long as an expression may be, and little enough that
-/// looking at a value stays short.
+/// The size limit of a compiled pattern: enough for a list of instance types as long as an expression may be, and small enough that matching stays
+/// fast.
 const PATTERN_MAX_BYTES: usize = 64 << 10;
 /// Groups within groups of a pattern.
 const PATTERN_DEPTH_MAX: u32 = 32;
@@ -31,7 +31,7 @@ impl Value {
     }
 }
 
-/// A version of an agent: numbers between dots, compared as numbers. What follows a hyphen or a plus sign does not count.
+/// An agent's version: numbers between dots, compared numerically. Anything after a hyphen or a plus sign is ignored.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Version(Vec<u64>);
 

@@ -1,18 +1,17 @@
 //! Rebalancing: once a REPLICA service is steady, its tasks are moved, one after the other, to where placement would put them now.
 //!
-//! What is asked is what placement is asked: were this task gone from its group, where would one go? Only the spread counts, level by
-//! level as the service's strategies say: a move is worth it where the first level that changes has at least two tasks fewer. So each
-//! move lowers the sum of squares of that level's counts and leaves those of the levels before it as they are: no row of moves comes
-//! back to where it began, and every row ends.
+//! It evaluates placement's question: if this task were removed from its group, where would a new one go? Only the spread counts, level by level as
+//! the service's strategies order it: a move is made if the first level that changes has at least two tasks fewer. So each move lowers the sum of
+//! squares of that level's counts and leaves the earlier levels unchanged: no sequence of moves returns to its start, and every sequence ends.
 //!
 //! A move starts a task, and stops the other when that one is healthy. One is under way at a time, and is remembered in the state.
 
 use super::plan::Plan;
 use super::spread::Spread;
 use super::view::{Member, ServiceView};
-use super::{launch, throttle, words};
-use crate::command::Turn;
-use crate::mint::Mint;
+use super::{launch, messages, throttle};
+use crate::command::Transition;
+use crate::mint::IdGenerator;
 use crate::state::{Crowd, Deployment, Instance, MOVES_WINDOW_MS, Moving, Topic};
 use crate::time::Millis;
 
@@ -29,7 +28,7 @@ pub(super) fn go_on(
     let staying = |id| service_view.staying().find(move |one| one.task.id == id);
     // Otherwise it failed, or it is needed in place of another, or more than one have to go.
     let Some(to) = staying(moving.to).filter(|_| surplus == 1) else {
-        plan.turns.push(Turn::EndMove);
+        plan.turns.push(Transition::EndMove);
         return surplus;
     };
     if !to.is_healthy {
@@ -41,13 +40,13 @@ pub(super) fn go_on(
     {
         return 0;
     }
-    plan.turns.push(Turn::EndMove);
+    plan.turns.push(Transition::EndMove);
     // What may not be stopped any more stays, and the other goes again.
     let Some(leaving) = from.or(Some(to).filter(|to| !to.is_protected)) else {
         return surplus;
     };
     *healthy -= u64::from(leaving.is_healthy);
-    plan.stop_for(leaving, words::moved(service_view));
+    plan.stop_for(leaving, messages::moved(service_view));
     0
 }
 
@@ -62,7 +61,7 @@ enum Next {
 }
 
 /// Begins a move where all is well, one is worth it and the budget allows it.
-pub(super) fn begin(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut Mint) {
+pub(super) fn begin(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut IdGenerator) {
     if !plan.is_steady {
         return;
     }
@@ -74,20 +73,20 @@ pub(super) fn begin(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut 
     let is_going_on = service_view.service.is_rebalancing();
     match next(service_view, plan, mint) {
         Next::Move(moving) => {
-            plan.turns.push(Turn::Move(moving));
-            plan.say_about(
+            plan.turns.push(Transition::Move(moving));
+            plan.emit_about(
                 service_view,
                 Topic::Rebalancing,
-                words::rebalancing(service_view),
+                messages::rebalancing(service_view),
             );
         }
         Next::Wait(at) => {
             plan.look_at(Some(at));
             if is_going_on {
-                plan.say_about(
+                plan.emit_about(
                     service_view,
                     Topic::Rebalancing,
-                    words::rebalancing(service_view),
+                    messages::rebalancing(service_view),
                 );
             }
         }
@@ -98,19 +97,19 @@ pub(super) fn begin(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut 
             }
             if is_going_on {
                 if service_view.service.spec.rebalances {
-                    plan.say(words::rebalanced(service_view));
+                    plan.emit(messages::rebalanced(service_view));
                 }
-                plan.say_about(
+                plan.emit_about(
                     service_view,
                     Topic::SteadyState,
-                    words::steady(service_view),
+                    messages::steady(service_view),
                 );
             }
         }
     }
 }
 
-fn next(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut Mint) -> Next {
+fn next(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut IdGenerator) -> Next {
     let Some(deployment) = service_view.starter().filter(|_| is_wanted(service_view)) else {
         return Next::Rest(Crowd::None);
     };

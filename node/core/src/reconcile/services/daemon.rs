@@ -3,19 +3,19 @@
 use std::collections::BTreeSet;
 
 use super::plan::Plan;
-use super::view::{ServiceView, Standing};
+use super::view::{ServiceView, TaskRole};
 use super::{launch, order, replica};
-use crate::command::Turn;
+use crate::command::Transition;
 use crate::documents::Scheduling;
 use crate::ids::InstanceId;
-use crate::mint::Mint;
+use crate::mint::IdGenerator;
 use crate::placement::RuleError;
 use crate::state::{Deployment, InstanceStatus, Task};
 
 /// How often a daemon looks whether it is the last on an instance that is drained.
 const LAST_AGAIN_MS: u64 = 5_000;
 
-pub(super) fn moves(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut Mint) {
+pub(super) fn moves(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut IdGenerator) {
     let Some(primary) = service_view.lead else {
         return;
     };
@@ -52,7 +52,7 @@ pub(super) fn moves(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut 
     {
         plan.look_at(Some(service_view.now.plus_ms(LAST_AGAIN_MS)));
     } else {
-        replica::tell_if_blocked(service_view, plan, short, 0);
+        replica::report_if_blocked(service_view, plan, short, 0);
     }
 }
 
@@ -66,7 +66,7 @@ pub(super) fn count(service_view: &ServiceView<'_>, plan: &mut Plan) {
     };
     let wanted = meant.len() as u64;
     if wanted != service_view.service.spec.desired_count {
-        plan.turns.push(Turn::Want(wanted));
+        plan.turns.push(Transition::Want(wanted));
         plan.is_turning_back = true;
     }
 }
@@ -92,7 +92,7 @@ fn start(
     plan: &mut Plan,
     meant: &BTreeSet<InstanceId>,
     served: &BTreeSet<InstanceId>,
-    mint: &mut Mint,
+    mint: &mut IdGenerator,
 ) -> u64 {
     let Some(deployment) = service_view.starter() else {
         return 0;
@@ -100,7 +100,7 @@ fn start(
     let max = service_view.service.spec.running_max();
     let room = max.saturating_sub(service_view.members.len() as u64);
     let ending = service_view.members.iter();
-    let ending = ending.filter(|one| one.standing == Standing::Ending || one.is_lost());
+    let ending = ending.filter(|one| one.standing == TaskRole::Ending || one.is_lost());
     let ending: BTreeSet<InstanceId> = ending.map(|one| one.task.instance).collect();
     let mut bare: Vec<InstanceId> = meant.difference(served).copied().collect();
     bare.retain(|id| !ending.contains(id));

@@ -1,4 +1,4 @@
-//! Why tasks of services go where they go, and how many find no place: what the scheduler would place, asked instead of placed.
+//! Explains where a service's tasks would go, and how many find no place, without placing them.
 
 use std::collections::BTreeMap;
 

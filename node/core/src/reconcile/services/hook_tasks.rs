@@ -1,11 +1,11 @@
 //! Starts the task of a lifecycle hook. It is no member of the service, but has its network and placement constraints.
 
+use super::messages;
 use super::plan::Plan;
 use super::view::ServiceView;
-use super::words;
 use crate::command::{HookStart, NewTask};
 use crate::documents::{HookTask, Overrides};
-use crate::mint::Mint;
+use crate::mint::IdGenerator;
 use crate::network::NetworkRequest;
 use crate::placement::{Need, Order, Problem, Rules, place};
 use crate::state::{Deployment, PauseStatus, Topic};
@@ -14,7 +14,11 @@ use crate::state::{Deployment, PauseStatus, Topic};
 const RETRY_MS: u64 = 5000;
 
 /// Adds the first hook task that the deployment waits for and that has not started; whether it did.
-pub(super) fn start(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut Mint) -> bool {
+pub(super) fn start(
+    service_view: &ServiceView<'_>,
+    plan: &mut Plan,
+    mint: &mut IdGenerator,
+) -> bool {
     let Some(primary) = service_view.service.primary() else {
         return false;
     };
@@ -33,14 +37,14 @@ pub(super) fn start(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut 
     };
     let Some(task) = placed(service_view, primary, hook, mint) else {
         plan.look_at(Some(service_view.now.plus_ms(RETRY_MS)));
-        plan.say_about(
+        plan.emit_about(
             service_view,
             Topic::Blocked,
-            words::hook_not_placed(service_view, &pause.id),
+            messages::hook_not_placed(service_view, &pause.id),
         );
         return false;
     };
-    plan.say(words::hook_started(service_view, &pause.id, task.id));
+    plan.emit(messages::hook_started(service_view, &pause.id, task.id));
     plan.hook = Some(Box::new(HookStart {
         deployment: primary.id,
         hook: pause.id.clone(),
@@ -54,7 +58,7 @@ fn placed(
     service_view: &ServiceView<'_>,
     primary: &Deployment,
     hook: &HookTask,
-    mint: &mut Mint,
+    mint: &mut IdGenerator,
 ) -> Option<NewTask> {
     let (state, service) = (service_view.state, service_view.service);
     let definition = state.definition(hook.definition.as_ref().unwrap_or(&primary.definition))?;

@@ -1,27 +1,27 @@
-//! How a deployment's tasks are placed and made ready: what they need, where they go, and what is said if nowhere.
+//! Places a deployment's tasks: their requirements, their instances, and the service event if there is none.
 
 use std::iter;
 
 use super::plan::Plan;
 use super::view::{Member, ServiceView};
-use super::{provisioning, words};
-use crate::command::{NewTask, ServiceStart, Wish};
+use super::{messages, provisioning};
+use crate::command::{NewTask, ServiceStart, TaskDemand};
 use crate::documents::{
     Document, Launch, Overrides, Propagation, ServiceSpec, StrategyItem, Tag, Tags,
 };
 use crate::ids::{InstanceId, ProviderName, TaskId};
-use crate::mint::Mint;
+use crate::mint::IdGenerator;
 use crate::network::NetworkRequest;
 use crate::placement::{
-    Constraint, Facts, Need, Order, Placement, Pool, Problem, Refusal, Refused, RuleError, Rules,
-    Shared, Strategy, Tender, find, place, place_on, share,
+    Constraint, Facts, Need, Order, Placement, Pool, Problem, ProviderRequest, Refusal, Refused,
+    RuleError, Rules, Shared, Strategy, find, place, place_on, share,
 };
 use crate::state::{Deployment, Instance, Membership, Revision, Service, TaskDefinition, Topic};
 
 /// When placement found no room, it is tried again after this long, unless an instance comes before.
 const PLACE_AGAIN_MS: u64 = 15_000;
 
-/// What a deployment starts.
+/// The kind of task that a deployment starts.
 pub(super) struct Kind<'a> {
     deployment: &'a Deployment,
     pub(super) definition: &'a TaskDefinition,
@@ -106,8 +106,8 @@ impl<'a> Kind<'a> {
         }
     }
 
-    fn wish(&self, service_view: &ServiceView<'_>, provider: &ProviderName) -> Wish {
-        Wish {
+    fn wish(&self, service_view: &ServiceView<'_>, provider: &ProviderName) -> TaskDemand {
+        TaskDemand {
             definition: self.definition.id.clone(),
             provider: provider.clone(),
             group: self.group.clone(),
@@ -150,7 +150,7 @@ impl<'a> Kind<'a> {
         &self,
         service_view: &ServiceView<'_>,
         (count, most): (usize, usize),
-        mint: &mut Mint,
+        mint: &mut IdGenerator,
     ) -> Shared {
         let (problem, order) = (self.problem(service_view, count), self.order(service_view));
         let strategy = &self.revision.spec.strategy;
@@ -165,7 +165,7 @@ impl<'a> Kind<'a> {
             };
         }
         let have = self.have(service_view);
-        let tender = Tender {
+        let tender = ProviderRequest {
             problem,
             order,
             strategy,
@@ -194,7 +194,7 @@ pub(super) fn strategies(spec: &ServiceSpec) -> Result<Vec<Strategy>, RuleError>
     strategies.collect()
 }
 
-/// What lots are drawn with: others at each step, the same for whoever asks later why a task went where it went.
+/// The seed for random choices: different at each step, and reproducible for a later explanation.
 pub(super) fn seed(service: &Service, deployment: &Deployment) -> u64 {
     deployment.id.0.wrapping_add(service.steps)
 }
@@ -244,7 +244,7 @@ pub(super) fn place_anywhere(
     plan: &mut Plan,
     deployment: &Deployment,
     (count, most): (usize, usize),
-    mint: &mut Mint,
+    mint: &mut IdGenerator,
 ) -> usize {
     let Some(kind) = Kind::of(service_view, plan, deployment) else {
         return 0;
@@ -267,7 +267,7 @@ pub(super) fn wait(
     plan: &mut Plan,
     deployment: &Deployment,
     (short, room): (&[(ProviderName, usize)], usize),
-    mint: &mut Mint,
+    mint: &mut IdGenerator,
 ) {
     let all = short
         .iter()
@@ -301,7 +301,7 @@ pub(super) fn place_each(
     plan: &mut Plan,
     deployment: &Deployment,
     (instances, most): (&[InstanceId], usize),
-    mint: &mut Mint,
+    mint: &mut IdGenerator,
 ) -> usize {
     let Some(kind) = Kind::of(service_view, plan, deployment) else {
         return 0;
@@ -329,8 +329,8 @@ pub(super) fn place_each(
     plan.start.len() - before
 }
 
-/// The first of `candidates` that placement, asked where it would go if it were gone from its group, puts where it is better off; and
-/// that place. What the task holds it goes on holding, because it is stopped last; and it stays with its capacity provider.
+/// The first of `candidates` for which placement, with the task removed from its group, finds a better instance; and that instance. The task keeps
+/// its reservations, because it is stopped last, and it stays with its capacity provider.
 pub(super) fn place_better<'m, 's>(
     service_view: &ServiceView<'s>,
     plan: &mut Plan,
@@ -359,7 +359,7 @@ pub(super) fn start_at(
     plan: &mut Plan,
     deployment: &Deployment,
     (member, placed): (&Member<'_>, &Placement),
-    mint: &mut Mint,
+    mint: &mut IdGenerator,
 ) -> Option<TaskId> {
     let kind = Kind::of(service_view, plan, deployment)?;
     let order = kind.order(service_view);
@@ -371,8 +371,8 @@ pub(super) fn start_at(
     Some(id)
 }
 
-/// Which instances the deployment's tasks are meant for: those with the attributes it requires that satisfy its constraints, whatever
-/// tasks of its own run there now. Nobody knows if its rules cannot be read.
+/// The instances that are eligible for the deployment's tasks: those with its required attributes that satisfy its constraints, whatever tasks of its
+/// own run there now. Unknown if its rules cannot be parsed.
 pub(super) fn is_meant_for<'a>(
     service_view: &ServiceView<'a>,
     deployment: &Deployment,
@@ -404,18 +404,18 @@ pub(super) fn is_meant_for<'a>(
 /// Nothing can be placed: said once, with the reason.
 pub(super) fn unreadable(service_view: &ServiceView<'_>, plan: &mut Plan, why: &RuleError) {
     plan.is_unplaceable = true;
-    plan.say_about(
+    plan.emit_about(
         service_view,
         Topic::Placement,
-        words::unreadable(service_view, why),
+        messages::unreadable(service_view, why),
     );
 }
 
 fn no_room(service_view: &ServiceView<'_>, plan: &mut Plan, refused: &[Refused]) {
     plan.wants_room = true;
     plan.look_at(Some(service_view.now.plus_ms(PLACE_AGAIN_MS)));
-    let message = words::not_placed(service_view, refused);
-    plan.say_about(service_view, Topic::Placement, message);
+    let message = messages::not_placed(service_view, refused);
+    plan.emit_about(service_view, Topic::Placement, message);
 }
 
 /// How far an instance came with a task before it refused it: the one that came farthest is the closest match.

@@ -1,15 +1,16 @@
 //! Services: what the scheduler decides about each that is to be looked at, one step at a time, each on the state that the steps
 //! before it lead to.
 //!
-//! A look is pure: [`ServiceView`] is what is there, [`replica`], [`daemon`] and [`sets`] say what should move, [`progress`] what becomes of
-//! deployments, [`balance`] what is moved when all is well, [`words`] what is said. `apply` carries a step out whole, or refuses it when
-//! the service moved meanwhile.
+//! A pass is pure: [`ServiceView`] is the current situation; [`replica`], [`daemon`] and [`sets`] decide which tasks start and stop, [`progress`] the
+//! state of deployments, [`balance`] the moves of a steady service, and [`messages`] the events. `apply` applies a step as a whole, or rejects it if
+//! the service has changed meanwhile.
 
 mod balance;
 mod daemon;
 pub(crate) mod explain;
 mod hook_tasks;
 mod launch;
+mod messages;
 mod order;
 mod pauses;
 mod plan;
@@ -21,7 +22,6 @@ mod spread;
 mod throttle;
 mod traffic;
 mod view;
-mod words;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +30,7 @@ use crate::apply;
 use crate::command::{Command, Entry, Item, ServiceStep};
 use crate::documents::{Controller, Scheduling};
 use crate::ids::{InstanceId, ServiceKey};
-use crate::mint::Mint;
+use crate::mint::IdGenerator;
 use crate::state::{Service, ServiceStatus, State, Task};
 use crate::time::Millis;
 
@@ -39,34 +39,34 @@ use view::ServiceView;
 
 /// Tasks started or stopped in one step: keeps an entry far below the limit of the log.
 const TASKS_PER_STEP: usize = 100;
-/// Steps of one service at one look: a large one must not hold up the others for long.
+/// Steps of one service in one pass, so that a large one does not delay the others for long.
 const STEPS_PER_SERVICE: usize = 8;
-/// Steps at one look; whoever is left is first at the next.
-const STEPS_PER_LOOK: usize = 64;
+/// Steps in one pass. The remaining services come first in the next.
+const STEPS_PER_PASS: usize = 64;
 /// How often a service checks whether it still has to wait for the first report of an instance that is back.
 const REPORT_POLL_MS: u64 = 2_000;
 
-/// Adds what services are owed to `owed`, counting on what is owed before.
-pub(super) fn owe(
+/// Appends the services' commands to `commands`, assuming the earlier ones.
+pub(super) fn append_due(
     state: &State,
     policy: &Policy,
     now: Millis,
-    mint: &mut Mint,
-    owed: &mut Vec<Command>,
+    mint: &mut IdGenerator,
+    due_commands: &mut Vec<Command>,
 ) {
-    let lost = lost(state, owed);
+    let lost = lost(state, due_commands);
     let mut view = state.clone();
-    for command in owed.iter() {
+    for command in due_commands.iter() {
         work_in(&mut view, command, now, mint);
     }
-    let mut due: Vec<&Service> = view.services_due(now).take(STEPS_PER_LOOK).collect();
+    let mut due: Vec<&Service> = view.services_due(now).take(STEPS_PER_PASS).collect();
     // ECS starts daemons before all others, which would take their room.
     due.sort_by_key(|service| service.spec.scheduling != Scheduling::Daemon);
     let due: Vec<ServiceKey> = due.iter().map(|service| service.key.clone()).collect();
-    let before = owed.len();
+    let before = due_commands.len();
     for key in due {
         for _ in 0..STEPS_PER_SERVICE {
-            if owed.len() - before >= STEPS_PER_LOOK {
+            if due_commands.len() - before >= STEPS_PER_PASS {
                 return;
             }
             let Some(mut step) = look(&view, &key, policy, now, mint) else {
@@ -75,15 +75,15 @@ pub(super) fn owe(
             step.lost = lost.get(&key).cloned().unwrap_or_default();
             let command = Command::StepService(Box::new(step));
             work_in(&mut view, &command, now, mint);
-            owed.push(command);
+            due_commands.push(command);
         }
     }
 }
 
 /// By service, the instances with tasks of it that are to be given up.
-fn lost(state: &State, owed: &[Command]) -> BTreeMap<ServiceKey, Vec<InstanceId>> {
+fn lost(state: &State, due_commands: &[Command]) -> BTreeMap<ServiceKey, Vec<InstanceId>> {
     let mut lost: BTreeMap<ServiceKey, Vec<InstanceId>> = BTreeMap::new();
-    for command in owed {
+    for command in due_commands {
         let (Command::LoseInstance { instance, .. }
         | Command::EvictTasks { instance, .. }
         | Command::MarkTasksLost { instance, .. }) = command
@@ -99,26 +99,26 @@ fn lost(state: &State, owed: &[Command]) -> BTreeMap<ServiceKey, Vec<InstanceId>
     lost
 }
 
-/// What is to be done about a service now; `None` if it need not be looked at.
+/// The plan for a service; `None` if it is not due.
 fn look(
     state: &State,
     key: &ServiceKey,
     policy: &Policy,
     now: Millis,
-    mint: &mut Mint,
+    mint: &mut IdGenerator,
 ) -> Option<ServiceStep> {
     let service = state.service(key)?;
     service.look_at.filter(|at| *at <= now)?;
     decide(state, key, policy, now, mint)
 }
 
-/// What is to be done about a service, due or not.
+/// The plan for a service, due or not.
 fn decide(
     state: &State,
     key: &ServiceKey,
     policy: &Policy,
     now: Millis,
-    mint: &mut Mint,
+    mint: &mut IdGenerator,
 ) -> Option<ServiceStep> {
     let service = state.service(key)?;
     let service_view = ServiceView::new(state, service, policy, now);
@@ -157,7 +157,7 @@ fn decide(
 }
 
 /// The view after `command`.
-pub(super) fn work_in(view: &mut State, command: &Command, now: Millis, mint: &mut Mint) {
+pub(super) fn work_in(view: &mut State, command: &Command, now: Millis, mint: &mut IdGenerator) {
     let index = view.applied_index() + 1;
     let entry = Entry {
         at: now,

@@ -79,7 +79,7 @@ fn value<'a>(instance: Option<&'a Instance>, name: &str) -> &'a str {
         .unwrap_or_default()
 }
 
-/// One more than a step takes: whoever asks for all sees that there are more.
+/// One more than a step takes, so that a caller can see that there are more.
 const CHOSEN_MAX: u64 = TASKS_PER_STEP as u64 + 1;
 
 /// The first `count` of `candidates`, in the order in which they are to be stopped; never many more than a step takes.

@@ -2,7 +2,7 @@
 
 use super::plan::Plan;
 use super::view::ServiceView;
-use crate::command::Turn;
+use crate::command::Transition;
 use crate::documents::Stage;
 use crate::state::{Deployment, Pause, PauseStatus, Rollout, Service, ServiceDeployment, State};
 
@@ -79,13 +79,13 @@ pub(super) fn holds(
     let mut awaiting = pauses_at(service_view.service, record, stage);
     if awaiting.clone().next().is_none() {
         let deployment = primary.id;
-        plan.turns.push(Turn::Pause { deployment, stage });
+        plan.turns.push(Transition::Pause { deployment, stage });
         plan.is_turning_back = true;
     } else if awaiting
         .clone()
         .any(|one| one.status == PauseStatus::Awaiting && one.expires_at <= service_view.now)
     {
-        plan.turns.push(Turn::TimeOut(primary.id));
+        plan.turns.push(Transition::TimeOut(primary.id));
         plan.is_turning_back = true;
     } else {
         awaiting

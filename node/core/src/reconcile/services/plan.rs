@@ -1,25 +1,25 @@
-//! What a look has come to so far, and how it becomes a step.
+//! Collects the decisions of one pass, and turns them into a step.
 
 use std::collections::BTreeSet;
 
 use super::TASKS_PER_STEP;
+use super::messages;
 use super::provisioning::Unplaced;
-use super::view::{Member, ServiceView, Standing};
-use super::words;
+use super::view::{Member, ServiceView, TaskRole};
 use crate::command::{
-    HookStart, NewEvent, NewWaiting, ServiceStart, ServiceStep, ServiceStop, Turn,
+    HookStart, NewEvent, NewWaiting, ServiceStart, ServiceStep, ServiceStop, Transition,
 };
 use crate::ids::{DeploymentId, TaskId};
-use crate::mint::Mint;
+use crate::mint::IdGenerator;
 use crate::state::health::STEADY_MS;
 use crate::state::{Crowd, Topic};
 use crate::time::Millis;
 use crate::version::StateVersion;
 
 /// ECS: the same message is not said again within six hours, unless its cause changed.
-const SAY_AGAIN_MS: u64 = 6 * 60 * 60 * 1000;
+const REPEAT_EVENT_MS: u64 = 6 * 60 * 60 * 1000;
 
-/// What is to be done.
+/// The decisions of one pass.
 #[derive(Default)]
 pub(super) struct Plan {
     pub(super) start: Vec<ServiceStart>,
@@ -27,7 +27,7 @@ pub(super) struct Plan {
     pub(super) wait: Vec<NewWaiting>,
     pub(super) hook: Option<Box<HookStart>>,
     pub(super) unplaced: Unplaced,
-    pub(super) turns: Vec<Turn>,
+    pub(super) turns: Vec<Transition>,
     /// A deployment fails or comes back, or the number wanted changes: what should move is seen after that.
     pub(super) is_turning_back: bool,
     /// There is more to do than one step takes.
@@ -56,7 +56,7 @@ impl Plan {
     }
 
     /// Says something that happened.
-    pub(super) fn say(&mut self, message: String) {
+    pub(super) fn emit(&mut self, message: String) {
         self.events.push(NewEvent {
             topic: None,
             of: None,
@@ -65,7 +65,7 @@ impl Plan {
     }
 
     /// Says something that goes on: once, until its cause changes.
-    pub(super) fn say_about(
+    pub(super) fn emit_about(
         &mut self,
         service_view: &ServiceView<'_>,
         topic: Topic,
@@ -73,7 +73,7 @@ impl Plan {
     ) {
         self.topics.insert(topic);
         let service = service_view.service;
-        if !service.has_said(topic, &message, service_view.now, SAY_AGAIN_MS) {
+        if !service.has_said(topic, &message, service_view.now, REPEAT_EVENT_MS) {
             self.events.push(NewEvent {
                 topic: Some(topic),
                 of: service_view.set,
@@ -93,7 +93,7 @@ impl Plan {
 
     /// Stops a task, unless the step is full or stops it already.
     pub(super) fn stop(&mut self, service_view: &ServiceView<'_>, member: &Member<'_>) -> bool {
-        self.stop_for(member, words::stop_reason(service_view, member))
+        self.stop_for(member, messages::stop_reason(service_view, member))
     }
 
     /// The same, for a reason of its own.
@@ -108,7 +108,7 @@ impl Plan {
         self.stop.push(ServiceStop {
             task: member.task.id,
             reason,
-            is_failure: member.standing == Standing::Unhealthy,
+            is_failure: member.standing == TaskRole::Unhealthy,
         });
         true
     }
@@ -121,7 +121,7 @@ impl Plan {
         }
     }
 
-    /// Drops what a part would say, where the service as a whole speaks for it.
+    /// Drops a part's events, where the service as a whole reports them.
     pub(super) fn discard_events(&mut self) {
         self.events.clear();
     }
@@ -142,7 +142,7 @@ impl Plan {
 
     /// All is decided about what `service_view` shows: what moves is said, and what holds no more may be said again.
     pub(super) fn close(&mut self, service_view: &ServiceView<'_>) {
-        words::moves(service_view, self);
+        messages::moves(service_view, self);
         let mine = service_view
             .service
             .said
@@ -155,16 +155,20 @@ impl Plan {
         let settled = settled.into_iter().map(|topic| (service_view.set, topic));
         self.settled.extend(settled);
         if self.topics.contains(&Topic::SteadyState) {
-            self.look_at(Some(self.say_again_at(service_view)));
+            self.look_at(Some(self.repeat_at(service_view)));
         }
     }
 
-    pub(super) fn into_step(self, service_view: &ServiceView<'_>, mint: &mut Mint) -> ServiceStep {
+    pub(super) fn into_step(
+        self,
+        service_view: &ServiceView<'_>,
+        mint: &mut IdGenerator,
+    ) -> ServiceStep {
         let service = service_view.service;
         let settled = self.settled.iter();
         let settled_of = settled.clone();
         let later = self.look_at.map(|at| at.max(service_view.now.plus_ms(1)));
-        // The stop of a lost task ends it at once, and no report follows that would bring the next look.
+        // The stop of a lost task ends it at once, and no report follows that would trigger the next pass.
         let mut stopped = self
             .stop
             .iter()
@@ -205,7 +209,7 @@ impl Plan {
         }
     }
 
-    /// Whether what was said about the topic holds no more, so that the same may be said as news.
+    /// Whether the topic's last event no longer holds, so that the same event may be emitted again.
     fn is_over(&self, service_view: &ServiceView<'_>, topic: Topic) -> bool {
         match topic {
             Topic::SteadyState => true,
@@ -224,13 +228,13 @@ impl Plan {
     }
 
     /// The steady state is announced again when the last time is long ago.
-    fn say_again_at(&self, service_view: &ServiceView<'_>) -> Millis {
+    fn repeat_at(&self, service_view: &ServiceView<'_>) -> Millis {
         let steady = |topic: Topic| topic == Topic::SteadyState;
         let is_said_now = self.events.iter().any(|one| one.topic.is_some_and(steady));
         let mut said = service_view.service.said.iter();
         let before = said.find(|said| steady(said.topic) && said.of == service_view.set);
         let last = before.filter(|_| !is_said_now);
         last.map_or(service_view.now, |said| said.at)
-            .plus_ms(SAY_AGAIN_MS)
+            .plus_ms(REPEAT_EVENT_MS)
     }
 }

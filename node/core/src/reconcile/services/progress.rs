@@ -1,9 +1,9 @@
 //! What becomes of a service's deployments: failed, rolled back, completed, retired; and of a service that was deleted.
 
 use super::plan::Plan;
-use super::view::{Member, ServiceView, Standing};
-use super::{pauses, traffic, words};
-use crate::command::Turn;
+use super::view::{Member, ServiceView, TaskRole};
+use super::{messages, pauses, traffic};
+use crate::command::Transition;
 use crate::documents::Stage;
 use crate::ids::DeploymentId;
 use crate::monitoring::DeploymentAlarms;
@@ -21,10 +21,10 @@ const STOPPED: &str = "Stopped by StopServiceDeployment.";
 /// A service that was deleted: all its tasks end, then it is INACTIVE.
 pub(super) fn end(service_view: &ServiceView<'_>, plan: &mut Plan) {
     if service_view.members.is_empty() {
-        plan.turns.push(Turn::End);
+        plan.turns.push(Transition::End);
         return;
     }
-    let live = |member: &&Member<'_>| member.standing != Standing::Ending;
+    let live = |member: &&Member<'_>| member.standing != TaskRole::Ending;
     for member in service_view.members.iter().filter(live) {
         plan.stop(service_view, member);
     }
@@ -37,7 +37,7 @@ pub(super) fn turns(service_view: &ServiceView<'_>, plan: &mut Plan) {
     };
     if let Some(why) = ends_early(service_view, primary) {
         plan.is_turning_back = true;
-        turn_back(service_view, plan, primary, why);
+        roll_back(service_view, plan, primary, why);
         return;
     }
     if pauses::holds(
@@ -62,7 +62,7 @@ pub(super) fn turns(service_view: &ServiceView<'_>, plan: &mut Plan) {
             .iter()
             .any(|member| member.is_of(old.id))
         {
-            plan.turns.push(Turn::Retire(old.id));
+            plan.turns.push(Transition::Retire(old.id));
         }
     }
     if blue.is_some() {
@@ -78,18 +78,18 @@ pub(super) fn turns(service_view: &ServiceView<'_>, plan: &mut Plan) {
         if bakes(service_view, plan, primary) {
             return;
         }
-        plan.turns.push(Turn::Complete(primary.id));
-        plan.say(words::completed(service_view, primary.id));
+        plan.turns.push(Transition::Complete(primary.id));
+        plan.emit(messages::completed(service_view, primary.id));
     }
     if primary.rollout == Rollout::Failed {
         return;
     }
     plan.is_steady = true;
     if !service_view.service.is_rebalancing() {
-        plan.say_about(
+        plan.emit_about(
             service_view,
             Topic::SteadyState,
-            words::steady(service_view),
+            messages::steady(service_view),
         );
     }
 }
@@ -128,7 +128,7 @@ fn bakes(service_view: &ServiceView<'_>, plan: &mut Plan, primary: &Deployment) 
     }
     alarms
         .missing(table)
-        .for_each(|name| plan.say(words::alarm_missing(service_view, primary.id, name)));
+        .for_each(|name| plan.emit(messages::alarm_missing(service_view, primary.id, name)));
     false
 }
 
@@ -143,7 +143,7 @@ enum Early {
     Asked {
         is_rollback: bool,
     },
-    /// It was told not to go on at a hook, or not told in time.
+    /// A hook refused to continue, or timed out.
     Held,
     /// The task of a hook failed, or did not end in time.
     HookFailed,
@@ -192,7 +192,7 @@ fn ends_early(service_view: &ServiceView<'_>, primary: &Deployment) -> Option<Ea
 }
 
 /// Back to the last completed deployment where there is one to go back to, else to a stop.
-fn turn_back(service_view: &ServiceView<'_>, plan: &mut Plan, primary: &Deployment, why: Early) {
+fn roll_back(service_view: &ServiceView<'_>, plan: &mut Plan, primary: &Deployment, why: Early) {
     let service = service_view.service;
     let alarm_reason;
     let (reason, wants_rollback) = match why {
@@ -212,13 +212,13 @@ fn turn_back(service_view: &ServiceView<'_>, plan: &mut Plan, primary: &Deployme
             true,
         ),
     };
-    plan.say(match why {
-        Early::Alarm(ref name) => words::alarm_fired(service_view, primary.id, name),
-        Early::Tripped => words::tripped(service_view, primary.id),
-        Early::Asked { .. } => words::stopped_by_caller(service_view, primary.id),
-        Early::Held => words::held(service_view, primary.id),
-        Early::HookFailed => words::hook_failed(service_view, primary.id),
-        Early::Unroutable => words::unroutable(service_view, primary.id),
+    plan.emit(match why {
+        Early::Alarm(ref name) => messages::alarm_fired(service_view, primary.id, name),
+        Early::Tripped => messages::tripped(service_view, primary.id),
+        Early::Asked { .. } => messages::stopped_by_caller(service_view, primary.id),
+        Early::Held => messages::held(service_view, primary.id),
+        Early::HookFailed => messages::hook_failed(service_view, primary.id),
+        Early::Unroutable => messages::unroutable(service_view, primary.id),
     });
     // A traffic shift cannot stay halfway.
     let wants_rollback = wants_rollback || primary.traffic.is_some();
@@ -228,15 +228,15 @@ fn turn_back(service_view: &ServiceView<'_>, plan: &mut Plan, primary: &Deployme
         .filter(|to| wants_rollback && !is_coming_back && *to != primary.id);
     match back {
         Some(to) => {
-            plan.turns.push(Turn::RollBack {
+            plan.turns.push(Transition::RollBack {
                 from: primary.id,
                 to,
                 reason: reason.to_owned(),
                 back_reason: back_reason(&why, to),
             });
-            plan.say(words::rolling_back(service_view, to));
+            plan.emit(messages::rolling_back(service_view, to));
         }
-        None => plan.turns.push(Turn::Fail {
+        None => plan.turns.push(Transition::Fail {
             deployment: primary.id,
             reason: reason.to_owned(),
             tripped: matches!(why, Early::Tripped),
@@ -275,7 +275,7 @@ pub(super) fn recover(service_view: &ServiceView<'_>, plan: &mut Plan) {
         let steady = members.filter_map(|one| steady_at(one.task));
         let first = steady.filter(|at| *at > failed_at).min();
         if first.is_some_and(|at| at <= service_view.now) {
-            plan.turns.push(Turn::Recover(deployment.id));
+            plan.turns.push(Transition::Recover(deployment.id));
             plan.recovers = true;
         } else {
             plan.look_at(first);

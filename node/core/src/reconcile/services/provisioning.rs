@@ -1,18 +1,17 @@
-//! Tasks that a service wants and whose capacity provider is full: they wait in PROVISIONING, so that whoever adds machines sees how many
-//! are asked for. No decision counts them: the service goes on placing what it misses, and a task that is placed takes the id of one that
-//! waited for it.
+//! Tasks that a service needs while its capacity provider is full. They wait in PROVISIONING, so that whatever adds machines sees the demand. No
+//! decision counts them: the service keeps placing what it lacks, and a placed task takes the id of one that waited.
 
 use quorate_bugs::{Bug, is_seeded};
 
 use super::plan::Plan;
 use super::view::ServiceView;
-use super::{launch, words};
+use super::{launch, messages};
 use crate::command::{NewTask, ServiceStop};
 use crate::ids::{DeploymentId, ProviderName};
-use crate::mint::Mint;
+use crate::mint::IdGenerator;
 use crate::state::{WAITING_MAX, WaitingTask};
 
-/// What a look leaves unplaced.
+/// The tasks that a pass leaves unplaced.
 #[derive(Default)]
 pub(super) struct Unplaced {
     /// Tasks that the service's bounds would let it start.
@@ -37,7 +36,7 @@ pub(super) fn claim(
 }
 
 /// Lets as many tasks wait as are short now: those that wait already, else new ones. The others are stopped.
-pub(super) fn settle(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut Mint) {
+pub(super) fn settle(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut IdGenerator) {
     let Unplaced { count, mut short } = std::mem::take(&mut plan.unplaced);
     let starter = service_view.starter();
     let is_claimed = |one: &WaitingTask| plan.start.iter().any(|start| start.task.id == one.new.id);
@@ -50,7 +49,7 @@ pub(super) fn settle(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut
         } else if !is_seeded(Bug::WaitingForNothing) {
             over.push(ServiceStop {
                 task: one.new.id,
-                reason: words::scaled(service_view, one.new.service.as_ref()),
+                reason: messages::scaled(service_view, one.new.service.as_ref()),
                 is_failure: false,
             });
         }
@@ -68,7 +67,7 @@ pub(super) fn settle(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut
     plan.stop.extend(over);
 }
 
-/// Whether the task's provider is short of one more; it is counted then. All are where nobody asked.
+/// Whether the task's provider lacks room for one more, in which case it is counted. True for all if no provider was checked.
 fn is_short(short: Option<&mut [(ProviderName, usize)]>, task: &WaitingTask) -> bool {
     let Some(short) = short else {
         return true;

@@ -5,20 +5,20 @@
 
 use super::order;
 use super::plan::Plan;
-use super::view::{Member, ServiceView, Standing};
-use super::{balance, launch, throttle, words};
-use crate::mint::Mint;
+use super::view::{Member, ServiceView, TaskRole};
+use super::{balance, launch, messages, throttle};
+use crate::mint::IdGenerator;
 use crate::state::{Deployment, Task, Topic};
 use crate::time::Millis;
 
 /// How often a service checks whether an unhealthy task is still in doubt.
 const DOUBT_POLL_MS: u64 = 15_000;
 
-pub(super) fn moves(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut Mint) {
+pub(super) fn moves(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut IdGenerator) {
     let staying = service_view.staying().count() as u64;
     let missing = service_view.desired.saturating_sub(staying);
     let started = start(service_view, plan, missing, mint);
-    // What the step had no place for is not short of room, nor is what no room would help.
+    // A task that did not fit into the step does not lack capacity, nor does one that no capacity would help.
     let is_short = !plan.has_more && !plan.is_unplaceable;
     let short = if is_short { missing - started } else { 0 };
     let surplus = staying.saturating_sub(service_view.desired);
@@ -27,13 +27,18 @@ pub(super) fn moves(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut 
     let too_many = order::first(service_view, service_view.staying(), surplus);
     stop(service_view, plan, too_many, &mut healthy);
     replace(service_view, plan, short, &mut healthy, |_| false);
-    tell_if_blocked(service_view, plan, short, surplus);
+    report_if_blocked(service_view, plan, short, surplus);
     plan.look_at(service_view.next_turn());
     balance::begin(service_view, plan, mint);
 }
 
 /// Starts as many of `missing` tasks as may be started and can be placed.
-fn start(service_view: &ServiceView<'_>, plan: &mut Plan, missing: u64, mint: &mut Mint) -> u64 {
+fn start(
+    service_view: &ServiceView<'_>,
+    plan: &mut Plan,
+    missing: u64,
+    mint: &mut IdGenerator,
+) -> u64 {
     let Some(deployment) = service_view.starter() else {
         return 0;
     };
@@ -57,19 +62,19 @@ fn start(service_view: &ServiceView<'_>, plan: &mut Plan, missing: u64, mint: &m
     placed as u64
 }
 
-/// Whether tasks failed lately, so that the next have to wait; told if it goes on.
+/// Whether recent failures delay the next tasks. Emits an event if that persists.
 pub(super) fn is_throttled(
     service_view: &ServiceView<'_>,
     plan: &mut Plan,
     deployment: &Deployment,
 ) -> bool {
     let desired = service_view.desired;
-    words::failed_to_start(service_view, plan, deployment);
+    messages::failed_to_start(service_view, plan, deployment);
     if throttle::is_impaired(deployment, desired) {
-        plan.say_about(
+        plan.emit_about(
             service_view,
             Topic::StartImpaired,
-            words::impaired(service_view),
+            messages::impaired(service_view),
         );
     }
     let at = gap_end(service_view, deployment);
@@ -93,8 +98,8 @@ pub(super) fn stop(
     }
 }
 
-/// Stops what is to be replaced: at once what does not run yet, the rest as its replacements become healthy, or to make room for
-/// `short` tasks that could not be started. What `stays` says stays for now.
+/// Stops the tasks to be replaced: at once those that do not run yet, the rest as their replacements become healthy, or to make room for `short`
+/// tasks that could not be started. Tasks for which `stays` holds are kept for now.
 pub(super) fn replace(
     service_view: &ServiceView<'_>,
     plan: &mut Plan,
@@ -104,7 +109,7 @@ pub(super) fn replace(
 ) {
     let leaving = || service_view.leaving().filter(|one| !stays(one.task));
     let may_run = |one: &&Member<'_>| one.is_running() || one.is_lost();
-    let waiting = leaving().filter(|one| !may_run(one) && one.standing != Standing::Unhealthy);
+    let waiting = leaving().filter(|one| !may_run(one) && one.standing != TaskRole::Unhealthy);
     stop(
         service_view,
         plan,
@@ -142,7 +147,7 @@ pub(super) fn replace(
         let mut more = order::first(service_view, more, short.saturating_sub(freed));
         let mut sick_left = sick_spare(service_view, plan, *healthy);
         more.retain(|one| {
-            let is_sick = one.standing == Standing::Unhealthy;
+            let is_sick = one.standing == TaskRole::Unhealthy;
             let goes = !is_sick || sick_left > 0;
             sick_left = sick_left.saturating_sub(u64::from(is_sick));
             goes
@@ -157,7 +162,7 @@ fn sick_spare(service_view: &ServiceView<'_>, plan: &Plan, healthy: u64) -> u64 
     let sick = service_view
         .members
         .iter()
-        .filter(|one| one.standing == Standing::Unhealthy && !plan.is_stopping(&one.task.id));
+        .filter(|one| one.standing == TaskRole::Unhealthy && !plan.is_stopping(&one.task.id));
     let serving = healthy + sick.count() as u64;
     let is_one_under_way = service_view.ending_count() > 0
         || !plan.stop.is_empty()
@@ -173,7 +178,7 @@ fn gap_end(service_view: &ServiceView<'_>, deployment: &Deployment) -> Option<Mi
 }
 
 /// Says so when tasks should move and none can, or when some are missing and none will be started.
-pub(super) fn tell_if_blocked(
+pub(super) fn report_if_blocked(
     service_view: &ServiceView<'_>,
     plan: &mut Plan,
     short: u64,
@@ -190,18 +195,18 @@ pub(super) fn tell_if_blocked(
         .min();
     plan.look_at(until);
     if let Some(failed) = service_view.failed().filter(|_| service_view.lacks_tasks()) {
-        plan.say_about(
+        plan.emit_about(
             service_view,
             Topic::Blocked,
-            words::given_up(service_view, failed.id),
+            messages::given_up(service_view, failed.id),
         );
         return;
     }
     let mut members = service_view.members.iter();
     let in_doubt = members.find(|one| service_view.is_in_doubt(one));
     if let Some(member) = in_doubt.filter(|_| service_view.has_sticky_volume()) {
-        let message = words::waits_for_instance(service_view, member.task);
-        return plan.say_about(service_view, Topic::Blocked, message);
+        let message = messages::waits_for_instance(service_view, member.task);
+        return plan.emit_about(service_view, Topic::Blocked, message);
     }
     let awaits_check = service_view.staying().any(|one| {
         one.task.started_at.is_some()
@@ -211,7 +216,11 @@ pub(super) fn tell_if_blocked(
                 .any(|(_, target)| target.status == crate::state::Health::Unknown)
     });
     if awaits_check && service_view.state.ingress_instances().next().is_none() {
-        return plan.say_about(service_view, Topic::Blocked, words::unchecked(service_view));
+        return plan.emit_about(
+            service_view,
+            Topic::Blocked,
+            messages::unchecked(service_view),
+        );
     }
     let moves = !plan.start.is_empty() || !plan.stop.is_empty() || service_view.ending_count() > 0;
     let is_told = plan.wants_room || plan.is_unplaceable || in_doubt.is_some();
@@ -223,9 +232,9 @@ pub(super) fn tell_if_blocked(
         return;
     }
     let message = if until.is_some() {
-        words::protected(service_view)
+        messages::protected(service_view)
     } else {
-        words::blocked(service_view)
+        messages::blocked(service_view)
     };
-    plan.say_about(service_view, Topic::Blocked, message);
+    plan.emit_about(service_view, Topic::Blocked, message);
 }

@@ -4,13 +4,13 @@
 
 use super::plan::Plan;
 use super::view::ServiceView;
-use super::{progress, provisioning, replica, words};
-use crate::command::Turn;
-use crate::mint::Mint;
+use super::{messages, progress, provisioning, replica};
+use crate::command::Transition;
+use crate::mint::IdGenerator;
 use crate::state::{Deployment, Stability, TaskSet, Topic};
 
-/// What is to be done about all of them. A step starts tasks of one set only: the others are placed where these leave room, at the next.
-pub(super) fn keep(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut Mint) {
+/// The plan for all task sets. A step starts tasks of one set only; the others are placed in the next, on the remaining capacity.
+pub(super) fn keep(service_view: &ServiceView<'_>, plan: &mut Plan, mint: &mut IdGenerator) {
     for (one, set) in service_view.service.task_sets() {
         if plan.has_more || !plan.start.is_empty() {
             plan.has_more = true;
@@ -29,18 +29,18 @@ fn keep_one(
     service_view: &ServiceView<'_>,
     (one, set): (&Deployment, &TaskSet),
     part: &mut Plan,
-    mint: &mut Mint,
+    mint: &mut IdGenerator,
 ) {
     if set.is_draining && service_view.members.is_empty() {
-        part.turns.push(Turn::Retire(one.id));
+        part.turns.push(Transition::Retire(one.id));
         return;
     }
     progress::recover(service_view, part);
     let stability = if service_view.is_steady() {
-        part.say_about(
+        part.emit_about(
             service_view,
             Topic::SteadyState,
-            words::steady(service_view),
+            messages::steady(service_view),
         );
         Stability::SteadyState
     } else {
@@ -48,7 +48,7 @@ fn keep_one(
     };
     if stability != set.stability {
         let set = one.id;
-        part.turns.push(Turn::Stabilize { set, stability });
+        part.turns.push(Transition::Stabilize { set, stability });
     }
     replica::moves(service_view, part, mint);
 }

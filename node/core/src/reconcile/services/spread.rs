@@ -1,7 +1,7 @@
 //! How a service's tasks are spread, level by level, and which of them would be better off elsewhere.
 //!
-//! The levels are those that its strategies spread over before they ask anything else; where they ask nothing else, instances are the
-//! last, as in placement's tie-break.
+//! The levels are the attributes that its strategies spread over before any other strategy. Without another strategy, instances are the last level,
+//! as in placement's tie-break.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,8 +67,8 @@ impl<'a> Spread<'a> {
         )
     }
 
-    /// The tasks to ask about, the most crowded first: of those that share all places but their instance, the youngest on the fullest
-    /// instance. What is no better off elsewhere then, no other of them would be.
+    /// The candidates for a move, the most crowded first: of those that share every level but their instance, the youngest on the fullest instance.
+    /// If that one has no better place, none of the others has.
     pub(super) fn candidates<'m>(&self, service_view: &'m ServiceView<'a>) -> Vec<&'m Member<'a>> {
         let free = service_view.members.iter().filter(|one| !one.is_protected);
         let ranked = free.filter_map(|one| {

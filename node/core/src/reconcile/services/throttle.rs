@@ -10,8 +10,8 @@ use crate::time::Millis;
 const FIRST_MS: u64 = 10_000;
 /// The longest gap: ECS's 27 minutes.
 const LONGEST_MS: u64 = 27 * 60 * 1000;
-/// From this round on, people are told.
-const TOLD_ROUND: u64 = 3;
+/// From this round on, a service event is emitted.
+const REPORTED_ROUND: u64 = 3;
 
 /// How many rounds of `desired` tasks have failed in a row.
 fn rounds(deployment: &Deployment, desired: u64) -> u64 {
@@ -36,7 +36,7 @@ pub(super) fn may_start_at(deployment: &Deployment, desired: u64) -> Option<Mill
 
 /// Whether it has failed so often that people are to know.
 pub(super) fn is_impaired(deployment: &Deployment, desired: u64) -> bool {
-    rounds(deployment, desired) >= TOLD_ROUND
+    rounds(deployment, desired) >= REPORTED_ROUND
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
 //! A deployment that shifts traffic: blue and green are both kept at the desired count while green goes through its steps.
 
 use super::plan::Plan;
-use super::view::{ServiceView, Standing};
-use super::{pauses, replica, words};
+use super::view::{ServiceView, TaskRole};
+use super::{messages, pauses, replica};
 use crate::balancing::{ShiftStep, Traffic, rows};
-use crate::command::Turn;
-use crate::mint::Mint;
+use crate::command::Transition;
+use crate::mint::IdGenerator;
 use crate::state::{Deployment, State};
 
 /// The tasks of green alone, once it may have any.
@@ -51,18 +51,18 @@ pub(super) fn advance(service_view: &ServiceView<'_>, plan: &mut Plan, primary: 
         return plan.look_at(Some(due));
     }
     // Tasks of an abandoned deployment are in green's target group, and would get its traffic.
-    let is_shared = abandoned(service_view).any(|one| one.standing != Standing::Ending);
+    let is_shared = abandoned(service_view).any(|one| one.standing != TaskRole::Ending);
     if is_shared || (green.staying().filter(|one| one.is_healthy).count() as u64) < green.desired {
         return;
     }
     let position = traffic.position + 1;
-    plan.turns.push(Turn::Shift {
+    plan.turns.push(Transition::Shift {
         deployment: primary.id,
         position,
     });
     plan.is_turning_back = true;
     if let Some(ShiftStep::Shift(share)) = steps.step(position) {
-        plan.say(words::shifted(service_view, primary.id, share));
+        plan.emit(messages::shifted(service_view, primary.id, share));
     }
 }
 
@@ -71,7 +71,7 @@ pub(super) fn moves(
     service_view: &ServiceView<'_>,
     (green, traffic): &(ServiceView<'_>, Traffic),
     plan: &mut Plan,
-    mint: &mut Mint,
+    mint: &mut IdGenerator,
 ) {
     replica::moves(green, plan, mint);
     let service = service_view.service;
@@ -100,7 +100,7 @@ pub(super) fn moves(
 /// Stops the tasks of deployments that get no traffic any more; whether there were any.
 pub(super) fn stop_abandoned(service_view: &ServiceView<'_>, plan: &mut Plan) -> bool {
     let mut is_any = false;
-    for member in abandoned(service_view).filter(|one| one.standing != Standing::Ending) {
+    for member in abandoned(service_view).filter(|one| one.standing != TaskRole::Ending) {
         if member.is_protected {
             plan.look_at(member.task.protected_until);
         } else {

@@ -1,4 +1,4 @@
-//! What is there of a service: its live tasks, each with what it is to the service now.
+//! A service's current situation: its live tasks, each with its role in the service.
 
 use quorate_bugs::{Bug, is_seeded};
 
@@ -7,7 +7,7 @@ use super::{daemon, pauses, replica};
 use crate::balancing::TargetHealth;
 use crate::documents::Scheduling;
 use crate::ids::DeploymentId;
-use crate::mint::Mint;
+use crate::mint::IdGenerator;
 use crate::reconcile::Policy;
 use crate::state::health::{healthy_at, is_healthy, unhealthy_at};
 use crate::state::{
@@ -21,9 +21,9 @@ const FIRST_REPORT_MS: u64 = 10_000;
 /// How long after its instance's return a task may take to pass its targets' checks again: five checks at ELB's default interval, and one more.
 const RECHECK_MS: u64 = 180_000;
 
-/// What a live task is to its service.
+/// A live task's role in its service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Standing {
+pub(super) enum TaskRole {
     /// One of those that are wanted.
     Staying,
     /// Of a deployment that is being replaced.
@@ -34,14 +34,14 @@ pub(super) enum Standing {
     Unhealthy,
     /// Its instance has not reported for `lost-after`. It may still serve, so it is stopped only once a replacement is healthy.
     Lost,
-    /// Told to stop.
+    /// Stopping.
     Ending,
 }
 
 /// A live task of the service.
 pub(super) struct Member<'a> {
     pub(super) task: &'a Task,
-    pub(super) standing: Standing,
+    pub(super) standing: TaskRole,
     pub(super) is_healthy: bool,
     pub(super) is_protected: bool,
 }
@@ -50,13 +50,13 @@ impl Member<'_> {
     /// It is to be replaced.
     pub(super) fn is_leaving(&self) -> bool {
         match self.standing {
-            Standing::Outdated | Standing::Draining | Standing::Unhealthy | Standing::Lost => true,
-            Standing::Staying | Standing::Ending => false,
+            TaskRole::Outdated | TaskRole::Draining | TaskRole::Unhealthy | TaskRole::Lost => true,
+            TaskRole::Staying | TaskRole::Ending => false,
         }
     }
 
     pub(super) fn is_lost(&self) -> bool {
-        self.standing == Standing::Lost
+        self.standing == TaskRole::Lost
     }
 
     pub(super) fn is_running(&self) -> bool {
@@ -69,7 +69,7 @@ impl Member<'_> {
     }
 }
 
-/// A service at one look, or one of its task sets.
+/// A service, or one of its task sets, in one pass.
 pub(super) struct ServiceView<'a> {
     pub(super) state: &'a State,
     pub(super) service: &'a Service,
@@ -134,7 +134,7 @@ impl<'a> ServiceView<'a> {
     }
 
     /// What should move, by the service's kind.
-    pub(super) fn moves(&self, plan: &mut Plan, mint: &mut Mint) {
+    pub(super) fn moves(&self, plan: &mut Plan, mint: &mut IdGenerator) {
         match self.service.spec.scheduling {
             Scheduling::Replica => replica::moves(self, plan, mint),
             Scheduling::Daemon => daemon::moves(self, plan, mint),
@@ -144,7 +144,7 @@ impl<'a> ServiceView<'a> {
     pub(super) fn staying(&self) -> impl Iterator<Item = &Member<'a>> {
         self.members
             .iter()
-            .filter(|member| member.standing == Standing::Staying)
+            .filter(|member| member.standing == TaskRole::Staying)
     }
 
     pub(super) fn leaving(&self) -> impl Iterator<Item = &Member<'a>> {
@@ -178,13 +178,13 @@ impl<'a> ServiceView<'a> {
             })
         };
         member.is_lost()
-            || member.standing == Standing::Unhealthy
+            || member.standing == TaskRole::Unhealthy
                 && task.health() != Health::Unhealthy
                 && task.unhealthy_target().is_some_and(was_cut_off)
     }
 
     pub(super) fn ending_count(&self) -> u64 {
-        let ending = |member: &&Member<'_>| member.standing == Standing::Ending;
+        let ending = |member: &&Member<'_>| member.standing == TaskRole::Ending;
         self.members.iter().filter(ending).count() as u64
     }
 
@@ -206,8 +206,8 @@ impl<'a> ServiceView<'a> {
     /// Whether fewer tasks than wanted are well where they are, of whichever deployment.
     pub(super) fn lacks_tasks(&self) -> bool {
         let stay = self.members.iter().filter(|member| match member.standing {
-            Standing::Staying | Standing::Outdated => true,
-            Standing::Draining | Standing::Unhealthy | Standing::Lost | Standing::Ending => false,
+            TaskRole::Staying | TaskRole::Outdated => true,
+            TaskRole::Draining | TaskRole::Unhealthy | TaskRole::Lost | TaskRole::Ending => false,
         });
         (stay.count() as u64) < self.desired
     }
@@ -249,7 +249,7 @@ impl<'a> ServiceView<'a> {
         let all_well = self
             .members
             .iter()
-            .all(|member| member.standing == Standing::Staying && member.is_healthy);
+            .all(|member| member.standing == TaskRole::Staying && member.is_healthy);
         all_well && self.members.len() as u64 == self.desired
     }
 
@@ -285,21 +285,21 @@ fn standing(
     primary: Option<DeploymentId>,
     task: &Task,
     now: Millis,
-) -> Standing {
+) -> TaskRole {
     let deployment = task.service.as_ref().map(|member| member.deployment);
     let instance = state.instance(&task.instance);
     let takes_tasks = instance.is_some_and(|one| one.status == InstanceStatus::Active);
     if task.desired == DesiredStatus::Stopped {
-        Standing::Ending
+        TaskRole::Ending
     } else if task.lost_at.is_some() {
-        Standing::Lost
+        TaskRole::Lost
     } else if unhealthy_at(task, service.spec.grace_ms).is_some_and(|at| at <= now) {
-        Standing::Unhealthy
+        TaskRole::Unhealthy
     } else if !takes_tasks {
-        Standing::Draining
+        TaskRole::Draining
     } else if deployment != primary {
-        Standing::Outdated
+        TaskRole::Outdated
     } else {
-        Standing::Staying
+        TaskRole::Staying
     }
 }

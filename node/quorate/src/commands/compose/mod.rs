@@ -12,7 +12,7 @@ use clap::Args;
 use serde_json::json;
 
 use self::apply::Applier;
-use super::Asking;
+use super::ClientArgs;
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::render::{Format, print, show, table};
@@ -86,13 +86,13 @@ fn invalid(what: String) -> Failure {
     Failure::new(Exit::Usage, what)
 }
 
-pub(crate) async fn up(args: &UpArgs, asking: &Asking) -> Result<(), Failure> {
+pub(crate) async fn up(args: &UpArgs, client_args: &ClientArgs) -> Result<(), Failure> {
     let project = args
         .project
         .sources()?
         .project(args.project.project_name.as_deref(), &args.profiles)
         .map_err(invalid)?;
-    if asking.output == Format::Table && !project.notes.is_empty() {
+    if client_args.output == Format::Table && !project.notes.is_empty() {
         print(&format!(
             "Not applied as written:\n{}\n",
             project
@@ -110,13 +110,13 @@ pub(crate) async fn up(args: &UpArgs, asking: &Asking) -> Result<(), Failure> {
         &args.project,
         args.cluster.as_deref(),
         !args.detach,
-        asking,
+        client_args,
     )
     .await
 }
 
 /// With a name, it needs no file.
-pub(crate) async fn down(args: &ProjectArgs, asking: &Asking) -> Result<(), Failure> {
+pub(crate) async fn down(args: &ProjectArgs, client_args: &ClientArgs) -> Result<(), Failure> {
     let name = match &args.project_name {
         Some(name) => quorate_compose::project_name(name),
         None => args.sources()?.name(None),
@@ -129,7 +129,7 @@ pub(crate) async fn down(args: &ProjectArgs, asking: &Asking) -> Result<(), Fail
         args,
         None,
         true,
-        asking,
+        client_args,
     )
     .await
 }
@@ -139,13 +139,13 @@ async fn converge(
     args: &ProjectArgs,
     cluster: Option<&str>,
     waits: bool,
-    asking: &Asking,
+    client_args: &ClientArgs,
 ) -> Result<(), Failure> {
-    let client = asking.access.client()?;
+    let client = client_args.access.client()?;
     let mut applier =
         Applier::plan(&client, project, cluster, Duration::from_secs(args.timeout)).await?;
     let changes = std::mem::take(&mut applier.changes);
-    applier.is_verbose = asking.output == Format::Table;
+    applier.is_verbose = client_args.output == Format::Table;
     if applier.is_verbose {
         let rows = changes.iter().map(|change| {
             vec![
@@ -164,7 +164,7 @@ async fn converge(
         applier.apply(waits).await?;
     }
     let answer = json!({"project": project.name, "notApplied": project.notes, "changes": changes, "endpoints": applier.endpoints});
-    show(asking.output, &answer, |_| {
+    show(client_args.output, &answer, |_| {
         applier
             .endpoints
             .iter()

@@ -14,7 +14,7 @@ use flate2::write::GzEncoder;
 use quorate_client::{Client, ClientError};
 use serde_json::{Value, json};
 
-use super::Asking;
+use super::ClientArgs;
 use super::doctor::{self, AGENT_SETTINGS, DoctorArgs, NODE_SETTINGS};
 use crate::failure::{Exit, Failure};
 use crate::render::{list, show, text};
@@ -59,7 +59,7 @@ struct Bundle {
 
 pub(crate) async fn run(
     DebugCommand::Bundle { file }: DebugCommand,
-    asking: &Asking,
+    client_args: &ClientArgs,
 ) -> Result<(), Failure> {
     let now = jiff::Timestamp::now();
     let path = file.unwrap_or_else(|| {
@@ -72,7 +72,7 @@ pub(crate) async fn run(
     let added = async {
         Ok::<_, Failure>(
             bundle
-                .add_control_plane(&asking.access.client_within(CALL_TIMEOUT)?)
+                .add_control_plane(&client_args.access.client_within(CALL_TIMEOUT)?)
                 .await?,
         )
     };
@@ -104,7 +104,7 @@ pub(crate) async fn run(
     }
     archive.into_inner()?.finish()?;
     show(
-        asking.output,
+        client_args.output,
         &json!({"file": path.to_string_lossy(), "missing": bundle.missing}),
         |_| {
             let missing: String = bundle

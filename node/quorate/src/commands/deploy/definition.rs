@@ -1,4 +1,4 @@
-//! The definition that is to be deployed: what is registered now with other images, or what a file says.
+//! The definition to deploy: the current one with other images, or one from a file.
 
 use std::str::FromStr;
 
@@ -61,7 +61,7 @@ fn place(containers: &[Value], new: &NewImage) -> Result<usize, Failure> {
         };
         let names: Vec<String> = containers.iter().map(|one| text(one, "/name")).collect();
         Failure::new(Exit::Usage, what).next(format!(
-            "say which with --image CONTAINER={}: {}",
+            "choose one with --image CONTAINER={}: {}",
             new.image,
             names.join(", ")
         ))
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_file_says_may_be_a_request_as_well() {
+    fn a_file_may_hold_a_request_as_well() {
         let request = registrable(described());
         assert_eq!(registrable(request.clone()), request);
     }

@@ -18,16 +18,16 @@ use tokio::time::{Instant, sleep};
 use self::definition::{NewImage, has_health_check, replace};
 use self::screen::{Outcome, Screen};
 use self::watch::{Progress, Seen, Target, Verdict, Watch};
-use super::Asking;
+use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::input_file;
 use crate::render::{list, short, text};
 use crate::signals::Endings;
 
 /// Between two looks.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
-/// A call of a look: a node that does not answer in this time is left for the next one.
-const LOOK_LIMIT: Duration = Duration::from_secs(5);
+const POLL_EVERY: Duration = Duration::from_secs(1);
+/// The timeout of one poll: a node that does not answer within it is left for the next one.
+const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// What begins a deployment is asked for again for so long; an election is over by then.
 const BEGIN_LIMIT: Duration = Duration::from_secs(60);
 
@@ -49,7 +49,7 @@ Examples:
   quorate deploy web --image app=registry.example/web:2 --image proxy=registry.example/proxy:5
   quorate deploy web --file task-definition.json --timeout 300";
 
-/// The words of `quorate deploy`.
+/// The arguments of `quorate deploy`.
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct DeployArgs {
@@ -80,16 +80,16 @@ enum Ending {
     Interrupted,
 }
 
-pub(crate) async fn run(args: &DeployArgs, asking: &Asking) -> Result<(), Failure> {
+pub(crate) async fn run(args: &DeployArgs, client_args: &ClientArgs) -> Result<(), Failure> {
     let mut endings = Endings::new()
         .map_err(|error| Failure::new(Exit::Failed, "watch for signals").because(error))?;
-    let mut screen = Screen::of(asking.output);
+    let mut screen = Screen::of(client_args.output);
     let target = tokio::select! {
-        target = begin(args, asking, &screen) => target.map_err(|failure| failure.coded(COULD_NOT_BE_ASKED))?,
+        target = begin(args, client_args, &screen) => target.map_err(|failure| failure.coded(COULD_NOT_BE_ASKED))?,
         () = endings.next() => return Err(interrupted_early(&args.service)),
     };
     // Short, so that the client turns to another node while the view is still fresh.
-    let client = asking.access.client_within(LOOK_LIMIT)?;
+    let client = client_args.access.client_within(POLL_TIMEOUT)?;
     let mut watch = Watch::new(target.clone());
     let limit = Duration::from_secs(args.timeout);
     let ending = tokio::select! {
@@ -122,8 +122,12 @@ pub(crate) async fn run(args: &DeployArgs, asking: &Asking) -> Result<(), Failur
 }
 
 /// Registers the revision and gives it to the service.
-async fn begin(args: &DeployArgs, asking: &Asking, screen: &Screen) -> Result<Target, Failure> {
-    let client = asking.access.client()?;
+async fn begin(
+    args: &DeployArgs,
+    client_args: &ClientArgs,
+    screen: &Screen,
+) -> Result<Target, Failure> {
+    let client = client_args.access.client()?;
     let deadline = Instant::now() + BEGIN_LIMIT;
     let call =
         async |operation: &str, body: Value| client.call_until(operation, body, deadline).await;
@@ -141,7 +145,7 @@ async fn begin(args: &DeployArgs, asking: &Asking, screen: &Screen) -> Result<Ta
     let definition = wanted(args, current)?;
     check_deployable(&client, service, &definition).await?;
     let has_health_check = has_health_check(&definition);
-    // Repeated where its outcome is unknown: a revision that nobody uses does no harm.
+    // Retried if its outcome is unknown: an unused revision is harmless.
     let registered = call("RegisterTaskDefinition", Value::Object(definition)).await?;
     let arn = text(&registered, "/taskDefinition/taskDefinitionArn");
     screen.say(&format!("registered {}", short(&arn)))?;
@@ -252,13 +256,13 @@ async fn follow(
                     return Ok(Ending::Over(verdict));
                 }
             }
-            Err(error) if error.is_passing() => screen.unheard(&error)?,
+            Err(error) if error.is_passing() => screen.report_no_answer(&error)?,
             Err(error) => return Err(error.into()),
         }
-        if screen.elapsed() + LOOK_AGAIN >= limit {
+        if screen.elapsed() + POLL_EVERY >= limit {
             return Ok(Ending::TimedOut);
         }
-        sleep(LOOK_AGAIN).await;
+        sleep(POLL_EVERY).await;
     }
 }
 
@@ -377,7 +381,7 @@ fn unasked(failure: Failure, target: &Target) -> Failure {
 
 fn how_to_stop(target: &Target) -> String {
     format!(
-        "the deployment {} goes on; to stop it: aws ecs stop-service-deployment --service-deployment-arn {}",
+        "the deployment {} continues; to stop it: aws ecs stop-service-deployment --service-deployment-arn {}",
         target.deployment, target.arn
     )
 }
@@ -448,7 +452,7 @@ mod tests {
         assert_eq!(text, expected);
         let failure = goes_on(TIMED_OUT, "not over".to_owned(), &target);
         assert_eq!(failure.code, 3);
-        let expected = "not over\n  next: the deployment ecs-svc/2 goes on; to stop it: aws ecs stop-service-deployment \
+        let expected = "not over\n  next: the deployment ecs-svc/2 continues; to stop it: aws ecs stop-service-deployment \
             --service-deployment-arn arn:x:service-deployment/default/web/2";
         assert_eq!(failure.to_string(), expected);
     }

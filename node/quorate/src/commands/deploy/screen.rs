@@ -1,4 +1,4 @@
-//! How a deployment is shown while it goes on: as bars on a terminal, as a line for each change elsewhere, as lines of JSON.
+//! Shows a deployment's progress: as bars on a terminal, elsewhere as a line for each change, or as lines of JSON.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -46,7 +46,7 @@ impl Outcome {
 pub(super) struct Screen {
     form: Form,
     began: Instant,
-    /// The silence of the cluster has been told of.
+    /// The lack of responses has been reported.
     is_silent: bool,
 }
 
@@ -95,7 +95,7 @@ impl Screen {
         }
     }
 
-    /// Shows a look.
+    /// Shows the result of a poll.
     pub(super) fn show(&mut self, target: &Target, view: &View) -> Result<(), Failure> {
         self.is_silent = false;
         match &mut self.form {
@@ -108,13 +108,13 @@ impl Screen {
         }
     }
 
-    /// Says, once, that nobody answers and that it goes on.
-    pub(super) fn unheard(&mut self, error: &ClientError) -> Result<(), Failure> {
+    /// Reports once that no node answers, and that polling continues.
+    pub(super) fn report_no_answer(&mut self, error: &ClientError) -> Result<(), Failure> {
         if self.is_silent {
             return Ok(());
         }
         self.is_silent = true;
-        let text = format!("no answer, asking again: {error}");
+        let text = format!("no answer, retrying: {error}");
         let at = self.elapsed();
         match &mut self.form {
             Form::Terminal(block) => block.add(&line(at, &text)),
@@ -249,7 +249,7 @@ fn state(progress: &Progress) -> String {
         .collect()
 }
 
-/// What people are told of a look beside the numbers.
+/// The lines of a poll that are shown beside the numbers.
 fn news(view: &View) -> impl Iterator<Item = String> {
     let events = view.events.iter().cloned();
     events.chain(
@@ -265,7 +265,7 @@ fn lines(view: &View) -> String {
     for event in news(view) {
         lines.push_str(&line(view.at, &event));
     }
-    if view.is_news {
+    if view.is_new {
         let Progress {
             desired,
             running,
@@ -288,9 +288,9 @@ fn line(at: Duration, text: &str) -> String {
     format!("{:>7.1}s  {}\n", at.as_secs_f64(), escape::value(text))
 }
 
-/// An object for each look that brought a change, with the API's own names where it has them.
+/// An object for each poll that brought a change, with the API's own names where it has them.
 fn json_lines(target: &Target, view: &View) -> String {
-    if !view.is_news && view.events.is_empty() && view.cause.is_none() {
+    if !view.is_new && view.events.is_empty() && view.cause.is_none() {
         return String::new();
     }
     let progress = &view.progress;
@@ -366,7 +366,7 @@ mod tests {
                 hook: None,
                 traffic: None,
             },
-            is_news: true,
+            is_new: true,
             events: vec!["(service web) has started 1 tasks: (task 0123).".to_owned()],
             cause: None,
             verdict: None,
@@ -380,7 +380,7 @@ mod tests {
 ";
         assert_eq!(lines(&view()), expected);
         let quiet = View {
-            is_news: false,
+            is_new: false,
             events: Vec::new(),
             ..view()
         };

@@ -1,5 +1,4 @@
-//! What a look at a deployment shows: how far it is, what is news, and whether it is over. Answers in, a view out; nothing is asked
-//! or printed here.
+//! Derives a deployment's view from API responses: its progress, its new events, and whether it has ended. It makes no call and prints nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +14,7 @@ pub(super) const HEALTHY_AFTER_DEFAULT: Duration = Duration::from_secs(40);
 /// Tasks of a larger service are not looked at one by one: that would cost the cluster more than it tells.
 const TASKS_MAX: u64 = 500;
 
-/// What is watched.
+/// The deployment to watch.
 #[derive(Clone, Debug)]
 pub(super) struct Target {
     pub(super) cluster: String,
@@ -32,7 +31,7 @@ pub(super) struct Target {
     pub(super) healthy_after: Duration,
 }
 
-/// What the cluster answered at one look.
+/// The responses of one poll.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     /// The service, of DescribeServices.
@@ -77,7 +76,7 @@ pub(super) struct View {
     pub(super) at: Duration,
     pub(super) progress: Progress,
     /// Whether the progress differs from that of the last look.
-    pub(super) is_news: bool,
+    pub(super) is_new: bool,
     /// Events that were not seen before, oldest first.
     pub(super) events: Vec<String>,
     /// The first cause of trouble, when it is seen for the first time.
@@ -109,13 +108,13 @@ impl Watch {
         }
     }
 
-    /// Whether the next look has to include the tasks that are to run.
+    /// Whether the next poll has to include the tasks that should run.
     pub(super) fn wants_tasks(service: &Value, rollout: &Value) -> bool {
         let counts = ["runningCount", "pendingCount"].map(|count| number(service, count));
         !is_rolling_back(rollout) && counts[0] + counts[1] <= TASKS_MAX
     }
 
-    /// Whether the next look has to include those that ended: something failed, and it is not known what was first.
+    /// Whether the next poll has to include ended tasks: something failed, and the first cause is unknown.
     pub(super) fn wants_ended(&self, service: &Value, rollout: &Value) -> bool {
         let failed = listed(service, &self.target.deployment)
             .map_or(0, |deployment| number(deployment, "failedTasks"));
@@ -126,7 +125,7 @@ impl Watch {
         self.failure.is_none() && (failed > 0 || !is_well)
     }
 
-    /// What is in the way of the deployment, as far as it has been seen.
+    /// The obstacle to the deployment, as far as it has been seen.
     pub(super) fn cause(&self) -> Option<&Cause> {
         self.failure.as_ref().or(self.complaint.as_ref())
     }
@@ -142,12 +141,12 @@ impl Watch {
         let was_known = self.failure.is_some();
         self.find_cause(seen);
         let progress = self.progress_of(seen, at);
-        let is_news = progress != self.progress;
+        let is_new = progress != self.progress;
         self.progress = progress.clone();
         View {
             at,
             progress,
-            is_news,
+            is_new,
             events,
             cause: self.failure.clone().filter(|_| !was_known),
             verdict: verdict(&seen.rollout),

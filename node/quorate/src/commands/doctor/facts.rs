@@ -56,7 +56,7 @@ pub(super) struct Port {
     pub(super) holder: Option<String>,
 }
 
-/// What a program prints, if it succeeds in time.
+/// A program's output, if it succeeds in time.
 pub(crate) async fn output(program: &str, arguments: &[&str]) -> Option<String> {
     let path = format!(
         "{}:/usr/sbin:/sbin",

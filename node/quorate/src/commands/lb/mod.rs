@@ -9,7 +9,7 @@ use clap::Subcommand;
 use quorate_client::{Client, ClientError};
 use serde_json::{Value, json};
 
-use super::Asking;
+use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::render::{list, show};
 
@@ -36,19 +36,19 @@ pub(crate) enum LbCommand {
     },
 }
 
-pub(crate) async fn run(command: LbCommand, asking: &Asking) -> Result<(), Failure> {
-    let client = asking.access.client()?;
+pub(crate) async fn run(command: LbCommand, client_args: &ClientArgs) -> Result<(), Failure> {
+    let client = client_args.access.client()?;
     match command {
         LbCommand::Ls => {
             let balancers = all(&client, "LoadBalancers", json!({})).await?;
             show(
-                asking.output,
+                client_args.output,
                 &json!({"LoadBalancers": balancers}),
                 view::balancers,
             )
         }
         LbCommand::Describe { name } => show(
-            asking.output,
+            client_args.output,
             &describe(&client, &name).await?,
             view::in_full,
         ),
@@ -77,7 +77,7 @@ pub(crate) async fn run(command: LbCommand, asking: &Asking) -> Result<(), Failu
                     json!({"domain": domain, "acmeDirectory": acme_directory, "acmeRoots": roots}),
                 )
                 .await?;
-            show(asking.output, &answer, view::settings)
+            show(client_args.output, &answer, view::settings)
         }
     }
 }

@@ -177,7 +177,7 @@ async fn role_arn(name: &str, client: &Client) -> Result<Value, Failure> {
                 json!({"RoleName": name, "AssumeRolePolicyDocument": trust}),
             )
             .await?;
-            // A task without an execution role gets its secrets by the rights of whoever starts it.
+            // A task without an execution role gets its secrets with the rights of the principal that starts it.
             let rights = policy(json!([
                 {"Effect": "Allow", "Action": ["ecs:RunTask", "s3:GetObject", "ssm:GetParameters", "secretsmanager:GetSecretValue"], "Resource": "*"},
                 {"Effect": "Allow", "Action": "iam:PassRole", "Resource": "*", "Condition": {"StringEquals": {"iam:PassedToService": "ecs-tasks.amazonaws.com"}}},

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use quorate_client::Client;
 use serde_json::{Value, json};
 
-use super::Asking;
+use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::render::{list, show};
 
@@ -65,16 +65,20 @@ impl Source {
     }
 }
 
-pub(crate) async fn run(command: ScheduleCommand, asking: &Asking) -> Result<(), Failure> {
-    let client = asking.access.client()?;
+pub(crate) async fn run(command: ScheduleCommand, client_args: &ClientArgs) -> Result<(), Failure> {
+    let client = client_args.access.client()?;
     let source = match command {
         ScheduleCommand::Ls => {
-            return show(asking.output, &all(&client).await?, view::schedules_table);
+            return show(
+                client_args.output,
+                &all(&client).await?,
+                view::schedules_table,
+            );
         }
         ScheduleCommand::Run(Named { name }) => {
             describe(&client, &name).await?;
             return show(
-                asking.output,
+                client_args.output,
                 &client.call_quorate("RunSchedule", name.request()).await?,
                 view::queued,
             );
@@ -82,7 +86,7 @@ pub(crate) async fn run(command: ScheduleCommand, asking: &Asking) -> Result<(),
         ScheduleCommand::Rm(Named { name }) => {
             let last = describe(&client, &name).await?;
             remove(&client, &name, list(&last, "/schedules/0/targets")).await?;
-            return show(asking.output, &last, |last| {
+            return show(client_args.output, &last, |last| {
                 format!(
                     "deleted {}\n",
                     quorate_presentation::schedule::name(&last["schedules"][0])
@@ -95,7 +99,7 @@ pub(crate) async fn run(command: ScheduleCommand, asking: &Asking) -> Result<(),
         ScheduleCommand::Resume(Named { name }) => switch(&client, name, true).await?,
     };
     show(
-        asking.output,
+        client_args.output,
         &describe(&client, &source).await?,
         view::in_full,
     )

@@ -152,7 +152,7 @@ fn group_name(service: &Value, target_type: &str, port: u16) -> String {
 /// The URL has the first line to itself.
 pub(super) fn report(answer: &Value) -> String {
     let start = if answer["deploys"] == true {
-        "It answers once the deployment that has just begun has a healthy task. "
+        "It answers once the new deployment has a healthy task. "
     } else {
         ""
     };

@@ -1,10 +1,10 @@
 //! `quorate service`: what is to be kept running.
 
+mod args;
 mod autoscale;
 mod expose;
 pub(super) mod stable;
 mod view;
-mod wanted;
 
 use std::time::Duration;
 
@@ -13,9 +13,9 @@ use quorate_client::{Client, ClientError, client_token};
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
+use self::args::ServiceArgs;
 use self::view::{in_full, refused, services_table};
-use self::wanted::Wanted;
-use super::Asking;
+use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::render::{Format, list, print, show, text};
 
@@ -72,7 +72,7 @@ pub(crate) struct CreateArgs {
     #[arg(long, conflicts_with = "desired_count")]
     daemon: bool,
     #[command(flatten)]
-    wanted: Wanted,
+    wanted: ServiceArgs,
     #[command(flatten)]
     wait: WaitArgs,
 }
@@ -86,7 +86,7 @@ pub(crate) struct UpdateArgs {
     #[arg(long)]
     force_new_deployment: bool,
     #[command(flatten)]
-    wanted: Wanted,
+    wanted: ServiceArgs,
     #[command(flatten)]
     wait: WaitArgs,
 }
@@ -101,35 +101,35 @@ struct WaitArgs {
     timeout: u64,
 }
 
-pub(crate) async fn run(command: ServiceCommand, asking: &Asking) -> Result<(), Failure> {
-    let client = asking.access.client()?;
+pub(crate) async fn run(command: ServiceCommand, client_args: &ClientArgs) -> Result<(), Failure> {
+    let client = client_args.access.client()?;
     match command {
         ServiceCommand::Create(args) => {
             let answer = create(&args, &client).await?;
-            settled(&client, answer, &args.wait, asking.output).await
+            settled(&client, answer, &args.wait, client_args.output).await
         }
         ServiceCommand::Update(args) => {
             let answer = update(&args, &client).await?;
-            settled(&client, answer, &args.wait, asking.output).await
+            settled(&client, answer, &args.wait, client_args.output).await
         }
         ServiceCommand::Expose(args) => show(
-            asking.output,
+            client_args.output,
             &expose::run(&args, &client).await?,
             expose::report,
         ),
         ServiceCommand::Autoscale(args) => show(
-            asking.output,
+            client_args.output,
             &autoscale::run(&args, &client).await?,
             autoscale::report,
         ),
         ServiceCommand::Ls { cluster } => show(
-            asking.output,
+            client_args.output,
             &all(&client, &cluster).await?,
             services_table,
         ),
         ServiceCommand::Describe { services, cluster } => {
             let answer = describe(&client, &cluster, &services).await?;
-            match asking.output {
+            match client_args.output {
                 Format::Table => print(&in_full(&answer))?,
                 Format::Json => print(&format!("{answer:#}\n"))?,
             }
@@ -143,7 +143,7 @@ pub(crate) async fn run(command: ServiceCommand, asking: &Asking) -> Result<(), 
             let body = json!({"cluster": cluster, "service": service, "force": force});
             let deleted = client.call("DeleteService", body).await;
             let answer = deleted.map_err(|error| explained(error, &service))?;
-            show(asking.output, &answer, services_table)
+            show(client_args.output, &answer, services_table)
         }
     }
 }
@@ -167,7 +167,7 @@ async fn create(args: &CreateArgs, client: &Client) -> Result<Value, Failure> {
     created.map_err(|error| explained(error, &name))
 }
 
-/// Refuses what cannot become a service for want of a word.
+/// Refuses a request that lacks a required flag.
 fn complete(body: &Map<String, Value>) -> Result<(), Failure> {
     let is_daemon = body.get("schedulingStrategy") == Some(&json!("DAEMON"));
     let missing = [
@@ -178,7 +178,7 @@ fn complete(body: &Map<String, Value>) -> Result<(), Failure> {
         ),
         (
             "taskDefinition",
-            "what is to run is needed",
+            "a task definition or an image is required",
             "--task-definition FAMILY",
         ),
         (
@@ -279,7 +279,7 @@ fn explained(error: ClientError, service: &str) -> Failure {
             "`aws ecs list-task-definitions` shows the definitions there are".to_owned()
         }
         ClientError::Exception { code, .. } if code == "ServiceNotActiveException" => {
-            format!("it was deleted: `quorate service create {service}` makes it anew")
+            format!("it was deleted: `quorate service create {service}` creates it again")
         }
         _ => return error.into(),
     };
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_word_is_asked_for() {
+    fn a_missing_flag_is_named() {
         let asked = |body: Value| complete(&object(body)).map_err(|failure| failure.to_string());
         let whole = json!({"serviceName": "web", "taskDefinition": "web", "desiredCount": 0});
         assert_eq!(asked(whole), Ok(()));

@@ -10,7 +10,7 @@ use crate::failure::{Exit, Failure};
 use crate::render::{list, text};
 
 /// Between two looks.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const POLL_EVERY: Duration = Duration::from_secs(1);
 
 /// How a service stands.
 #[derive(Debug, PartialEq, Eq)]
@@ -57,13 +57,13 @@ pub(crate) async fn wait(
             Err(error) if error.is_passing() => {}
             Err(error) => return Err(error.into()),
         }
-        if Instant::now() + LOOK_AGAIN >= deadline {
+        if Instant::now() + POLL_EVERY >= deadline {
             let what = format!("{name} is not stable after {} s: {seen}", limit.as_secs());
             return Err(Failure::new(Exit::WaitTimedOut, what).next(format!(
                 "`quorate service describe {name}` shows its events"
             )));
         }
-        sleep(LOOK_AGAIN).await;
+        sleep(POLL_EVERY).await;
     }
 }
 

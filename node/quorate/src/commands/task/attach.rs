@@ -77,7 +77,7 @@ async fn follow(
         let (now, page) = (now["tasks"][0].clone(), reader.next().await?);
         for event in list(&page, "/events") {
             let line = prefix.render_as(output, event);
-            // The exit code matters even if nobody reads the output any more.
+            // The exit code matters even if the output is no longer read.
             let _ = if event["isStderr"] == true && output != Format::Json {
                 io::stderr().write_all(line.as_bytes())
             } else {

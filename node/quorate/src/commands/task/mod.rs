@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::overrides::Overrides;
 use self::view::{refused, tasks_table};
-use super::Asking;
+use super::ClientArgs;
 use crate::failure::Failure;
 use crate::id_prefix::Kind;
 use crate::outline::outline;
@@ -118,8 +118,8 @@ pub(crate) struct StopArgs {
     wait: WaitArgs,
 }
 
-pub(crate) async fn run(mut command: TaskCommand, asking: &Asking) -> Result<(), Failure> {
-    let client = asking.access.client()?;
+pub(crate) async fn run(mut command: TaskCommand, client_args: &ClientArgs) -> Result<(), Failure> {
+    let client = client_args.access.client()?;
     match &mut command {
         TaskCommand::Describe(which) | TaskCommand::Stop(StopArgs { which, .. }) => {
             which.tasks = Kind::Task
@@ -138,10 +138,14 @@ pub(crate) async fn run(mut command: TaskCommand, asking: &Asking) -> Result<(),
         TaskCommand::Ls(_) | TaskCommand::Run(_) => {}
     }
     match command {
-        TaskCommand::Run(args) => start(&args, &client, asking.output).await,
-        TaskCommand::Ls(args) => show(asking.output, &found(&args, &client).await?, tasks_table),
-        TaskCommand::Describe(args) => describe(&args, &client, asking.output).await,
-        TaskCommand::Stop(args) => stop(&args, &client, asking.output).await,
+        TaskCommand::Run(args) => start(&args, &client, client_args.output).await,
+        TaskCommand::Ls(args) => show(
+            client_args.output,
+            &found(&args, &client).await?,
+            tasks_table,
+        ),
+        TaskCommand::Describe(args) => describe(&args, &client, client_args.output).await,
+        TaskCommand::Stop(args) => stop(&args, &client, client_args.output).await,
     }
 }
 
@@ -240,7 +244,7 @@ async fn describe(args: &TasksArgs, client: &Client, output: Format) -> Result<(
         .await?;
     add_output(args, client, &mut answer).await?;
     match output {
-        // A task in full has no useful row; its own words are shown, as JSON without the punctuation.
+        // A whole task has no useful row, so its members are shown as JSON without the punctuation.
         Format::Table => print(
             &list(&answer, "/tasks")
                 .iter()

@@ -68,7 +68,7 @@ async fn only_container(definition: &str, client: &Client) -> Result<String, Fai
                 .collect();
             let what = format!("{definition} has {} containers", many.len());
             Err(Failure::new(Exit::Failed, what)
-                .next(format!("say which with --container: {}", names.join(", "))))
+                .next(format!("choose one with --container: {}", names.join(", "))))
         }
     }
 }

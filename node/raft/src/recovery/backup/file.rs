@@ -1,11 +1,11 @@
-//! A backup as a file or on its way to one: what it is, then the state in checked blocks, then the state's digest.
+//! The format of a backup, in a file or a stream: a header, the state in checksummed blocks, and the state's digest.
 //!
 //! ```text
 //! magic (8) | length and CRC of the header (4 + 4) | header
 //! the blocks and the footer of a snapshot file; in them the state as `core` writes it, and behind it its digest (32)
 //! ```
-//! The digest comes last because it is known last: the state is written, sent and read in one pass, and never held as bytes. It is the one that
-//! nodes tell of themselves at the same index.
+//! The digest comes last because it is known last: the state is written, sent and read in one pass, and never held as bytes. It equals the digest
+//! that nodes report for the same index.
 
 use std::io::{self, Read, Write};
 
@@ -20,9 +20,9 @@ use crate::storage::snapshot::{
 };
 use crate::storage::throttle::Pace;
 
-/// The first bytes of every backup: what it is, and the version of the frame around the state.
+/// The first bytes of every backup: the file type, and the version of the container format.
 const MAGIC: [u8; 8] = *b"qrback01";
-/// So many of them say what it is.
+/// The length of the file type.
 const KIND_BYTES: usize = 6;
 const DIGEST_BYTES: usize = 32;
 
@@ -53,9 +53,9 @@ pub enum BackupError {
     /// The state in it is not the one that was saved.
     #[error("its state has the digest {found}, and {said} was saved; use another backup")]
     Changed {
-        /// What the file says.
+        /// The digest stored in the file.
         said: Digest,
-        /// What is so.
+        /// The computed digest.
         found: Digest,
     },
 }
@@ -86,7 +86,7 @@ pub(super) fn write(
     Ok(digest)
 }
 
-/// Reads a whole backup: what it is, and its state.
+/// Reads a whole backup: its header and its state.
 ///
 /// # Errors
 /// If it is not whole, not undamaged, or of a newer program.

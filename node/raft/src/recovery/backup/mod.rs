@@ -1,5 +1,5 @@
-//! Backups: the whole state of one moment, in a form that outlives the cluster it is of. What comes of one is a new cluster (`anew`): the old one's
-//! votes, log and members are not in it.
+//! Backups: the whole state at one index, in a form that is independent of its cluster. Restoring one creates a new cluster (`new_cluster`), without
+//! the old one's votes, log or members.
 
 mod file;
 
@@ -17,7 +17,7 @@ use crate::storage::throttle::Pace;
 
 pub use file::{BackupError, check, read};
 
-/// What a backup says of itself.
+/// A backup's header.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct About {
     /// The cluster it is of.
@@ -41,7 +41,7 @@ pub struct About {
     /// The node that made it.
     #[prost(uint64, tag = "7")]
     pub node: u64,
-    /// Who there was.
+    /// The members at that time.
     #[prost(message, repeated, tag = "8")]
     pub members: Vec<peer::Member>,
     /// Fingerprint of the key file that its access keys are sealed with; empty if there are none.
@@ -97,7 +97,7 @@ impl Backup {
     /// Writes it, in one pass and little memory; gives the digest of its state.
     ///
     /// # Errors
-    /// What `to` says. What was written is no backup then, and [`check`] knows it.
+    /// Those of `to`. The output is then incomplete, which [`check`] detects.
     pub fn write(&self, to: impl Write) -> io::Result<Digest> {
         file::write(&self.about, &self.state, self.pace, to)
     }

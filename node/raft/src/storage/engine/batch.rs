@@ -10,7 +10,7 @@ pub(crate) struct Record {
     /// The term in which the entry was proposed.
     #[prost(uint64, tag = "1")]
     pub(crate) term: u64,
-    /// Who proposed it, if the term alone does not say so.
+    /// The leader that proposed it, if the term alone does not identify it.
     #[prost(uint64, tag = "2")]
     pub(crate) leader: u64,
     /// Its place in the log.

@@ -1,6 +1,6 @@
-//! What the log store asks of a disk, and nothing more: commit a batch so that it survives a power cut, and read records back.
-//! Two engines keep the promise: sled by the rules that make it safe (`sled_log`), and plain segment files (`segments`). Engines
-//! are synchronous, know no Raft beyond term and index, and are written by one thread.
+//! The interface between the log store and a disk: commit a batch so that it survives a power cut, and read records back. There are two engines:
+//! sled, under the rules that make it safe (`sled_log`), and plain segment files (`segments`). Engines are synchronous, know only terms and indexes
+//! of Raft, and are written by one thread.
 
 mod batch;
 mod disk;
@@ -28,8 +28,8 @@ pub(crate) use batch::{Batch, Record};
 
 /// The largest command that may be proposed. It keeps one entry from stalling a group commit and fits a peer message.
 pub(crate) const COMMAND_BYTES_MAX: usize = 1 << 20;
-/// The largest record an engine takes: a command and what wraps it. Whoever proposes checks the command, so that meeting a larger
-/// record is a bug and stops the node.
+/// The largest record that an engine takes: a command and its envelope. Proposers check the command's size, so a larger record is a bug and stops the
+/// node.
 const RECORD_BYTES_MAX: usize = COMMAND_BYTES_MAX + 4096;
 
 /// Keeps the log, the vote and the small catalogue on disk. One thread calls `commit`; any thread may `read`.
@@ -49,7 +49,7 @@ pub(crate) trait LogEngine: Send + Sync + 'static {
     /// The first index from which on the records take at most `bytes` on disk; behind the last where even that one takes more.
     fn within(&self, bytes: u64) -> u64;
 
-    /// What the engine occupies, for the metrics.
+    /// The engine's disk usage, for the metrics.
     ///
     /// # Errors
     /// If the directory cannot be read.
@@ -127,17 +127,17 @@ pub enum EngineError {
     /// A file operation failed.
     #[error("{doing} {}", path.display())]
     Io {
-        /// What was being done.
+        /// The operation that failed.
         doing: &'static str,
         /// To which file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
     /// sled failed.
     #[error("{doing} in sled")]
     Sled {
-        /// What was being done.
+        /// The operation that failed.
         doing: &'static str,
         /// What sled said.
         source: sled::Error,
@@ -145,7 +145,7 @@ pub enum EngineError {
     /// The disk does not hold what was written to it.
     #[error("the log is damaged: {what}")]
     Damaged {
-        /// What is wrong, and where.
+        /// The damage, and its place.
         what: String,
     },
     /// A record was asked for that is not there.
@@ -188,7 +188,7 @@ impl EngineError {
         }
     }
 
-    /// What the system said, where it is the cause; `InvalidData` for everything else, which only damage or a bug can bring about.
+    /// The kind of the I/O error, if that is the cause. Otherwise `InvalidData`, which only damage or a bug can cause.
     pub(crate) fn kind(&self) -> io::ErrorKind {
         match self {
             EngineError::Io { source, .. }
@@ -221,7 +221,7 @@ pub enum EngineKind {
 }
 
 impl EngineKind {
-    /// The word for it in settings and in the guard file.
+    /// Its name in the settings and in the guard file.
     pub fn name(self) -> &'static str {
         match self {
             EngineKind::Sled => "sled",
@@ -254,7 +254,7 @@ impl EngineKind {
     }
 }
 
-/// A word that names no engine.
+/// An unknown engine name.
 #[derive(Debug, thiserror::Error)]
 #[error("no log engine is called {0:?}; there are \"sled\" and \"segments\"")]
 pub struct UnknownEngine(String);

@@ -160,7 +160,7 @@ pub(super) fn read_runs<P: Copy>(
             next += 1;
             records.push(record);
         }
-        // The run may have been cut since it was looked up; whoever reads asks for nothing beyond the cut.
+        // The run may have been truncated since it was looked up; readers request nothing beyond that point.
         if next <= run.last.min(last) {
             return Err(EngineError::damaged(format!(
                 "record {next} is absent from its run"

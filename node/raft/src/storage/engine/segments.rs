@@ -34,7 +34,7 @@ struct Tail {
     spot: Spot,
     /// The oldest segment that is still there.
     oldest: u64,
-    /// What a new segment has to begin with; its record positions are not kept up to date.
+    /// The metadata that a new segment starts with. Its record positions are not kept up to date.
     head: Head,
 }
 
@@ -52,7 +52,7 @@ impl Segments {
             end,
         } = Replay::run(&*files, dir)?;
         let tail = match end {
-            // Nothing whole in the newest segment: a crash came while it was begun.
+            // The newest segment has no complete frame: a crash interrupted its creation.
             Some(Spot { segment, offset: 0 }) => {
                 start_segment(&*files, dir, segment, oldest, head.clone())?
             }
@@ -231,7 +231,7 @@ impl Replay {
                         spot.offset
                     )));
                 }
-                // The end, or a frame that a crash tore before anyone was told of it.
+                // The end, or a frame that a crash tore before it was acknowledged.
                 Found::End | Found::Broken => break,
             }
         }
@@ -286,11 +286,10 @@ fn checkpoint(head: &Head) -> Batch {
     }
 }
 
-/// Opens the newest segment for appending, without the torn frame that may lie behind its last whole one.
+/// Opens the newest segment for appending, without a torn frame after its last complete one.
 ///
-/// It is written again as it was read. A sync that failed in an earlier life of the program leaves what it should have written in the
-/// kernel's memory, where it can be read, and where no later sync finds it: only what is written anew is sure to reach the disk. Older
-/// segments were closed after a sync that did not fail.
+/// It is rewritten as it was read. An fsync that failed in an earlier process leaves the data in the page cache, where it can be read but no later
+/// fsync writes it: only data that is written again is sure to reach the disk. Older segments were closed after a successful fsync.
 fn cut_tail(files: &dyn Files, dir: &Path, end: Spot) -> Result<Box<dyn File>, EngineError> {
     let path = segment_path(dir, end.segment);
     let cut = || {

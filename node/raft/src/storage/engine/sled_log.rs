@@ -97,10 +97,7 @@ impl SledLog {
         let key = match notes::journal_key(&db)? {
             Some(key) => key,
             None if journal::is_used(dir)? => {
-                let what = format!(
-                    "{} is not the one that the journal follows on",
-                    path.display()
-                );
+                let what = format!("{} does not match the journal", path.display());
                 return Err(EngineError::damaged(what));
             }
             None => notes::make_journal_key(&db)?,

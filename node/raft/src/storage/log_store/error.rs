@@ -1,4 +1,4 @@
-//! Why a node's data directory cannot be used, or can be used no longer. Each says what to do.
+//! Errors that make a node's data directory unusable. Each message includes the remedy.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::storage::engine::EngineError;
 use crate::storage::guard::Loss;
 
-/// What is wrong with the data directory.
+/// A problem with the data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// It cannot be created or written.
@@ -14,7 +14,7 @@ pub enum StoreError {
     Unusable {
         /// The data directory.
         dir: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
     /// Another process has it open.
@@ -34,20 +34,20 @@ pub enum StoreError {
         known: u32,
     },
     /// It belongs to another node, cluster or engine.
-    #[error("the data directory {} belongs to {what} {found}, but the settings say {wanted}; correct them, or choose another directory", dir.display())]
+    #[error("the data directory {} belongs to {what} {found}, but the settings have {wanted}; correct them, or choose another directory", dir.display())]
     Foreign {
         /// The data directory.
         dir: PathBuf,
         /// Which setting differs.
         what: &'static str,
-        /// What the directory says.
+        /// The directory's value.
         found: String,
-        /// What the settings say.
+        /// The value in the settings.
         wanted: String,
     },
     /// There is a log, but the file that says what was promised is gone.
     #[error(
-        "the data directory {} holds a log but no guard file, so nobody knows what this node has promised; {}",
+        "the data directory {} holds a log but no guard file, so this node's votes and acknowledgements cannot be verified; {}",
         dir.display(), advice(dir)
     )]
     GuardMissing {
@@ -65,7 +65,7 @@ pub enum StoreError {
     Guard {
         /// The guard file.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
     /// The disk holds less than this node has promised to its cluster.
@@ -76,7 +76,7 @@ pub enum StoreError {
     Lost {
         /// The data directory.
         dir: PathBuf,
-        /// What is lost.
+        /// The missing data.
         source: Loss,
     },
     /// The log cannot be read or is damaged.
@@ -84,19 +84,19 @@ pub enum StoreError {
     Unreadable {
         /// The data directory.
         dir: PathBuf,
-        /// What the engine said.
+        /// The engine's error.
         source: EngineError,
     },
-    /// A write failed. What the disk holds is unknown until the node is started again.
+    /// A write failed. The disk's content is unknown until the node is restarted.
     #[error("a write to the log failed, so the node stops; {}", mend(source.kind()))]
     Write {
-        /// What the engine said.
+        /// The engine's error.
         source: EngineError,
     },
     /// The thread that writes the log could not be started.
     #[error("start the log's writer thread")]
     Thread {
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
     /// The store was stopped.
@@ -134,7 +134,7 @@ fn mend(kind: io::ErrorKind) -> &'static str {
         }
         // After a failed sync the kernel may go on showing what never reached the disk.
         _ => {
-            "see what the kernel's log says of this disk, then start the machine again, not only the node"
+            "check the kernel's log for errors of this disk, then reboot the machine; restarting the node is not enough"
         }
     }
 }

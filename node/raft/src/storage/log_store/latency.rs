@@ -30,11 +30,11 @@ impl Pace {
         }
     }
 
-    /// Whether half of the last seconds passed in writes that took longer than `patience`.
-    pub(super) fn is_slow(&self, patience: Duration, now: Instant) -> bool {
+    /// Whether half of the last seconds were spent in writes that took longer than `timeout`.
+    pub(super) fn is_slow(&self, timeout_after: Duration, now: Instant) -> bool {
         let underway = self.underway.map(|begun| (begun, now));
         let writes = self.slow.iter().copied().chain(underway);
-        let too_long = writes.filter(|(begun, ended)| *ended - *begun > patience);
+        let too_long = writes.filter(|(begun, ended)| *ended - *begun > timeout_after);
         let lately = |at: Instant| (now - at).min(WINDOW);
         let spent: Duration = too_long
             .map(|(begun, ended)| lately(begun) - lately(ended))
@@ -47,7 +47,7 @@ impl Pace {
 mod tests {
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_millis(600);
+    const TIMEOUT: Duration = Duration::from_millis(600);
 
     fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)
@@ -68,29 +68,29 @@ mod tests {
     #[test]
     fn a_disk_is_slow_when_it_has_been_for_a_while() {
         let (pace, now) = busy(ms(700), ms(2_000));
-        assert!(!pace.is_slow(PATIENCE, now), "not for long");
+        assert!(!pace.is_slow(TIMEOUT, now), "not for long");
         let (pace, now) = busy(ms(700), ms(60_000));
-        assert!(pace.is_slow(PATIENCE, now));
+        assert!(pace.is_slow(TIMEOUT, now));
         assert!(!pace.is_slow(ms(700), now), "elections take as long");
-        assert!(pace.is_slow(PATIENCE, now + ms(2_000)));
-        assert!(!pace.is_slow(PATIENCE, now + ms(3_000)), "it has recovered");
+        assert!(pace.is_slow(TIMEOUT, now + ms(2_000)));
+        assert!(!pace.is_slow(TIMEOUT, now + ms(3_000)), "it has recovered");
         assert!(pace.slow.len() <= 9, "{}", pace.slow.len());
     }
 
     #[test]
     fn a_disk_that_is_merely_busy_is_not_slow() {
         let (pace, now) = busy(ms(20), ms(20_000));
-        assert!(pace.slow.is_empty() && !pace.is_slow(PATIENCE, now));
+        assert!(pace.slow.is_empty() && !pace.is_slow(TIMEOUT, now));
         let (pace, now) = busy(ms(500), ms(20_000));
-        assert!(!pace.is_slow(PATIENCE, now));
+        assert!(!pace.is_slow(TIMEOUT, now));
     }
 
     #[test]
     fn a_write_that_does_not_end_counts_while_it_hangs() {
         let (mut pace, now) = busy(ms(5), ms(1_000));
         pace.begin(now);
-        assert!(!pace.is_slow(PATIENCE, now + ms(2_000)));
-        assert!(pace.is_slow(PATIENCE, now + ms(3_000)));
-        assert!(pace.is_slow(PATIENCE, now + ms(300_000)));
+        assert!(!pace.is_slow(TIMEOUT, now + ms(2_000)));
+        assert!(pace.is_slow(TIMEOUT, now + ms(3_000)));
+        assert!(pace.is_slow(TIMEOUT, now + ms(300_000)));
     }
 }

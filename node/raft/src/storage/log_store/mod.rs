@@ -39,10 +39,10 @@ pub(crate) use open::{LOG_DIR, StoreConfig, hold, lock, open};
 use view::{View, size_of_entry};
 use writer::{GROUP_BYTES, GROUP_ENTRIES, Op, Request, ToIo};
 
-/// What one read takes from the log at most, so that a peer message stays small and applying streams instead of loading.
+/// The most that one read takes from the log, so that a peer message stays small and apply streams the log instead of loading it.
 const READ_BYTES: usize = 1 << 20;
 
-/// Who this data directory belongs to.
+/// The owner of a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreIdentity {
     /// The cluster.
@@ -66,7 +66,7 @@ pub(crate) struct LogStore {
     identity: Arc<StoreIdentity>,
 }
 
-/// What the handles and the writer share.
+/// The state that the handles and the writer share.
 struct Shared {
     view: Mutex<View>,
     /// `None` once the store has stopped, so that the files are closed however many handles remain.
@@ -118,9 +118,12 @@ impl LogStore {
         engine.as_ref().map_or(0, |engine| engine.within(bytes))
     }
 
-    /// Whether writes have taken longer than `patience` for a while.
-    pub(crate) fn is_slow(&self, patience: Duration) -> bool {
-        self.shared.pace.lock().is_slow(patience, Instant::now())
+    /// Whether writes have taken longer than `timeout` for a while.
+    pub(crate) fn is_slow(&self, timeout_after: Duration) -> bool {
+        self.shared
+            .pace
+            .lock()
+            .is_slow(timeout_after, Instant::now())
     }
 
     /// Whether the log has this very entry on disk. Waits for the disk; not for an async task.
@@ -142,7 +145,7 @@ impl LogStore {
         found.first().map(|entry| entry.log_id)
     }
 
-    /// What this disk holds for certain now. No later vote has been given to anybody yet.
+    /// The durable watermarks of this disk. No later vote has been sent yet.
     pub(crate) fn promised(&self) -> peer::Promised {
         let view = self.shared.view.lock();
         peer::Promised {

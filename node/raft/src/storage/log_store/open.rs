@@ -1,5 +1,5 @@
-//! Opening a data directory: take its lock, ask the guard whose it is and what was promised, open and check the log, refuse if it
-//! holds less, and only then serve.
+//! Opens a data directory: takes its lock, reads the owner and the acknowledged positions from the guard file, opens and checks the log, and refuses
+//! if the log holds less.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::files::{Files, Lock};
 use crate::membership::Member;
 use crate::storage::disk::Disk;
 use crate::storage::engine::{Batch, EngineKind, Head, LogEngine, guarded};
-use crate::storage::guard::{Guard, Promises};
+use crate::storage::guard::{Guard, GuardRecord};
 use crate::threads::Threads;
 use crate::types::NodeId;
 
@@ -26,7 +26,7 @@ const REQUESTS_WAITING: usize = 1024;
 const LOCK_FILE: &str = "lock";
 pub(crate) const LOG_DIR: &str = "log";
 
-/// Which data directory to open, and as whom.
+/// The data directory to open, and its expected owner.
 #[derive(Clone, Debug)]
 pub(crate) struct StoreConfig {
     /// Where the directory is.
@@ -35,7 +35,7 @@ pub(crate) struct StoreConfig {
     pub(crate) dir: PathBuf,
     /// Which engine keeps the log.
     pub(crate) engine: EngineKind,
-    /// The cluster that the node founds, used only if nothing has begun in the directory.
+    /// The cluster that the node founds. Used only if the directory is not initialized.
     pub(crate) cluster_id: String,
     /// The node; another one's directory is refused.
     pub(crate) node: NodeId,
@@ -46,7 +46,7 @@ pub(crate) struct StoreConfig {
 /// Opens the store, or creates it in an empty directory. Blocks for as long as the log takes to be read and checked.
 ///
 /// # Errors
-/// If the directory cannot be used, is in use, is somebody else's, is damaged, or holds less than was promised.
+/// If the directory is unusable, in use, another node's, damaged, or lacks acknowledged data.
 pub(crate) fn open(config: &StoreConfig) -> Result<LogStore, StoreError> {
     let (dir, files) = (&config.dir, &config.disk.files);
     let (lock, mut guard) = hold(config)?;
@@ -71,10 +71,10 @@ pub(crate) fn hold(config: &StoreConfig) -> Result<(Box<dyn Lock>, Guard), Store
     Ok((lock(&**files, dir)?, open_guard(config)?))
 }
 
-/// Keeps everybody else out of a data directory that is there.
+/// Locks an existing data directory.
 ///
 /// # Errors
-/// If it cannot be used, or somebody has it open.
+/// If it is unusable or locked.
 pub(crate) fn lock(files: &dyn Files, dir: &Path) -> Result<Box<dyn Lock>, StoreError> {
     let lock = files
         .lock(&dir.join(LOCK_FILE))
@@ -177,18 +177,18 @@ fn open_guard(config: &StoreConfig) -> Result<Guard, StoreError> {
         Ok(_) => return Err(StoreError::GuardMissing { dir: dir.clone() }),
     }
     sync_way_to(files, dir).map_err(StoreError::unusable(dir))?;
-    let promises = Promises {
+    let promises = GuardRecord {
         cluster_id: config.cluster_id.clone(),
         node: config.node,
         store_id: config.store_id.clone(),
         engine: config.engine.name().to_owned(),
-        ..Promises::default()
+        ..GuardRecord::default()
     };
     Guard::create(files, dir, promises)
 }
 
-/// Makes every name on the way to `dir` durable: a directory in it may have been made a moment ago, here or by whoever prepared the
-/// machine. A power cut that takes one of them away would leave an empty disk, and with it a node that remembers nothing.
+/// Fsyncs every directory on the path to `dir`, since any of them may be new, whether created here or by the installer. A power cut that lost one
+/// would leave an empty disk, and so a node that has forgotten its votes.
 fn sync_way_to(files: &dyn Files, dir: &Path) -> io::Result<()> {
     for above in dir.ancestors().skip(1) {
         let is_here = above.as_os_str().is_empty();
@@ -210,14 +210,14 @@ fn is_foreign(error: &io::Error) -> bool {
     )
 }
 
-/// Once a node has begun, its directory is the authority on who it is and which cluster it is of. Before that the settings are.
+/// Once a directory is initialized, it decides the node's id and cluster. Before that the settings do.
 fn settle_owner(config: &StoreConfig, guard: &mut Guard, head: &Head) -> Result<(), StoreError> {
     let promises = guard.promises();
     let (is_same_node, is_same_cluster) = (
         promises.node == config.node,
         promises.cluster_id == config.cluster_id,
     );
-    if promises.has_begun() || !head.is_empty() {
+    if promises.is_initialized() || !head.is_empty() {
         return if is_same_node {
             Ok(())
         } else {
@@ -247,16 +247,18 @@ fn foreign(
     }
 }
 
-/// Whose data directory `dir` is, whether or not somebody has it open; `None` if no node has begun there.
+/// The owner of `dir`, even while another process has it open; `None` if it is not initialized.
 ///
 /// # Errors
 /// If what the directory says cannot be read, or was written by a newer version.
 pub fn identity(files: &dyn Files, dir: &Path) -> Result<Option<StoreIdentity>, StoreError> {
     let promises = Guard::peek(files, dir)?;
-    Ok(promises.filter(Promises::has_begun).map(identity_of))
+    Ok(promises
+        .filter(GuardRecord::is_initialized)
+        .map(identity_of))
 }
 
-fn identity_of(promises: Promises) -> StoreIdentity {
+fn identity_of(promises: GuardRecord) -> StoreIdentity {
     StoreIdentity {
         cluster_id: promises.cluster_id,
         node: promises.node,

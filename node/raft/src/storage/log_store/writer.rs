@@ -1,5 +1,5 @@
-//! The one who writes: a thread of its own, or a task where there are no threads. It takes everything that waits, folds it into one batch, makes that durable with one flush, and
-//! then tells all who waited. Batches form by themselves while the previous flush runs.
+//! The log's writer: a thread, or a task where there are no threads. It combines all waiting writes into one batch, makes that durable with one
+//! fsync, and then notifies their callers. Batches form while the previous fsync runs.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ const HIGH_WATER_EVERY: u32 = 64;
 /// Group commits between two measurements of the disk space.
 const MEASURE_EVERY: u32 = 1024;
 
-/// Told when its change is durable, or never will be.
+/// Notified when its change is durable, or has failed.
 pub(super) type Waiter = IOFlushed<Types>;
 
 /// A change that waits for the writer.
@@ -60,7 +60,7 @@ pub(super) struct Writer {
     pub(super) lock: Box<dyn Lock>,
 }
 
-/// What one flush makes durable.
+/// The writes of one fsync.
 #[derive(Default)]
 struct Group {
     batch: Batch,
@@ -74,7 +74,7 @@ struct Group {
 }
 
 impl Writer {
-    /// Serves until it is told to stop or nobody is left to tell it; then leaves everything durable and lets go.
+    /// Serves until it is stopped or all handles are dropped; then makes everything durable and releases the directory.
     pub(super) async fn run(mut self) {
         let mut carried = None;
         let mut commits: u32 = 0;
@@ -91,7 +91,7 @@ impl Writer {
             commits = commits.wrapping_add(1);
             let lowered = group.batch.truncate_from.is_some();
             self.shared.pace.lock().begin(Instant::now());
-            let promised = self.promise_vote(&mut group).await;
+            let promised = self.record_vote(&mut group).await;
             let written = promised.and_then(|()| self.write(&mut group));
             self.disk.simulate_latency().await;
             self.shared.pace.lock().end(Instant::now());
@@ -138,7 +138,7 @@ impl Writer {
 
     /// Writes a vote to the guard, and acknowledges it: a node that starts takes the newer of the guard's vote and the log's. So an election waits
     /// for one fsync on each side, and the log's copy follows.
-    async fn promise_vote(&mut self, group: &mut Group) -> Result<(), StoreError> {
+    async fn record_vote(&mut self, group: &mut Group) -> Result<(), StoreError> {
         let Some(vote) = group.vote else {
             return Ok(());
         };
@@ -262,13 +262,13 @@ impl Writer {
         let error = Arc::new(error);
         tracing::error!(
             error = &*error as &dyn std::error::Error,
-            "the log cannot be written any more; this node has to stop"
+            "the log can no longer be written; stopping"
         );
         self.fatal.send_replace(Some(Arc::clone(&error)));
         error
     }
 
-    /// After a failure: nothing is written any more, and nobody waits in vain.
+    /// After a failure: writes nothing more, and fails every waiting and later write.
     async fn refuse_all(mut self, carried: Option<Request>) {
         let error = self
             .fatal

@@ -1,4 +1,4 @@
-//! One snapshot file: what it is, then the state in checked blocks, then what there should have been.
+//! The format of a snapshot file: a header, the state in checksummed blocks, and a trailer that describes them.
 //!
 //! ```text
 //! magic (8) | header length, header CRC (4 + 4) | header
@@ -15,7 +15,7 @@ use prost::Message;
 use quorate_core::{State, snapshot};
 use quorate_proto::peer;
 
-use super::Moment;
+use super::AppliedState;
 use crate::convert::{
     ConvertError, from_log_id, from_stored_membership, to_log_id, to_stored_membership,
 };
@@ -55,13 +55,13 @@ pub(crate) enum FileError {
     },
 }
 
-/// What a snapshot says of itself.
+/// A snapshot's header.
 #[derive(Clone, Debug)]
 pub(crate) struct Header {
     /// The cluster it belongs to.
     pub(crate) cluster: String,
     /// The moment it shows.
-    pub(crate) moment: Moment,
+    pub(crate) moment: AppliedState,
 }
 
 /// Writes a whole file and waits until it is on disk. Its directory entry is the caller's business.
@@ -137,7 +137,7 @@ fn read_header(input: &mut impl Read) -> Result<Header, FileError> {
         to_stored_membership(header.membership.unwrap_or_default()).map_err(FileError::Header)?;
     Ok(Header {
         cluster: header.cluster_id,
-        moment: Moment {
+        moment: AppliedState {
             last: header.last.map(to_log_id),
             membership,
         },
@@ -290,20 +290,20 @@ impl<R: Read> BlockReader<R> {
     /// The state ended: so must the file, with the footer of exactly what was read.
     pub(crate) fn finish(mut self) -> io::Result<()> {
         if self.used < self.block.len() {
-            return Err(damaged("there is more than the state in it"));
+            return Err(damaged("it has data after the state"));
         }
         if !self.ended {
             self.next_block()?;
         }
         if !self.ended {
-            return Err(damaged("there is more than the state in it"));
+            return Err(damaged("it has data after the state"));
         }
         if read_array::<12>(&mut self.input)? != footer(self.total) {
-            return Err(damaged("its end does not fit what came before"));
+            return Err(damaged("its trailer does not match its content"));
         }
         match self.input.read(&mut [0])? {
             0 => Ok(()),
-            _ => Err(damaged("something follows its end")),
+            _ => Err(damaged("it has data after its trailer")),
         }
     }
 }

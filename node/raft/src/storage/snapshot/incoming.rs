@@ -1,8 +1,8 @@
-//! What arrives of another node's snapshot. It stays when the transfer breaks off, also over a restart, and the next transfer of the same snapshot
-//! goes on behind it; a whole one is handed on to be checked and installed.
+//! A snapshot that is being received. The partial file survives an interrupted transfer and a restart, and the next transfer of the same snapshot
+//! resumes after it. A complete one is verified and installed.
 //!
-//! The same moment may be written differently by another node, or another version. So the sender compares a checksum of what is here with its own file
-//! before it goes on, and what a power cut left of it needs no sync.
+//! Another node or version may encode the same state differently. So the sender compares a checksum of the partial file with its own before it
+//! resumes, and the partial file needs no fsync.
 
 use std::io;
 use std::path::PathBuf;
@@ -34,7 +34,7 @@ pub(crate) fn checksum(file: &dyn File, bytes: u64) -> io::Result<u32> {
 }
 
 impl Snapshots {
-    /// What is here of the snapshot that ends with `last`, but not whole.
+    /// The partial file of the snapshot that ends with `last`.
     pub(crate) async fn held(&self, last: Option<LogId>) -> io::Result<peer::SnapshotHeldReply> {
         let (this, path) = (self.clone(), self.partial(last));
         let held = self.disk().spawn_blocking(move || {
@@ -51,8 +51,8 @@ impl Snapshots {
         held.await?
     }
 
-    /// Takes in the snapshot that ends with `last`, behind the first `offset` bytes, which are here. Whoever was taking one in can do so no more: its
-    /// sender has given up, or is no leader any more.
+    /// Receives the snapshot that ends with `last`, after the first `offset` bytes, which are already here. This cancels an earlier transfer, whose
+    /// sender has given up or no longer leads.
     pub(crate) async fn take(&self, last: Option<LogId>, offset: u64) -> io::Result<Arrival> {
         let (this, path) = (self.clone(), self.partial(last));
         let begun = self.disk().spawn_blocking(move || {
@@ -67,7 +67,7 @@ impl Snapshots {
             };
             let file = this.files().open(&path, how)?;
             if file.len()? < offset {
-                let why = "less of the snapshot is here than its sender counts on";
+                let why = "the receiver has less of the snapshot than the sender expects";
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
             }
             file.set_len(offset)?;
@@ -158,11 +158,11 @@ fn is_its_turn(turn: u64, newest: u64) -> io::Result<()> {
     if turn == newest {
         Ok(())
     } else {
-        Err(io::Error::other("another transfer has begun since"))
+        Err(io::Error::other("a newer snapshot transfer has started"))
     }
 }
 
-/// A received file that nobody has taken over yet; removed when it is dropped.
+/// A received file that is not installed yet; removed when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Incoming {
     files: Arc<dyn Files>,

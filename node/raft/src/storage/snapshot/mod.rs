@@ -1,8 +1,8 @@
-//! Snapshots: the whole state in one checked file, so that the log before it can go and a node that is far behind can be given it.
+//! Snapshots: the whole state in one checksummed file, so that the log before it can be compacted and a lagging node can catch up.
 //!
-//! A snapshot gets its name, which carries its position, by a rename after its bytes are on disk, and each file says what it is and checks itself.
-//! The catalogue, kept beside the log, then notes how far snapshots reach: a directory that holds less has lost what the log was shortened for.
-//! Two are kept: the newest, and the one before it. Should the newest be damaged, a start goes back to that one, if the log still reaches so far.
+//! A snapshot gets its name, which includes its position, by a rename after its bytes are fsynced. Each file has its own header and checksums. The
+//! catalogue, stored beside the log, then records how far snapshots reach: a directory that holds less has lost data that the log no longer has. The
+//! newest two are kept. If the newest is damaged, a start falls back to the other, provided that the log still reaches back to it.
 
 mod file;
 mod first;
@@ -33,15 +33,15 @@ pub(crate) use file::{
 pub(crate) use first::write_first;
 pub(crate) use incoming::{Arrival, Incoming, checksum};
 pub use policy::LogLimits;
-pub(crate) use policy::LogSight;
+pub(crate) use policy::LogUsage;
 
 /// How many snapshots stay: the newest, and the one before it, for a start that finds the newest damaged.
 const KEPT: usize = 2;
 /// Names of complete snapshots end so.
 const SUFFIX: &str = ".snapshot";
-/// Names of files that are being written or received begin so. What is left of them is removed at start, but for what a transfer can go on behind.
+/// The prefix of files that are being written or received. They are removed at start, except a partial transfer that can resume.
 const UNFINISHED: &str = "unfinished-";
-/// The name of the newest snapshot that was found damaged and could be done without begins so; it is there for whoever wants to know why.
+/// The prefix given to the newest snapshot that was found damaged and was not needed. It is kept for diagnosis.
 const DAMAGED: &str = "damaged-";
 
 /// Reading or writing snapshots failed.
@@ -50,7 +50,7 @@ pub(crate) enum SnapshotError {
     /// The file system refused.
     #[error("{doing} {path}")]
     Io {
-        /// What was being done.
+        /// The operation that failed.
         doing: &'static str,
         /// To which file or directory.
         path: PathBuf,
@@ -62,7 +62,7 @@ pub(crate) enum SnapshotError {
     Damaged {
         /// Which.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The damage.
         source: FileError,
     },
     /// A snapshot is damaged, and what it held is nowhere else on this disk.
@@ -73,7 +73,7 @@ pub(crate) enum SnapshotError {
     Irreparable {
         /// Which.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The damage.
         source: Box<SnapshotError>,
     },
     /// The directory holds less than the catalogue knows.
@@ -92,9 +92,9 @@ pub(crate) enum SnapshotError {
 /// The catalogue's entry for how far snapshots reach.
 pub(crate) const CATALOGUED: &str = "snapshot";
 
-/// What a snapshot holds, and of which moment.
+/// A state with its log position and membership.
 #[derive(Clone, Debug)]
-pub(crate) struct Moment {
+pub(crate) struct AppliedState {
     /// The last entry in it.
     pub(crate) last: Option<LogId>,
     /// The membership at that entry.
@@ -103,9 +103,9 @@ pub(crate) struct Moment {
 
 /// A snapshot on this node's disk.
 #[derive(Clone, Debug)]
-pub(crate) struct Kept {
+pub(crate) struct Watermarks {
     /// Of which moment.
-    pub(crate) moment: Moment,
+    pub(crate) moment: AppliedState,
     /// The file.
     pub(crate) file: SnapshotFile,
 }
@@ -120,7 +120,7 @@ struct Shared {
     disk: Disk,
     directory: PathBuf,
     cluster: String,
-    newest: Mutex<Option<Kept>>,
+    newest: Mutex<Option<Watermarks>>,
     /// Counts the snapshots that other nodes began to send: only the last of them may write here.
     turn: Mutex<u64>,
 }
@@ -128,10 +128,10 @@ struct Shared {
 /// A snapshot that cannot be read, and why.
 type Damage = (PathBuf, SnapshotError);
 /// A snapshot that can be read, and what is in it.
-type Sound = (Kept, State);
+type Sound = (Watermarks, State);
 
 impl Snapshots {
-    /// Opens the directory, and reads the newest sound snapshot in it where there is one. What was in a newer one must be in `log`.
+    /// Opens the directory, and reads the newest intact snapshot if there is one. `log` must cover any newer one.
     pub(crate) fn open(
         disk: Disk,
         directory: &Path,
@@ -173,8 +173,8 @@ impl Snapshots {
         Ok((this, state))
     }
 
-    /// The newest snapshot that can be read, and the newest that is damaged, if that is newer. What is whole and cannot be read was written by
-    /// another program, which is not damage.
+    /// The newest readable snapshot, and the newest damaged one if that is newer. An intact file that cannot be decoded was written by another
+    /// version, which is not damage.
     fn newest_sound(
         &self,
         mut names: Vec<String>,
@@ -216,7 +216,7 @@ impl Snapshots {
             return Ok(());
         };
         let error = &damage as &dyn std::error::Error;
-        tracing::error!(path = %path.display(), error, "a snapshot is damaged; an older one and the log make up for it. Look after this disk");
+        tracing::error!(path = %path.display(), error, "a snapshot is damaged, and was recovered from an older one and the log. Check this disk");
         let (files, directory) = (self.files(), &self.shared.directory);
         for name in files.list(directory)? {
             if name.starts_with(DAMAGED) {
@@ -234,12 +234,16 @@ impl Snapshots {
     }
 
     /// The newest snapshot.
-    pub(crate) fn newest(&self) -> Option<Kept> {
+    pub(crate) fn newest(&self) -> Option<Watermarks> {
         self.shared.newest.lock().clone()
     }
 
     /// Writes `state` as the snapshot of `moment`. Takes seconds for a large one; not for an async task.
-    pub(crate) fn write(&self, state: &State, moment: Moment) -> Result<Kept, SnapshotError> {
+    pub(crate) fn write(
+        &self,
+        state: &State,
+        moment: AppliedState,
+    ) -> Result<Watermarks, SnapshotError> {
         let path = self.unfinished("own", &moment);
         let header = Header {
             cluster: self.shared.cluster.clone(),
@@ -283,7 +287,7 @@ impl Snapshots {
     }
 
     /// Takes in a snapshot that another node sent: checks it, reads it, and makes it one of ours.
-    pub(crate) fn take_in(&self, received: &Path) -> Result<(Kept, State), SnapshotError> {
+    pub(crate) fn take_in(&self, received: &Path) -> Result<(Watermarks, State), SnapshotError> {
         let (kept, state) = self.read(received)?;
         if received.parent() == Some(&*self.shared.directory) && !is_unfinished(received) {
             return Ok((kept, state));
@@ -300,13 +304,13 @@ impl Snapshots {
         &*self.shared.disk.files
     }
 
-    fn unfinished(&self, kind: &str, moment: &Moment) -> PathBuf {
+    fn unfinished(&self, kind: &str, moment: &AppliedState) -> PathBuf {
         self.shared
             .directory
             .join(format!("{UNFINISHED}{kind}-{}", name(moment.last)))
     }
 
-    fn read(&self, path: &Path) -> Result<(Kept, State), SnapshotError> {
+    fn read(&self, path: &Path) -> Result<(Watermarks, State), SnapshotError> {
         let damaged = |source| SnapshotError::Damaged {
             path: path.to_owned(),
             source,
@@ -319,7 +323,7 @@ impl Snapshots {
             }));
         }
         Ok((
-            Kept {
+            Watermarks {
                 moment: header.moment,
                 file: SnapshotFile {
                     path: path.to_owned(),
@@ -331,7 +335,7 @@ impl Snapshots {
     }
 
     /// Gives a complete, synced file its name, and lets the oldest go.
-    fn adopt(&self, written: &Path, moment: Moment) -> Result<Kept, SnapshotError> {
+    fn adopt(&self, written: &Path, moment: AppliedState) -> Result<Watermarks, SnapshotError> {
         let directory = &self.shared.directory;
         let path = directory.join(name(moment.last));
         let at = |doing| {
@@ -348,7 +352,7 @@ impl Snapshots {
         files
             .sync_dir(directory)
             .map_err(at("sync the directory of"))?;
-        let kept = Kept {
+        let kept = Watermarks {
             moment,
             file: SnapshotFile {
                 path: path.clone(),
@@ -367,14 +371,14 @@ impl Snapshots {
         Ok(kept)
     }
 
-    /// Removes all but the newest, and what has arrived of older ones. What cannot be removed costs space, not safety.
+    /// Removes all but the newest, and partial transfers of older ones. A failed removal costs space, not safety.
     fn forget_old(&self) {
         let Ok(names) = names(self.files(), &self.shared.directory) else {
             return;
         };
         let newest = names.last().map(String::as_str);
         if let Err(error) = self.forget_partials(|arriving| Some(arriving) > newest) {
-            tracing::warn!(%error, "what had arrived of an old snapshot could not be removed");
+            tracing::warn!(%error, "an incomplete old snapshot could not be removed");
         }
         let surplus = names.len().saturating_sub(KEPT);
         for name in &names[..surplus] {

@@ -1,4 +1,4 @@
-//! When a snapshot is due, and how much of the log may stay behind it. Decided here, acted on by the periodic tick.
+//! Decides when a snapshot is due, and how much of the log is kept before it. The periodic tick acts on it.
 //!
 //! Snapshots by the number of entries are openraft's part (`ConsensusConfig::snapshot_every`). But entries may be of a hundred bytes or of a
 //! million: what the log takes on disk and in memory, and how long a start has to read it, is bounded here.
@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-/// What a log may come to.
+/// The limits of the log's size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogLimits {
     /// Bytes of log after which a snapshot is due, however few the entries, unless the last one is larger.
@@ -47,7 +47,7 @@ impl Default for LogLimits {
 
 /// A log as it stands. Indexes are 0 where there is none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct LogSight {
+pub(crate) struct LogUsage {
     /// Up to here entries were given up.
     pub(crate) purged: u64,
     /// The last entry in the newest snapshot.
@@ -62,7 +62,7 @@ pub(crate) struct LogSight {
     pub(crate) kept_from: u64,
 }
 
-impl LogSight {
+impl LogUsage {
     /// Why a snapshot is due now, if one is.
     pub(crate) fn snapshot_due(&self, limits: &LogLimits) -> Option<&'static str> {
         let is_news = self.applied > self.snapshot;
@@ -93,7 +93,7 @@ mod tests {
         snapshots: 1,
     };
     /// 50 entries behind the snapshot, 30 before it; all of it light and young.
-    const CALM: LogSight = LogSight {
+    const CALM: LogUsage = LogUsage {
         purged: 50,
         snapshot: 100,
         age: Duration::from_secs(5),
@@ -106,8 +106,8 @@ mod tests {
     fn a_light_young_log_is_left_alone() {
         assert_eq!(CALM.snapshot_due(&LIMITS), None);
         assert_eq!(CALM.purge_due(), None);
-        assert_eq!(LogSight::default().snapshot_due(&LIMITS), None);
-        assert_eq!(LogSight::default().purge_due(), None);
+        assert_eq!(LogUsage::default().snapshot_due(&LIMITS), None);
+        assert_eq!(LogUsage::default().purge_due(), None);
     }
 
     #[test]
@@ -119,11 +119,11 @@ mod tests {
 
     #[test]
     fn heavy_entries_since_the_snapshot_call_for_the_next() {
-        let at = |fresh_from| LogSight { fresh_from, ..CALM };
+        let at = |fresh_from| LogUsage { fresh_from, ..CALM };
         assert_eq!(at(101).snapshot_due(&LIMITS), None, "just within");
         assert_eq!(at(102).snapshot_due(&LIMITS), Some("bytes of log"));
-        // What is not applied yet cannot be in a snapshot.
-        let waiting = LogSight {
+        // A snapshot holds only applied entries.
+        let waiting = LogUsage {
             applied: 100,
             ..at(120)
         };
@@ -132,12 +132,12 @@ mod tests {
 
     #[test]
     fn an_old_snapshot_is_followed_by_another_only_if_anything_is_new() {
-        let old = LogSight {
+        let old = LogUsage {
             age: LIMITS.age,
             ..CALM
         };
         assert_eq!(old.snapshot_due(&LIMITS), Some("time"));
-        let idle = LogSight {
+        let idle = LogUsage {
             applied: old.snapshot,
             ..old
         };
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn a_heavy_log_is_given_up_as_far_as_a_snapshot_has_it() {
-        let at = |kept_from| LogSight { kept_from, ..CALM };
+        let at = |kept_from| LogUsage { kept_from, ..CALM };
         assert_eq!(at(71).purge_due(), Some(70));
         assert_eq!(at(51).purge_due(), None, "it is purged up to 50");
         assert_eq!(at(125).purge_due(), Some(100));

@@ -1,4 +1,4 @@
-//! Transfers that go on where they broke off, and starts that find a damaged snapshot.
+//! Transfers that resume after an interruption, and starts that find a damaged snapshot.
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
@@ -75,8 +75,8 @@ fn id(index: u64) -> LogId {
     LogId::new_term_index(1, index)
 }
 
-fn moment(last: u64) -> Moment {
-    Moment {
+fn moment(last: u64) -> AppliedState {
+    AppliedState {
         last: Some(id(last)),
         membership: StoredMembership::default(),
     }

@@ -1,4 +1,4 @@
-//! What is owed, and how it is rendered: pure.
+//! Assignment deltas and their rendering. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +10,10 @@ use quorate_proto::agent as wire;
 
 use super::{World, arn_scope, instance, observe, register, session, start, stop, task};
 use crate::dispatch::assignment::{deltas, full_set};
-use crate::dispatch::delta::{AssignmentDelta, Sent, Standing, delta, owed_of, standing};
+use crate::dispatch::delta::{AssignmentDelta, Sent, Standing, delta, delta_of, standing};
 
 #[test]
-fn a_new_stream_is_owed_what_is_live_and_nothing_else() {
+fn a_new_stream_gets_only_live_tasks() {
     let mut world = World::new();
     for (number, on) in [(1, 1), (2, 1), (3, 2)] {
         world.apply(start(number, instance(on))).unwrap();
@@ -77,12 +77,12 @@ fn an_assignment_has_the_overrides_the_ports_and_the_fencing_token() {
 }
 
 #[test]
-fn a_task_is_told_once_stopped_once_and_forgotten_once() {
+fn a_task_is_assigned_once_stopped_once_and_forgotten_once() {
     let mut world = World::new();
     let mut sent = Sent::default();
     let mut next = |world: &World| {
         let tasks = BTreeSet::from([task(1)]);
-        let delta = owed_of(&world.state, instance(1), &sent, &tasks);
+        let delta = delta_of(&world.state, instance(1), &sent, &tasks);
         sent.note(&delta);
         delta
     };
@@ -103,7 +103,7 @@ fn a_task_is_told_once_stopped_once_and_forgotten_once() {
 }
 
 #[test]
-fn what_the_agent_said_itself_is_no_news_to_it() {
+fn an_agent_s_own_report_is_not_sent_back() {
     let mut world = World::new();
     let is_told = |world: &mut World, command| {
         world.apply(command).unwrap();
@@ -147,7 +147,7 @@ fn many_assignments_go_out_in_small_pieces_that_do_not_repeat_the_definition() {
 }
 
 #[test]
-fn a_session_stands_until_the_state_says_otherwise() {
+fn a_session_lasts_until_the_state_ends_it() {
     let mut world = World::new();
     let now = |world: &World| standing(&world.state, instance(1), session(1));
     assert_eq!(now(&world), Standing::Current);
@@ -215,7 +215,7 @@ proptest! {
             // Rejections are part of the story: they change nothing.
             let _ = world.apply(command);
             if look {
-                let delta = owed_of(&world.state, instance(1), &sent, &std::mem::take(&mut world.news));
+                let delta = delta_of(&world.state, instance(1), &sent, &std::mem::take(&mut world.news));
                 sent.note(&delta);
                 deltas(&world.state, &arn_scope(), &delta, false).into_iter().for_each(|delta| listener.hear(delta));
                 prop_assert_eq!(&listener, &Listener::of_full_set(&world.state));

@@ -18,7 +18,7 @@ use quorate_core::{
     ArnScope, Change, Command, Entry, Item, Millis, Outcome, State, apply, samples,
 };
 
-use super::delta::is_news;
+use super::delta::needs_delivery;
 
 fn arn_scope() -> ArnScope {
     ArnScope {
@@ -198,7 +198,7 @@ impl World {
         let mut applied = apply(&mut self.state, index, &entry);
         for change in applied.changes {
             if let Change::Task { task, .. } = change
-                && is_news(&self.state, &task, index)
+                && needs_delivery(&self.state, &task, index)
             {
                 self.news.insert(task);
             }

@@ -1,4 +1,4 @@
-//! One real node on loopback, and an agent that speaks the protocol by hand.
+//! One real node on loopback, and a hand-driven agent.
 
 use std::time::Duration;
 
@@ -21,11 +21,11 @@ use super::arn_scope;
 use crate::dispatch::Dispatch;
 
 /// How long anything here may take: the machines that run it are busy.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until the node's state is as `fact` says.
 pub(super) async fn eventually(node: &Node, what: &str, fact: impl Fn(&State) -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !fact(&node.consensus.state()) {
         assert!(Instant::now() < deadline, "not in time: {what}");
         sleep(Duration::from_millis(10)).await;
@@ -89,7 +89,7 @@ impl Node {
         };
         let proposed = self
             .consensus
-            .submit(vec![item], Instant::now() + PATIENCE)
+            .submit(vec![item], Instant::now() + TIMEOUT)
             .await
             .unwrap();
         proposed.outcomes.into_iter().next().unwrap()
@@ -134,7 +134,7 @@ impl Agent {
 
     /// The next word, or none where the node closed the stream.
     pub(super) async fn next(&mut self) -> Option<to_agent::Body> {
-        let word = timeout(PATIENCE, self.hear.message()).await;
+        let word = timeout(TIMEOUT, self.hear.message()).await;
         let word = word.expect("the node says something in time").unwrap();
         word.map(|word| word.body.unwrap())
     }

@@ -3,7 +3,7 @@
 use quorate_core::Command;
 use quorate_core::state::{InstanceStatus, TaskStatus};
 use quorate_proto::agent as wire;
-use quorate_proto::agent::from_agent::Body as Say;
+use quorate_proto::agent::from_agent::Body as Outbox;
 use quorate_proto::agent::refused::Code;
 use quorate_proto::agent::to_agent::Body as Hear;
 
@@ -25,8 +25,8 @@ fn registration(session: u128, instance_id: &str) -> wire::Register {
     }
 }
 
-fn report(seq: u64, number: u128, status: &str) -> Say {
-    Say::Report(report_of(seq, number, status))
+fn report(seq: u64, number: u128, status: &str) -> Outbox {
+    Outbox::Report(report_of(seq, number, status))
 }
 
 fn report_of(seq: u64, number: u128, status: &str) -> wire::Report {
@@ -99,7 +99,7 @@ async fn a_task_is_assigned_reported_stopped_and_forgotten() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_does_not_wait_for_acknowledgements_has_them_with_a_heartbeat() {
+async fn acknowledgements_that_are_not_awaited_come_with_a_heartbeat() {
     let node = Node::start().await;
     let (mut agent, id) = registered(&node, 1, "").await;
     node.submit(1, define_web()).await.unwrap();
@@ -110,7 +110,7 @@ async fn who_does_not_wait_for_acknowledgements_has_them_with_a_heartbeat() {
         (2, "RUNNING", TaskStatus::Running),
     ] {
         agent
-            .say(Say::Report(wire::Report {
+            .say(Outbox::Report(wire::Report {
                 goes_on: true,
                 ..report_of(seq, 1, status)
             }))
@@ -127,7 +127,7 @@ async fn who_does_not_wait_for_acknowledgements_has_them_with_a_heartbeat() {
     // A session hears of what is committed a moment after the state shows it.
     let mut acknowledged = 0;
     while acknowledged < 2 {
-        agent.say(Say::Heartbeat(heartbeat.clone())).await;
+        agent.say(Outbox::Heartbeat(heartbeat.clone())).await;
         let mut heard = agent.next_but_nodes().await;
         if let Some(Hear::Ack(ack)) = heard {
             assert!(ack.seq > acknowledged);
@@ -168,7 +168,7 @@ async fn an_agent_that_comes_back_finds_its_instance_and_its_tasks() {
     let (mut newest, _) = registered(&node, 3, &id).await;
     assert_eq!(back.refused().await.0, Code::Superseded);
     newest
-        .say(Say::Heartbeat(wire::Heartbeat {
+        .say(Outbox::Heartbeat(wire::Heartbeat {
             sent_ms: 7,
             ..wire::Heartbeat::default()
         }))
@@ -212,7 +212,7 @@ async fn refusals_say_what_to_do() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_the_state_says_of_a_session_ends_its_stream() {
+async fn a_change_of_the_session_in_the_state_ends_its_stream() {
     let node = Node::start().await;
     let (mut agent, id) = registered(&node, 1, "").await;
     let instance = id.parse().unwrap();

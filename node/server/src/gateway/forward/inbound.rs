@@ -33,7 +33,7 @@ where
     .boxed()
 }
 
-/// Serves until the other node leaves. Nobody waits for what is under way then.
+/// Serves until the other node disconnects. Calls in flight are then abandoned.
 async fn serve<F, A>(mut calls: Streaming<Calls>, messages: mpsc::Sender<Answers>, execute: F)
 where
     F: FnOnce(SubmitRequest) -> A + Clone + Send + 'static,
@@ -68,7 +68,7 @@ where
     }
 }
 
-/// Answers one call. Should that panic, its caller hears at once that nobody knows what came of it.
+/// Answers one call. If that panics, its caller gets an unknown outcome at once.
 async fn answer(
     number: u64,
     carrying: impl Future<Output = SubmitReply>,
@@ -79,6 +79,6 @@ async fn answer(
         outcome_unknown: true,
         ..SubmitReply::default()
     });
-    // It fails when the line is over, and then nobody waits.
+    // It fails once the stream has ended, and then no caller waits.
     let _ = answered.send(SubmitReply { number, ..reply }).await;
 }

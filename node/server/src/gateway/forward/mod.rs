@@ -1,6 +1,6 @@
-//! One stream for all calls that a node passes on to a leader, for as long as both are there. Sent by itself, a call costs headers, a stream of its
-//! own, and a dozen wake-ups at either end. Here whatever waits when its sender turns travels as one message, without any timer: alone when it is
-//! quiet, many at once under load. Answers come back in the same way, each as soon as it is there, and find their callers by number.
+//! One stream for all calls that a node forwards to the leader, for as long as both run. Sent alone, a call costs headers, a stream and a dozen
+//! wake-ups at each end. Here all calls that are waiting when the sender runs travel as one message, without a timer: singly when idle, many at once
+//! under load. Responses return in the same way as they complete, and are matched to callers by number.
 //!
 //! `outbound` is the end of the node that was called, `inbound` that of the leader. What a call means is known to neither.
 
@@ -13,9 +13,9 @@ use tokio::task::yield_now;
 pub(super) use self::inbound::take;
 pub(super) use self::outbound::{Lines, Passed};
 
-/// Calls, or answers, that wait for the next message. Whoever finds no room waits with what he has.
+/// Calls, or responses, that wait for the next message. Further senders block.
 const WAITING: usize = 1024;
-/// Messages between a line and its connection: one that is being taken, and the next. What comes meanwhile goes into the one behind them, together.
+/// Messages between a stream and its connection: the one being sent, and the next. Whatever arrives meanwhile is batched into the one after them.
 const MESSAGES_AHEAD: usize = 2;
 /// Bodies of so many bytes make a message full: with one more of the greatest size it is still what gRPC takes.
 const MESSAGE_BYTES: usize = 1 << 20;

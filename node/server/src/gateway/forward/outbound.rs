@@ -1,4 +1,4 @@
-//! The end of a line at the node that was called: passes calls on to whoever leads, and gives each answer to whoever waits for it.
+//! The forwarding node's end of the stream: sends calls to the leader, and routes each response to its caller.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tonic::{Code, Streaming};
 
 use super::{MESSAGES_AHEAD, WAITING, gather, turn};
 
-/// What gRPC is told to take: an answer of the size that one by itself may have, and a full message before it.
+/// gRPC's message limit: one response of the greatest size, plus a full message before it.
 const ANSWERS_BYTES: usize = 8 << 20;
 /// A leader whose program knows no lines is asked again after this: by then it may run another.
 const ASK_AGAIN: Duration = Duration::from_secs(60);
@@ -30,21 +30,20 @@ pub(in super::super) enum Passed {
     Answered(SubmitReply),
     /// The leader never heard of it.
     Unsent,
-    /// The line broke after the call had left: nobody knows what came of it.
+    /// The stream broke after the call was sent, so the outcome is unknown.
     Lost,
     /// The leader's program is of before there were lines. The call was not sent, and has to go by itself.
     ByItself(SubmitRequest),
 }
 
-/// Who leads, and the term.
-type Office = (NodeId, u64);
+/// The leader and its term.
+type LeaderTerm = (NodeId, u64);
 
-/// The line of this node to whoever leads. Each term has a line of its own, and so has each connection: who leads again may be somewhere else, and
-/// run another program.
+/// This node's stream to the leader. Each term and each connection has its own, because a node that leads again may have another address and version.
 pub(in super::super) struct Lines {
     /// Where lines run.
     runtime: Handle,
-    now: Mutex<Option<(Office, Arc<Line>)>>,
+    now: Mutex<Option<(LeaderTerm, Arc<Line>)>>,
 }
 
 impl Lines {
@@ -77,7 +76,7 @@ impl Lines {
     }
 }
 
-/// A line to a leader. It ends when nobody holds it any more.
+/// A stream to a leader. It ends when its last handle is dropped.
 pub(in super::super) struct Line {
     calls: mpsc::Sender<Waiting>,
     _carrying: AbortOnDropHandle<()>,
@@ -98,7 +97,7 @@ impl Line {
         }
     }
 
-    /// Passes a call on and waits for what comes of it. Whoever stops waiting gives the call up.
+    /// Forwards a call and waits for its result. Dropping the future cancels the call.
     pub(in super::super) async fn pass_on(&self, call: SubmitRequest) -> Passed {
         let (answer, answered) = oneshot::channel();
         if self.calls.send(Waiting { call, answer }).await.is_err() {
@@ -121,10 +120,10 @@ async fn carry(wire: Wire, mut waiting: mpsc::Receiver<Waiting>) {
             let _ = timeout(ASK_AGAIN, give_back(&mut waiting, unsent)).await;
         }
         Err(status) => {
-            tracing::debug!(code = ?status.code(), message = status.message(), "no line to the leader");
+            tracing::debug!(code = ?status.code(), message = status.message(), "there is no connection to the leader");
         }
     }
-    // Who comes from now on makes another line.
+    // Later callers open a new stream.
     waiting.close();
     give_back(&mut waiting, unsent).await;
 }
@@ -135,7 +134,7 @@ async fn give_back(waiting: &mut mpsc::Receiver<Waiting>, unsent: fn(SubmitReque
     }
 }
 
-/// Who has no answer when this ends has lost his call.
+/// A call that has no response when this ends has an unknown outcome.
 async fn converse(
     messages: &mpsc::Sender<Calls>,
     mut answers: Streaming<Answers>,
@@ -162,7 +161,7 @@ async fn converse(
     }
 }
 
-/// Who waits for an answer, by the number of the call.
+/// The waiting callers, by the number of the call.
 #[derive(Default)]
 struct Callers {
     last: u64,
@@ -170,8 +169,8 @@ struct Callers {
 }
 
 impl Callers {
-    /// Numbers these calls, but for those that nobody waits for any more, and says which of the earlier ones are given up. Where no other call
-    /// follows, the leader is not told: their own deadlines end them.
+    /// Numbers these calls, except those whose callers have given up, and lists the earlier ones that were cancelled. If no further call follows, the
+    /// leader is not notified: their own deadlines end them.
     fn message(&mut self, taken: Vec<Waiting>) -> Calls {
         let mut given_up = Vec::new();
         self.waiting.retain(|number, caller| {

@@ -1,4 +1,4 @@
-//! A leader that has no room for calls of other nodes: whose calls these are hears it at once, but for what may have been carried out already.
+//! An overloaded leader refuses forwarded calls at once, except those that may already have been executed.
 
 use std::collections::VecDeque;
 use std::future::ready;

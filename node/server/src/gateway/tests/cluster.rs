@@ -24,7 +24,7 @@ use crate::gateway::{Answer, Call, Gateway, Principal, Service};
 use crate::planner::Planner;
 
 /// How long a call or a change of leader may take: the machines that run tests are busy.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct Node {
     pub(super) consensus: Consensus,
@@ -76,7 +76,7 @@ impl Cluster {
 
     /// The node that all running ones take for the leader.
     pub(super) async fn leader(&self) -> u64 {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let views = self
                 .nodes
@@ -178,7 +178,7 @@ pub(super) fn call(operation: &str, input: &Value) -> Call {
             context: quorate_aws::sigv4::CallContext::internal(),
         },
         at: None,
-        deadline: Instant::now() + PATIENCE,
+        deadline: Instant::now() + TIMEOUT,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Watching, on three real nodes: all tell the same, from any point.
+//! Event streams on three real nodes: all send the same events, from any cursor.
 
 use futures::StreamExt as _;
 use quorate_aws::exception::Kind as Refused;
@@ -9,7 +9,7 @@ use quorate_core::{Command, Item, samples};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::cluster::{Cluster, PATIENCE};
+use super::cluster::{Cluster, TIMEOUT};
 use crate::entropy;
 use crate::gateway::{From, Seen, WatchAsk};
 
@@ -19,7 +19,7 @@ fn ask(from: From) -> WatchAsk {
         cluster: None,
         kind: None,
         follows: false,
-        deadline: Instant::now() + PATIENCE,
+        deadline: Instant::now() + TIMEOUT,
     }
 }
 
@@ -56,13 +56,13 @@ async fn register(cluster: &Cluster, number: u128) {
     let items = vec![item(create), item(Command::RegisterInstance(Box::new(new)))];
     let consensus = &cluster.nodes[&1].consensus;
     consensus
-        .submit(items, Instant::now() + PATIENCE)
+        .submit(items, Instant::now() + TIMEOUT)
         .await
         .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_node_tells_the_same_from_any_point() {
+async fn every_node_streams_the_same_events_from_any_cursor() {
     let cluster = Cluster::start().await;
     for number in 1..=4 {
         register(&cluster, number).await;
@@ -104,7 +104,7 @@ async fn every_node_tells_the_same_from_any_point() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reader_hears_what_comes_and_no_point_of_another_cluster_is_taken() {
+async fn a_reader_gets_new_events_and_a_cursor_of_another_cluster_is_refused() {
     let cluster = Cluster::start().await;
     let follow = WatchAsk {
         follows: true,
@@ -115,7 +115,7 @@ async fn a_reader_hears_what_comes_and_no_point_of_another_cluster_is_taken() {
     register(&cluster, 1).await;
     let next = seen.next().await;
     assert!(matches!(next, Some(Seen::Event { .. })), "{next:?}");
-    let ahead = ask(From::Point(Point::behind(1_000_000)));
+    let ahead = ask(From::Point(Point::after(1_000_000)));
     let refused = cluster.on(2).watch(ahead).await.err().unwrap();
     assert_eq!(refused.kind(), Refused::InvalidParameter);
 }

@@ -210,7 +210,7 @@ async fn a_line_that_breaks_loses_what_was_sent_and_the_next_call_has_another() 
 }
 
 #[tokio::test]
-async fn a_call_to_a_leader_who_is_not_there_was_never_sent() {
+async fn a_call_to_an_unreachable_leader_counts_as_not_sent() {
     let refuse = |_: http::Request<Body>| {
         ready(Err::<http::Response<Body>, _>(Status::unavailable(
             "nobody is there",
@@ -234,7 +234,7 @@ async fn given_up(
 }
 
 #[tokio::test]
-async fn an_answer_after_the_deadline_is_heard_by_nobody() {
+async fn a_response_after_the_deadline_is_dropped() {
     let (leader, mut arriving) = by_hand();
     let lines = Lines::new(Handle::current());
     let line = lines.to(NodeId(1), 1, || leader);
@@ -260,7 +260,7 @@ async fn what_is_given_up_ends_at_the_leader_when_the_next_call_comes() {
 }
 
 #[tokio::test]
-async fn of_a_call_whose_leader_panicked_nobody_knows_what_came() {
+async fn a_call_whose_handler_panicked_has_an_unknown_outcome() {
     let (leader, mut arriving) = by_hand();
     let lines = Lines::new(Handle::current());
     let line = lines.to(NodeId(1), 1, || leader);

@@ -1,5 +1,5 @@
-//! The gateway's promises, on three real nodes in one process: any node answers any call, a write is carried out once, a change of
-//! leader costs time and no call, and without a majority there is an answer too.
+//! The gateway's guarantees, on three real nodes in one process: any node answers any call, a write is executed once, a leader change delays calls
+//! but fails none, and calls are answered without a majority too.
 #![allow(clippy::unwrap_used)]
 
 mod admission;
@@ -109,7 +109,7 @@ async fn one_call_through_two_nodes_is_carried_out_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_runs_tasks_hears_why_not_all_were_placed_however_often_the_call_travels() {
+async fn a_retried_run_task_keeps_its_placement_failures() {
     let cluster = Cluster::start().await;
     let followers = cluster.followers().await;
     let (one, other) = (cluster.on(followers[0]), cluster.on(followers[1]));
@@ -122,7 +122,7 @@ async fn who_runs_tasks_hears_why_not_all_were_placed_however_often_the_call_tra
         by: None,
     };
     let node = &cluster.nodes[&followers[0]].consensus;
-    let deadline = Instant::now() + cluster::PATIENCE;
+    let deadline = Instant::now() + cluster::TIMEOUT;
     let registered = node.submit(vec![instance], deadline).await.unwrap();
     assert!(registered.outcomes[0].is_ok(), "{registered:?}");
     // No client token: the request's own id has to do.
@@ -207,7 +207,7 @@ async fn without_a_majority_every_call_is_answered_by_its_deadline() {
     for operation in ["CreateCluster", "DescribeClusters"] {
         let mut call = call(operation, &json!({}));
         call.deadline = Instant::now() + patience;
-        let begun = Instant::now();
+        let initialized = Instant::now();
         let answer = alone.call(call).await;
         assert_eq!(
             (answer.status, &body(&answer)["__type"]),
@@ -215,9 +215,9 @@ async fn without_a_majority_every_call_is_answered_by_its_deadline() {
             "{operation}"
         );
         assert!(
-            is_in_time(begun.elapsed(), patience * 4),
+            is_in_time(initialized.elapsed(), patience * 4),
             "{operation} took {:?}",
-            begun.elapsed()
+            initialized.elapsed()
         );
     }
     // Once it is clear that nobody can lead, nobody is held up any more, and everybody hears what to do.

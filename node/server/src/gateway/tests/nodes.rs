@@ -1,4 +1,4 @@
-//! What callers hear in the first moments after a node has ended.
+//! What callers get just after a node has stopped.
 
 use serde_json::json;
 
@@ -17,7 +17,7 @@ async fn a_node_that_died_a_moment_ago_does_not_count_toward_the_quorum_of_a_rem
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_waits_at_a_node_that_stops_is_told_so() {
+async fn a_caller_at_a_node_that_stops_gets_an_error() {
     let mut cluster = Cluster::start().await;
     let (leader, followers) = (cluster.leader().await, cluster.followers().await);
     for follower in followers {

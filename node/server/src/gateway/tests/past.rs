@@ -1,4 +1,4 @@
-//! Calls that look at the past, at any node.
+//! Point-in-time reads at any node.
 
 use quorate_core::Millis;
 use quorate_core::history::At;
@@ -16,7 +16,7 @@ async fn names(cluster: &Cluster, node: u64, at: Option<At>) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_call_may_look_at_the_past_and_hear_who_changed_it() {
+async fn a_call_can_read_the_past_and_the_author_of_a_change() {
     let cluster = Cluster::start().await;
     let node = cluster.followers().await[0];
     let mut moments = Vec::new();

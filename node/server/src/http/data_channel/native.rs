@@ -1,4 +1,4 @@
-//! Quorate's own session protocol. Each binary message is one byte that says what it is, and its data.
+//! Quorate's own session protocol. Each binary message is a type byte and its data.
 //!
 //! | byte | from | data |
 //! | --- | --- | --- |

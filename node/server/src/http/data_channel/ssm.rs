@@ -70,7 +70,7 @@ impl Frame {
         let mut bytes = Vec::with_capacity(HEADER_BYTES + 4 + self.payload.len());
         bytes.put_u32(HEADER_BYTES as u32);
         bytes.put_slice(format!("{:TYPE_BYTES$}", self.kind).as_bytes());
-        // The version of the schema, the time, the number, and flags that nobody reads.
+        // The schema version, the time, the sequence number, and unused flags.
         bytes.put_u32(1);
         [clock::wall().0, self.seq, 0]
             .into_iter()
@@ -233,7 +233,7 @@ impl Channel {
         Some((size.into(), typed))
     }
 
-    /// Returns what the client is told at the end; empty if the command has exited.
+    /// Returns the closing message for the client; empty if the command has exited.
     async fn relay(&mut self, Session { input, mut output }: Session) -> Option<String> {
         let (mut active_at, mut end) = (Instant::now(), None);
         while end.is_none() || !self.unacknowledged.is_empty() {

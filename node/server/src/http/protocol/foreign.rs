@@ -1,4 +1,4 @@
-//! Refuses requests for a service that Quorate lacks, or in a protocol that the service does not speak, by name and in that protocol.
+//! Refuses requests for a service that Quorate lacks, or in a protocol that the service does not support, by name and in that protocol.
 
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
@@ -48,7 +48,7 @@ pub(in super::super) fn service(parts: &Parts) -> Option<&str> {
     claimed_service(&parts.headers).filter(is_foreign)
 }
 
-/// What the request asks of that service is not here.
+/// The requested service is not available here.
 pub(in super::super) fn refusal(service: &str, parts: &Parts, body: &[u8]) -> Exception {
     let operation = operation(parts, body);
     if Service::named(service).is_some() {

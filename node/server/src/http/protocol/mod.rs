@@ -36,7 +36,7 @@ const INDEX: HeaderName = HeaderName::from_static("x-quorate-index");
 const KEY_ID_MAX: usize = 32;
 
 const FORM: &str = "application/x-www-form-urlencoded";
-/// With this prefix in `X-Amz-Target`, any service is called in JSON 1.1. Quorate's own client speaks nothing else.
+/// With this prefix in `X-Amz-Target`, any service is called in JSON 1.1. Quorate's own client uses only this.
 const JSON_PREFIX: &str = "QuorateJson";
 
 /// The wire format of a request and its response.
@@ -44,7 +44,7 @@ const JSON_PREFIX: &str = "QuorateJson";
 pub(super) enum WireFormat {
     /// `X-Amz-Target` names the operation, bodies are JSON.
     Json,
-    /// The same in version 1.0, for a service that also speaks AWS Query.
+    /// The same in version 1.0, for a service that also supports AWS Query.
     Json10,
     /// `Action=` in a form names the operation, answers are XML.
     Query,
@@ -58,7 +58,7 @@ pub(super) enum WireFormat {
     Cbor,
 }
 
-/// An exception, with an HTTP status of its own where HTTP has a word for it.
+/// An exception, with its own HTTP status if one fits.
 #[derive(Debug)]
 pub(super) struct Refusal {
     status: StatusCode,

@@ -23,7 +23,7 @@ pub(super) async fn save() -> Result<Saving, Exception> {
 }
 
 #[tokio::test]
-async fn a_backup_is_sent_to_whoever_signs() {
+async fn a_backup_is_sent_to_a_signed_request() {
     let server = Server::start().await;
     let request = Request::get("/backup").header("host", "127.0.0.1:6570");
     let mut request = signed(request.body(Vec::new()).unwrap());

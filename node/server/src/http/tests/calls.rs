@@ -1,4 +1,4 @@
-//! What is understood reaches the handler, and its answer the caller.
+//! A valid request reaches the handler, and its response the caller.
 
 use super::*;
 
@@ -102,7 +102,7 @@ fn sts(body: &str) -> Request<Vec<u8>> {
 }
 
 #[tokio::test]
-async fn sts_speaks_xml() {
+async fn sts_answers_in_xml() {
     let server = Server::start().await;
     let signer = Signer {
         service: "sts",
@@ -195,7 +195,7 @@ async fn a_closing_listener_finishes_its_calls() {
 }
 
 #[tokio::test]
-async fn ec2_speaks_its_own_xml_and_ssm_json() {
+async fn ec2_uses_its_own_xml_and_ssm_json() {
     let server = Server::start().await;
     let of = |service| Signer {
         service,
@@ -318,7 +318,7 @@ async fn other_services_refuse_in_their_own_protocol_by_name() {
 }
 
 #[tokio::test]
-async fn a_grpc_client_is_told_that_this_is_the_api_port() {
+async fn a_grpc_client_gets_a_hint_that_this_is_the_api_port() {
     let request = Request::post("/quorate.agent.AgentGateway/Session")
         .header("host", "127.0.0.1")
         .header("content-type", "application/grpc");

@@ -1,4 +1,4 @@
-//! The stream of events over real sockets: asked for as it should be or refused, told bit by bit, ended with the listener.
+//! The event stream over real sockets: parameter validation, streaming, and shutdown with the listener.
 
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
@@ -54,7 +54,7 @@ async fn lines(server: &Server, request: &Request<Vec<u8>>, count: usize) -> Vec
 }
 
 #[tokio::test]
-async fn events_are_told_as_they_come() {
+async fn events_are_streamed_as_they_happen() {
     let server = Server::start().await;
     let told = lines(&server, &get("/events"), 5).await;
     let expected = [": quorate", "id: 5.1", "id: 5.1", "event: task", "data: {}"];
@@ -67,7 +67,7 @@ async fn events_are_told_as_they_come() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_told_is_refused() {
+async fn an_invalid_event_request_is_refused() {
     let server = Server::start().await;
     let mut unsigned = get("/events");
     unsigned.headers_mut().remove("authorization");
@@ -91,7 +91,7 @@ async fn what_cannot_be_told_is_refused() {
 
 #[tokio::test]
 async fn a_stream_outlives_idle_connections_and_ends_with_the_listener() {
-    let patience = Patience {
+    let patience = Timeouts {
         head: Duration::from_millis(50),
         idle: Duration::from_millis(50),
         look: Duration::from_millis(10),
@@ -112,11 +112,11 @@ async fn a_stream_outlives_idle_connections_and_ends_with_the_listener() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reader_who_takes_nothing_is_dropped() {
+async fn a_stalled_reader_is_dropped() {
     let point = Point { index: 5, place: 1 };
     let endless = stream::repeat_with(move || Seen::At(point)).boxed();
     let (stream, mut frames) = tokio::sync::mpsc::channel(2);
-    crate::http::events::tell_all(endless, stream).await;
+    crate::http::events::send_all(endless, stream).await;
     // What waits for it is all that there ever was.
     let mut waiting = 0;
     while frames.recv().await.is_some() {

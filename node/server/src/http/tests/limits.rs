@@ -44,12 +44,12 @@ async fn headers_over_their_limit_are_refused() {
 }
 
 /// Short times, with the one that is not meant far away.
-const HEAD: Patience = Patience {
+const HEAD: Timeouts = Timeouts {
     head: Duration::from_millis(200),
     idle: Duration::from_secs(60),
     look: Duration::from_millis(20),
 };
-const IDLE: Patience = Patience {
+const IDLE: Timeouts = Timeouts {
     head: Duration::from_millis(100),
     idle: Duration::from_secs(1),
     look: Duration::from_millis(20),
@@ -115,7 +115,7 @@ async fn a_call_under_way_is_not_idle() {
 
 #[tokio::test]
 async fn a_body_that_never_ends_is_given_up() {
-    let server = Server::start_with(Patience::default(), Duration::from_millis(50)).await;
+    let server = Server::start_with(Timeouts::default(), Duration::from_millis(50)).await;
     let mut stream = server.connect().await;
     let mut bytes = wire(&signed(call("ListClusters", "{}")));
     bytes.pop();

@@ -39,10 +39,10 @@ struct Server {
 impl Server {
     /// What the handler does follows from the cluster that the input names.
     async fn start() -> Self {
-        Self::start_with(Patience::default(), CALL_TIME).await
+        Self::start_with(Timeouts::default(), CALL_TIME).await
     }
 
-    async fn start_with(patience: Patience, call_time: Duration) -> Self {
+    async fn start_with(patience: Timeouts, call_time: Duration) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (calls, stop) = (Arc::new(Mutex::new(Vec::new())), CancellationToken::new());

@@ -199,7 +199,7 @@ async fn a_panic_is_a_server_exception_and_no_more() {
 
 #[tokio::test]
 async fn a_handler_that_never_answers_is_given_up() {
-    let server = Server::start_with(Patience::default(), Duration::from_millis(50)).await;
+    let server = Server::start_with(Timeouts::default(), Duration::from_millis(50)).await;
     let reply = server
         .send(&signed(call("ListTasks", r#"{"cluster":"forever"}"#)))
         .await;

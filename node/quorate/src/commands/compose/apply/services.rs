@@ -142,7 +142,7 @@ impl Applier<'_> {
         .await
     }
 
-    /// Returns the services that nobody has waited for yet.
+    /// Returns the services that have not been waited for yet.
     pub(super) async fn ensure_services(
         &mut self,
         network: &Network,

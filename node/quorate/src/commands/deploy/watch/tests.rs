@@ -1,4 +1,4 @@
-//! Looks at a deployment, and what is made of them.
+//! Polls of a deployment, and the views derived from them.
 
 use serde_json::json;
 
@@ -49,7 +49,7 @@ fn a_look_is_news_once() {
         &[deployment("ecs-svc/2", 1, 0), deployment("ecs-svc/1", 2, 0)],
     );
     let first = watch.see(&look, s(1));
-    assert!(first.is_news && first.verdict.is_none());
+    assert!(first.is_new && first.verdict.is_none());
     assert_eq!(
         first.events,
         ["second", "third"],
@@ -62,7 +62,7 @@ fn a_look_is_news_once() {
     );
     assert_eq!(progress, (2, 1, 1));
     let again = watch.see(&look, s(2));
-    assert!(!again.is_news && again.events.is_empty());
+    assert!(!again.is_new && again.events.is_empty());
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn the_end_is_what_the_service_deployment_says() {
 }
 
 #[test]
-fn the_first_failure_is_looked_for_until_it_is_known_and_said_once() {
+fn the_first_failure_is_polled_for_and_reported_once() {
     let mut watch = watch(false);
     let well = seen("IN_PROGRESS", &[deployment("ecs-svc/2", 1, 0)]);
     assert!(!watch.wants_ended(&well.service, &well.rollout));
@@ -152,7 +152,7 @@ fn the_first_failure_is_looked_for_until_it_is_known_and_said_once() {
 }
 
 #[test]
-fn what_cannot_be_placed_says_why() {
+fn an_unplaced_task_has_a_reason() {
     let mut watch = watch(false);
     let mut look = seen("IN_PROGRESS", &[deployment("ecs-svc/2", 0, 0)]);
     look.service["events"][0]["message"] =

@@ -1,5 +1,5 @@
-//! Records as they were written before there were frames: in chunks, each under the index of its first record, and in several values where it is large.
-//! Nobody writes them any more. They are read until they are purged, so that a node goes on with the disk that it has.
+//! The older record format: chunks, each under the index of its first record, and split into several values if it is large. It is no longer written.
+//! It is read until those records are purged, so that a node keeps its existing disk.
 
 use bytes::{Buf, Bytes, BytesMut};
 

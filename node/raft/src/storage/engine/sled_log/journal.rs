@@ -1,8 +1,9 @@
 //! Frames that sled does not have yet, in a file that is written over and over. A commit is one write to a place that is there already, and one sync: no file
 //! grows, and none of sled's threads is woken. When the file is full, sled gets all of it at once.
 //!
-//! Each frame stands behind the number of its slot. Slots only rise, so a frame that does not follow on the one before it is left from an earlier round.
-//! What is left lies where it did, with all that callers wrote in it, so numbers are under a key that only sled has: nobody can write what passes for a frame here.
+//! Each frame follows the number of its slot. Slot numbers only rise, so a frame whose number does not follow the previous one is left over from an
+//! earlier pass through the file. Leftovers contain data that clients wrote, so the numbers are keyed with a secret that only sled has: a client
+//! cannot write bytes that parse as a frame.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,7 +15,7 @@ use crate::files::{File, Files, Fs, Open};
 use crate::storage::engine::{Batch, EngineError, frame};
 
 const NAME: &str = "journal";
-/// How much sled gets at once. Whoever commits next waits for that, so it is not more.
+/// How much sled gets at once. The next commit waits for it, so it is kept small.
 pub(super) const BYTES: usize = 256 << 10;
 const SLOT_BYTES: usize = 8;
 

@@ -1,5 +1,5 @@
-//! What a log says besides its records (vote, positions, the catalogue), each under a key of its own. Frames say it first; it is written down here when frames
-//! are not needed any more. So whoever reads the notes, and then the frames that are needed, in order, knows what was said last.
+//! The log's metadata (vote, positions, the catalogue), each under its own key. Frames record it first, and it is copied here before they are
+//! deleted. Reading these keys and then the remaining frames in order therefore yields the latest values.
 
 use bytes::Bytes;
 use prost::Message;

@@ -150,8 +150,8 @@ impl Slots {
         Ok(())
     }
 
-    /// Removes some of the slots before `needed`, if there are any. What they hold goes first, so that it is not copied when sled merges leaves that have few
-    /// values left.
+    /// Removes some of the slots before `needed`, if there are any. Their values are cleared first, so that sled does not copy them when it merges
+    /// nearly empty leaves.
     pub(super) fn remove_before(&mut self, db: &sled::Db, needed: u64) -> Result<(), EngineError> {
         let end = needed.min(self.first + REMOVED_AT_ONCE);
         if end <= self.first {
@@ -169,7 +169,7 @@ impl Slots {
     }
 }
 
-/// What the frame in these slots says.
+/// Decodes the frame in these slots.
 pub(super) fn read(db: &sled::Db, span: Span) -> Result<Batch, EngineError> {
     let mut frame = BytesMut::new();
     for slot in span.first..span.end() {
@@ -189,7 +189,7 @@ pub(super) fn find(bytes: &Bytes, first: u64) -> Option<(Batch, u64)> {
     frame::decode(bytes, spot(first))
 }
 
-/// What a frame says that was written for this slot.
+/// Decodes a frame that was written for this slot.
 pub(super) fn decode(frame: &Bytes, first: u64) -> Result<Batch, EngineError> {
     let decoded = find(frame, first);
     let whole = decoded.filter(|(_, bytes)| *bytes == frame.len() as u64);

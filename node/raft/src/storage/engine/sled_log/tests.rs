@@ -1,4 +1,4 @@
-//! What only sled's log has to prove: that it writes a record once, and that it goes on with a disk from before there were frames.
+//! Tests specific to the sled engine: it writes a record once, and it opens a disk in the older chunk format.
 #![allow(clippy::unwrap_used)]
 
 use bytes::Bytes;

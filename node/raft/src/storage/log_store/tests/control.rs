@@ -1,4 +1,4 @@
-//! What the tests measure themselves by: records appended to one plain file and synced, each before it is said. No engine, no cleverness.
+//! The control for these tests: records appended to one plain file, each fsynced before it is reported.
 
 use std::fs::{self, OpenOptions};
 use std::io;

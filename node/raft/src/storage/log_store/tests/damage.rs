@@ -1,5 +1,5 @@
-//! Damage that no crash makes: flipped bits and cut files, in the log, the snapshots and the guard file. What was there must come back whole, made up for
-//! by the rest of the disk if need be, or the start is refused.
+//! Damage that no crash causes: flipped bits and truncated files, in the log, the snapshots and the guard file. The data must be recovered whole,
+//! from the rest of the disk if necessary, or the start must be refused.
 //!
 //! `QUORATE_STORAGE_DAMAGES` sets how often each engine is damaged in each way.
 

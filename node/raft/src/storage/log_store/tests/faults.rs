@@ -8,7 +8,7 @@ use openraft::storage::RaftLogStorage;
 
 use super::{EngineKind, LogStore, append, disk, entry};
 use crate::storage::engine::{Batch, EngineError, Footprint, Head, LogEngine, Record};
-use crate::storage::guard::{Guard, Promises};
+use crate::storage::guard::{Guard, GuardRecord};
 use crate::storage::log_store::open::serve;
 use crate::types::Vote;
 
@@ -53,7 +53,7 @@ impl LogEngine for Failing {
 fn failing(dir: &std::path::Path, failure: Failure) -> (LogStore, Arc<AtomicU32>) {
     let disk = disk();
     let lock = disk.files.lock(&dir.join("lock")).unwrap().unwrap();
-    let guard = Guard::create(&*disk.files, dir, Promises::default()).unwrap();
+    let guard = Guard::create(&*disk.files, dir, GuardRecord::default()).unwrap();
     let (engine, head) = EngineKind::Segments
         .open(&disk.files, &dir.join("log"))
         .unwrap();

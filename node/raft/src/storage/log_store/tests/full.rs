@@ -1,4 +1,4 @@
-//! A full disk: the node stops and says so, loses nothing, and goes on once there is room. It must not be told that its disk is unfit.
+//! A full disk: the node stops with a clear error, loses nothing, and continues once there is space. The error must not call the disk damaged.
 
 use std::fs;
 use std::path::Path;

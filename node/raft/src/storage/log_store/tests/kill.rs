@@ -1,5 +1,5 @@
-//! kill -9, for real: a worker is killed at any moment, early while it opens its log, or in the middle of any change of its files, and whatever it said
-//! must be there when the disk is opened again. The same disk goes on after each kill.
+//! SIGKILL: a worker is killed at any moment, while it opens its log or during any file operation. Everything that it reported as durable must be
+//! there when the disk is opened again. The same disk is reused after each kill.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::Child;

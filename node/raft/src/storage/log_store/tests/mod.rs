@@ -1,4 +1,4 @@
-//! The store's promises, each seen to hold on both engines: openraft's own suite, kills, power cuts, damage, vetoes, full and failing disks.
+//! The store's guarantees, on both engines: openraft's own suite, kills, power cuts, damage, refused starts, and full and failing disks.
 //!
 //! `QUORATE_STORAGE_KILLS`, `_POWER_CUTS` and `_DAMAGES` make a run longer, `QUORATE_STORAGE_SEED` repeats one: `tests/storage` sets them.
 // These tests wait for real processes, which no paused clock can stand in for.

@@ -1,6 +1,6 @@
-//! Power cuts: what was synced stays, and nothing else may be counted on. The disk under a worker is shut down without its journal, the worker finds out
-//! by an error and ends; then the disk is mounted anew, and whatever was said to be durable before the cut must be there. The same disk goes on after
-//! each cut. A plain file that is appended and synced goes through the same: if that loses anything, the test is wrong, not the engine.
+//! Power cuts: only fsynced data is certain to survive. The file system under a worker is shut down without flushing its journal, and the worker
+//! exits on the error. After a remount, everything that was reported as durable must be there. The same disk is reused after each cut. A plain
+//! appended and fsynced file is the control: if it loses anything, the test is wrong, not the engine.
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};

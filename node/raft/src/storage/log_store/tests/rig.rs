@@ -1,5 +1,5 @@
-//! Disks of a test's own: mounted where nobody else sees them, made full or cut from power at will. That takes root, in a mount namespace of its own:
-//! a file system that another namespace still holds stays alive after it was unmounted, and then even a plain file seems to lose what was synced.
+//! Private file systems for a test, which it can fill or cut from power. This needs root and a mount namespace: a file system that another namespace
+//! still holds stays alive after it is unmounted, and then even a plain file seems to lose fsynced data.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -11,7 +11,7 @@ const TASK: &str = "QUORATE_STORAGE_RIG";
 /// Where Debian has what mounts and makes file systems, which not everybody's PATH knows.
 const SYSTEM_PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 /// How long a file system may take to be let go of.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// `EXT4_IOC_SHUTDOWN` without writing the journal: what is not on disk by now never gets there.
 const CUT_POWER: &str = r#"
     my $how = pack("L", 2);
@@ -108,7 +108,7 @@ impl Disk {
 fn wait_until(what: &str, mut fact: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !fact() {
-        assert!(begun.elapsed() < PATIENCE, "waited in vain for {what}");
+        assert!(begun.elapsed() < TIMEOUT, "waited in vain for {what}");
         thread::sleep(Duration::from_millis(5));
     }
 }

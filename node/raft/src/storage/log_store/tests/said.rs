@@ -1,4 +1,4 @@
-//! What a worker said is durable, and how it was heard until it was ended.
+//! Collects what a worker reports as durable, until it is killed.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};

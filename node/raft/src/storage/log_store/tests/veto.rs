@@ -1,4 +1,4 @@
-//! Starts that must be refused: a disk that holds less than was promised, or is somebody else's.
+//! Starts that must be refused: the disk lacks acknowledged data, or belongs to another node.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -262,7 +262,7 @@ async fn a_directory_of_another_node_or_engine_or_in_use_is_refused() {
 }
 
 #[tokio::test]
-async fn a_directory_follows_the_settings_until_its_node_has_begun() {
+async fn a_directory_follows_the_settings_until_it_is_initialized() {
     let dir = tempfile::tempdir().unwrap();
     let mut config = config(dir.path(), EngineKind::Segments);
     let owner = |config: &StoreConfig| {

@@ -1,5 +1,5 @@
-//! A child process that works on a node's disk as Raft does, until it is ended, and says over a pipe what is durable. The tests end it each in their
-//! way; whatever it said must be there afterwards.
+//! A child process that uses a node's disk as Raft does, and reports over a pipe what is durable. Each test ends it in its own way; everything
+//! reported must be there afterwards.
 
 use std::io::{self, Write};
 use std::path::Path;

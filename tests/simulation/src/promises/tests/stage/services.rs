@@ -1,7 +1,7 @@
 //! Services on the stage: steps that no scheduler would decide, carried out by the real `apply`.
 
 use quorate_core::command::{
-    NewDeployment, NewService, ServiceStart, ServiceStep, ServiceStop, Turn,
+    NewDeployment, NewService, ServiceStart, ServiceStep, ServiceStop, Transition,
 };
 use quorate_core::documents::{Document, RevisionSpec, Scheduling, ServiceConstraint, ServiceSpec};
 use quorate_core::ids::{ClusterName, DeploymentId, ServiceKey, TaskId};
@@ -81,16 +81,16 @@ impl Stage {
 
     /// Its last task has ended.
     pub(in super::super::super) fn end_service(&mut self, name: &str) {
-        self.turn(name, Turn::End);
+        self.turn(name, Transition::End);
     }
 
     /// All its tasks are of the newest deployment, and healthy.
     pub(in super::super::super) fn complete(&mut self, name: &str) {
         let deployment = self.service(name).primary().unwrap().id;
-        self.turn(name, Turn::Complete(deployment));
+        self.turn(name, Transition::Complete(deployment));
     }
 
-    fn turn(&mut self, name: &str, turn: Turn) {
+    fn turn(&mut self, name: &str, turn: Transition) {
         let step = ServiceStep {
             turns: vec![turn],
             ..self.bare_step(name)

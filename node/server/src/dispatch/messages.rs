@@ -1,4 +1,4 @@
-//! Words to agents, made in one place; and the times both sides keep to.
+//! Builds the messages to agents, and defines the timeouts of both sides.
 
 use std::time::Duration;
 
@@ -9,21 +9,21 @@ use quorate_proto::agent::{
     Ack, Delta, FullSet, Heartbeat, Nodes, Refused, Response, TableUpdate, ToAgent, Welcome,
 };
 
-/// How long either side waits for the other: five words in a row do not get lost on a connection that stands.
+/// How long either side waits for the other: a working connection does not lose five heartbeats in a row.
 pub(super) const SILENCE: Duration = Duration::from_secs(5);
 
-impl From<Body> for Word {
+impl From<Body> for Message {
     fn from(body: Body) -> Self {
         Self(ToAgent { body: Some(body) })
     }
 }
 
-/// One word to an agent.
-pub(super) struct Word(pub(super) ToAgent);
+/// One message to an agent.
+pub(super) struct Message(pub(super) ToAgent);
 
-macro_rules! words {
+macro_rules! messages {
     ($($message:ident),*) => {
-        $(impl From<$message> for Word {
+        $(impl From<$message> for Message {
             fn from(message: $message) -> Self {
                 Body::$message(message).into()
             }
@@ -31,17 +31,17 @@ macro_rules! words {
     };
 }
 
-words!(
+messages!(
     Welcome, Refused, FullSet, Delta, Ack, Nodes, Heartbeat, Response
 );
 
-impl From<TableUpdate> for Word {
+impl From<TableUpdate> for Message {
     fn from(update: TableUpdate) -> Self {
         Body::Network(update).into()
     }
 }
 
-/// The last word of a stream.
+/// The last message of a stream.
 pub(super) fn refused(code: Code, message: impl Into<String>) -> Refused {
     Refused {
         code: code.into(),

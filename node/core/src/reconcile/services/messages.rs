@@ -1,10 +1,10 @@
-//! What services say, in ECS's words: deploy tools read them.
+//! The texts of service events, as ECS has them: deployment tools parse them.
 
 use std::collections::BTreeSet;
 
 use super::launch::closeness;
 use super::plan::Plan;
-use super::view::{Member, ServiceView, Standing};
+use super::view::{Member, ServiceView, TaskRole};
 use crate::documents::Controller;
 use crate::ids::{DeploymentId, TaskId};
 use crate::placement::{Refusal, Refused, RuleError};
@@ -25,7 +25,7 @@ fn of(service_view: &ServiceView<'_>, text: impl AsRef<str>) -> String {
     }
 }
 
-/// What a step starts and stops.
+/// The events for the tasks that a step starts and stops.
 pub(super) fn moves(service_view: &ServiceView<'_>, plan: &mut Plan) {
     let sick: Vec<TaskId> = plan
         .stop
@@ -47,13 +47,13 @@ pub(super) fn moves(service_view: &ServiceView<'_>, plan: &mut Plan) {
             }
             None => format!("(task {task}) failed container health checks."),
         };
-        plan.say(of(service_view, text));
+        plan.emit(of(service_view, text));
     }
     not_applied(service_view, plan);
     let started: Vec<TaskId> = plan.start.iter().map(|start| start.task.id).collect();
     if !started.is_empty() {
         let text = format!("has started {} tasks: {}.", started.len(), list(&started));
-        plan.say(of(service_view, text));
+        plan.emit(of(service_view, text));
     }
     let stopped: Vec<TaskId> = plan.stop.iter().map(|stop| stop.task).collect();
     if !stopped.is_empty() {
@@ -62,7 +62,7 @@ pub(super) fn moves(service_view: &ServiceView<'_>, plan: &mut Plan) {
             stopped.len(),
             list(&stopped)
         );
-        plan.say(of(service_view, text));
+        plan.emit(of(service_view, text));
     }
 }
 
@@ -74,12 +74,12 @@ fn list(tasks: &[TaskId]) -> String {
 /// stoppedReason of a task that its service stops.
 pub(super) fn stop_reason(service_view: &ServiceView<'_>, member: &Member<'_>) -> String {
     match member.standing {
-        Standing::Unhealthy => match member.task.unhealthy_target() {
+        TaskRole::Unhealthy => match member.task.unhealthy_target() {
             Some((group, _)) => format!("Task failed ELB health checks in (target-group {group})"),
             None => "Task failed container health checks".to_owned(),
         },
-        Standing::Draining => "Service scheduler: container instance is DRAINING".to_owned(),
-        Standing::Staying | Standing::Outdated | Standing::Lost | Standing::Ending => {
+        TaskRole::Draining => "Service scheduler: container instance is DRAINING".to_owned(),
+        TaskRole::Staying | TaskRole::Outdated | TaskRole::Lost | TaskRole::Ending => {
             scaled(service_view, member.task.service.as_ref())
         }
     }
@@ -342,7 +342,7 @@ pub(super) fn failed_to_start(
     let events = state.events_of(key).take(REPEATS_SEARCHED);
     let mut recent = events.take_while(|event| event.at >= deployment.created_at);
     if !recent.any(|event| event.message == message) {
-        plan.say(message);
+        plan.emit(message);
     }
 }
 
@@ -366,7 +366,7 @@ fn not_applied(service_view: &ServiceView<'_>, plan: &mut Plan) {
     for message in messages.collect::<BTreeSet<_>>() {
         let mut events = service_view.state.events_of(&service_view.service.key);
         if !events.any(|event| event.message == message) {
-            plan.say(message);
+            plan.emit(message);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What the words of a command line say of a service, as members of CreateService and UpdateService.
+//! Turns a service's command-line arguments into members of CreateService and UpdateService.
 
 use std::path::PathBuf;
 
@@ -8,9 +8,9 @@ use serde_json::{Map, Value, json};
 use crate::failure::Failure;
 use crate::input_file;
 
-/// The flags of `create` and `update`. What no flag says is not sent, and the cluster decides.
+/// The flags of `create` and `update`. A member without a flag is not sent, so the cluster's default applies.
 #[derive(Args, Debug, Default)]
-pub(super) struct Wanted {
+pub(super) struct ServiceArgs {
     /// Definition to run: family, family:revision or ARN
     #[arg(long, value_name = "DEFINITION")]
     pub(super) task_definition: Option<String>,
@@ -46,7 +46,7 @@ pub(super) struct Wanted {
     cluster: Option<String>,
 }
 
-impl Wanted {
+impl ServiceArgs {
     /// The request, but for what its operation alone takes.
     pub(super) fn members(&self, operation: &str) -> Result<Map<String, Value>, Failure> {
         let Some(file) = &self.file else {
@@ -57,7 +57,7 @@ impl Wanted {
         Ok(self.over(given))
     }
 
-    /// What the flags say, over what stands in a file.
+    /// Applies the flags over the content of a file.
     fn over(&self, mut members: Map<String, Value>) -> Map<String, Value> {
         let plain = [
             (
@@ -92,7 +92,7 @@ impl Wanted {
         members
     }
 
-    /// The circuit breaker, where a flag speaks of it. ECS wants both of its members.
+    /// The circuit breaker, if a flag sets it. ECS requires both of its members.
     fn breaker(&self, deployment: &mut Map<String, Value>) -> Option<Value> {
         if self.circuit_breaker.is_none() && self.rollback.is_none() {
             return None;
@@ -131,7 +131,7 @@ fn rules(named: &[Value]) -> Option<Value> {
     (!named.is_empty()).then(|| json!(rules))
 }
 
-/// One strategy; `none` is null. What the types mean is the cluster's business.
+/// One strategy; `none` is null. The cluster validates the types.
 fn strategy(text: &str) -> Result<Value, String> {
     rule(text, "field")
 }
@@ -163,8 +163,8 @@ mod tests {
     }
 
     #[test]
-    fn what_no_flag_says_is_not_sent() {
-        let members = Wanted::default().over(Map::new());
+    fn a_member_without_a_flag_is_not_sent() {
+        let members = ServiceArgs::default().over(Map::new());
         assert_eq!(Value::Object(members), json!({"cluster": "default"}));
     }
 
@@ -175,11 +175,11 @@ mod tests {
             "deploymentConfiguration": {"maximumPercent": 150, "deploymentCircuitBreaker": {
                 "enable": false, "rollback": false, "thresholdConfiguration": {"type": "COUNT", "value": 1}}},
         });
-        let wanted = Wanted {
+        let wanted = ServiceArgs {
             desired_count: Some(5),
             min: Some(50),
             rollback: Some(true),
-            ..Wanted::default()
+            ..ServiceArgs::default()
         };
         let expected = json!({
             "cluster": "prod", "desiredCount": 5, "taskDefinition": "web",
@@ -191,9 +191,9 @@ mod tests {
 
     #[test]
     fn a_breaker_that_is_off_rolls_nothing_back() {
-        let wanted = Wanted {
+        let wanted = ServiceArgs {
             circuit_breaker: Some(false),
-            ..Wanted::default()
+            ..ServiceArgs::default()
         };
         let breaker = json!({"deploymentCircuitBreaker": {"enable": true, "rollback": true}});
         let members = wanted.over(object(json!({"deploymentConfiguration": breaker})));

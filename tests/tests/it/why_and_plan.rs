@@ -74,12 +74,12 @@ async fn why_names_the_winner_and_plan_foretells_the_drain() {
     let started = after
         .iter()
         .filter(|task| !tasks.iter().any(|old| task["taskArn"] == json!(old)));
-    assert_eq!(by_instance(started), foretold(&plan, "START"));
+    assert_eq!(by_instance(started), why_and_plan(&plan, "START"));
     let stopped = any.describe_tasks(&tasks).await;
     let stopped = stopped
         .iter()
         .filter(|task| task["desiredStatus"] == "STOPPED");
-    assert_eq!(by_instance(stopped), foretold(&plan, "STOP"));
+    assert_eq!(by_instance(stopped), why_and_plan(&plan, "STOP"));
 }
 
 /// How many of these tasks each instance has.
@@ -92,7 +92,7 @@ fn by_instance<'a>(tasks: impl Iterator<Item = &'a Value>) -> BTreeMap<String, u
     counts
 }
 
-fn foretold(plan: &Value, action: &str) -> BTreeMap<String, usize> {
+fn why_and_plan(plan: &Value, action: &str) -> BTreeMap<String, usize> {
     let moves = plan["moves"].as_array().expect("a list");
     by_instance(moves.iter().filter(|one| one["action"] == action))
 }
