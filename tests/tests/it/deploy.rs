@@ -154,7 +154,7 @@ async fn left_alone(operator: &Operator, any: &Ecs, stuck: &str) {
         .await
         .expect("it can be waited for");
     assert_eq!(output.status.code(), Some(130));
-    assert!(String::from_utf8_lossy(&output.stderr).contains("goes on"));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("continues"));
     let values: Vec<Value> = seen
         .lines()
         .map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}")))

@@ -128,7 +128,7 @@ RESOURCE             CHANGE   WHAT                              BY   CAUSE      
 service/default/web  UPDATED  desiredCount 2 -> 5, deployments  ann  UpdateService  r-1
 task/default/0f      CREATED  -                                 bob  RunTask        r-2
 task/default/1f      CREATED  -                                 -    scheduler      -
-2 more are left out: look at a shorter time.
+2 more are left out: choose a shorter time range.
 ";
         assert_eq!(differences(&answer), expected);
     }

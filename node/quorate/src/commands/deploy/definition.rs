@@ -158,7 +158,7 @@ mod tests {
             .unwrap()
             .push(second);
         let failure = replace(&mut definition, &["web:2".parse().unwrap()]).unwrap_err();
-        let expected = "the definition has 2 containers\n  next: say which with --image CONTAINER=web:2: app, log";
+        let expected = "the definition has 2 containers\n  next: choose one with --image CONTAINER=web:2: app, log";
         assert_eq!((failure.code, failure.to_string().as_str()), (2, expected));
         let images = ["log=log@sha256:12", "app=web:2"].map(|word| word.parse().unwrap());
         replace(&mut definition, &images).unwrap();

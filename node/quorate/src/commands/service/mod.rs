@@ -335,7 +335,7 @@ mod tests {
         let text = refused("InvalidParameterException", scaled);
         assert!(text.ends_with("`quorate service update web --desired-count 0` first, or --force"));
         let text = refused("ServiceNotActiveException", "Service was not ACTIVE.");
-        assert!(text.ends_with("`quorate service create web` makes it anew"));
+        assert!(text.ends_with("`quorate service create web` creates it again"));
         let text = refused("ServiceNotFoundException", "Service not found.");
         assert!(text.ends_with("`quorate service ls` shows the services there are"));
     }
