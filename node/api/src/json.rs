@@ -11,3 +11,8 @@ pub(crate) fn items(value: &Value) -> &[Value] {
 pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
+
+/// The name that a variant without fields is serialized as.
+pub(crate) fn name(variant: impl serde::Serialize) -> String {
+    text(&serde_json::to_value(variant).unwrap_or_default()).to_owned()
+}

@@ -84,3 +84,12 @@ impl ApiError {
         self.status == 503
     }
 }
+
+impl From<serde_json::Error> for ApiError {
+    fn from(error: serde_json::Error) -> Self {
+        Self {
+            status: 502,
+            message: format!("A response cannot be read: {error}"),
+        }
+    }
+}

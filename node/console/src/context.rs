@@ -2,7 +2,9 @@
 
 use futures::future::try_join_all;
 use percent_encoding::percent_decode_str;
-use quorate_presentation::{list, short, text};
+use quorate_presentation::short;
+use quorate_responses::{admin, ecs};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::Request;
@@ -14,6 +16,10 @@ pub(crate) const DEFAULT_CLUSTER: &str = "default";
 pub(crate) const ITEMS_MAX: usize = 5000;
 /// Of clusters, for the selector and the overview.
 pub(crate) const CLUSTERS_MAX: usize = 100;
+
+/// The type of a response.
+pub(crate) trait Response: DeserializeOwned + Default {}
+impl<T: DeserializeOwned + Default> Response for T {}
 
 pub(crate) struct Context {
     pub(crate) request: Request,
@@ -50,14 +56,14 @@ impl Context {
 
     /// Finds the user's clusters, and chooses one if the URL names none.
     pub(crate) async fn load_clusters(&mut self) {
-        let listed = self
+        let listed: Result<ecs::ListClustersResponse> = self
             .send_if_allowed(ecs("ListClusters", json!({"maxResults": CLUSTERS_MAX})))
             .await;
         let is_denied = listed.as_ref().is_err_and(|error| error.status == 403);
         match listed {
             Ok(found) => {
-                for arn in list(&found, "/clusterArns") {
-                    let name = short(&text(arn, "")).to_owned();
+                for arn in &found.cluster_arns {
+                    let name = short(arn).to_owned();
                     if self
                         .check(&ecs("ListServices", json!({"cluster": name})))
                         .await
@@ -135,7 +141,12 @@ impl Context {
     }
 
     /// Calls an operation on the present state.
-    pub(crate) async fn send(&self, call: ApiCall) -> Result<Value> {
+    pub(crate) async fn send<R: Response>(&self, call: ApiCall) -> Result<R> {
+        Ok(quorate_responses::read(self.execute(call).await?)?)
+    }
+
+    /// The same, for a call whose response is not needed or is passed on.
+    pub(crate) async fn execute(&self, call: ApiCall) -> Result<Value> {
         let needs_leader = !matches!(
             call.operation,
             "ListNodes" | "DescribeUpgrade" | "DescribeAccess"
@@ -147,7 +158,7 @@ impl Context {
     }
 
     /// Calls an operation on the state that the page shows.
-    pub(crate) async fn read(&self, call: ApiCall) -> Result<Value> {
+    pub(crate) async fn read<R: Response>(&self, call: ApiCall) -> Result<R> {
         self.send(ApiCall {
             at: self.at.clone(),
             ..call
@@ -159,8 +170,8 @@ impl Context {
     pub(crate) async fn check(&self, call: &ApiCall) -> Result<()> {
         let input =
             json!({"service": call.service, "operation": call.operation, "input": call.input});
-        let verdict = self.send(quorate("DescribeAccess", input)).await?;
-        match verdict["reason"].as_str() {
+        let verdict: admin::AccessVerdict = self.send(quorate("DescribeAccess", input)).await?;
+        match &verdict.reason {
             Some(reason) => Err(ApiError::new(403, "AccessDenied", reason)),
             None => Ok(()),
         }
@@ -172,13 +183,13 @@ impl Context {
     }
 
     /// For a part of a page that the user did not ask for, and that would otherwise be denied at every update.
-    pub(crate) async fn send_if_allowed(&self, call: ApiCall) -> Result<Value> {
+    pub(crate) async fn send_if_allowed<R: Response>(&self, call: ApiCall) -> Result<R> {
         self.check(&call).await?;
         self.send(call).await
     }
 
     /// The same on the state that the page shows.
-    pub(crate) async fn read_if_allowed(&self, call: ApiCall) -> Result<Value> {
+    pub(crate) async fn read_if_allowed<R: Response>(&self, call: ApiCall) -> Result<R> {
         self.send_if_allowed(ApiCall {
             at: self.at.clone(),
             ..call
@@ -186,8 +197,12 @@ impl Context {
         .await
     }
 
-    /// The items at `pointer` of all pages, up to [`ITEMS_MAX`].
-    pub(crate) async fn read_all(&self, mut call: ApiCall, pointer: &str) -> Result<Vec<Value>> {
+    /// The items of all pages, up to [`ITEMS_MAX`].
+    pub(crate) async fn read_all<R: Response, T>(
+        &self,
+        mut call: ApiCall,
+        items_of: fn(R) -> Vec<T>,
+    ) -> Result<Vec<T>> {
         const TOKENS: [(&str, &str); 4] = [
             ("nextToken", "nextToken"),
             ("NextToken", "NextToken"),
@@ -197,30 +212,28 @@ impl Context {
         self.check(&call).await?;
         let mut items = Vec::new();
         loop {
-            let mut page = self.read(call.clone()).await?;
-            items.extend(take_list(&mut page, pointer));
-            match TOKENS.iter().find(|(given, _)| page[given].is_string()) {
-                Some((given, sent)) if items.len() < ITEMS_MAX => {
-                    call.input[sent] = page[given].take();
-                }
+            let page: Value = self.read(call.clone()).await?;
+            let next = TOKENS
+                .iter()
+                .find_map(|(given, sent)| Some((sent, page.get(given)?.clone())));
+            items.extend(items_of(quorate_responses::read(page)?));
+            match next {
+                Some((sent, token)) if items.len() < ITEMS_MAX => call.input[sent] = token,
                 _ => return Ok(items),
             }
         }
     }
 
-    /// Describes `ids`, `at_once` in each call, and returns the items at `pointer` in order.
-    pub(crate) async fn describe(
+    /// Describes `ids`, `at_once` in each call, and returns the items in order.
+    pub(crate) async fn describe<R: Response, T>(
         &self,
-        ids: &[Value],
+        ids: &[String],
         at_once: usize,
-        pointer: &str,
-        call: impl Fn(&[Value]) -> ApiCall,
-    ) -> Result<Vec<Value>> {
+        items_of: fn(R) -> Vec<T>,
+        call: impl Fn(&[String]) -> ApiCall,
+    ) -> Result<Vec<T>> {
         let pages = try_join_all(ids.chunks(at_once).map(|chunk| self.read(call(chunk)))).await?;
-        Ok(pages
-            .into_iter()
-            .flat_map(|mut page| take_list(&mut page, pointer))
-            .collect())
+        Ok(pages.into_iter().flat_map(items_of).collect())
     }
 
     /// Until the first agent joins, the default cluster does not exist. Its lists are empty then.
@@ -234,8 +247,13 @@ impl Context {
     }
 
     /// The only item of a Describe call.
-    pub(crate) async fn read_one(&self, call: ApiCall, pointer: &str, what: &str) -> Result<Value> {
-        let found = take_list(&mut self.read(call).await?, pointer).pop();
+    pub(crate) async fn read_one<R: Response, T>(
+        &self,
+        call: ApiCall,
+        items_of: fn(R) -> Vec<T>,
+        what: &str,
+    ) -> Result<T> {
+        let found = items_of(self.read(call).await?).pop();
         let then = if self.at.is_some() {
             " at that time"
         } else {
@@ -245,12 +263,4 @@ impl Context {
             ApiError::not_found(format!("The cluster {} has no {what}{then}.", self.cluster))
         })
     }
-}
-
-pub(crate) fn take_list(response: &mut Value, pointer: &str) -> Vec<Value> {
-    response
-        .pointer_mut(pointer)
-        .and_then(Value::as_array_mut)
-        .map(std::mem::take)
-        .unwrap_or_default()
 }

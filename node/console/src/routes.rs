@@ -3,6 +3,7 @@
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
+use quorate_responses::admin;
 use serde_json::json;
 
 use crate::actions::{self, Outcome};
@@ -44,12 +45,12 @@ async fn resolve_moment(cx: &mut Context) -> Result<Option<String>> {
     let Some(at) = cx.at.clone() else {
         return Ok(None);
     };
-    let resolved = cx
+    let resolved: admin::History = cx
         .send(quorate("DescribeHistory", json!({"at": at})))
         .await?;
-    cx.clock_s = resolved["time"].as_f64().unwrap_or(cx.clock_s);
-    let is_age = !resolved["time"].is_null() && at.parse::<Timestamp>().is_err();
-    Ok(is_age.then(|| quorate_presentation::time(&resolved["time"])))
+    cx.clock_s = resolved.time.unwrap_or(cx.clock_s);
+    let is_age = resolved.time.is_some() && at.parse::<Timestamp>().is_err();
+    Ok(is_age.then(|| quorate_presentation::time(resolved.time)))
 }
 
 fn route(cx: &Context) -> BoxFuture<'_, Result<Outcome>> {

@@ -1,74 +1,65 @@
 //! The rules of a listener.
 
-use serde_json::Value;
-
-use crate::{list, text};
+use quorate_responses::elbv2;
 
 /// Which requests a rule matches. Empty for the default rule.
-pub fn conditions(rule: &Value) -> String {
-    let each: Vec<String> = list(rule, "/Conditions").iter().map(condition).collect();
+pub fn conditions(rule: &elbv2::Rule) -> String {
+    let each: Vec<String> = rule.conditions.iter().map(condition).collect();
     each.join(" and ")
 }
 
-fn condition(condition: &Value) -> String {
-    let config = condition
-        .as_object()
-        .into_iter()
-        .flatten()
-        .find(|(name, _)| name.ends_with("Config"))
-        .map_or(&Value::Null, |(_, config)| config);
-    let value = |value: &Value| {
-        value.as_str().map_or_else(
-            || format!("{}={}", text(value, "/Key"), text(value, "/Value")),
-            str::to_owned,
-        )
-    };
-    let subject = config["HttpHeaderName"]
-        .as_str()
-        .map_or_else(|| text(condition, "/Field"), str::to_owned);
-    format!(
-        "{subject} {}",
-        list(config, "/Values")
-            .iter()
-            .map(value)
-            .collect::<Vec<_>>()
-            .join("|")
-    )
+/// A condition has one of the configurations.
+fn condition(one: &elbv2::RuleCondition) -> String {
+    if let Some(header) = &one.http_header_config {
+        return format!("{} {}", header.http_header_name, header.values.join("|"));
+    }
+    let pairs = one
+        .query_string_config
+        .values
+        .iter()
+        .map(|pair| format!("{}={}", pair.key, pair.value));
+    let lists = [
+        &one.host_header_config.values,
+        &one.path_pattern_config.values,
+        &one.http_request_method_config.values,
+        &one.source_ip_config.values,
+    ];
+    let values: Vec<String> = lists.into_iter().flatten().cloned().chain(pairs).collect();
+    format!("{} {}", one.field, values.join("|"))
 }
 
 /// What a rule does with a request.
-pub fn action(action: &Value) -> String {
-    let name = |group: &Value| {
-        text(group, "/TargetGroupArn")
+pub fn action(rule: &elbv2::Rule) -> String {
+    let Some(action) = rule.actions.first() else {
+        return String::new();
+    };
+    let name = |group: &elbv2::TargetGroupTuple| {
+        group
+            .target_group_arn
             .split('/')
             .nth(1)
             .unwrap_or_default()
             .to_owned()
     };
-    let part = |member| text(&action["RedirectConfig"], member);
+    let to = &action.redirect_config;
     match (
-        action["Type"].as_str(),
-        list(action, "/ForwardConfig/TargetGroups"),
+        action.r#type.as_str(),
+        &action.forward_config.target_groups[..],
     ) {
-        (Some("redirect"), _) => format!(
+        ("redirect", _) => format!(
             "redirect to {}://{}:{}{}",
-            part("/Protocol").to_lowercase(),
-            part("/Host"),
-            part("/Port"),
-            part("/Path")
+            to.protocol.to_lowercase(),
+            to.host,
+            to.port,
+            to.path
         ),
-        (Some("fixed-response"), _) => format!(
-            "respond {}",
-            text(action, "/FixedResponseConfig/StatusCode")
-        ),
+        ("fixed-response", _) => format!("respond {}", action.fixed_response_config.status_code),
         (_, [only]) => format!("forward to {}", name(only)),
-        (_, groups) => format!(
-            "forward to {}",
-            groups
+        (_, groups) => {
+            let each = groups
                 .iter()
-                .map(|group| format!("{} (weight {})", name(group), text(group, "/Weight")))
-                .collect::<Vec<_>>()
-                .join(", ")
-        ),
+                .map(|group| format!("{} (weight {})", name(group), group.weight));
+            format!("forward to {}", each.collect::<Vec<_>>().join(", "))
+        }
     }
 }

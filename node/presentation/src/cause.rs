@@ -1,8 +1,8 @@
 //! Why a deployment makes no progress: the first of its tasks that failed, or else the service's placement event.
 
-use serde_json::Value;
+use quorate_responses::{admin, ecs};
 
-use crate::{list, short, text};
+use crate::short;
 
 /// The first cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,51 +19,44 @@ pub struct Cause {
 
 impl Cause {
     /// Of the tasks of a deployment that ended, the first that nobody had told to.
-    pub fn of_tasks(ended: &[Value]) -> Option<Self> {
-        let at = |task: &Value| task["stoppedAt"].as_f64().unwrap_or(f64::MAX);
+    pub fn of_tasks(ended: &[ecs::Task]) -> Option<Self> {
+        let at = |task: &ecs::Task| task.stopped_at.unwrap_or(f64::MAX);
         let failed = ended.iter().filter(|task| has_failed(task));
         let first = failed.min_by(|one, other| {
-            let (one_arn, other_arn) = (text(one, "/taskArn"), text(other, "/taskArn"));
             at(one)
                 .total_cmp(&at(other))
-                .then_with(|| one_arn.cmp(&other_arn))
+                .then_with(|| one.task_arn.cmp(&other.task_arn))
         });
         first.map(Self::of_task)
     }
 
-    fn of_task(task: &Value) -> Self {
-        let (arn, instance) = (text(task, "/taskArn"), text(task, "/containerInstanceArn"));
-        let reason = text(task, "/stoppedReason");
-        let ends = list(task, "/containers").iter();
-        let ends: Vec<String> = ends.filter_map(|one| end(one, &reason)).collect();
+    fn of_task(task: &ecs::Task) -> Self {
+        let (arn, instance, reason) = (
+            &task.task_arn,
+            &task.container_instance_arn,
+            &task.stopped_reason,
+        );
+        let ends = task.containers.iter();
+        let ends: Vec<String> = ends.filter_map(|one| end(one, reason)).collect();
         let ends = match ends.as_slice() {
             [] => String::new(),
             some => format!(" ({})", some.join("; ")),
         };
         Self {
-            what: format!(
-                "task {} on {}: {reason}{ends}",
-                short(&arn),
-                short(&instance)
-            ),
-            look: output(task, short(&arn)),
-            task: Some(arn),
+            what: format!("task {} on {}: {reason}{ends}", short(arn), short(instance)),
+            look: output(task, short(arn)),
+            task: Some(arn.clone()),
             printed: Vec::new(),
         }
     }
 
     /// The same with what an answer of DescribeTaskOutput says of it.
-    pub fn with_output(mut self, answer: &Value) -> Self {
-        let containers = list(answer, "/tasks")
-            .iter()
-            .flat_map(|task| list(task, "/containers"));
+    pub fn with_output(mut self, answer: &admin::TaskOutputList) -> Self {
+        let containers = answer.tasks.iter().flat_map(|task| &task.containers);
         let lines = containers.flat_map(|one| {
-            let (name, printed) = (text(one, "/name"), text(one, "/lastOutput"));
-            let lines: Vec<String> = printed
+            one.last_output
                 .lines()
-                .map(|line| format!("{name} | {line}"))
-                .collect();
-            lines
+                .map(|line| format!("{} | {line}", one.name))
         });
         self.printed = lines.collect();
         self
@@ -83,17 +76,17 @@ impl Cause {
 }
 
 /// Whether the task ended for a fault of its own, of its instance, or of its health.
-fn has_failed(task: &Value) -> bool {
-    match task["stopCode"].as_str() {
-        Some("TaskFailedToStart" | "EssentialContainerExited" | "InfrastructureHealth") => true,
-        _ => text(task, "/stoppedReason").starts_with("Task failed"),
+fn has_failed(task: &ecs::Task) -> bool {
+    match task.stop_code.as_str() {
+        "TaskFailedToStart" | "EssentialContainerExited" | "InfrastructureHealth" => true,
+        _ => task.stopped_reason.starts_with("Task failed"),
     }
 }
 
 /// How a container ended, where that says more than the task's own reason.
-fn end(container: &Value, known: &str) -> Option<String> {
-    let (name, reason) = (text(container, "/name"), text(container, "/reason"));
-    let code = container["exitCode"].as_i64();
+fn end(container: &ecs::Container, known: &str) -> Option<String> {
+    let (name, reason) = (&container.name, container.reason.clone());
+    let code = container.exit_code;
     let code = code.map(|code| format!("exit code {code}"));
     let said = [code, Some(reason).filter(|reason| !known.contains(reason))];
     let said: Vec<String> = said.into_iter().flatten().collect();
@@ -101,14 +94,15 @@ fn end(container: &Value, known: &str) -> Option<String> {
 }
 
 /// How to read all that the task printed, if one of its containers failed.
-fn output(task: &Value, id: &str) -> Option<String> {
-    let has_failed = |one: &Value| one["exitCode"].as_i64().is_some_and(|code| code != 0);
-    let cluster = text(task, "/taskArn")
+fn output(task: &ecs::Task, id: &str) -> Option<String> {
+    let has_failed = |one: &ecs::Container| one.exit_code.is_some_and(|code| code != 0);
+    let cluster = task
+        .task_arn
         .split('/')
         .nth(1)
         .filter(|name| *name != "default")
         .map(|name| format!(" --cluster {name}"));
-    list(task, "/containers").iter().any(has_failed).then(|| {
+    task.containers.iter().any(has_failed).then(|| {
         format!(
             "all its output: quorate logs {id}{}",
             cluster.unwrap_or_default()
@@ -118,14 +112,15 @@ fn output(task: &Value, id: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use quorate_responses::read;
+    use serde_json::{Value, json};
 
     use super::*;
 
-    fn task(id: &str, at: f64, code: &str, reason: &str, container: &Value) -> Value {
-        json!({"taskArn": format!("arn:aws:ecs:us-east-1:000000000000:task/default/{id}"), "stoppedAt": at, "stopCode": code,
+    fn task(id: &str, at: f64, code: &str, reason: &str, container: &Value) -> ecs::Task {
+        read(json!({"taskArn": format!("arn:aws:ecs:us-east-1:000000000000:task/default/{id}"), "stoppedAt": at, "stopCode": code,
             "containerInstanceArn": "arn:aws:ecs:us-east-1:000000000000:container-instance/default/mi-1",
-            "stoppedReason": reason, "containers": [container]})
+            "stoppedReason": reason, "containers": [container]})).unwrap()
     }
 
     #[test]
@@ -164,7 +159,7 @@ mod tests {
         };
         assert_eq!(cause.as_ref(), Some(&expected));
         let told = json!({"tasks": [{"containers": [{"name": "app", "lastOutput": "starting\nno such file"}, {"name": "log"}]}]});
-        let printed = cause.map(|cause| cause.with_output(&told).printed);
+        let printed = cause.map(|cause| cause.with_output(&read(told).unwrap()).printed);
         let expected = ["app | starting", "app | no such file"].map(str::to_owned);
         assert_eq!(printed, Some(expected.to_vec()));
         assert_eq!(Cause::of_tasks(&tasks[2..]), None);

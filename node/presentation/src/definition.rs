@@ -1,5 +1,6 @@
 //! Task definitions as users edit them.
 
+use quorate_responses::ecs;
 use serde_json::{Map, Value, json};
 
 /// A known member is suggested from this similarity on (Jaro-Winkler, 0 to 1).
@@ -19,10 +20,12 @@ const DESCRIBED_ONLY: [&str; 9] = [
 
 /// Whether a launch of a described definition in a described cluster must name the launch type `FARGATE`. The default, `EC2`, would not do.
 #[must_use]
-pub fn needs_fargate(definition: &Value, cluster: &Value) -> bool {
-    let required = crate::list(definition, "/requiresCompatibilities");
-    let has_no_capacity = cluster["registeredContainerInstancesCount"] == 0
-        && crate::list(cluster, "/defaultCapacityProviderStrategy").is_empty();
+pub fn needs_fargate(definition: &ecs::TaskDefinition, cluster: Option<&ecs::Cluster>) -> bool {
+    let required = &definition.requires_compatibilities;
+    let has_no_capacity = cluster.is_some_and(|it| {
+        it.registered_container_instances_count == 0
+            && it.default_capacity_provider_strategy.is_empty()
+    });
     required.iter().any(|one| one == "FARGATE") && (required.len() == 1 || has_no_capacity)
 }
 
@@ -56,6 +59,8 @@ pub fn member_hint(path: &str, known: &[&str]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use quorate_responses::read;
+
     use super::*;
 
     #[test]
@@ -69,7 +74,8 @@ mod tests {
         ] {
             let definition = json!({"requiresCompatibilities": required});
             let cluster = json!({"registeredContainerInstancesCount": instances, "defaultCapacityProviderStrategy": strategy});
-            assert_eq!(needs_fargate(&definition, &cluster), expected);
+            let (definition, cluster) = (read(definition).unwrap(), read(cluster).unwrap());
+            assert_eq!(needs_fargate(&definition, Some(&cluster)), expected);
         }
     }
 }

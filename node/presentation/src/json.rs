@@ -1,4 +1,4 @@
-//! Reads members of a response. A missing member is empty, never an error.
+//! Reads members of JSON that has no Rust type. A missing member is empty, never an error.
 
 use serde_json::Value;
 
@@ -9,18 +9,6 @@ pub fn text(value: &Value, pointer: &str) -> String {
         Some(other @ (Value::Number(_) | Value::Bool(_))) => other.to_string(),
         _ => String::new(),
     }
-}
-
-/// Seconds since 1970 as a date and time in UTC, to the second.
-pub fn time(seconds: &Value) -> String {
-    let second = seconds.as_f64().map(|seconds| seconds as i64);
-    let time = second.and_then(|second| jiff::Timestamp::from_second(second).ok());
-    time.map_or_else(String::new, |time| time.to_string())
-}
-
-/// The last part of an ARN (an id, a name, `family:revision`), or the text itself.
-pub fn short(arn: &str) -> &str {
-    arn.rsplit('/').next().unwrap_or(arn)
 }
 
 /// The elements of the list at a JSON pointer; none if there is no list.
@@ -43,7 +31,7 @@ mod tests {
         let texts = ["/a/0/b", "/a/0/c", "/a/0/d", "/a/0/e", "/nothing"]
             .map(|pointer| text(&value, pointer));
         assert_eq!(texts, ["arn:x/y", "3", "true", "", ""]);
-        assert_eq!(short(&texts[0]), "y");
+
         assert_eq!(list(&value, "/a").len(), 1);
         assert!(list(&value, "/a/0/c").is_empty());
     }

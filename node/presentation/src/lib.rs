@@ -2,9 +2,12 @@
 
 pub mod balancer;
 pub mod cause;
+mod cell;
 pub mod definition;
 mod json;
 pub mod placement;
+pub mod scaling;
 pub mod schedule;
 
-pub use self::json::{list, short, text, time};
+pub use self::cell::{Cell, ToCell, short, time};
+pub use self::json::{list, text};

@@ -1,21 +1,21 @@
 //! The rows of DescribePlacement.
 
-use serde_json::Value;
-
-use crate::{list, text};
+use quorate_responses::admin;
 
 /// An instance's value for each placement strategy, in the order in which they are compared.
-pub fn strategy_scores(instance: &Value) -> String {
-    let each: Vec<String> = list(instance, "/score/strategies")
+pub fn strategy_scores(instance: &admin::Candidate) -> String {
+    let each: Vec<String> = instance
+        .score
         .iter()
+        .flat_map(|score| &score.strategies)
         .map(strategy_score)
         .collect();
     each.join(", ")
 }
 
 /// What one strategy counts on an instance. The lowest value wins.
-fn strategy_score(score: &Value) -> String {
-    let (strategy, value) = (text(score, "/strategy"), text(score, "/value"));
+fn strategy_score(score: &admin::StrategyScore) -> String {
+    let (strategy, value) = (&score.strategy, score.value);
     match strategy.trim_end_matches(')').split_once('(') {
         Some(("spread", field)) => format!(
             "{value} in its {}",

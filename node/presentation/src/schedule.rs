@@ -1,25 +1,26 @@
 //! Schedules and rules, as DescribeSchedules returns them.
 
-use serde_json::Value;
+use quorate_resources::events::Target;
+use quorate_responses::admin;
 
-use crate::{list, short, text, time};
+use crate::{short, time};
 
 /// The name that `quorate schedule` takes.
-pub fn name(schedule: &Value) -> String {
-    let source = text(schedule, "/source");
-    match source.split_once('/').unwrap_or_default() {
+pub fn name(schedule: &admin::Schedule) -> String {
+    match schedule.source.split_once('/').unwrap_or_default() {
         ("rule", name) => format!("rule:{name}"),
         (_, name) => name.strip_prefix("default/").unwrap_or(name).to_owned(),
     }
 }
 
 /// What makes it fire.
-pub fn when(schedule: &Value) -> String {
-    let zone = Some(text(schedule, "/timeZone")).filter(|zone| zone != "UTC");
-    let events = schedule["eventPattern"]
-        .as_str()
+pub fn when(schedule: &admin::Schedule) -> String {
+    let zone = schedule.time_zone.clone().filter(|zone| zone != "UTC");
+    let events = schedule
+        .event_pattern
+        .as_ref()
         .map(|_| "on events".to_owned());
-    let parts: Vec<String> = [Some(text(schedule, "/expression")), zone, events]
+    let parts: Vec<String> = [schedule.expression.clone(), zone, events]
         .into_iter()
         .flatten()
         .filter(|part| !part.is_empty())
@@ -28,33 +29,40 @@ pub fn when(schedule: &Value) -> String {
 }
 
 /// Its next occurrences.
-pub fn next(schedule: &Value) -> String {
-    let times: Vec<String> = list(schedule, "/next").iter().map(time).collect();
-    if times.is_empty() && schedule["state"] == "ENABLED" && !schedule["expression"].is_null() {
+pub fn next(schedule: &admin::Schedule) -> String {
+    let times: Vec<String> = schedule.next.iter().copied().map(time).collect();
+    if times.is_empty() && schedule.state == "ENABLED" && schedule.expression.is_some() {
         return "never".to_owned();
     }
     times.join(", ")
 }
 
 /// What a target starts or calls.
-pub fn describe_target(target: &Value) -> String {
-    let (arn, definition) = (
-        text(target, "/Arn"),
-        text(target, "/EcsParameters/TaskDefinitionArn"),
-    );
-    if definition.is_empty() {
+pub fn describe_target(target: &Target) -> String {
+    let arn = &target.arn;
+    let Some(ecs) = &target.ecs_parameters else {
         return format!(
             "API destination {}",
             arn.split('/').nth(1).unwrap_or_default()
         );
-    }
-    let tags = list(target, "/EcsParameters/Tags").iter().map(|tag| {
-        text(tag, "/key") + &text(tag, "/Key") + "=" + &text(tag, "/value") + &text(tag, "/Value")
+    };
+    // A rule's tags have capitalized members, and a schedule's do not.
+    let tags = ecs.tags.iter().flatten().filter_map(|tag| {
+        let member = |names: [&str; 2]| names.into_iter().find_map(|name| tag.get(name));
+        Some(format!(
+            "{}={}",
+            member(["key", "Key"])?,
+            member(["value", "Value"])?
+        ))
     });
     let policies = tags.filter_map(|tag| tag.strip_prefix("quorate:").map(str::to_owned));
-    let parts: Vec<String> = [format!("{} in cluster {}", short(&definition), short(&arn))]
-        .into_iter()
-        .chain(policies)
-        .collect();
+    let parts: Vec<String> = [format!(
+        "{} in cluster {}",
+        short(&ecs.task_definition_arn),
+        short(arn)
+    )]
+    .into_iter()
+    .chain(policies)
+    .collect();
     parts.join(", ")
 }

@@ -5,6 +5,7 @@ use serde_json::json;
 
 use crate::failure::{Exit, Failure};
 use crate::render::short;
+use crate::response::list_all;
 
 /// A shorter prefix is too easily a typo or the name of a service, such as `db`.
 const DIGITS_MIN: usize = 4;
@@ -81,12 +82,8 @@ impl Kind {
         };
         let mut ids = Vec::new();
         for body in bodies {
-            let arns = client.paginate(operation, body, member).await?;
-            ids.extend(
-                arns.iter()
-                    .filter_map(|arn| arn.as_str())
-                    .map(|arn| short(arn).to_owned()),
-            );
+            let arns = list_all(client, operation, body, member).await?;
+            ids.extend(arns.iter().map(|arn| short(arn).to_owned()));
         }
         // A task that stops between the two calls is in both lists.
         ids.sort();

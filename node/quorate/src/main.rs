@@ -12,6 +12,7 @@ mod known_nodes;
 mod logging;
 mod outline;
 mod render;
+mod response;
 mod sample_app;
 mod settings;
 mod signals;

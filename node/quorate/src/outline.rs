@@ -42,7 +42,7 @@ fn outline_member(out: &mut String, head: &str, member: &Value, indent: usize) {
         }
         Value::String(text) => writeln!(out, "{:indent$}{head} {}", "", escape::value(text)),
         Value::Number(_) if head.ends_with("At:") => {
-            writeln!(out, "{:indent$}{head} {}", "", time(member))
+            writeln!(out, "{:indent$}{head} {}", "", time(member.as_f64()))
         }
         plain => writeln!(out, "{:indent$}{head} {plain}", ""),
     };

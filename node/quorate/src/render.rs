@@ -1,14 +1,17 @@
 //! What commands print: tables without borders, or the API's own JSON.
 
+use serde::de::DeserializeOwned;
 use std::io::{self, Write};
 
 use clap::ValueEnum;
 use comfy_table::{Cell, ContentArrangement, Table, presets};
-pub(crate) use quorate_presentation::{list, short, text, time};
-use serde_json::Value;
+pub(crate) use quorate_presentation::{row, short, time};
+use serde::Serialize;
+use serde_json::{Value, json};
 
 use crate::escape;
 use crate::failure::Failure;
+use crate::response::Typed;
 
 /// The form of a command's output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -46,15 +49,23 @@ pub(crate) fn table(heads: &[&str], rows: impl IntoIterator<Item = Vec<String>>)
         .collect()
 }
 
-/// Prints a value in the form asked for; `as_table` makes the other one.
-pub(crate) fn show(
+/// Prints a response in the form asked for; `as_table` makes the form for people.
+pub(crate) fn show<T: DeserializeOwned + Default>(
     format: Format,
-    value: &Value,
-    as_table: impl FnOnce(&Value) -> String,
+    json: &Value,
+    as_table: impl FnOnce(&T) -> String,
 ) -> Result<(), Failure> {
     match format {
-        Format::Table => print(&as_table(value)),
-        Format::Json => print(&format!("{value:#}\n")),
+        Format::Table => print(&as_table(&json.clone().typed()?)),
+        Format::Json => print(&format!("{json:#}\n")),
+    }
+}
+
+/// Prints `text` for people, or else `value` as JSON.
+pub(crate) fn show_text(format: Format, value: &impl Serialize, text: &str) -> Result<(), Failure> {
+    match format {
+        Format::Table => print(text),
+        Format::Json => print(&format!("{:#}\n", json!(value))),
     }
 }
 
@@ -79,16 +90,6 @@ fn write(text: &str) -> Result<(), Failure> {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.into()),
         _ => Ok(()),
     }
-}
-
-/// For each item, the texts at the JSON pointers.
-pub(crate) fn rows<'a>(
-    items: &'a [Value],
-    pointers: &'a [&str],
-) -> impl Iterator<Item = Vec<String>> {
-    items
-        .iter()
-        .map(|item| pointers.iter().map(|pointer| text(item, pointer)).collect())
 }
 
 #[cfg(test)]

@@ -2,11 +2,13 @@
 
 use clap::Args;
 use quorate_client::{Client, DESCRIBED_AT_ONCE};
-use serde_json::{Value, json};
+use quorate_responses::ecs;
+use serde_json::json;
 
 use crate::failure::{Exit, Failure};
 use crate::id_prefix::Kind;
-use crate::render::{list, short, text};
+use crate::render::short;
+use crate::response::{Typed, list_all};
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct TargetArgs {
@@ -22,8 +24,8 @@ pub(crate) struct TargetArgs {
 }
 
 pub(crate) enum Target {
-    /// As DescribeServices shows it.
-    Service(Value),
+    /// Its name.
+    Service(String),
     /// An id, or a prefix that no task in the cluster's state has.
     Task(String),
 }
@@ -45,14 +47,15 @@ impl TargetArgs {
     pub(crate) async fn resolve(&self, client: &Client) -> Result<Target, Failure> {
         let name = short(&self.target);
         if !self.target.contains(":task/") {
-            let mut found = client
+            let found: ecs::DescribeServicesResponse = client
                 .call(
                     "DescribeServices",
                     json!({"cluster": self.cluster, "services": [self.target]}),
                 )
-                .await?;
-            if let Some(service) = found["services"].get_mut(0) {
-                return Ok(Target::Service(service.take()));
+                .await?
+                .typed()?;
+            if let Some(service) = found.services.first() {
+                return Ok(Target::Service(service.service_name.clone()));
             }
         }
         if !(Kind::Task.is_prefix(name)
@@ -67,46 +70,48 @@ impl TargetArgs {
     }
 
     /// The task to open a session in, as DescribeTasks shows it. Of a service it is the newest that runs.
-    pub(crate) async fn running_task(&self, client: &Client) -> Result<Value, Failure> {
+    pub(crate) async fn running_task(&self, client: &Client) -> Result<ecs::Task, Failure> {
         let (ids, is_service) = match self.resolve(client).await? {
             Target::Task(id) if id.len() < 32 => return Err(self.not_found()),
-            Target::Task(id) => (vec![id.into()], false),
+            Target::Task(id) => (vec![id], false),
             Target::Service(service) => (
-                client
-                    .paginate(
-                        "ListTasks",
-                        json!({"cluster": self.cluster, "serviceName": service["serviceName"]}),
-                        "taskArns",
-                    )
-                    .await?,
+                list_all(
+                    client,
+                    "ListTasks",
+                    json!({"cluster": self.cluster, "serviceName": service}),
+                    "taskArns",
+                )
+                .await?,
                 true,
             ),
         };
         let mut tasks = Vec::new();
         for ids in ids.chunks(DESCRIBED_AT_ONCE) {
-            let described = client
+            let described: ecs::DescribeTasksResponse = client
                 .call(
                     "DescribeTasks",
                     json!({"cluster": self.cluster, "tasks": ids}),
                 )
-                .await?;
+                .await?
+                .typed()?;
             tasks.extend(
-                list(&described, "/tasks")
-                    .iter()
-                    .filter(|task| !is_service || task["lastStatus"] == "RUNNING")
-                    .cloned(),
+                described
+                    .tasks
+                    .into_iter()
+                    .map(|task| task.value)
+                    .filter(|task| !is_service || task.last_status == "RUNNING"),
             );
         }
         let best = tasks.into_iter().max_by_key(|task| {
             (
-                task["enableExecuteCommand"] == true,
-                task["connectivity"] == "CONNECTED",
-                task["createdAt"].as_f64().map(|at| at as u64),
+                task.enable_execute_command,
+                task.connectivity == "CONNECTED",
+                task.created_at.map(|at| at as u64),
             )
         });
         match best {
-            Some(task) if task["enableExecuteCommand"] == true => Ok(task),
-            Some(task) => Err(Failure::new(Exit::Failed, format!("the task {} was started without enableExecuteCommand", short(&text(&task, "/taskArn")))).next(match text(&task, "/group").strip_prefix("service:") {
+            Some(task) if task.enable_execute_command => Ok(task),
+            Some(task) => Err(Failure::new(Exit::Failed, format!("the task {} was started without enableExecuteCommand", short(&task.task_arn))).next(match task.group.strip_prefix("service:") {
                 Some(service) => format!("turn it on with: quorate service update {service} --enable-execute-command --force-new-deployment"),
                 None => "start one with: quorate task run --enable-execute-command".to_owned(),
             })),

@@ -55,16 +55,6 @@ impl Default for Document {
 
 /// A value as JSON, without its `null` members.
 pub fn without_nulls(value: &impl Serialize) -> Value {
-    fn drop_nulls(value: &mut Value) {
-        match value {
-            Value::Object(members) => {
-                members.retain(|_, member| !member.is_null());
-                members.values_mut().for_each(drop_nulls);
-            }
-            Value::Array(items) => items.iter_mut().for_each(drop_nulls),
-            _ => {}
-        }
-    }
     let mut value = serde_json::to_value(value).expect("responses and rows have only string keys");
     drop_nulls(&mut value);
     value
@@ -75,5 +65,17 @@ pub fn object(value: &impl Serialize) -> Map<String, Value> {
     match without_nulls(value) {
         Value::Object(members) => members,
         _ => unreachable!("responses and rows are structs"),
+    }
+}
+
+/// Removes `null` members, at any depth.
+pub fn drop_nulls(value: &mut Value) {
+    match value {
+        Value::Object(members) => {
+            members.retain(|_, member| !member.is_null());
+            members.values_mut().for_each(drop_nulls);
+        }
+        Value::Array(items) => items.iter_mut().for_each(drop_nulls),
+        _ => {}
     }
 }

@@ -76,7 +76,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub use self::arn::ArnScope;
-pub use self::document::{Document, object, without_nulls};
+pub use self::document::{Document, drop_nulls, object, without_nulls};
 pub use self::time::Millis;
 
 /// The type of the rows of one kind.

@@ -17,9 +17,16 @@ const CRATES: &[(&str, &[&str])] = &[
     ("quorate-core", &["quorate-bugs", "quorate-resources"]),
     ("quorate-client", &[]),
     ("quorate-pki", &[]),
-    ("quorate-presentation", &[]),
+    ("quorate-responses", &["quorate-resources"]),
+    (
+        "quorate-presentation",
+        &["quorate-resources", "quorate-responses"],
+    ),
     ("quorate-compose", &["quorate-presentation"]),
-    ("quorate-console", &["quorate-presentation"]),
+    (
+        "quorate-console",
+        &["quorate-presentation", "quorate-responses"],
+    ),
     (
         "quorate-agent",
         &[
@@ -45,6 +52,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "quorate-pki",
             "quorate-proto",
             "quorate-resources",
+            "quorate-responses",
         ],
     ),
     (
@@ -76,6 +84,7 @@ const CRATES: &[(&str, &[&str])] = &[
             "quorate-pki",
             "quorate-proto",
             "quorate-raft",
+            "quorate-responses",
         ],
     ),
     (
@@ -86,6 +95,8 @@ const CRATES: &[(&str, &[&str])] = &[
             "quorate-pki",
             "quorate-presentation",
             "quorate-raft",
+            "quorate-resources",
+            "quorate-responses",
             "quorate-server",
             "quorate-agent",
             "quorate-client",

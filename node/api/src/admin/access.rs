@@ -1,8 +1,9 @@
 //! DescribeAccess: whether the caller may make a call, without making it.
 
 use quorate_aws::exception::Exception;
+use quorate_responses::admin;
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::context::{Context, json_body};
 
@@ -15,7 +16,10 @@ pub(super) struct Request {
     input: Map<String, Value>,
 }
 
-pub(super) fn describe(cx: &Context<'_>, request: Request) -> Result<Value, Exception> {
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: Request,
+) -> Result<admin::AccessVerdict, Exception> {
     let operation = crate::find(&request.service, &request.operation)?;
     let input = operation.input(&json_body(&request.input))?;
     let cx = Context {
@@ -24,5 +28,8 @@ pub(super) fn describe(cx: &Context<'_>, request: Request) -> Result<Value, Exce
         ..*cx
     };
     let denial = crate::access::authorize(&cx, operation, &input).denial;
-    Ok(json!({"allowed": denial.is_none(), "reason": denial.as_ref().map(Exception::message)}))
+    Ok(admin::AccessVerdict {
+        allowed: denial.is_none(),
+        reason: denial.map(|it| it.message().to_owned()),
+    })
 }

@@ -8,7 +8,8 @@ use quorate_aws::input::Input;
 use quorate_core::command::{AccessKeyDeletion, AccessKeyRejection, AccessKeyUpdate, NewAccessKey};
 use quorate_core::state::{AccessKey, KeyStatus};
 use quorate_core::{Command, Millis, Reply};
-use serde::{Deserialize, Serialize};
+use quorate_responses::admin;
+use serde::Deserialize;
 
 use super::key_times;
 use crate::context::{Context, Intent, Outcome};
@@ -36,39 +37,6 @@ struct AccessKeyRequest {
     status: String,
     /// Refuse to make an administrator.
     requires_user: bool,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct One<'a> {
-    access_key: AccessKeyJson<'a>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct All<'a> {
-    access_keys: Vec<AccessKeyJson<'a>>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct AccessKeyJson<'a> {
-    access_key_id: &'a str,
-    user_name: &'a str,
-    status: &'static str,
-    create_date: f64,
-    #[serde(skip_serializing_if = "str::is_empty")]
-    created_by: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    changed_date: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    changed_by: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    secret_access_key: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    expiry_date: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    last_used_date: Option<f64>,
 }
 
 /// An id and a secret that nobody can guess.
@@ -120,8 +88,8 @@ pub(crate) fn creation(cx: &Context<'_>, user: String) -> Intent {
 /// The key with its secret. A retry under the same request id gets the same.
 pub(crate) fn created(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let (key, secret) = with_secret(cx, outcome)?;
-    Ok(render::body(&One {
-        access_key: AccessKeyJson {
+    Ok(render::body(&admin::OneAccessKey {
+        access_key: admin::AccessKey {
             secret_access_key: Some(secret),
             ..shown(key)
         },
@@ -153,17 +121,17 @@ pub(crate) fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
             .is_none_or(|user| *user == key.user)
     };
     let keys = cx.state.access_keys().filter(wanted);
-    Ok(render::body(&All {
+    Ok(render::body(&admin::AccessKeyList {
         access_keys: keys.map(|key| shown_with_times(cx, key)).collect(),
     }))
 }
 
-pub(super) fn shown_with_times<'a>(cx: &Context<'_>, key: &'a AccessKey) -> AccessKeyJson<'a> {
+pub(super) fn shown_with_times(cx: &Context<'_>, key: &AccessKey) -> admin::AccessKey {
     let mut shown = shown(key);
     shown.expiry_date = key_times::expires_at(cx.state, &key.id).map(Millis::as_epoch_seconds);
     shown.last_used_date = key_times::last_used_at(cx.state, &key.id).map(Millis::as_epoch_seconds);
     if key_times::is_expired(cx.state, &key.id, cx.now) {
-        shown.status = "Expired";
+        shown.status = "Expired".to_owned();
     }
     shown
 }
@@ -210,7 +178,7 @@ pub(crate) fn deletion(cx: &Context<'_>, id: String) -> Intent {
 /// The key as it is, or was.
 pub(crate) fn changed(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let access_key = shown_with_times(cx, of(outcome)?);
-    Ok(render::body(&One { access_key }))
+    Ok(render::body(&admin::OneAccessKey { access_key }))
 }
 
 fn of(outcome: &Outcome) -> Result<&AccessKey, Exception> {
@@ -220,17 +188,17 @@ fn of(outcome: &Outcome) -> Result<&AccessKey, Exception> {
     }
 }
 
-fn shown(key: &AccessKey) -> AccessKeyJson<'_> {
+fn shown(key: &AccessKey) -> admin::AccessKey {
     let seconds = |at: Millis| at.0 as f64 / 1000.0;
     let changed = key.changed.as_ref();
-    AccessKeyJson {
-        access_key_id: &key.id,
-        user_name: &key.user,
-        status: key.status.as_str(),
+    admin::AccessKey {
+        access_key_id: key.id.clone(),
+        user_name: key.user.clone(),
+        status: key.status.as_str().to_owned(),
         create_date: seconds(key.created_at),
-        created_by: &key.created_by,
+        created_by: key.created_by.clone(),
         changed_date: changed.map(|(at, _)| seconds(*at)),
-        changed_by: changed.map(|(_, by)| by.as_str()),
+        changed_by: changed.map(|(_, by)| by.clone()),
         secret_access_key: None,
         expiry_date: None,
         last_used_date: None,

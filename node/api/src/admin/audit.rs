@@ -5,11 +5,10 @@ use quorate_aws::exception::Exception;
 use quorate_aws::input::{Input, check_length};
 use quorate_proto::monitoring::AuditQuery;
 use quorate_proto::monitoring::node_request::Kind as Ask;
+use quorate_responses::{WithJson, admin};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use crate::context::{Context, json_body};
-use crate::json::text;
 use crate::monitoring::Monitoring;
 
 const LIMIT_DEFAULT: u32 = 100;
@@ -62,14 +61,16 @@ pub(super) fn read(
         limit: limit + 1,
     }));
     let lines = asked.replies.iter().flat_map(|reply| &reply.audit_lines);
-    let mut lines: Vec<Value> = lines
+    let mut lines: Vec<WithJson<admin::AuditLine>> = lines
         .filter_map(|line| serde_json::from_str(line).ok())
         .collect();
-    lines.sort_by(|one, other| text(&other["time"]).cmp(text(&one["time"])));
+    lines.sort_by(|one, other| other.time.cmp(&one.time));
     let has_older = lines.len() > limit as usize;
     lines.truncate(limit as usize);
     lines.reverse();
-    Ok(json_body(
-        &json!({"lines": lines, "hasOlder": has_older, "missingNodes": asked.missing}),
-    ))
+    Ok(json_body(&admin::AuditPage {
+        lines,
+        has_older,
+        missing_nodes: asked.missing.iter().map(|node| node.0).collect(),
+    }))
 }

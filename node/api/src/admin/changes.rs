@@ -9,6 +9,7 @@ use quorate_aws::input::Input;
 use quorate_core::history::{At, Passage};
 use quorate_core::ids::{ClusterName, TaskId};
 use quorate_core::{Change, Command, Item, Millis, State, apply_each};
+use quorate_responses::admin;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -62,21 +63,11 @@ pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exceptio
         ));
     }
     let passage = cx.history.between(from, to).map_err(past::gone)?;
-    let (differences, left_out) = differences(cx, passage, cluster, asked.without_tasks);
-    let shown = json!({ "changes": differences, "leftOutCount": left_out });
-    Ok(render::body(&shown))
-}
-
-/// What became of one object.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Difference {
-    resource_arn: String,
-    change: &'static str,
-    /// What of it, where it was there before and still is.
-    members: Vec<Value>,
-    /// The newest first.
-    causes: Vec<Value>,
+    let (changes, left_out_count) = differences(cx, passage, cluster, asked.without_tasks);
+    Ok(render::body(&admin::Changes {
+        changes,
+        left_out_count,
+    }))
 }
 
 /// A command that touched an object, with its entry's index and time.
@@ -88,7 +79,7 @@ fn differences(
     passage: Passage,
     cluster: Option<&ClusterName>,
     without_tasks: bool,
-) -> (Vec<Difference>, usize) {
+) -> (Vec<admin::Change>, usize) {
     let Passage { before, entries } = passage;
     let mut after = before.clone();
     let mut touched: BTreeMap<Change, Vec<Cause<'_>>> = BTreeMap::new();
@@ -138,7 +129,7 @@ fn difference(
     was: Option<Object>,
     is: Option<Object>,
     causes: Vec<Cause<'_>>,
-) -> Option<Difference> {
+) -> Option<admin::Change> {
     let mut members = Vec::new();
     let (change, object) = match (was, is) {
         (None, None) => return None,
@@ -152,9 +143,9 @@ fn difference(
             ("UPDATED", is)
         }
     };
-    Some(Difference {
+    Some(admin::Change {
         resource_arn: object.arn,
-        change,
+        change: change.to_owned(),
         members,
         causes: newest_first(causes, |(item, ..)| item.by.is_some())
             .into_iter()
@@ -177,7 +168,7 @@ fn newest_first<T>(mut causes: Vec<T>, is_call: impl Fn(&T) -> bool) -> Vec<T> {
 }
 
 /// Notes where two values differ, by the way there.
-fn compare(path: String, was: &Value, is: &Value, found: &mut Vec<Value>) {
+fn compare(path: String, was: &Value, is: &Value, found: &mut Vec<admin::ChangedMember>) {
     match (was, is) {
         _ if was == is => {}
         (Value::Object(old), Value::Object(new)) => {
@@ -199,12 +190,16 @@ fn compare(path: String, was: &Value, is: &Value, found: &mut Vec<Value>) {
                 compare(format!("{path}[{place}]"), old, new, found);
             }
         }
-        _ => found.push(json!({ "member": path, "from": was, "to": is })),
+        _ => found.push(admin::ChangedMember {
+            member: path,
+            from: was.clone(),
+            to: is.clone(),
+        }),
     }
 }
 
 /// The command that touched an object, and whose call it was.
-fn cause((item, index, at): Cause<'_>) -> Value {
+fn cause((item, index, at): Cause<'_>) -> admin::ChangeCause {
     let request = item.by.as_ref().map(|_| {
         let id = uuid::Uuid::from_u128(item.request.as_u128());
         id.to_string()
@@ -221,14 +216,20 @@ fn cause((item, index, at): Cause<'_>) -> Value {
                 | Command::PutAttributes { .. }
         )
     });
-    json!({
-        "name": if is_named { "StartTask" } else if is_scaling { "autoscaling" } else if is_fleet { "roll or managed scaling" } else { cause_name(&command) },
-        "command": command,
-        "principal": item.by,
-        "requestId": request,
-        "index": index,
-        "at": at.as_epoch_seconds(),
-    })
+    let name = match () {
+        () if is_named => "StartTask",
+        () if is_scaling => "autoscaling",
+        () if is_fleet => "roll or managed scaling",
+        () => cause_name(&command),
+    };
+    admin::ChangeCause {
+        name: name.to_owned(),
+        command,
+        principal: item.by.as_ref().map(ToString::to_string),
+        request_id: request,
+        index,
+        at: at.as_epoch_seconds(),
+    }
 }
 
 /// The command's name in the code, most of which are operations of ECS.

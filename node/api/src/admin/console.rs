@@ -5,9 +5,10 @@
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::table::RowKey;
 use quorate_core::{Millis, State};
+use quorate_resources::Empty;
+use quorate_responses::admin;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use crate::access::KeyStamp;
 use crate::context::Context;
@@ -112,7 +113,10 @@ impl Resource for Revoked {
 }
 
 /// CreateConsoleLink. It needs no permission, because the caller could sign in with the key itself.
-pub(super) fn create_link(cx: &Context<'_>, _: IgnoredAny) -> Result<Value, Exception> {
+pub(super) fn create_link(
+    cx: &Context<'_>,
+    _: IgnoredAny,
+) -> Result<admin::ConsoleLink, Exception> {
     if !cx.caller.arn.starts_with("arn:aws:iam:") {
         return Err(Exception::invalid_parameter(
             "The console does not accept temporary credentials. Use an access key.",
@@ -126,9 +130,10 @@ pub(super) fn create_link(cx: &Context<'_>, _: IgnoredAny) -> Result<Value, Exce
         cx.now,
     );
     let expires_at = cx.now.plus_ms(Purpose::Link.lifetime_ms());
-    Ok(
-        json!({"path": format!("/console/enter?code={code}"), "expiresAt": expires_at.as_epoch_seconds()}),
-    )
+    Ok(admin::ConsoleLink {
+        path: format!("/console/enter?code={code}"),
+        expires_at: expires_at.as_epoch_seconds(),
+    })
 }
 
 #[derive(Deserialize)]
@@ -147,7 +152,7 @@ pub(super) fn revoke(
     cx: &Context<'_>,
     request: RevokeRequest,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<Empty, Exception> {
     let token = Token::open(cx.keychain, cx.state, &request.token.text, cx.now);
     let token =
         token.ok_or_else(|| Exception::invalid_parameter("The token has expired or was used."))?;
@@ -166,7 +171,7 @@ pub(super) fn revoke(
     let mut row = Record::new(&token.row_id(), Revoked {});
     row.expires_at = Some(token.expires_at.plus_ms(CLOCK_MARGIN_MS));
     changes.put(&row);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 #[cfg(test)]

@@ -4,16 +4,16 @@ use bytes::Bytes;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_core::explain::{self, Chooser};
-use quorate_core::state::{Cluster, Rollout, Service, Task, Topic, WaitingTask};
+use quorate_core::state::{Cluster, Rollout, Service, ServiceEvent, Task, Topic, WaitingTask};
 use quorate_core::{Explained, forecast};
+use quorate_responses::admin;
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
 
 use crate::attention::services::{condition, describe_failure};
 use crate::context::Context;
 use crate::ecs::render::deployment::Counts;
 use crate::ecs::render::explained::{choice, rows, rules};
-use crate::ecs::render::service::event;
+use crate::ecs::render::service::event_id;
 use crate::ecs::{clusters, render, services, tasks};
 
 /// Events that are shown with a service: what it said last is most likely about what is asked.
@@ -43,11 +43,7 @@ pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exceptio
     Ok(render::body(&shown))
 }
 
-fn of_task(
-    cx: &Context<'_>,
-    cluster: &Cluster,
-    text: &str,
-) -> Result<Map<String, Value>, Exception> {
+fn of_task(cx: &Context<'_>, cluster: &Cluster, text: &str) -> Result<admin::Placement, Exception> {
     let id = tasks::find(cx, cluster, text)?;
     if let Some(waiting) = id.and_then(|id| cx.state.waiting_task(&id)) {
         return of_waiting(cx, cluster, waiting);
@@ -61,19 +57,21 @@ fn of_task(
     let is_kept = decided.is_some();
     let why = decided.or_else(|| explain::again(cx.state, task));
     let why = why.ok_or_else(not_explained)?;
-    let mut shown = shown(cx, cluster, &why);
-    let mine = json!({
-        "taskArn": cx.arn_scope.task(&task.cluster, task.id),
-        "containerInstanceArn": cx.instance_of(task),
-        "decidedAt": task.created_at.as_epoch_seconds(),
-        "decisionKept": is_kept,
-        "notes": notes(task, &why, is_kept),
-    });
-    add(&mut shown, mine);
-    if let Some(key) = task.service_key() {
-        shown.insert("serviceArn".into(), cx.arn_scope.service(&key).into());
-    }
-    Ok(shown)
+    Ok(admin::Placement {
+        task_arn: cx.arn_scope.task(&task.cluster, task.id),
+        container_instance_arn: cx.instance_of(task),
+        decided_at: Some(task.created_at.as_epoch_seconds()),
+        decision_kept: Some(is_kept),
+        notes: notes(task, &why, is_kept)
+            .into_iter()
+            .map(str::to_owned)
+            .collect(),
+        service_arn: task
+            .service_key()
+            .map(|key| cx.arn_scope.service(&key))
+            .unwrap_or_default(),
+        ..shown(cx, cluster, &why)
+    })
 }
 
 /// A task in PROVISIONING: what it waits for.
@@ -81,25 +79,25 @@ fn of_waiting(
     cx: &Context<'_>,
     cluster: &Cluster,
     task: &WaitingTask,
-) -> Result<Map<String, Value>, Exception> {
+) -> Result<admin::Placement, Exception> {
     let why = explain::waiting(cx.state, task).ok_or_else(not_explained)?;
-    let mut shown = shown(cx, cluster, &why);
     let note = match task.stopped {
         None => "The task is waiting for capacity from its provider. The rows show why.",
         Some(_) => {
             "The task was stopped before there was capacity. The rows show how it would be placed now."
         }
     };
-    let mine = json!({
-        "taskArn": cx.arn_scope.task(&cluster.name, task.new.id),
-        "decisionKept": false,
-        "notes": [note],
-    });
-    add(&mut shown, mine);
-    if let Some(key) = task.new.service_key() {
-        shown.insert("serviceArn".into(), cx.arn_scope.service(&key).into());
-    }
-    Ok(shown)
+    Ok(admin::Placement {
+        task_arn: cx.arn_scope.task(&cluster.name, task.new.id),
+        decision_kept: Some(false),
+        notes: vec![note.to_owned()],
+        service_arn: task
+            .new
+            .service_key()
+            .map(|key| cx.arn_scope.service(&key))
+            .unwrap_or_default(),
+        ..shown(cx, cluster, &why)
+    })
 }
 
 fn not_explained() -> Exception {
@@ -135,16 +133,16 @@ fn notes(task: &Task, why: &Explained, is_kept: bool) -> Vec<&'static str> {
 
 const DAEMON: &str = "A DAEMON service has one task on each eligible instance.";
 
-fn of_service(cx: &Context<'_>, service: &Service) -> Map<String, Value> {
+fn of_service(cx: &Context<'_>, service: &Service) -> admin::Placement {
     let (state, key) = (cx.state, &service.key);
     let cluster = state.cluster(&key.cluster);
     let next = explain::next(state, key).zip(cluster);
     let mut notes = Vec::new();
-    let mut answer = match &next {
+    let answer = match &next {
         Some((why, cluster)) => shown(cx, cluster, why),
         None => {
             notes.push("The service has no deployment that starts tasks.");
-            Map::new()
+            admin::Placement::default()
         }
     };
     let primary = service.primary();
@@ -167,36 +165,33 @@ fn of_service(cx: &Context<'_>, service: &Service) -> Map<String, Value> {
     let said = service.said.iter();
     let said = said.filter(|one| one.topic != Topic::SteadyState);
     let events = state.events_of(key).take(EVENTS_SHOWN);
-    let mine = json!({
-        "serviceArn": cx.arn_scope.service(key),
-        "status": service.status.as_str(),
-        "desiredCount": service.spec.desired_count,
-        "runningCount": counts.running,
-        "pendingCount": counts.pending,
-        "missingCount": forecast::missing(state, key),
-        "blocked": said.map(|one| one.message.as_str()).collect::<Vec<_>>(),
-        "events": events.map(event).collect::<Vec<_>>(),
-        "notes": notes,
-    });
-    add(&mut answer, mine);
-    answer
+    let event = |one: &ServiceEvent| admin::ServiceEvent {
+        id: event_id(one),
+        created_at: one.at.as_epoch_seconds(),
+        message: one.message.to_string(),
+    };
+    admin::Placement {
+        service_arn: cx.arn_scope.service(key),
+        status: service.status.as_str().to_owned(),
+        desired_count: Some(service.spec.desired_count),
+        running_count: Some(counts.running),
+        pending_count: Some(counts.pending),
+        missing_count: Some(forecast::missing(state, key)),
+        blocked: Some(said.map(|one| one.message.clone()).collect()),
+        events: Some(events.map(event).collect()),
+        notes: notes.into_iter().map(str::to_owned).collect(),
+        ..answer
+    }
 }
 
 /// What both have: rules, rows, and who is chosen.
-fn shown(cx: &Context<'_>, cluster: &Cluster, why: &Explained) -> Map<String, Value> {
-    let (mut shown, host) = (Map::new(), cx.state.fargate_host(&cluster.name));
-    let mine = json!({
-        "taskDefinitionArn": cx.arn_scope.definition(&why.definition),
-        "rules": rules(&why.rules),
-        "containerInstances": rows(cx.arn_scope, &host, why),
-        "chosen": choice(cx.arn_scope, &host, why),
-    });
-    add(&mut shown, mine);
-    shown
-}
-
-fn add(to: &mut Map<String, Value>, members: Value) {
-    if let Value::Object(members) = members {
-        to.extend(members);
+fn shown(cx: &Context<'_>, cluster: &Cluster, why: &Explained) -> admin::Placement {
+    let host = cx.state.fargate_host(&cluster.name);
+    admin::Placement {
+        task_definition_arn: cx.arn_scope.definition(&why.definition),
+        rules: Some(rules(&why.rules)),
+        container_instances: Some(rows(cx.arn_scope, &host, why)),
+        chosen: choice(cx.arn_scope, &host, why),
+        ..admin::Placement::default()
     }
 }

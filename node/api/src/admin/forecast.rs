@@ -5,12 +5,13 @@ use bytes::Bytes;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::{Input, check_list};
 use quorate_core::forecast::{Count, Forecast, Move, Short, forecast, loses, missing};
-use quorate_core::ids::{InstanceId, RequestId};
+use quorate_core::ids::{InstanceId, RequestId, TaskId};
 use quorate_core::placement::Refused;
 use quorate_core::state::{Cluster, Task};
 use quorate_core::{Command, Entry, IdGenerator, Item, Reply, State, apply};
+use quorate_responses::admin;
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::context::{Context, Intent};
 use crate::ecs::render::explained::refused;
@@ -229,53 +230,59 @@ fn work_in(cx: &Context<'_>, state: &mut State, command: Command) -> Result<Repl
     outcome.map_err(|why| refusals::rejection(&why, state, cx.arn_scope))
 }
 
-fn answer(cx: &Context<'_>, cluster: &Cluster, thought: &Thought, come: &Forecast) -> Value {
+fn answer(cx: &Context<'_>, cluster: &Cluster, thought: &Thought, come: &Forecast) -> admin::Plan {
     let left = thought.emptied.iter();
     let left = left.flat_map(|instance| come.state.live_tasks_on(instance));
-    let moves: Vec<Value> = come.moves.iter().map(|one| moved(cx, one, come)).collect();
-    let services = come.counts.iter().map(|one| count(cx, one, come));
-    let short = come.short.iter().map(|one| shortfall(cx, cluster, one));
-    json!({
-        "moves": moves,
-        "services": services.collect::<Vec<_>>(),
-        "shortfalls": short.collect::<Vec<_>>(),
-        "left": left.map(|task| stays(cx, task)).collect::<Vec<_>>(),
-        "fits": come.short.is_empty(),
-        "settled": come.is_at_rest,
-    })
+    admin::Plan {
+        moves: come.moves.iter().map(|one| moved(cx, one, come)).collect(),
+        services: come.counts.iter().map(|one| count(cx, one, come)).collect(),
+        shortfalls: come
+            .short
+            .iter()
+            .map(|one| shortfall(cx, cluster, one))
+            .collect(),
+        left: left.map(|task| stays(cx, task)).collect(),
+        fits: come.short.is_empty(),
+        settled: come.is_at_rest,
+    }
 }
 
-/// A task that is started is none yet: it has no ARN.
-fn moved(cx: &Context<'_>, one: &Move, come: &Forecast) -> Value {
+/// Empty for a task that only the plan starts.
+fn existing_arn(cx: &Context<'_>, id: TaskId) -> String {
+    cx.state
+        .task(&id)
+        .map(|task| cx.arn_scope.task(&task.cluster, id))
+        .unwrap_or_default()
+}
+
+fn moved(cx: &Context<'_>, one: &Move, come: &Forecast) -> admin::Move {
     let cluster = come.state.instance(&one.instance).map(|it| &it.cluster);
-    let instance = cluster.map(|cluster| cx.arn_scope.instance(cluster, one.instance));
-    let mut shown = json!({
-        "afterSeconds": one.after_ms / 1000,
-        "action": one.what.as_str(),
-        "containerInstanceArn": instance,
-    });
-    if let Some(task) = cx.state.task(&one.task) {
-        shown["taskArn"] = cx.arn_scope.task(&task.cluster, task.id).into();
+    admin::Move {
+        after_seconds: one.after_ms / 1000,
+        action: one.what.as_str().to_owned(),
+        container_instance_arn: cluster.map(|cluster| cx.arn_scope.instance(cluster, one.instance)),
+        task_arn: existing_arn(cx, one.task),
+        service_name: one
+            .service
+            .as_ref()
+            .map(|key| key.name.to_string())
+            .unwrap_or_default(),
     }
-    if let Some(key) = &one.service {
-        shown["serviceName"] = key.name.as_str().into();
-    }
-    shown
 }
 
-fn count(cx: &Context<'_>, count: &Count, come: &Forecast) -> Value {
-    json!({
-        "serviceName": count.service.name.as_str(),
-        "serviceArn": cx.arn_scope.service(&count.service),
-        "desiredCount": count.desired,
-        "runningCount": count.running,
-        "pendingCount": count.pending,
-        "missingCount": missing(&come.state, &count.service),
-        "rolloutState": count.rollout.map(|rollout| rollout.as_str()),
-    })
+fn count(cx: &Context<'_>, count: &Count, come: &Forecast) -> admin::PlannedService {
+    admin::PlannedService {
+        service_name: count.service.name.to_string(),
+        service_arn: cx.arn_scope.service(&count.service),
+        desired_count: count.desired,
+        running_count: count.running,
+        pending_count: count.pending,
+        missing_count: missing(&come.state, &count.service),
+        rollout_state: count.rollout.map(|rollout| rollout.as_str().to_owned()),
+    }
 }
 
-fn shortfall(cx: &Context<'_>, cluster: &Cluster, short: &Short) -> Value {
+fn shortfall(cx: &Context<'_>, cluster: &Cluster, short: &Short) -> admin::Shortfall {
     let rows = short.why.iter().flat_map(|why| &why.why.rows);
     let refusals = rows.filter_map(|row| {
         let why = row.verdict.as_ref().err()?.clone();
@@ -289,22 +296,18 @@ fn shortfall(cx: &Context<'_>, cluster: &Cluster, short: &Short) -> Value {
             &one,
         ))
     });
-    json!({
-        "serviceName": short.service.name.as_str(),
-        "missingCount": short.missing,
-        "containerInstances": refusals.collect::<Vec<_>>(),
-        "messages": short.said,
-    })
+    admin::Shortfall {
+        service_name: short.service.name.to_string(),
+        missing_count: short.missing,
+        container_instances: refusals.collect(),
+        messages: short.said.clone(),
+    }
 }
 
-fn stays(cx: &Context<'_>, task: &Task) -> Value {
-    let mut shown = Map::new();
-    if cx.state.task(&task.id).is_some() {
-        let arn = cx.arn_scope.task(&task.cluster, task.id);
-        shown.insert("taskArn".into(), arn.into());
+fn stays(cx: &Context<'_>, task: &Task) -> admin::StayingTask {
+    admin::StayingTask {
+        task_arn: existing_arn(cx, task.id),
+        container_instance_arn: cx.instance_of(task),
+        group: task.group.to_string(),
     }
-    let instance = cx.instance_of(task);
-    shown.insert("containerInstanceArn".into(), instance.into());
-    shown.insert("group".into(), task.group.as_str().into());
-    Value::Object(shown)
 }

@@ -1,12 +1,13 @@
 //! When an access key expires, and when it was last used. Both are rows of the generic table, by the key's id.
 
+use quorate_resources::Empty;
 use std::collections::BTreeSet;
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::table::RowKey;
 use quorate_core::{Millis, State};
+use quorate_responses::admin;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::access_keys;
 use crate::context::Context;
@@ -56,7 +57,7 @@ pub(super) fn expire(
     cx: &Context<'_>,
     request: ExpireRequest,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<admin::OneAccessKey, Exception> {
     let id = &request.access_key_id;
     let key = cx.state.access_key(id).ok_or_else(|| {
         Exception::new(
@@ -81,9 +82,9 @@ pub(super) fn expire(
         Some(at) => put(cx.state, row, at, changes),
         None => changes.delete_key(row),
     }
-    let mut shown = json!(access_keys::shown_with_times(cx, key));
-    shown["expiryDate"] = at.map(Millis::as_epoch_seconds).into();
-    Ok(json!({"accessKey": shown}))
+    let mut access_key = access_keys::shown_with_times(cx, key);
+    access_key.expiry_date = at.map(Millis::as_epoch_seconds);
+    Ok(admin::OneAccessKey { access_key })
 }
 
 #[derive(Deserialize)]
@@ -97,7 +98,7 @@ pub(super) fn record_use(
     cx: &Context<'_>,
     request: UseRequest,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<Empty, Exception> {
     if request.access_key_ids.len() > KEYS_MAX {
         return Err(Exception::invalid_parameter(format!(
             "A call can name at most {KEYS_MAX} keys."
@@ -119,5 +120,5 @@ pub(super) fn record_use(
     {
         changes.delete_key(row.key.clone());
     }
-    Ok(json!({}))
+    Ok(Empty {})
 }

@@ -9,6 +9,7 @@ use quorate_core::ids::{NodeId, StoreId};
 use quorate_core::members::{self, Members, MembershipRequest, Objection};
 use quorate_core::state::{Invitation, NodeRecord};
 use quorate_core::{Command, Millis, Reply};
+use quorate_responses::admin;
 use serde::{Deserialize, Serialize};
 
 use crate::context::{Context, Intent, Outcome};
@@ -37,17 +38,6 @@ struct Come {
     peer_address: String,
     api_address: String,
     version: String,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Invited {
-    node_id: u64,
-    token: String,
-    expires_at: f64,
-    /// What it has to be started with, too, to print the ARNs that the others print.
-    region: String,
-    account: String,
 }
 
 #[derive(Serialize)]
@@ -104,7 +94,7 @@ pub(crate) fn invited(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exce
         .map(|record| record.peer_address.as_str())
         .collect();
     let secret = cx.keychain.token_secret(node.0).text();
-    Ok(render::body(&Invited {
+    Ok(render::body(&admin::NodeInvitation {
         node_id: node.0,
         token: format!("{node}.{}.{secret}@{}", cx.cluster_id, hosts.join(",")),
         expires_at: seconds(invitation.expires_at),

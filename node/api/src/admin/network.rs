@@ -3,6 +3,7 @@
 //! A check is a round number in the endpoint table. Every agent that sees a new one probes its peers, and reports in its heartbeat.
 
 use quorate_aws::exception::Exception;
+use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
 
 use quorate_core::documents::Document;
@@ -11,8 +12,8 @@ use quorate_core::network::{ADDRESS_ATTRIBUTE, Endpoint, PROBLEM_ATTRIBUTE, rows
 use quorate_core::state::{Instance, Task};
 use quorate_core::{Command, State};
 use quorate_resources::NetworkCheck as Check;
+use quorate_responses::admin;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::ecs::{clusters, services};
@@ -48,14 +49,16 @@ pub(super) struct Scope {
 /// The round is a log index, so it also rises after the row has expired.
 pub(super) fn start_check(
     cx: &Context<'_>,
-    _: Value,
+    _: IgnoredAny,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<admin::NetworkCheck, Exception> {
     let mut check = Record::get(cx.state, ID).unwrap_or_else(|| Record::new(ID, Check::default()));
     (check.data.round, check.expires_at) =
         (cx.state.applied_index(), Some(cx.now.plus_ms(KEPT_MS)));
     changes.put(&check);
-    Ok(json!({"round": check.data.round}))
+    Ok(admin::NetworkCheck {
+        round: check.data.round,
+    })
 }
 
 /// The command that stores an agent's report, unless the state has it already or its round is over.
@@ -98,7 +101,7 @@ pub(crate) fn problem_of(state: &State, instance: InstanceId) -> Option<String> 
     report.data.problems.into_iter().next()
 }
 
-pub(super) fn describe(cx: &Context<'_>, _: Value) -> Result<Value, Exception> {
+pub(super) fn describe(cx: &Context<'_>, _: IgnoredAny) -> Result<admin::Network, Exception> {
     let mut unenforced: BTreeMap<&str, u64> = BTreeMap::new();
     for network in cx
         .state
@@ -117,30 +120,45 @@ pub(super) fn describe(cx: &Context<'_>, _: Value) -> Result<Value, Exception> {
         } else {
             "the group is unknown"
         };
-        json!({"groupId": id, "taskCount": tasks, "reason": reason})
+        admin::UnenforcedGroup {
+            group_id: id.to_owned(),
+            task_count: tasks,
+            reason: reason.to_owned(),
+        }
     });
-    Ok(json!({
-        "instances": instances(cx.state).map(|one| render_instance(cx, one)).collect::<Value>(),
-        "unenforcedSecurityGroups": unenforced.collect::<Value>(),
-    }))
-}
-
-fn render_instance(cx: &Context<'_>, instance: &Instance) -> Value {
-    let (id, network) = (instance.id.to_string(), instance.enabled_network());
-    json!({
-        "instanceId": id,
-        "clusterName": instance.cluster.as_str(),
-        "hostname": instance.hostname,
-        "address": instance.attribute(ADDRESS_ATTRIBUTE),
-        "agentConnected": instance.connected,
-        "subnet": network.map(|one| one.subnet),
-        "freeAddresses": network.map(|one| one.free_count()),
-        "problem": instance.attributes.get(PROBLEM_ATTRIBUTE),
-        "check": Record::<Report>::get(cx.state, &id).map(|report| report.data),
+    Ok(admin::Network {
+        instances: instances(cx.state)
+            .map(|one| render_instance(cx, one))
+            .collect(),
+        unenforced_security_groups: unenforced.collect(),
     })
 }
 
-pub(super) fn list_endpoints(cx: &Context<'_>, scope: Scope) -> Result<Value, Exception> {
+fn render_instance(cx: &Context<'_>, instance: &Instance) -> admin::NetworkInstance {
+    let (id, network) = (instance.id.to_string(), instance.enabled_network());
+    let check =
+        Record::<Report>::get(cx.state, &id).map(|Record { data, .. }| admin::NetworkReport {
+            round: data.round,
+            peers_probed: data.peers_probed,
+            problems: data.problems,
+        });
+    admin::NetworkInstance {
+        instance_id: id,
+        cluster_name: instance.cluster.to_string(),
+        hostname: instance.hostname.to_string(),
+        address: instance.attribute(ADDRESS_ATTRIBUTE).map(str::to_owned),
+        agent_connected: instance.connected,
+        subnet: network.map(|one| one.subnet.to_string()),
+        free_addresses: network.map(|one| one.free_count() as u64),
+        problem: instance.attribute(PROBLEM_ATTRIBUTE).map(str::to_owned),
+        check,
+    }
+}
+
+pub(super) fn list_endpoints(
+    cx: &Context<'_>,
+    scope: Scope,
+) -> Result<admin::EndpointList, Exception> {
     let cluster = clusters::existing(cx, scope.cluster.as_deref())?;
     let service = scope
         .service
@@ -154,26 +172,34 @@ pub(super) fn list_endpoints(cx: &Context<'_>, scope: Scope) -> Result<Value, Ex
             .flat_map(|one| cx.state.live_tasks_on(&one.id))
             .collect(),
     };
-    Ok(
-        json!({"endpoints": tasks.into_iter().filter_map(|task| render_endpoint(cx, task)).collect::<Value>()}),
-    )
+    Ok(admin::EndpointList {
+        endpoints: tasks
+            .into_iter()
+            .filter_map(|task| render_endpoint(cx, task))
+            .collect(),
+    })
 }
 
-fn render_endpoint(cx: &Context<'_>, task: &Task) -> Option<Value> {
+fn render_endpoint(cx: &Context<'_>, task: &Task) -> Option<admin::Endpoint> {
     let endpoint = Endpoint::of_task(cx.state, task)?;
-    let ports = endpoint.ports.iter().map(|one| {
-        json!({"containerName": one.container, "containerPort": one.container_port, "port": one.port, "protocol": one.protocol.as_str(), "name": one.name})
+    let ports = endpoint.ports.into_iter().map(|one| admin::EndpointPort {
+        container_name: one.container,
+        container_port: one.container_port,
+        port: one.port,
+        protocol: one.protocol.as_str().to_owned(),
+        name: one.name,
     });
-    Some(json!({
-        "taskId": endpoint.id,
-        "clusterName": task.cluster.as_str(),
-        "serviceName": task.service.as_ref().map(|member| member.name.as_str()),
-        "family": task.definition.family.as_str(),
-        "revision": task.definition.revision,
-        "instanceId": task.instance.to_string(),
-        "availabilityZone": cx.state.instance(&task.instance).map(Instance::zone).filter(|zone| !zone.is_empty()),
-        "address": endpoint.address,
-        "healthy": endpoint.is_healthy,
-        "ports": ports.collect::<Value>(),
-    }))
+    let zone = cx.state.instance(&task.instance).map(Instance::zone);
+    Some(admin::Endpoint {
+        task_id: endpoint.id.to_string(),
+        cluster_name: task.cluster.to_string(),
+        service_name: task.service.as_ref().map(|member| member.name.to_string()),
+        family: task.definition.family.to_string(),
+        revision: task.definition.revision,
+        instance_id: task.instance.to_string(),
+        availability_zone: zone.filter(|zone| !zone.is_empty()).map(str::to_owned),
+        address: endpoint.address.to_string(),
+        healthy: endpoint.is_healthy,
+        ports: ports.collect(),
+    })
 }

@@ -5,8 +5,8 @@ use quorate_aws::exception::Exception;
 use quorate_aws::time;
 use quorate_core::Millis;
 use quorate_core::history::{At, Gone};
+use quorate_responses::admin;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use crate::context::Context;
 
@@ -17,15 +17,20 @@ pub(super) struct DescribeRequest {
 }
 
 /// DescribeHistory: where the called node's history begins, and the time that `at` names, unless it is a log index.
-pub(super) fn describe(cx: &Context<'_>, request: DescribeRequest) -> Result<Value, Exception> {
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeRequest,
+) -> Result<admin::History, Exception> {
     let time = match request.at.map(|text| moment(&text, cx.now)).transpose()? {
         Some(At::Time(time)) => Some(time.as_epoch_seconds()),
         Some(At::Index(_)) | None => None,
     };
     let (index, begins_at) = cx.history.first().unzip();
-    Ok(
-        json!({"firstIndex": index, "beginsAt": begins_at.map(Millis::as_epoch_seconds), "time": time}),
-    )
+    Ok(admin::History {
+        first_index: index,
+        begins_at: begins_at.map(Millis::as_epoch_seconds),
+        time,
+    })
 }
 
 /// The moment that a caller names: an index of the log, a time (RFC 3339), or how long ago (`90s`, `10m`, `2h`).

@@ -8,8 +8,8 @@ use quorate_aws::input::Input;
 use quorate_aws::paging::Order;
 use quorate_core::Millis;
 use quorate_core::table::Row;
+use quorate_responses::admin;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use crate::automation::runs::{self, Run, RunHistory};
 use crate::automation::timer::Timer;
@@ -17,7 +17,7 @@ use crate::context::Context;
 use crate::events::rules::{self, Rule};
 use crate::records::{Changes, Record, Resource as _};
 use crate::scheduler::schedules::{self, Schedule};
-use crate::typed;
+use crate::{json, typed};
 
 /// Of a single source. A list has one of each.
 const NEXT_SHOWN: usize = 5;
@@ -53,9 +53,12 @@ pub(super) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exceptio
     typed::list(cx, input, |cx, request: DescribeRequest, paging| {
         if let Some(source) = request.source {
             let shown = render(cx, &source, NEXT_SHOWN, RUNS_SHOWN);
-            let is_known = shown["state"] != "DELETED" || shown["runs"] != json!([]);
+            let is_known = shown.state != "DELETED" || !shown.runs.is_empty();
             return is_known
-                .then(|| json!({"schedules": [shown]}))
+                .then(|| admin::ScheduleList {
+                    schedules: vec![shown],
+                    next_token: None,
+                })
                 .ok_or_else(|| not_found(&source));
         }
         let of_kind = |kind, source: fn(&str) -> String| {
@@ -67,13 +70,18 @@ pub(super) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exceptio
         let sources =
             of_kind(Rule::KIND, rules::source).chain(of_kind(Schedule::KIND, schedules::source));
         let page = paging.page(Order::Ascending, sources, Clone::clone)?;
-        Ok(
-            json!({"schedules": page.items.iter().map(|source| render(cx, source, 1, 1)).collect::<Vec<_>>(), "nextToken": page.next_token}),
-        )
+        Ok(admin::ScheduleList {
+            schedules: page
+                .items
+                .iter()
+                .map(|source| render(cx, source, 1, 1))
+                .collect(),
+            next_token: page.next_token,
+        })
     })
 }
 
-fn render(cx: &Context<'_>, source: &str, next: usize, runs: usize) -> Value {
+fn render(cx: &Context<'_>, source: &str, next: usize, runs: usize) -> admin::Schedule {
     let (state, expression, zone, pattern, timer, targets) =
         match (schedule(cx, source), rule(cx, source)) {
             (
@@ -121,20 +129,37 @@ fn render(cx: &Context<'_>, source: &str, next: usize, runs: usize) -> Value {
         .take(next)
         .map(Millis::as_epoch_seconds);
     let rows = runs::rows_of(cx.state, source);
-    json!({
-        "source": source, "state": state, "expression": expression, "timeZone": zone,
-        "eventPattern": pattern, "targets": targets, "next": upcoming.collect::<Vec<_>>(),
-        "runs": rows.into_iter().rev().take(runs).filter_map(render_run).collect::<Vec<_>>(),
-    })
+    admin::Schedule {
+        source: source.to_owned(),
+        state: state.to_owned(),
+        expression,
+        time_zone: zone,
+        event_pattern: pattern,
+        targets,
+        next: upcoming.collect(),
+        runs: rows
+            .into_iter()
+            .rev()
+            .take(runs)
+            .filter_map(render_run)
+            .collect(),
+    }
 }
 
-fn render_run(row: &Row) -> Option<Value> {
+fn render_run(row: &Row) -> Option<admin::Run> {
     let (run, seconds) = (row.read::<Run>()?, Millis::as_epoch_seconds);
-    Some(json!({
-        "number": runs::split_id(&row.key.id).1, "status": run.status, "reason": run.reason, "exitCode": run.exit_code, "attempts": run.attempts,
-        "targetId": run.target_id, "tasks": run.tasks.iter().map(ToString::to_string).collect::<Vec<_>>(),
-        "scheduledAt": seconds(run.scheduled_at), "startedAt": run.started_at.map(seconds), "endedAt": run.ended_at.map(seconds),
-    }))
+    Some(admin::Run {
+        number: runs::split_id(&row.key.id).1,
+        status: json::name(run.status),
+        reason: run.reason,
+        exit_code: run.exit_code,
+        attempts: run.attempts,
+        target_id: run.target_id,
+        tasks: run.tasks.iter().map(ToString::to_string).collect(),
+        scheduled_at: seconds(run.scheduled_at),
+        started_at: run.started_at.map(seconds),
+        ended_at: run.ended_at.map(seconds),
+    })
 }
 
 /// Adds a run of each target now, also while the source is disabled.
@@ -142,7 +167,7 @@ pub(super) fn run(
     cx: &Context<'_>,
     RunRequest { source }: RunRequest,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<admin::QueuedRuns, Exception> {
     let invocations = match (schedule(cx, &source), rule(cx, &source)) {
         (Some(schedule), _) => {
             changes.expect(&schedule);
@@ -161,5 +186,5 @@ pub(super) fn run(
         numbers.push(runs::split_id(run.id()).1);
         changes.put(&run);
     }
-    Ok(json!({"runs": numbers}))
+    Ok(admin::QueuedRuns { runs: numbers })
 }

@@ -5,8 +5,8 @@ use std::cmp::Ordering;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::check_length;
 use quorate_core::state::{DesiredStatus, Task};
+use quorate_responses::admin;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::ecs::tasks::Row;
@@ -84,7 +84,7 @@ impl Row<'_> {
     }
 }
 
-pub(super) fn tasks(cx: &Context<'_>, request: Request) -> Result<Value, Exception> {
+pub(super) fn tasks(cx: &Context<'_>, request: Request) -> Result<admin::TaskSearch, Exception> {
     check_length("filter", &request.filter, FILTER_MAX)?;
     let limit = request.limit.unwrap_or(LIMIT_MAX);
     if !(1..=LIMIT_MAX).contains(&limit) {
@@ -149,9 +149,13 @@ pub(super) fn tasks(cx: &Context<'_>, request: Request) -> Result<Value, Excepti
     };
     let (mut rows, total) = least(matching, request.offset.saturating_add(limit), compare);
     let page = select(&mut rows, request.offset, limit, compare);
-    Ok(
-        json!({"taskArns": page.iter().map(|row| cx.arn_scope.task(&cluster.name, row.id)).collect::<Value>(), "total": total}),
-    )
+    Ok(admin::TaskSearch {
+        task_arns: page
+            .iter()
+            .map(|row| cx.arn_scope.task(&cluster.name, row.id))
+            .collect(),
+        total,
+    })
 }
 
 /// Some items that include the `count` least, and the number of all. Memory does not grow with that number.

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
-use serde_json::json;
+use quorate_responses::admin;
 
 use crate::context::{Context, json_body};
 
 pub(super) fn describe(cx: &Context<'_>, _: Input) -> Result<Bytes, Exception> {
-    Ok(json_body(
-        &json!({"healthyAfterMs": cx.policy.healthy_after_ms}),
-    ))
+    Ok(json_body(&admin::Settings {
+        healthy_after_ms: cx.policy.healthy_after_ms,
+    }))
 }

@@ -7,8 +7,8 @@ use quorate_core::command::{VolumeAction, VolumeChange};
 use quorate_core::ids::{ClusterName, InstanceId};
 use quorate_core::state::{Cluster, CopyStatus, Instance, VolumeCopy};
 use quorate_core::{Command, Millis, Reply, StateVersion, version};
+use quorate_responses::admin;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use crate::context::{Context, Intent, Outcome};
 use crate::ecs::{clusters, instances, render};
@@ -34,45 +34,57 @@ pub(crate) fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     for instance in cx.state.instances_in(cluster) {
         for (name, volume) in &instance.sticky_volumes {
             let tasks = cx.state.tasks_mounting(instance, name);
-            let mut shown = place(cx, instance, name, volume.generation);
-            shown["tiedAt"] = volume.tied_at.as_epoch_seconds().into();
-            shown["taskArns"] = tasks
-                .map(|task| cx.arn_scope.task(cluster, task.id))
-                .collect();
-            volumes.push(shown);
+            volumes.push(admin::Volume {
+                location: location(cx, instance, name, volume.generation),
+                tied_at: volume.tied_at.as_epoch_seconds(),
+                task_arns: tasks
+                    .map(|task| cx.arn_scope.task(cluster, task.id))
+                    .collect(),
+            });
         }
         copies.extend(copies_on(cx, instance));
     }
-    let name = |one: &Value| one["name"].as_str().map(str::to_owned);
-    volumes.sort_by_key(name);
-    copies.sort_by_key(|one| (name(one), std::cmp::Reverse(one["generation"].as_u64())));
-    Ok(render::body(
-        &json!({ "volumes": volumes, "copies": copies }),
-    ))
+    volumes.sort_by_key(|one| one.location.name.clone());
+    copies.sort_by_key(|one| {
+        (
+            one.location.name.clone(),
+            std::cmp::Reverse(one.location.generation),
+        )
+    });
+    Ok(render::body(&admin::VolumeList {
+        volumes,
+        copies: Some(copies),
+    }))
 }
 
-fn place(cx: &Context<'_>, instance: &Instance, name: &str, generation: u64) -> Value {
-    json!({
-        "name": name, "generation": generation, "containerInstanceArn": cx.arn_scope.instance(&instance.cluster, instance.id),
-        "hostname": instance.hostname, "instanceStatus": instance.status.as_str(), "agentConnected": instance.connected,
-    })
+fn location(
+    cx: &Context<'_>,
+    instance: &Instance,
+    name: &str,
+    generation: u64,
+) -> admin::VolumeLocation {
+    admin::VolumeLocation {
+        name: name.to_owned(),
+        generation: Some(generation),
+        container_instance_arn: cx.arn_scope.instance(&instance.cluster, instance.id),
+        hostname: instance.hostname.to_string(),
+        instance_status: instance.status.as_str().to_owned(),
+        agent_connected: instance.connected,
+    }
 }
 
 /// The current copies, whether or not the agent has reported them, and the others that are on the disk.
-fn copies_on(cx: &Context<'_>, instance: &Instance) -> Vec<Value> {
-    let row = |name: &str, generation, status: &str, copy: Option<&VolumeCopy>| {
-        let mut shown = place(cx, instance, name, generation);
-        shown["status"] = status.into();
-        shown["dockerVolume"] = copy
-            .map(|it| it.runtime_name.as_str())
-            .filter(|it| !it.is_empty())
-            .into();
-        shown["sizeBytes"] = copy.and_then(|it| it.bytes).into();
-        shown["lastUsedAt"] = copy
+fn copies_on(cx: &Context<'_>, instance: &Instance) -> Vec<admin::VolumeCopy> {
+    let row = |name: &str, generation, status: &str, copy: Option<&VolumeCopy>| admin::VolumeCopy {
+        location: location(cx, instance, name, generation),
+        status: status.to_owned(),
+        docker_volume: copy
+            .map(|it| it.runtime_name.clone())
+            .filter(|it| !it.is_empty()),
+        size_bytes: copy.and_then(|it| it.bytes),
+        last_used_at: copy
             .and_then(|it| it.last_used_at)
-            .map(Millis::as_epoch_seconds)
-            .into();
-        shown
+            .map(Millis::as_epoch_seconds),
     };
     let recorded = || {
         instance
@@ -95,7 +107,7 @@ fn copies_on(cx: &Context<'_>, instance: &Instance) -> Vec<Value> {
             copy,
         );
         if is_running && instance.is_reporting() {
-            shown["lastUsedAt"] = cx.now.as_epoch_seconds().into();
+            shown.last_used_at = Some(cx.now.as_epoch_seconds());
         }
         shown
     });
@@ -229,9 +241,9 @@ pub(crate) fn changed(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exce
         return Err(outcome.unexpected_reply());
     };
     let instance = ids.first().and_then(|id| cx.state.instance(id));
-    Ok(render::body(&json!({
-        "containerInstanceArn": instance.map(|one| cx.arn_scope.instance(&one.cluster, one.id)),
-        "instanceStatus": instance.map(|one| one.status.as_str()),
-        "agentConnected": instance.map(|one| one.connected),
-    })))
+    Ok(render::body(&admin::VolumeHolder {
+        container_instance_arn: instance.map(|one| cx.arn_scope.instance(&one.cluster, one.id)),
+        instance_status: instance.map(|one| one.status.as_str().to_owned()),
+        agent_connected: instance.map(|one| one.connected),
+    }))
 }

@@ -10,7 +10,8 @@ use bytes::Bytes;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_core::ids::ClusterName;
-use serde::{Deserialize, Serialize};
+use quorate_responses::admin;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 pub use self::nodes::NodeReport;
@@ -97,8 +98,7 @@ impl Kind {
 }
 
 /// How a resource is doing.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Condition {
     /// One to three words.
     pub status: &'static str,
@@ -166,11 +166,14 @@ impl Item {
         }
     }
 
-    fn render(&self) -> Value {
-        json!({
-            "kind": self.kind.as_str(), "cluster": self.cluster.as_ref().map(ClusterName::as_str), "name": self.name,
-            "status": self.condition.status, "detail": self.condition.detail,
-        })
+    fn render(&self) -> admin::AttentionItem {
+        admin::AttentionItem {
+            kind: self.kind.as_str().to_owned(),
+            cluster: self.cluster.as_ref().map(ToString::to_string),
+            name: self.name.clone(),
+            status: self.condition.status.to_owned(),
+            detail: self.condition.detail.clone(),
+        }
     }
 }
 
@@ -203,12 +206,15 @@ pub fn describe(cx: &Context<'_>, nodes: &[NodeReport], input: Input) -> Result<
         let allows = access::checker(cx, crate::find(service, operation)?);
         visible.extend(of_kind.iter().filter(|item| allows(&|| item.request())));
     }
-    let shown: Vec<Value> = visible
+    let shown = visible
         .iter()
         .take(ITEMS_MAX)
         .map(|item| item.render())
         .collect();
-    Ok(json_body(&json!({"items": shown, "total": visible.len()})))
+    Ok(json_body(&admin::Attention {
+        items: shown,
+        total: visible.len(),
+    }))
 }
 
 /// A time span in its largest unit, rounded down.

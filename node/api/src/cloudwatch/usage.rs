@@ -6,8 +6,8 @@ use bytes::Bytes;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_proto::monitoring::node_request::Kind as Ask;
+use quorate_responses::admin;
 use serde::Deserialize;
-use serde_json::json;
 
 use super::UsageLabels;
 use crate::context::{Context, json_body};
@@ -45,7 +45,12 @@ pub(crate) fn describe(
         let Some(instance) = id.parse().ok().and_then(|id| cx.state.instance(&id)) else {
             continue;
         };
-        instances.push(json!({"instanceId": id, "hostname": instance.hostname, "registeredCpu": instance.registered.cpu_units, "registeredMemory": instance.registered.memory_mib}));
+        instances.push(admin::InstanceCapacity {
+            instance_id: id.clone(),
+            hostname: instance.hostname.to_string(),
+            registered_cpu: instance.registered.cpu_units,
+            registered_memory: instance.registered.memory_mib,
+        });
         for usage in &report.tasks {
             let labels = UsageLabels::of(cx.state, instance, usage).filter(|labels| {
                 labels.cluster == cluster.name.as_str()
@@ -54,12 +59,18 @@ pub(crate) fn describe(
                         .as_ref()
                         .is_none_or(|service| service == labels.service)
             });
-            tasks.extend(labels.map(|labels| json!({
-                "taskId": usage.task_id, "instanceId": id, "serviceName": labels.service, "cpuUnits": usage.cpu_units, "memoryBytes": usage.memory_bytes,
-                "cpuUtilization": labels.cpu_percent, "memoryUtilization": labels.memory_percent,
-                "receivedBytesPerSecond": usage.received_bytes_per_s, "sentBytesPerSecond": usage.sent_bytes_per_s,
-            })));
+            tasks.extend(labels.map(|labels| admin::TaskUsage {
+                task_id: usage.task_id.clone(),
+                instance_id: id.clone(),
+                service_name: labels.service.to_owned(),
+                cpu_units: usage.cpu_units,
+                memory_bytes: usage.memory_bytes,
+                cpu_utilization: labels.cpu_percent,
+                memory_utilization: labels.memory_percent,
+                received_bytes_per_second: usage.received_bytes_per_s,
+                sent_bytes_per_second: usage.sent_bytes_per_s,
+            }));
         }
     }
-    Ok(json_body(&json!({"instances": instances, "tasks": tasks})))
+    Ok(json_body(&admin::Usage { instances, tasks }))
 }

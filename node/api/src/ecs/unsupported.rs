@@ -7,6 +7,7 @@ use quorate_core::documents::definition::PORTS_MAX;
 use quorate_core::documents::{DefinitionSpec, Features, Overrides, Scheduling, ServiceSpec};
 use quorate_core::state::TaskDefinition;
 use quorate_core::{StateVersion, version};
+use quorate_responses::admin;
 
 use super::{model, refusals, render};
 use crate::context::Context;
@@ -88,14 +89,16 @@ pub(crate) fn validate(cx: &Context<'_>, input: Input) -> Result<Bytes, Exceptio
     let mut request = serde_json::Value::Object(input.object().clone());
     model::validate_input("RegisterTaskDefinition", &request)?;
     let unknown = model::ecs().unknown_member("RegisterTaskDefinition", &request);
-    let unknown = unknown.map(|(path, known)| serde_json::json!({"path": path, "known": known}));
+    let unknown_member = unknown.map(|(path, known)| admin::UnknownMember {
+        path,
+        known: known.iter().map(ToString::to_string).collect(),
+    });
     model::prune_input("RegisterTaskDefinition", &mut request);
     let document = request.as_object().cloned().unwrap_or_default();
     let spec = DefinitionSpec::parse(&document).map_err(|error| refusals::definition(&error))?;
     check_features(cx, &Features::of(&document))?;
-    let mut response = serde_json::json!({ "stickyVolumes": spec.sticky_volumes });
-    if let Some(unknown) = unknown {
-        response["unknownMember"] = unknown;
-    }
-    Ok(render::body(&response))
+    Ok(render::body(&admin::Validation {
+        sticky_volumes: spec.sticky_volumes,
+        unknown_member,
+    }))
 }

@@ -4,8 +4,9 @@ use quorate_aws::exception::Exception;
 use quorate_core::State;
 use quorate_core::balancing::ProxyRole;
 use quorate_core::network::ADDRESS_ATTRIBUTE;
+use quorate_responses::admin;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::records::{Changes, Record, Resource};
@@ -49,7 +50,7 @@ pub(crate) fn configure(
     cx: &Context<'_>,
     given: Settings,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<admin::LoadBalancing, Exception> {
     let mut record =
         Record::get(cx.state, ID).unwrap_or_else(|| Record::new(ID, Settings::default()));
     let settings = &mut record.data;
@@ -84,14 +85,24 @@ pub(crate) fn configure(
     Err(Exception::invalid_parameter(wrong))
 }
 
-pub(crate) fn describe(cx: &Context<'_>, _: Value) -> Result<Value, Exception> {
+pub(crate) fn describe(cx: &Context<'_>, _: IgnoredAny) -> Result<admin::LoadBalancing, Exception> {
     Ok(render(cx, &Settings::of(cx.state)))
 }
 
-fn render(cx: &Context<'_>, settings: &Settings) -> Value {
-    let instances = cx.state.ingress_instances().map(|one| json!({
-        "instanceId": one.id.to_string(), "hostname": one.hostname, "address": one.attribute(ADDRESS_ATTRIBUTE),
-        "agentConnected": one.connected, "checksTargets": one.proxy_role() == ProxyRole::Checker,
-    }));
-    json!({"domain": settings.domain(), "acmeDirectory": settings.acme_directory, "ingressInstances": instances.collect::<Value>()})
+fn render(cx: &Context<'_>, settings: &Settings) -> admin::LoadBalancing {
+    let instances = cx
+        .state
+        .ingress_instances()
+        .map(|one| admin::IngressInstance {
+            instance_id: one.id.to_string(),
+            hostname: one.hostname.to_string(),
+            address: one.attribute(ADDRESS_ATTRIBUTE).map(str::to_owned),
+            agent_connected: one.connected,
+            checks_targets: one.proxy_role() == ProxyRole::Checker,
+        });
+    admin::LoadBalancing {
+        domain: settings.domain().to_owned(),
+        acme_directory: settings.acme_directory.clone(),
+        ingress_instances: instances.collect(),
+    }
 }

@@ -1,10 +1,11 @@
 //! StartInstanceRoll, ResumeInstanceRoll, StopInstanceRoll and DescribeInstanceRoll.
 
+use crate::json;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::check_at_most;
 use quorate_core::state::{Instance, InstanceStatus};
+use quorate_responses::admin;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::hooks;
 use super::roll::{Member, Phase, Roll, Status, zone};
@@ -38,7 +39,7 @@ pub(crate) fn start(
     cx: &Context<'_>,
     request: StartRequest,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<admin::OneRoll, Exception> {
     let cluster = clusters::existing(cx, request.cluster.as_deref())?;
     let (at_once, timeout_s) = (
         request.at_once.unwrap_or(1),
@@ -132,7 +133,7 @@ pub(crate) fn resume(
     cx: &Context<'_>,
     request: ClusterRequest,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<admin::OneRoll, Exception> {
     let mut record = find(cx, &request)?;
     let roll = &mut record.data;
     if roll.status == Status::Completed {
@@ -168,7 +169,7 @@ pub(crate) fn stop(
     cx: &Context<'_>,
     request: ClusterRequest,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<admin::OneRoll, Exception> {
     let mut record = find(cx, &request)?;
     let roll = &mut record.data;
     if roll.status == Status::InProgress {
@@ -182,7 +183,10 @@ pub(crate) fn stop(
     Ok(shown(cx, &record.data))
 }
 
-pub(crate) fn describe(cx: &Context<'_>, request: ClusterRequest) -> Result<Value, Exception> {
+pub(crate) fn describe(
+    cx: &Context<'_>,
+    request: ClusterRequest,
+) -> Result<admin::OneRoll, Exception> {
     Ok(shown(cx, &find(cx, &request)?.data))
 }
 
@@ -196,26 +200,27 @@ fn find(cx: &Context<'_>, request: &ClusterRequest) -> Result<Record<Roll>, Exce
     })
 }
 
-fn shown(cx: &Context<'_>, roll: &Roll) -> Value {
+fn shown(cx: &Context<'_>, roll: &Roll) -> admin::OneRoll {
     let member = |member: &Member| {
         let instance = cx.state.instance(&member.instance);
-        json!({
-            "containerInstanceArn": cx.arn_scope.instance(&roll.cluster, member.instance),
-            "hostname": instance.map(|one| &*one.hostname),
-            "zone": instance.map(zone),
-            "phase": member.phase,
-            "since": member.since.as_epoch_seconds(),
-            "taskCount": cx.state.live_task_count(&member.instance),
-        })
+        admin::RollingInstance {
+            container_instance_arn: cx.arn_scope.instance(&roll.cluster, member.instance),
+            hostname: instance.map(|one| one.hostname.to_string()),
+            zone: instance.map(|one| zone(one).to_owned()),
+            phase: json::name(member.phase),
+            since: member.since.as_epoch_seconds(),
+            task_count: cx.state.live_task_count(&member.instance) as u64,
+        }
     };
-    json!({"roll": {
-        "hook": roll.hook,
-        "status": roll.status,
-        "reason": roll.reason,
-        "output": roll.output,
-        "startedAt": roll.started_at.as_epoch_seconds(),
-        "doneCount": roll.done,
-        "totalCount": roll.done + roll.members.len() + roll.remaining(cx.state).len(),
-        "instances": roll.members.iter().map(member).collect::<Value>(),
-    }})
+    let roll = admin::Roll {
+        hook: roll.hook.clone(),
+        status: json::name(roll.status),
+        reason: roll.reason.clone(),
+        output: roll.output.clone(),
+        started_at: roll.started_at.as_epoch_seconds(),
+        done_count: roll.done,
+        total_count: roll.done + roll.members.len() + roll.remaining(cx.state).len(),
+        instances: roll.members.iter().map(member).collect(),
+    };
+    admin::OneRoll { roll }
 }

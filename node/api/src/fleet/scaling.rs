@@ -5,9 +5,10 @@ use quorate_aws::exception::Exception;
 use quorate_core::ids::{ClusterName, InstanceId, ProviderName};
 use quorate_core::state::{CapacityProvider, Instance, InstanceStatus, ProviderStatus};
 use quorate_core::{Millis, State};
+use quorate_responses::admin;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::context::Context;
 use crate::records::{Record, Resource};
@@ -103,22 +104,32 @@ pub(crate) fn problem(state: &State, provider: &CapacityProvider) -> Option<Stri
 }
 
 /// DescribeManagedScaling: the providers that scale or still have machines.
-pub(crate) fn describe(cx: &Context<'_>, _: IgnoredAny) -> Result<Value, Exception> {
+pub(crate) fn describe(
+    cx: &Context<'_>,
+    _: IgnoredAny,
+) -> Result<admin::ManagedScaling, Exception> {
     let machine = |record: &Record<Machine>| {
         let one = &record.data;
-        json!({"name": one.name(), "status": one.status, "since": one.since.as_epoch_seconds(), "instanceId": one.instance.map(|id| id.to_string()), "error": one.error})
+        admin::ScaledMachine {
+            name: one.name(),
+            status: crate::json::name(one.status),
+            since: one.since.as_epoch_seconds(),
+            instance_id: one.instance.map(|id| id.to_string()),
+            error: one.error.clone(),
+        }
     };
     let providers = cx.state.providers().filter_map(|provider| {
         let machines = machines_of(cx.state, provider);
-        (is_enabled(provider) || !machines.is_empty()).then(|| {
-            json!({
-                "name": provider.name,
-                "group": provider.spec.group,
-                "desiredCount": Record::<Scaling>::get(cx.state, provider.name.as_str()).map(|one| one.data.desired),
-                "problem": problem(cx.state, provider),
-                "machines": machines.iter().map(machine).collect::<Value>(),
-            })
+        (is_enabled(provider) || !machines.is_empty()).then(|| admin::ScalingProvider {
+            name: provider.name.to_string(),
+            group: provider.spec.group.clone(),
+            desired_count: Record::<Scaling>::get(cx.state, provider.name.as_str())
+                .map(|one| one.data.desired),
+            problem: problem(cx.state, provider),
+            machines: machines.iter().map(machine).collect(),
         })
     });
-    Ok(json!({"capacityProviders": providers.collect::<Value>()}))
+    Ok(admin::ManagedScaling {
+        capacity_providers: providers.collect(),
+    })
 }

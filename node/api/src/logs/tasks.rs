@@ -12,8 +12,8 @@ use quorate_aws::input::Input;
 use quorate_core::{StateVersion, version};
 use quorate_logstore::Pattern;
 use quorate_proto::monitoring::{LogPage, LogQuery};
+use quorate_responses::admin;
 use serde::Deserialize;
-use serde_json::json;
 
 use super::scan::{scan_until_full, source_of};
 use crate::context::{Context, json_body};
@@ -119,18 +119,30 @@ pub(crate) fn read(
     }
     let events = page.events.iter().filter_map(|event| {
         let (key, source) = (event.key?, source_of(&page, event.key?)?);
-        Some(json!({"timestamp": key.time_ms, "taskId": source.task, "container": source.container, "isStderr": event.is_stderr, "message": event.message}))
+        Some(admin::LogEvent {
+            timestamp: key.time_ms,
+            task_id: source.task.clone(),
+            container: source.container.clone(),
+            is_stderr: event.is_stderr,
+            message: event.message.clone(),
+        })
     });
     let has_ended = |id: &u64| page.resume_after.is_none() && page.ended.binary_search(id).is_ok();
     let ended = page
         .sources
         .iter()
         .filter(|source| has_ended(&source.id))
-        .map(|source| json!({"taskId": source.task, "container": source.container}));
-    Ok(json_body(&json!({
-        "events": events.collect::<Vec<_>>(), "ended": ended.collect::<Vec<_>>(), "warnings": warnings,
-        "hasMore": page.resume_after.is_some(), "nextToken": URL_SAFE_NO_PAD.encode(next_cursor(&query, &page).encode_to_vec()),
-    })))
+        .map(|source| admin::EndedLog {
+            task_id: source.task.clone(),
+            container: source.container.clone(),
+        });
+    Ok(json_body(&admin::LogPage {
+        events: events.collect(),
+        ended: ended.collect(),
+        warnings,
+        has_more: page.resume_after.is_some(),
+        next_token: URL_SAFE_NO_PAD.encode(next_cursor(&query, &page).encode_to_vec()),
+    }))
 }
 
 fn decode(token: &str) -> Result<LogQuery, Exception> {

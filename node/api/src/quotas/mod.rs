@@ -4,9 +4,9 @@
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::{Command, State};
+use quorate_responses::admin;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use crate::context::{Context, Intent};
 use crate::records::{Changes, Record, Resource};
@@ -182,25 +182,30 @@ pub fn check(state: &State, intent: &Intent) -> Result<(), Exception> {
     }
 }
 
-fn shown(state: &State, name: &str, value: usize) -> Value {
+fn shown(state: &State, name: &str, value: usize) -> admin::Quota {
     let (_, default, counts) = entry(name);
     let used = match name {
-        DESIRED_COUNT => state
-            .services()
-            .map(|one| json!(one.spec.desired_count))
-            .max_by_key(Value::as_u64),
+        DESIRED_COUNT => state.services().map(|one| one.spec.desired_count).max(),
         OTHER => None,
-        _ => Some(used(state, name).into()),
+        _ => Some(used(state, name) as u64),
     };
-    json!({"name": name, "value": value, "default": default, "used": used, "counts": counts})
+    admin::Quota {
+        name: name.to_owned(),
+        value,
+        default: *default,
+        used,
+        counts: (*counts).to_owned(),
+    }
 }
 
 /// DescribeQuotas.
-pub(crate) fn describe(cx: &Context<'_>, _: IgnoredAny) -> Result<Value, Exception> {
+pub(crate) fn describe(cx: &Context<'_>, _: IgnoredAny) -> Result<admin::QuotaList, Exception> {
     let each = QUOTAS
         .iter()
         .map(|(name, ..)| shown(cx.state, name, limit(cx.state, name)));
-    Ok(json!({"quotas": each.collect::<Value>()}))
+    Ok(admin::QuotaList {
+        quotas: each.collect(),
+    })
 }
 
 #[derive(Deserialize)]
@@ -216,7 +221,7 @@ pub(crate) fn set(
     cx: &Context<'_>,
     request: SetRequest,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<admin::QuotaList, Exception> {
     let (name, default, _) = entry(&request.name);
     if *name != request.name {
         return Err(Exception::new(
@@ -241,5 +246,7 @@ pub(crate) fn set(
         (Some(Some(value)), None) => changes.put(&Record::new(name, Changed { value })),
         (None, stored) => stored.iter().for_each(|stored| changes.delete(stored)),
     }
-    Ok(json!({"quotas": [shown(cx.state, name, value.flatten().unwrap_or(*default))]}))
+    Ok(admin::QuotaList {
+        quotas: vec![shown(cx.state, name, value.flatten().unwrap_or(*default))],
+    })
 }

@@ -9,6 +9,7 @@ use quorate_core::members::Members;
 use quorate_core::table::RowKey;
 use quorate_core::{Millis, State, StateVersion, version};
 use quorate_proto::monitoring::node_request::Kind as Ask;
+use quorate_responses::admin;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -111,7 +112,9 @@ pub(crate) fn use_key(
             .last()
             .is_some_and(|(key, _)| *key == fingerprint)
         {
-            return Ok(json!({"revision": settings.revision}));
+            return Ok(admin::SecurityRevision {
+                revision: settings.revision,
+            });
         }
         let was_used = fingerprint == cx.keychain.fingerprint()
             || settings.keys.iter().any(|(key, _)| *key == fingerprint);

@@ -4,9 +4,9 @@ use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_core::members::Members;
 use quorate_core::state::{Instance, InstanceStatus};
+use quorate_responses::admin;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_json::{Value, json};
 
 use super::{Settings, has_key};
 use crate::context::{Context, Intent};
@@ -16,18 +16,29 @@ use crate::{entropy, typed};
 /// Every node derives all generations when it starts.
 const ROTATIONS_MAX: usize = 1000;
 
-pub(crate) fn describe(cx: &Context<'_>, _: IgnoredAny) -> Result<Value, Exception> {
+pub(crate) fn describe(cx: &Context<'_>, _: IgnoredAny) -> Result<admin::Security, Exception> {
     let settings = Settings::of(cx.state);
     let authorities = settings.authorities(cx.keychain)?;
-    let instance = |one: &Instance| json!({"containerInstanceArn": cx.arn_scope.instance(&one.cluster, one.id), "hostname": &*one.hostname, "agentConnected": one.connected});
-    Ok(json!({
-        "revision": settings.revision,
-        "isClosed": settings.is_closed,
-        "keyFile": {"fingerprint": cx.keychain.current_fingerprint(), "rotations": settings.keys.len()},
-        "requiresRoles": settings.requires_roles,
-        "certificateAuthority": {"fingerprint": authorities.fingerprint(), "bundle": authorities.bundle(), "isRotating": settings.is_rotating()},
-        "instancesWithoutToken": without_token(cx).map(instance).collect::<Value>(),
-    }))
+    let instance = |one: &Instance| admin::InstanceWithoutToken {
+        container_instance_arn: cx.arn_scope.instance(&one.cluster, one.id),
+        hostname: one.hostname.to_string(),
+        agent_connected: one.connected,
+    };
+    Ok(admin::Security {
+        revision: settings.revision,
+        is_closed: settings.is_closed,
+        key_file: admin::KeyFile {
+            fingerprint: cx.keychain.current_fingerprint(),
+            rotations: settings.keys.len(),
+        },
+        requires_roles: settings.requires_roles,
+        certificate_authority: admin::CertificateAuthority {
+            fingerprint: authorities.fingerprint().to_owned(),
+            bundle: authorities.bundle(),
+            is_rotating: settings.is_rotating(),
+        },
+        instances_without_token: without_token(cx).map(instance).collect(),
+    })
 }
 
 fn without_token<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = &'a Instance> {
@@ -48,7 +59,7 @@ pub(crate) fn secure(
     cx: &Context<'_>,
     request: SecureRequest,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<admin::SecurityRevision, Exception> {
     if !request.confirm {
         return Err(Exception::invalid_parameter("confirm must be true."));
     }
@@ -119,10 +130,12 @@ pub(super) fn change(
     cx: &Context<'_>,
     changes: &mut Changes,
     change: impl FnOnce(&mut Settings),
-) -> Value {
+) -> admin::SecurityRevision {
     let mut record = Settings::record(cx.state);
     change(&mut record.data);
     record.data.revision += 1;
     changes.put(&record);
-    json!({"revision": record.data.revision})
+    admin::SecurityRevision {
+        revision: record.data.revision,
+    }
 }

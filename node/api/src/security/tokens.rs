@@ -8,9 +8,9 @@ use quorate_aws::time::timestamp;
 use quorate_core::ids::{ClusterName, InstanceId};
 use quorate_core::{Millis, State};
 use quorate_pki::{JoinToken, MachineRole};
+use quorate_responses::admin;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use subtle::ConstantTimeEq as _;
 
 use super::Settings;
@@ -78,7 +78,7 @@ pub(crate) fn create(
     cx: &Context<'_>,
     request: CreateRequest,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<admin::JoinToken, Exception> {
     let (cluster, uses_max) = match (request.role.as_str(), &request.cluster, request.replaces) {
         ("agent", named, None) => (Some(joinable(cx, named.as_deref())?), AGENT_USES_MAX),
         ("node", None, None) => (None, NODE_USES_MAX),
@@ -202,9 +202,9 @@ fn joinable(cx: &Context<'_>, text: Option<&str>) -> Result<ClusterName, Excepti
 
 /// Adds the token's text, which must not enter the log.
 pub(crate) fn created(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
-    let mut response: Value =
+    let mut response: admin::JoinToken =
         serde_json::from_slice(&typed::respond(cx, outcome)?).unwrap_or_default();
-    response["token"] = text(cx, response["tokenId"].as_str().unwrap_or_default())?.into();
+    response.token = text(cx, &response.token_id)?;
     Ok(json_body(&response))
 }
 
@@ -236,10 +236,12 @@ pub fn text(cx: &Context<'_>, id: &str) -> Result<String, Exception> {
     Ok(text.to_string())
 }
 
-pub(crate) fn list(cx: &Context<'_>, _: IgnoredAny) -> Result<Value, Exception> {
-    Ok(
-        json!({"tokens": Record::list(cx.state, "").map(|token| shown(cx, &token)).collect::<Value>()}),
-    )
+pub(crate) fn list(cx: &Context<'_>, _: IgnoredAny) -> Result<admin::JoinTokenList, Exception> {
+    Ok(admin::JoinTokenList {
+        tokens: Record::list(cx.state, "")
+            .map(|token| shown(cx, &token))
+            .collect(),
+    })
 }
 
 #[derive(Deserialize)]
@@ -253,7 +255,7 @@ pub(crate) fn revoke(
     cx: &Context<'_>,
     request: RevokeRequest,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<admin::JoinToken, Exception> {
     let mut token = find(cx.state, &request.token_id)?;
     token.data.is_revoked = true;
     changes.put(&token);
@@ -341,18 +343,24 @@ impl Token {
     }
 }
 
-fn shown(cx: &Context<'_>, token: &Record<Token>) -> Value {
+fn shown(cx: &Context<'_>, token: &Record<Token>) -> admin::JoinToken {
     let data = &token.data;
-    json!({
-        "tokenId": token.id(),
-        "role": if data.cluster.is_some() { "agent" } else { "node" },
-        "cluster": data.cluster,
-        "replaces": data.replaces,
-        "ingress": data.cluster.is_some() && !data.is_ingress_denied,
-        "status": data.status(cx),
-        "uses": data.uses,
-        "used": data.used,
-        "expiresAt": data.expires_at.as_epoch_seconds(),
-        "createdBy": data.created_by,
-    })
+    admin::JoinToken {
+        token_id: token.id().to_owned(),
+        role: if data.cluster.is_some() {
+            "agent"
+        } else {
+            "node"
+        }
+        .to_owned(),
+        cluster: data.cluster.as_ref().map(ToString::to_string),
+        replaces: data.replaces,
+        ingress: data.cluster.is_some() && !data.is_ingress_denied,
+        status: data.status(cx).to_owned(),
+        uses: data.uses,
+        used: data.used,
+        expires_at: data.expires_at.as_epoch_seconds(),
+        created_by: data.created_by.clone(),
+        token: String::new(),
+    }
 }

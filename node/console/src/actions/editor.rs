@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use quorate_presentation::definition::member_hint;
-use quorate_presentation::{list, text};
+use quorate_responses::{admin, ecs};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
@@ -44,7 +44,7 @@ pub(super) async fn edit(cx: &Context) -> Result<Outcome> {
     let (first, needs) = match cx.param("from") {
         "" => (TEMPLATE.to_owned(), any_revision("*")),
         from => {
-            let source = definitions::source(&definitions::describe(cx, from).await?);
+            let source = definitions::source(&definitions::describe(cx, from).await?.json);
             (format!("{source:#}"), register(source))
         }
     };
@@ -71,13 +71,13 @@ pub(super) async fn edit(cx: &Context) -> Result<Outcome> {
     );
     let form = form.problem(checked.as_ref().err().map(|problem| show(problem, typed)));
     let submit = async {
-        let registered = cx.send(register(checked.unwrap_or_default())).await?;
-        let (family, revision) = (
-            text(&registered, "/taskDefinition/family"),
-            text(&registered, "/taskDefinition/revision"),
-        );
+        let registered: ecs::DescribeTaskDefinitionResponse =
+            cx.send(register(checked.unwrap_or_default())).await?;
+        let ecs::TaskDefinition {
+            family, revision, ..
+        } = registered.task_definition;
         Ok(Outcome::Redirect(
-            cx.url(&["definitions", &family, &revision])
+            cx.url(&["definitions", &family, &revision.to_string()])
                 .with("done", "register"),
         ))
     };
@@ -97,7 +97,7 @@ async fn validate(cx: &Context, typed: &str) -> std::result::Result<Value, Probl
         return Err(located("A task definition is a JSON object.".to_owned()));
     }
     let definition = definitions::source(&parsed);
-    let verdict = match cx
+    let verdict: admin::Validation = match cx
         .send_if_allowed(quorate("ValidateTaskDefinition", definition.clone()))
         .await
     {
@@ -105,13 +105,10 @@ async fn validate(cx: &Context, typed: &str) -> std::result::Result<Value, Probl
         Err(error) if error.status == 403 => return Ok(definition),
         verdict => verdict.map_err(|error| located(error.message))?,
     };
-    let Some(path) = verdict["unknownMember"]["path"].as_str() else {
+    let Some(admin::UnknownMember { path, known }) = &verdict.unknown_member else {
         return Ok(definition);
     };
-    let known: Vec<&str> = list(&verdict, "/unknownMember/known")
-        .iter()
-        .filter_map(Value::as_str)
-        .collect();
+    let known: Vec<&str> = known.iter().map(String::as_str).collect();
     Err(Problem {
         line: locate(typed, path),
         message: format!("There is no member {path}: {}", member_hint(path, &known)),

@@ -70,7 +70,7 @@ impl Form {
     pub(super) async fn send(self, cx: &Context, call: ApiCall, done: &str) -> Result<Outcome> {
         let (next, needs) = (self.back.clone().with("done", done), [call.clone()]);
         self.run(cx, &needs, async {
-            cx.send(call).await.map(|_| Outcome::Redirect(next))
+            cx.execute(call).await.map(|_| Outcome::Redirect(next))
         })
         .await
     }

@@ -1,29 +1,18 @@
 //! Drains an instance, after showing what would happen, and activates it again.
 
 use maud::{Markup, html};
-use quorate_presentation::{list, text};
-use serde_json::{Value, json};
+use quorate_responses::admin;
+use serde_json::json;
 
 use super::Outcome;
 use super::form::{Form, is_submitted};
 use crate::api::{ApiCall, Result, ecs, quorate};
 use crate::context::Context;
 use crate::pages::instances::describe;
-use crate::ui::format::{counted, number};
-use crate::ui::list::{Column, Kind, List};
+use crate::ui::format::counted;
+use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{Tone, notice, shell};
 
-const MOVES: &[Column] = &[
-    ("After (s)", "/afterSeconds", Kind::Number),
-    ("Move", "/action", Kind::Status),
-    ("Service", "/serviceName", Kind::Text),
-    ("Instance", "/containerInstanceArn", Kind::Arn),
-    ("Task", "/taskArn", Kind::Arn),
-];
-const STAYING: &[Column] = &[
-    ("Task", "/taskArn", Kind::Arn),
-    ("Group", "/group", Kind::Text),
-];
 const SHORTFALLS_SHOWN: usize = 20;
 
 pub(crate) fn state_call(cx: &Context, id: &str, status: &str) -> ApiCall {
@@ -65,27 +54,32 @@ pub(super) async fn drain(cx: &Context, id: &str) -> Result<Outcome> {
     .await
 }
 
-fn plan(cx: &Context, plan: &Value) -> Markup {
-    let (moves, shortfalls, staying) = (
-        list(plan, "/moves"),
-        list(plan, "/shortfalls"),
-        list(plan, "/left"),
-    );
+fn plan(cx: &Context, plan: &admin::Plan) -> Markup {
+    let (shortfalls, staying) = (&plan.shortfalls, &plan.left);
     let count = |action: &str| {
         counted(
-            moves.iter().filter(|one| one["action"] == action).count() as f64,
+            plan.moves.iter().filter(|one| one.action == action).count() as f64,
             "task",
         )
     };
+    let moves = Columns::of(&plan.moves)
+        .with("After (s)", Kind::Number, |it| it.after_seconds)
+        .with("Move", Kind::Status, |it| &it.action)
+        .with("Service", Kind::Text, |it| &it.service_name)
+        .with("Instance", Kind::Arn, |it| &it.container_instance_arn)
+        .with("Task", Kind::Arn, |it| &it.task_arn);
+    let stays = Columns::of(staying)
+        .with("Task", Kind::Arn, |it| &it.task_arn)
+        .with("Group", Kind::Text, |it| &it.group);
     html! {
-        @if shortfalls.is_empty() && plan["settled"] == true { (notice(Tone::Good, format!("Everything fits: {} would start and {} would stop.", count("START"), count("STOP")))) }
-        @if plan["settled"] == false { (notice(Tone::Warn, "The cluster would not settle. These are only the first moves.")) }
+        @if shortfalls.is_empty() && plan.settled { (notice(Tone::Good, format!("Everything fits: {} would start and {} would stop.", count("START"), count("STOP")))) }
+        @if !plan.settled { (notice(Tone::Warn, "The cluster would not settle. These are only the first moves.")) }
         @for one in shortfalls.iter().take(SHORTFALLS_SHOWN) { (notice(Tone::Bad, html! {
-            strong { (counted(number(one, "/missingCount"), "task")) " of " (text(one, "/serviceName")) " would not fit. " } (text(one, "/messages/0"))
+            strong { (counted(one.missing_count as f64, "task")) " of " (one.service_name) " would not fit. " } @if let Some(message) = one.messages.first() { (message) }
         })) }
         @if shortfalls.len() > SHORTFALLS_SHOWN { p.hint { "The same holds for " (counted((shortfalls.len() - SHORTFALLS_SHOWN) as f64, "other service")) "." } }
-        (List::new(cx, "Plan", MOVES).show(moves.to_vec(), "No task would move."))
-        @if !staying.is_empty() { (List::new(cx, "Tasks that would stay", STAYING).prefix("staying.").show(staying.to_vec(), "")) }
+        (List::new(cx, "Plan", moves).show("No task would move."))
+        @if !staying.is_empty() { (List::new(cx, "Tasks that would stay", stays).prefix("staying.").show("")) }
     }
 }
 

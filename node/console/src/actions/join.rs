@@ -1,7 +1,7 @@
 //! Creates a join token, and shows the line that adds a machine.
 
 use maud::html;
-use quorate_presentation::text;
+use quorate_responses::admin;
 use serde_json::json;
 
 use super::Outcome;
@@ -42,10 +42,10 @@ pub(super) async fn create_token(cx: &Context) -> Result<Outcome> {
     .problem(problem);
     let needs = [token_call(cx, role, uses)];
     let submit = async {
-        let token = cx.send(needs[0].clone()).await?;
+        let token: admin::JoinToken = cx.send(needs[0].clone()).await?;
         let body = html! { div.padded {
-            p { "Run this as root on the new machine. It is shown only once, and expires " (moment(cx, &token["expiresAt"])) "." }
-            (command(&format!("quorate join {}", text(&token, "/token"))))
+            p { "Run this as root on the new machine. It is shown only once, and expires " (moment(cx, token.expires_at)) "." }
+            (command(&format!("quorate join {}", token.token)))
         } };
         Ok(Page::new(
             "control-plane",

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use quorate_presentation::definition::needs_fargate;
-use quorate_presentation::{list, text};
+use quorate_responses::ecs;
 use serde_json::{Value, json};
 
 use super::Outcome;
@@ -68,10 +68,13 @@ impl Launch {
                 .collect::<Value>()
         };
         let has_network = !subnets.is_empty() || !groups.is_empty();
-        let described = &definitions::describe(cx, definition).await?["taskDefinition"];
-        let needs_network = described["networkMode"] == "awsvpc";
+        let described = &definitions::describe(cx, definition)
+            .await?
+            .value
+            .task_definition;
+        let needs_network = described.network_mode == "awsvpc";
         // A user who may not read the cluster gets its default.
-        let clusters = cx
+        let clusters: ecs::DescribeClustersResponse = cx
             .read(ecs("DescribeClusters", json!({"clusters": [cx.cluster]})))
             .await
             .unwrap_or_default();
@@ -88,7 +91,8 @@ impl Launch {
             definition: definition.to_owned(),
             fields,
             network: network.into(),
-            launch_type: needs_fargate(described, &clusters["clusters"][0]).then_some("FARGATE"),
+            launch_type: needs_fargate(described, clusters.clusters.first().map(|it| &it.value))
+                .then_some("FARGATE"),
             token: value(cx, "token", &nonce).to_owned(),
         }))
     }
@@ -166,7 +170,7 @@ pub(super) async fn create_service(cx: &Context) -> Result<Outcome> {
     .command(command)
     .problem(problem);
     let submit = async {
-        cx.send(call)
+        cx.execute(call)
             .await
             .map(|_| Outcome::Redirect(cx.url(&["services", name]).with("done", "create")))
     };
@@ -196,21 +200,21 @@ pub(super) async fn run_task(cx: &Context) -> Result<Outcome> {
     let form = Form::new("tasks", "Run task".to_owned(), "Run", cx.url(&["tasks"]))
         .fields(html! { (number_field("Tasks", typed, 1)) (launch.fields) });
     let submit = async {
-        let ran = cx.send(call).await?;
-        let (started, failure) = (list(&ran, "/tasks"), &ran["failures"][0]);
+        let ran: ecs::DescribeTasksResponse = cx.send(call).await?;
+        let (started, failure) = (
+            &ran.tasks[..],
+            ran.failures.first().cloned().unwrap_or_default(),
+        );
         if started.len() < tasks as usize {
             return Err(ApiError::invalid(format!(
                 "{} of {tasks} tasks started. {} {}",
                 started.len(),
-                text(failure, "/reason"),
-                text(failure, "/detail")
+                failure.reason,
+                failure.detail
             )));
         }
         let url = match started {
-            [only] => cx.url(&[
-                "tasks",
-                quorate_presentation::short(&text(only, "/taskArn")),
-            ]),
+            [only] => cx.url(&["tasks", quorate_presentation::short(&only.task_arn)]),
             _ => cx.url(&["tasks"]),
         };
         Ok(Outcome::Redirect(url.with("done", "run")))

@@ -1,7 +1,8 @@
 //! Actions on a service: scale, deploy an image, roll back, continue and delete.
 
 use maud::{Markup, html};
-use quorate_presentation::{list, short, text};
+use quorate_presentation::short;
+use quorate_responses::ecs;
 use serde_json::{Value, json};
 
 use super::form::{Form, count, hidden_field, number_field, select_field, text_field, value};
@@ -55,59 +56,60 @@ fn form(cx: &Context, name: &str, verb: &'static str) -> Form {
 
 /// The definition that a rollback returns to: that of the last successful deployment before the newest one. Once the newest has ended, those
 /// with the service's `current` definition are skipped, because deploying it again would change nothing.
-async fn previous(cx: &Context, history: &[Value], current: &str) -> Result<Option<String>> {
+async fn previous(
+    cx: &Context,
+    history: &[ecs::ServiceDeploymentBrief],
+    current: &str,
+) -> Result<Option<String>> {
     let successful = history
         .iter()
         .skip(1)
-        .filter(|one| one["status"] == "SUCCESSFUL")
-        .map(|one| one["targetServiceRevisionArn"].clone());
+        .filter(|one| one.status == "SUCCESSFUL")
+        .map(|one| one.target_service_revision_arn.clone());
     let arns = Vec::from_iter(successful.take(ROLLBACK_CANDIDATES_MAX));
     let revisions = deployments::revisions(cx, &arns).await?;
     Ok(arns
         .iter()
         .map(|arn| deployments::definition_of(&revisions, arn))
         .filter(|definition| !definition.is_empty())
-        .find(|definition| definition != current || history[0]["status"] == "IN_PROGRESS"))
+        .find(|definition| definition != current || history[0].status == "IN_PROGRESS"))
 }
 
 /// The buttons of the actions that apply now and that the user may take.
 pub(crate) async fn offered(
     cx: &Context,
-    service: &Value,
+    service: &ecs::Service,
     newest: Option<&Deployment>,
-    history: &[Value],
+    history: &[ecs::ServiceDeploymentBrief],
 ) -> Markup {
-    if service["status"] != "ACTIVE" {
+    if service.status != "ACTIVE" {
         return Markup::default();
     }
-    let (name, definition) = (
-        text(service, "/serviceName"),
-        text(service, "/taskDefinition"),
-    );
+    let (name, definition) = (&service.service_name, &service.task_definition);
     let arn = newest
-        .map(|one| text(&one.0, "/serviceDeploymentArn"))
+        .map(|one| one.0.service_deployment_arn.clone())
         .unwrap_or_default();
-    let may_update = service["deploymentController"]["type"] == "ECS"
+    let may_update = service.deployment_controller.r#type == "ECS"
         && cx
-            .may(&update(cx, &name, "taskDefinition", definition.as_str()))
+            .may(&update(cx, name, "taskDefinition", definition.as_str()))
             .await;
     let may_deploy = may_update
         && cx
             .may(&editor::any_revision(
-                short(&definition).split(':').next().unwrap_or_default(),
+                short(definition).split(':').next().unwrap_or_default(),
             ))
             .await;
-    let may_scale = service["schedulingStrategy"] != "DAEMON"
-        && cx.may(&update(cx, &name, "desiredCount", 1)).await;
+    let may_scale = service.scheduling_strategy != "DAEMON"
+        && cx.may(&update(cx, name, "desiredCount", 1)).await;
     let may_continue =
         newest.is_some_and(|one| one.pause().is_some()) && cx.may(&continue_call(&arn, "")).await;
     let may_roll_back = match newest {
         Some(one) if one.is_in_progress() => cx.may(&stop_call(&arn)).await,
-        Some(one) => may_update && !text(&one.0, "/status").starts_with("ROLLBACK"),
+        Some(one) => may_update && !one.0.status.starts_with("ROLLBACK"),
         None => false,
-    } && matches!(previous(cx, history, &definition).await, Ok(Some(_)));
-    let (may_delete, url) = (cx.may(&delete_call(cx, &name)).await, |action| {
-        cx.url(&["services", &name, action])
+    } && matches!(previous(cx, history, definition).await, Ok(Some(_)));
+    let (may_delete, url) = (cx.may(&delete_call(cx, name)).await, |action| {
+        cx.url(&["services", name, action])
     });
     html! {
         (button(may_delete, url("delete"), "Delete"))
@@ -119,7 +121,7 @@ pub(crate) async fn offered(
 }
 
 pub(super) async fn scale(cx: &Context, name: &str) -> Result<Outcome> {
-    let current = text(&describe(cx, name).await?, "/desiredCount");
+    let current = describe(cx, name).await?.desired_count.to_string();
     let typed = value(cx, "count", &current);
     let (desired, problem) = count(typed);
     let form = form(cx, name, "Scale")
@@ -135,21 +137,19 @@ pub(super) async fn scale(cx: &Context, name: &str) -> Result<Outcome> {
 }
 
 pub(super) async fn deploy(cx: &Context, name: &str) -> Result<Outcome> {
-    let current = text(&describe(cx, name).await?, "/taskDefinition");
-    let mut source = definitions::source(&definitions::describe(cx, &current).await?);
-    let names: Vec<String> = list(&source, "/containerDefinitions")
-        .iter()
-        .map(|one| text(one, "/name"))
-        .collect();
-    let (first_name, first_image) = (
-        text(&source, "/containerDefinitions/0/name"),
-        text(&source, "/containerDefinitions/0/image"),
+    let current = describe(cx, name).await?.task_definition;
+    let described = definitions::describe(cx, &current).await?;
+    let (mut source, containers) = (
+        definitions::source(&described.json),
+        &described.task_definition.container_definitions,
     );
+    let names: Vec<&String> = containers.iter().map(|one| &one.name).collect();
+    let first = containers.first().cloned().unwrap_or_default();
     let (container, image) = (
-        value(cx, "container", &first_name),
-        value(cx, "image", &first_image),
+        value(cx, "container", &first.name),
+        value(cx, "image", &first.image),
     );
-    let place = names.iter().position(|one| one == container);
+    let place = names.iter().position(|one| *one == container);
     if let Some(place) = place {
         source["containerDefinitions"][place]["image"] = image.into();
     }
@@ -185,12 +185,12 @@ pub(super) async fn deploy(cx: &Context, name: &str) -> Result<Outcome> {
     let submit = async {
         // Checked first, so that a denial leaves no unused revision.
         cx.check(&needs[1]).await?;
-        let registered = cx.send(needs[0].clone()).await?;
-        cx.send(update(
+        let registered: ecs::DescribeTaskDefinitionResponse = cx.send(needs[0].clone()).await?;
+        cx.execute(update(
             cx,
             name,
             "taskDefinition",
-            text(&registered, "/taskDefinition/taskDefinitionArn"),
+            registered.task_definition.task_definition_arn,
         ))
         .await?;
         Ok(Outcome::Redirect(
@@ -203,13 +203,13 @@ pub(super) async fn deploy(cx: &Context, name: &str) -> Result<Outcome> {
 /// Stops a deployment in progress. After one has ended, it deploys the [`previous`] definition.
 pub(super) async fn roll_back(cx: &Context, name: &str) -> Result<Outcome> {
     let history = deployments::history(cx, name).await?;
-    let current = text(&describe(cx, name).await?, "/taskDefinition");
+    let current = describe(cx, name).await?.task_definition;
     let earlier = previous(cx, &history, &current).await?.ok_or_else(|| {
         ApiError::invalid("The service has no earlier successful deployment to return to.")
     })?;
     let running = Some(&history[0])
-        .filter(|one| one["status"] == "IN_PROGRESS")
-        .map(|one| text(one, "/serviceDeploymentArn"))
+        .filter(|one| one.status == "IN_PROGRESS")
+        .map(|one| one.service_deployment_arn.clone())
         .unwrap_or_default();
     let (definition, deployment) = (
         value(cx, "definition", short(&earlier)),
@@ -254,8 +254,8 @@ pub(super) async fn resume(cx: &Context, name: &str) -> Result<Outcome> {
     let newest = Deployment::read(cx, history.first()).await?;
     let paused = newest.as_ref().and_then(|one| {
         Some((
-            text(&one.0, "/serviceDeploymentArn"),
-            text(one.pause()?, "/hookId"),
+            one.0.service_deployment_arn.clone(),
+            one.pause()?.hook_id.clone(),
         ))
     });
     let (arn, hook) =
@@ -277,7 +277,7 @@ pub(super) async fn resume(cx: &Context, name: &str) -> Result<Outcome> {
 }
 
 pub(super) async fn delete(cx: &Context, name: &str) -> Result<Outcome> {
-    let running = text(&describe(cx, name).await?, "/runningCount");
+    let running = describe(cx, name).await?.running_count;
     let form = form(cx, name, "Delete").destructive().fields(
         html! { p { "This stops all its tasks (" (running) " running), and cannot be undone." } },
     );

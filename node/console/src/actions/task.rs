@@ -18,9 +18,7 @@ pub(crate) fn stop_call(cx: &Context, id: &str, reason: &str) -> ApiCall {
 }
 
 pub(super) async fn stop(cx: &Context, id: &str) -> Result<Outcome> {
-    let is_replaced = describe(cx, id).await?["group"]
-        .as_str()
-        .is_some_and(|group| group.starts_with("service:"));
+    let is_replaced = describe(cx, id).await?.group.starts_with("service:");
     let reason = value(cx, "reason", "");
     let fields = html! {
         p { "Task " code { (id) } " gets SIGTERM, and SIGKILL after its stop timeout." @if is_replaced { " Its service starts another." } }

@@ -1,38 +1,29 @@
 //! Access keys, users and roles.
 
 use maud::html;
+use quorate_responses::{admin, iam};
 use serde_json::json;
 
 use crate::api::{Result, call, quorate};
 use crate::context::Context;
 use crate::ui::layout::Page;
-use crate::ui::list::{Column, Kind, List};
+use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{begin, section};
-
-const KEYS: &[Column] = &[
-    ("Key", "/accessKeyId", Kind::Code),
-    ("User", "/userName", Kind::Text),
-    ("Status", "/status", Kind::Status),
-    ("Created", "/createDate", Kind::Time),
-    ("By", "/createdBy", Kind::Arn),
-];
-const USERS: &[Column] = &[
-    ("User", "/UserName", Kind::Text),
-    ("ARN", "/Arn", Kind::Code),
-    ("Created", "/CreateDate", Kind::Time),
-];
-const ROLES: &[Column] = &[
-    ("Role", "/RoleName", Kind::Text),
-    ("ARN", "/Arn", Kind::Code),
-    ("Created", "/CreateDate", Kind::Time),
-    ("Description", "/Description", Kind::Prose),
-];
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let (keys, users, roles) = futures::join!(
-        cx.read_all(quorate("ListAccessKeys", json!({})), "/accessKeys"),
-        cx.read_all(call("iam", "ListUsers", json!({})), "/Users"),
-        cx.read_all(call("iam", "ListRoles", json!({})), "/Roles"),
+        cx.read_all(
+            quorate("ListAccessKeys", json!({})),
+            |page: admin::AccessKeyList| page.access_keys
+        ),
+        cx.read_all(
+            call("iam", "ListUsers", json!({})),
+            |page: iam::ListUsersResponse| page.users
+        ),
+        cx.read_all(
+            call("iam", "ListRoles", json!({})),
+            |page: iam::ListRolesResponse| page.roles
+        ),
     );
     let no_keys = begin(
         "Keys in the settings of nodes are not listed. Create one for each person:",
@@ -48,9 +39,33 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     );
     let body = html! {
         p.hint { "You are signed in as " (cx.request.principal) "." }
-        (section("Access keys", keys, |rows| List::new(cx, "Access keys", KEYS).sorted("user").show(rows, no_keys)))
-        (section("Users", users, |rows| List::new(cx, "Users", USERS).prefix("users.").sorted("user").show_read(rows, no_users)))
-        (section("Roles", roles, |rows| List::new(cx, "Roles", ROLES).prefix("roles.").sorted("role").show_read(rows, no_roles)))
+        (section("Access keys", keys, |rows| List::new(cx, "Access keys", key_columns(&rows)).sorted("user").show(no_keys)))
+        (section("Users", users, |rows| List::new(cx, "Users", user_columns(&rows)).prefix("users.").sorted("user").show_read(no_users)))
+        (section("Roles", roles, |rows| List::new(cx, "Roles", role_columns(&rows)).prefix("roles.").sorted("role").show_read(no_roles)))
     };
     Ok(Page::new("access", "Access", body))
+}
+
+fn key_columns(items: &[admin::AccessKey]) -> Columns<'_, admin::AccessKey> {
+    Columns::of(items)
+        .with("Key", Kind::Code, |it| &it.access_key_id)
+        .with("User", Kind::Text, |it| &it.user_name)
+        .with("Status", Kind::Status, |it| &it.status)
+        .with("Created", Kind::Time, |it| it.create_date)
+        .with("By", Kind::Arn, |it| &it.created_by)
+}
+
+fn user_columns(items: &[iam::User]) -> Columns<'_, iam::User> {
+    Columns::of(items)
+        .with("User", Kind::Text, |it| &it.user_name)
+        .with("ARN", Kind::Code, |it| &it.arn)
+        .with("Created", Kind::Time, |it| it.create_date)
+}
+
+fn role_columns(items: &[iam::Role]) -> Columns<'_, iam::Role> {
+    Columns::of(items)
+        .with("Role", Kind::Text, |it| &it.role_name)
+        .with("ARN", Kind::Code, |it| &it.arn)
+        .with("Created", Kind::Time, |it| it.create_date)
+        .with("Description", Kind::Prose, |it| &it.description)
 }

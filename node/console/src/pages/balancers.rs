@@ -3,50 +3,34 @@
 use futures::future::try_join_all;
 use maud::{Markup, html};
 use quorate_presentation::balancer::{action, conditions};
-use quorate_presentation::text;
+use quorate_responses::elbv2;
 use serde_json::{Value, json};
 
 use crate::api::{ApiCall, Result, call};
 use crate::context::Context;
 use crate::ui::layout::Page;
-use crate::ui::list::{Column, Kind, List};
+use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{badge, begin, card, facts, moment, section};
-
-const BALANCERS: &[Column] = &[
-    ("Name", "/LoadBalancerName", Kind::Text),
-    ("State", "/State/Code", Kind::Status),
-    ("Type", "/Type", Kind::Text),
-    ("Scheme", "/Scheme", Kind::Text),
-    ("DNS name", "/DNSName", Kind::Code),
-    ("Created", "/CreatedTime", Kind::Time),
-];
-const RULES: &[Column] = &[
-    ("Listener", "/listener", Kind::Code),
-    ("Priority", "/priority", Kind::Text),
-    ("If", "/if", Kind::Prose),
-    ("Then", "/then", Kind::Prose),
-];
-const TARGETS: &[Column] = &[
-    ("Target", "/Target/Id", Kind::Code),
-    ("Port", "/Target/Port", Kind::Code),
-    ("Health", "/TargetHealth/State", Kind::Status),
-    ("Target group", "/group", Kind::Text),
-    ("Detail", "/TargetHealth/Description", Kind::Prose),
-];
 
 pub(super) fn elb(operation: &'static str, input: Value) -> ApiCall {
     call("elasticloadbalancing", operation, input)
 }
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
-    let mut rows = cx
-        .read_all(elb("DescribeLoadBalancers", json!({})), "/LoadBalancers")
+    let rows = cx
+        .read_all(
+            elb("DescribeLoadBalancers", json!({})),
+            |page: elbv2::DescribeLoadBalancersOutput| page.load_balancers,
+        )
         .await?;
-    for row in &mut rows {
-        row["link"] = cx
-            .link(&["balancers", &text(row, "/LoadBalancerName")])
-            .into();
-    }
+    let columns = Columns::of(&rows)
+        .with("Name", Kind::Text, |it| &it.load_balancer_name)
+        .with("State", Kind::Status, |it| &it.state.code)
+        .with("Type", Kind::Text, |it| &it.r#type)
+        .with("Scheme", Kind::Text, |it| &it.scheme)
+        .with("DNS name", Kind::Code, |it| &it.dns_name)
+        .with("Created", Kind::Time, |it| it.created_time)
+        .link(|it| cx.link(&["balancers", &it.load_balancer_name]));
     let empty = begin(
         "A load balancer spreads requests over a service's tasks. Put a service behind one:",
         "quorate service expose web",
@@ -54,9 +38,9 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     Ok(Page::new(
         "balancers",
         "Load balancers",
-        List::new(cx, "All load balancers", BALANCERS)
+        List::new(cx, "All load balancers", columns)
             .sorted("name")
-            .show_read(rows, empty),
+            .show_read(empty),
     ))
 }
 
@@ -64,61 +48,67 @@ pub(crate) async fn detail(cx: &Context, name: &str) -> Result<Page> {
     let one = cx
         .read_one(
             elb("DescribeLoadBalancers", json!({"Names": [name]})),
-            "/LoadBalancers",
+            |page: elbv2::DescribeLoadBalancersOutput| page.load_balancers,
             "such load balancer",
         )
         .await?;
-    let of_balancer = json!({"LoadBalancerArn": one["LoadBalancerArn"]});
+    let of_balancer = json!({"LoadBalancerArn": one.load_balancer_arn});
     let targets = async {
         let groups = cx
             .read_all(
                 elb("DescribeTargetGroups", of_balancer.clone()),
-                "/TargetGroups",
+                |page: elbv2::DescribeTargetGroupsOutput| page.target_groups,
             )
             .await?;
         let arns: Vec<String> = groups
             .iter()
-            .map(|group| text(group, "/TargetGroupArn"))
+            .map(|group| group.target_group_arn.clone())
             .collect();
         targets(cx, &arns, html! { "No target is registered." }).await
     };
     let (rules, targets) = futures::join!(rules(cx, of_balancer.clone()), targets);
     let details = facts(&[
-        ("DNS name", &text(&one, "/DNSName")),
-        (
-            "Type",
-            &format!("{}, {}", text(&one, "/Type"), text(&one, "/Scheme")),
-        ),
-        ("Created", &moment(cx, &one["CreatedTime"])),
-        ("Detail", &text(&one, "/State/Reason")),
+        ("DNS name", &one.dns_name),
+        ("Type", &format!("{}, {}", one.r#type, one.scheme)),
+        ("Created", &moment(cx, one.created_time)),
+        ("Detail", &one.state.reason),
     ]);
     let body = html! {
         (card("Details", "", details))
-        (section("Rules", rules, |rules| List::new(cx, "Rules", RULES).prefix("rules.").show(rules, "It has no listener.")))
+        (section("Rules", rules, |rules| rules))
         (section("Targets", targets, |targets| targets))
     };
-    Ok(Page::new("balancers", name, body).badge(badge(&text(&one, "/State/Code"))))
+    Ok(Page::new("balancers", name, body).badge(badge(&one.state.code)))
 }
 
-async fn rules(cx: &Context, of_balancer: Value) -> Result<Vec<Value>> {
+async fn rules(cx: &Context, of_balancer: Value) -> Result<Markup> {
     let mut rows = Vec::new();
+    let listeners = |page: elbv2::DescribeListenersOutput| page.listeners;
     for listener in cx
-        .read_all(elb("DescribeListeners", of_balancer), "/Listeners")
+        .read_all(elb("DescribeListeners", of_balancer), listeners)
         .await?
     {
-        let name = format!("{}:{}", text(&listener, "/Protocol"), listener["Port"]);
+        let call = elb(
+            "DescribeRules",
+            json!({"ListenerArn": listener.listener_arn}),
+        );
         let rules = cx
-            .read_all(
-                elb(
-                    "DescribeRules",
-                    json!({"ListenerArn": listener["ListenerArn"]}),
-                ),
-                "/Rules",
-            )
+            .read_all(call, |page: elbv2::DescribeRulesOutput| page.rules)
             .await?;
-        rows.extend(rules.iter().map(|rule| json!({"listener": name, "priority": rule["Priority"], "if": conditions(rule), "then": action(&rule["Actions"][0])})));
+        rows.extend(
+            rules
+                .into_iter()
+                .map(|rule| (format!("{}:{}", listener.protocol, listener.port), rule)),
+        );
     }
-    Ok(rows)
+    let columns = Columns::of(&rows)
+        .with("Listener", Kind::Code, |(listener, _)| listener)
+        .with("Priority", Kind::Text, |(_, rule)| &rule.priority)
+        .with("If", Kind::Prose, |(_, rule)| conditions(rule))
+        .with("Then", Kind::Prose, |(_, rule)| action(rule));
+    Ok(List::new(cx, "Rules", columns)
+        .prefix("rules.")
+        .show("It has no listener."))
 }
 
 /// The targets of the groups with these ARNs, the unhealthy first.
@@ -126,17 +116,24 @@ pub(super) async fn targets(cx: &Context, groups: &[String], empty: Markup) -> R
     let each = groups.iter().map(|arn| {
         cx.read_all(
             elb("DescribeTargetHealth", json!({"TargetGroupArn": arn})),
-            "/TargetHealthDescriptions",
+            |page: elbv2::DescribeTargetHealthOutput| page.target_health_descriptions,
         )
     });
     let mut rows = Vec::new();
-    for (arn, mut targets) in groups.iter().zip(try_join_all(each).await?) {
-        targets
-            .iter_mut()
-            .for_each(|target| target["group"] = arn.split('/').nth(1).into());
-        rows.append(&mut targets);
+    for (arn, targets) in groups.iter().zip(try_join_all(each).await?) {
+        rows.extend(targets.into_iter().map(|target| (arn, target)));
     }
-    Ok(List::new(cx, "Targets", TARGETS)
+    let columns = Columns::of(&rows)
+        .with("Target", Kind::Code, |(_, it)| &it.target.id)
+        .with("Port", Kind::Code, |(_, it)| it.target.port)
+        .with("Health", Kind::Status, |(_, it)| &it.target_health.state)
+        .with("Target group", Kind::Text, |(group, _)| {
+            group.split('/').nth(1)
+        })
+        .with("Detail", Kind::Prose, |(_, it)| {
+            &it.target_health.description
+        });
+    Ok(List::new(cx, "Targets", columns)
         .sorted("health")
-        .show(rows, empty))
+        .show(empty))
 }

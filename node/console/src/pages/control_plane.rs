@@ -1,52 +1,19 @@
 //! The control plane: nodes, backups, certificates and join tokens. The nodes are shown also without a quorum.
 
 use maud::{Markup, html};
-use quorate_presentation::{list, text};
-use serde_json::{Value, json};
+use quorate_responses::{acm, admin};
+use serde_json::json;
 
 use super::health;
 use crate::actions::join;
 use crate::api::{Result, call, quorate};
 use crate::context::Context;
-use crate::ui::format::{mebibytes, number};
+use crate::ui::format::mebibytes;
 use crate::ui::layout::Page;
-use crate::ui::list::{Column, Kind, List};
+use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{Tone, badge, begin, card, facts, notice, primary_button, section};
 
-const NODES: &[Column] = &[
-    ("Node", "/nodeId", Kind::Number),
-    ("Role", "/role", Kind::Status),
-    ("Address", "/apiAddress", Kind::Code),
-    ("Term", "/term", Kind::Number),
-    ("Applied", "/appliedIndex", Kind::Number),
-    ("Lag", "/lag", Kind::Number),
-    ("Version", "/version", Kind::Text),
-    ("Disk", "/disk", Kind::Text),
-    ("Started", "/startedAt", Kind::Time),
-];
-const BACKUPS: &[Column] = &[
-    ("Node", "/nodeId", Kind::Number),
-    ("Directory", "/backup/directory", Kind::Code),
-    ("Current as of", "/backup/checkedAt", Kind::Time),
-    ("Error", "/backup/error", Kind::Prose),
-];
-const CERTIFICATES: &[Column] = &[
-    ("Domain", "/DomainName", Kind::Code),
-    ("Status", "/Status", Kind::Status),
-    ("Type", "/Type", Kind::Text),
-    ("Expires", "/NotAfter", Kind::Time),
-];
-const TOKENS: &[Column] = &[
-    ("Token", "/tokenId", Kind::Code),
-    ("Status", "/status", Kind::Status),
-    ("Role", "/role", Kind::Text),
-    ("Cluster", "/cluster", Kind::Text),
-    ("Used", "/used", Kind::Number),
-    ("Limit", "/uses", Kind::Number),
-    ("Expires", "/expiresAt", Kind::Time),
-];
-
-pub(super) async fn nodes(cx: &Context) -> Result<Value> {
+pub(super) async fn nodes(cx: &Context) -> Result<admin::NodeList> {
     cx.send_if_allowed(quorate("ListNodes", json!({"withoutDigest": true})))
         .await
 }
@@ -54,26 +21,33 @@ pub(super) async fn nodes(cx: &Context) -> Result<Value> {
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let (nodes, upgrade, security, certificates, tokens) = futures::join!(
         nodes(cx),
-        cx.send_if_allowed(quorate("DescribeUpgrade", json!({}))),
+        cx.send_if_allowed::<admin::UpgradePlan>(quorate("DescribeUpgrade", json!({}))),
         cx.read_if_allowed(quorate("DescribeSecurity", json!({}))),
         cx.read_all(
             call("acm", "ListCertificates", json!({})),
-            "/CertificateSummaryList"
+            |page: acm::ListCertificatesResponse| page.certificate_summary_list
         ),
-        cx.read_all(quorate("ListJoinTokens", json!({})), "/tokens"),
+        cx.read_all(
+            quorate("ListJoinTokens", json!({})),
+            |page: admin::JoinTokenList| page.tokens
+        ),
     );
-    let (nodes, upgrade) = (nodes?, upgrade.unwrap_or_default());
-    let (health, all) = (health::control_plane(&nodes), list(&nodes, "/nodes"));
+    let (nodes, upgrade) = (nodes?, upgrade.ok());
+    let (health, all) = (health::control_plane(&nodes), &nodes.nodes);
     let join = primary_button(
         cx.may(&join::token_call(cx, "agent", 1)).await,
         cx.url(&["join"]),
         "Add a machine",
     );
-    let with_backups = all
+    let backups: Vec<_> = all
         .iter()
-        .filter(|node| !node["backup"].is_null())
-        .cloned()
+        .filter_map(|node| Some((node.node_id, node.backup.as_ref()?)))
         .collect();
+    let backups = Columns::of(&backups)
+        .with("Node", Kind::Number, |(node, _)| node)
+        .with("Directory", Kind::Code, |(_, it)| &it.directory)
+        .with("Current as of", Kind::Time, |(_, it)| it.checked_at)
+        .with("Error", Kind::Prose, |(_, it)| &it.error);
     let no_backups = begin(
         "No node saves backups by itself. Set backup-dir on each, or save one now:",
         "quorate backup save cluster.backup",
@@ -84,13 +58,13 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     );
     let body = html! {
         @if health.needs_attention() { (notice(Tone::of(&health.status), &health.detail)) }
-        @if upgrade["isUnderWay"] == true { (notice(Tone::Busy, "An upgrade is under way. quorate upgrade plan shows the next restart.")) }
+        @if upgrade.as_ref().is_some_and(|it| it.is_under_way) { (notice(Tone::Busy, "An upgrade is under way. quorate upgrade plan shows the next restart.")) }
         @if cx.at.is_some() { p.hint { "Nodes and backups are not part of the history, and are shown as they are now." } }
-        (List::new(cx, "Nodes", NODES).sorted("node").show(all.iter().map(node_row).collect(), ""))
-        (List::new(cx, "Backups", BACKUPS).prefix("backups.").show(with_backups, no_backups))
-        (section("Security", security, |security| card("Security", "", security_facts(&security, &upgrade))))
-        (section("Certificates", certificates, |rows| List::new(cx, "Certificates", CERTIFICATES).prefix("certificates.").sorted("expires").show_read(rows, no_certificates)))
-        (section("Join tokens", tokens, |rows| List::new(cx, "Join tokens", TOKENS).prefix("tokens.").sorted("-expires").show(rows, begin("A machine joins with a token:", "quorate token create"))))
+        (List::new(cx, "Nodes", node_columns(all)).sorted("node").show(""))
+        (List::new(cx, "Backups", backups).prefix("backups.").show(no_backups))
+        (section("Security", security, |security| card("Security", "", security_facts(&security, upgrade.as_ref()))))
+        (section("Certificates", certificates, |rows| List::new(cx, "Certificates", certificate_columns(&rows)).prefix("certificates.").sorted("expires").show_read(no_certificates)))
+        (section("Join tokens", tokens, |rows| List::new(cx, "Join tokens", token_columns(&rows)).prefix("tokens.").sorted("-expires").show(begin("A machine joins with a token:", "quorate token create"))))
     };
     let mut page = Page::new("control-plane", "Control plane", body)
         .badge(badge(&health.status))
@@ -100,23 +74,50 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     Ok(page)
 }
 
-fn node_row(node: &Value) -> Value {
-    let mut row = node.clone();
-    if node["reachable"] == true {
-        row["disk"] = mebibytes(number(node, "/diskBytes") / 1_048_576.0).into();
-    } else {
-        row["role"] = "Unreachable".into();
-    }
-    row
+fn node_columns(items: &[admin::Node]) -> Columns<'_, admin::Node> {
+    Columns::of(items)
+        .with("Node", Kind::Number, |it| it.node_id)
+        .with("Role", Kind::Status, |it| {
+            it.role.as_deref().unwrap_or("Unreachable")
+        })
+        .with("Address", Kind::Code, |it| &it.api_address)
+        .with("Term", Kind::Number, |it| it.term)
+        .with("Applied", Kind::Number, |it| it.applied_index)
+        .with("Lag", Kind::Number, |it| it.lag)
+        .with("Version", Kind::Text, |it| &it.version)
+        .with("Disk", Kind::Text, |it| {
+            it.disk_bytes
+                .map(|bytes| mebibytes(bytes as f64 / 1_048_576.0))
+        })
+        .with("Started", Kind::Time, |it| it.started_at)
 }
 
-fn security_facts(security: &Value, upgrade: &Value) -> Markup {
-    let access = if security["isClosed"] == true {
+fn certificate_columns(items: &[acm::CertificateSummary]) -> Columns<'_, acm::CertificateSummary> {
+    Columns::of(items)
+        .with("Domain", Kind::Code, |it| &it.domain_name)
+        .with("Status", Kind::Status, |it| &it.status)
+        .with("Type", Kind::Text, |it| &it.r#type)
+        .with("Expires", Kind::Time, |it| it.not_after)
+}
+
+fn token_columns(items: &[admin::JoinToken]) -> Columns<'_, admin::JoinToken> {
+    Columns::of(items)
+        .with("Token", Kind::Code, |it| &it.token_id)
+        .with("Status", Kind::Status, |it| &it.status)
+        .with("Role", Kind::Text, |it| &it.role)
+        .with("Cluster", Kind::Text, |it| &it.cluster)
+        .with("Used", Kind::Number, |it| it.used)
+        .with("Limit", Kind::Number, |it| it.uses)
+        .with("Expires", Kind::Time, |it| it.expires_at)
+}
+
+fn security_facts(security: &admin::Security, upgrade: Option<&admin::UpgradePlan>) -> Markup {
+    let access = if security.is_closed {
         "Only TLS, and only agents with a token"
     } else {
         "Plain HTTP and agents without a token are accepted. quorate secure ends that."
     };
-    let rotation = if security["certificateAuthority"]["isRotating"] == true {
+    let rotation = if security.certificate_authority.is_rotating {
         "Under way"
     } else {
         ""
@@ -125,9 +126,14 @@ fn security_facts(security: &Value, upgrade: &Value) -> Markup {
         ("Access", &access),
         (
             "CA fingerprint",
-            &html! { code { (text(security, "/certificateAuthority/fingerprint")) } },
+            &html! { code { (security.certificate_authority.fingerprint) } },
         ),
         ("CA rotation", &rotation),
-        ("State version", &text(upgrade, "/stateVersion")),
+        (
+            "State version",
+            &upgrade
+                .map(|it| it.state_version.to_string())
+                .unwrap_or_default(),
+        ),
     ])
 }

@@ -1,35 +1,26 @@
 //! Task definitions: families, their revisions, one revision, and the diff of two.
 
 use futures::future::join_all;
-use maud::html;
+use maud::{Markup, html};
 use quorate_presentation::definition::registrable;
-use quorate_presentation::{list, short, text};
+use quorate_presentation::short;
+use quorate_responses::{WithJson, ecs};
 use serde_json::{Value, json};
 
 use crate::actions::{editor, launch};
 use crate::api::{ApiError, Result, ecs};
 use crate::context::Context;
 use crate::ui::layout::Page;
-use crate::ui::list::{Column, Kind, List, cut_short};
+use crate::ui::list::{Columns, Kind, List, cut_short};
 use crate::ui::widgets::{
     badge, begin, button, card, facts, hidden, moment, preformatted, primary_button,
 };
 
-const FAMILIES: &[Column] = &[
-    ("Family", "/name", Kind::Text),
-    ("Newest", "/arn", Kind::Arn),
-    ("Images", "/images", Kind::Code),
-    ("Registered", "/registeredAt", Kind::Time),
-];
-const REVISIONS: &[Column] = &[
-    ("Revision", "/revision", Kind::Number),
-    ("Images", "/images", Kind::Code),
-    ("Registered", "/registeredAt", Kind::Time),
-    ("By", "/by", Kind::Arn),
-];
-
 /// The response of DescribeTaskDefinition, with tags.
-pub(crate) async fn describe(cx: &Context, name: &str) -> Result<Value> {
+pub(crate) async fn describe(
+    cx: &Context,
+    name: &str,
+) -> Result<WithJson<ecs::DescribeTaskDefinitionResponse>> {
     cx.read(ecs(
         "DescribeTaskDefinition",
         json!({"taskDefinition": name, "include": ["TAGS"]}),
@@ -43,52 +34,59 @@ pub(crate) fn source(described: &Value) -> Value {
 }
 
 pub(crate) async fn family_names(cx: &Context) -> Result<Vec<String>> {
-    let names = cx
-        .read_all(
-            ecs("ListTaskDefinitionFamilies", json!({"status": "ACTIVE"})),
-            "/families",
-        )
-        .await?;
-    Ok(names.iter().map(|name| text(name, "")).collect())
+    let call = ecs("ListTaskDefinitionFamilies", json!({"status": "ACTIVE"}));
+    cx.read_all(call, |page: ecs::ListTaskDefinitionFamiliesResponse| {
+        page.families
+    })
+    .await
 }
 
-/// Adds the details of the definition in each row's `name`. The API describes one at a time, so only a page's rows get them.
-async fn add_details(cx: &Context, rows: &mut [Value]) {
-    let names: Vec<String> = rows.iter().map(|row| text(row, "/name")).collect();
-    let described = join_all(names.iter().map(|name| describe(cx, name))).await;
-    for (row, described) in rows
-        .iter_mut()
-        .zip(described.into_iter().map(Result::unwrap_or_default))
-    {
-        let one = &described["taskDefinition"];
-        row["images"] = list(one, "/containerDefinitions")
-            .iter()
-            .map(|container| text(container, "/image"))
-            .collect::<Vec<_>>()
-            .join(" ")
-            .into();
-        (row["arn"], row["registeredAt"], row["by"]) = (
-            one["taskDefinitionArn"].clone(),
-            one["registeredAt"].clone(),
-            one["registeredBy"].clone(),
-        );
-    }
+/// A family or a revision, with its definition once that is read.
+type Row<'a> = (&'a str, ecs::TaskDefinition);
+
+/// The list that `table` makes of the definitions with these names. The API describes one at a time, so only the rows of the page are read.
+async fn show<'a>(
+    cx: &Context,
+    names: &[String],
+    table: impl Fn(&[Row<'_>]) -> List<'a>,
+    empty: Markup,
+) -> Markup {
+    let unread: Vec<Row<'_>> = names
+        .iter()
+        .map(|name| (name.as_str(), ecs::TaskDefinition::default()))
+        .collect();
+    let (page, total) = table(&unread).select();
+    let described = join_all(page.iter().map(|row| describe(cx, &names[*row]))).await;
+    let rows = page.iter().zip(described).map(|(row, one)| {
+        (
+            names[*row].as_str(),
+            one.unwrap_or_default().value.task_definition,
+        )
+    });
+    table(&rows.collect::<Vec<_>>()).show_page(total, empty)
+}
+
+fn images(definition: &ecs::TaskDefinition) -> String {
+    let images = definition
+        .container_definitions
+        .iter()
+        .map(|one| one.image.as_str());
+    images.collect::<Vec<_>>().join(" ")
 }
 
 pub(crate) async fn families(cx: &Context) -> Result<Page> {
-    let (names, table) = (
-        family_names(cx).await?,
-        List::new(cx, "Families", FAMILIES)
+    let names = family_names(cx).await?;
+    let table = |rows: &[Row<'_>]| {
+        let columns = Columns::of(rows)
+            .with("Family", Kind::Text, |(name, _)| name)
+            .with("Newest", Kind::Arn, |(_, it)| &it.task_definition_arn)
+            .with("Images", Kind::Code, |(_, it)| images(it))
+            .with("Registered", Kind::Time, |(_, it)| it.registered_at)
+            .link(|(name, _)| cx.link(&["definitions", name]));
+        List::new(cx, "Families", columns)
             .sorted("family")
-            .sortable(1),
-    );
-    let (mut rows, total) = table.select(
-        names
-            .iter()
-            .map(|name| json!({"name": name, "link": cx.link(&["definitions", name])}))
-            .collect(),
-    );
-    add_details(cx, &mut rows).await;
+            .sortable(1)
+    };
     let create = primary_button(
         cx.may(&editor::any_revision("*")).await,
         cx.url(&["edit-definition"]),
@@ -101,7 +99,7 @@ pub(crate) async fn families(cx: &Context) -> Result<Page> {
     Ok(Page::new(
         "definitions",
         "Task definitions",
-        html! { (cut_short(names.len())) (table.show_page(&rows, total, empty)) },
+        html! { (cut_short(names.len())) (show(cx, &names, table, empty).await) },
     )
     .actions(create))
 }
@@ -113,22 +111,29 @@ pub(crate) async fn revisions(cx: &Context, family: &str) -> Result<Page> {
                 "ListTaskDefinitions",
                 json!({"familyPrefix": family, "sort": "DESC"}),
             ),
-            "/taskDefinitionArns",
+            |page: ecs::ListTaskDefinitionsResponse| page.task_definition_arns,
         )
         .await?;
-    let ids = arns.iter().map(|arn| short(&text(arn, "")).to_owned());
+    let ids = arns.iter().map(|arn| short(arn).to_owned());
     let ids: Vec<String> = ids
         .filter(|id| id.split(':').next() == Some(family))
         .collect();
     let newest = ids.first().ok_or_else(|| {
         ApiError::not_found(format!("The family {family} has no active revision."))
     })?;
-    let row = |id: &String| json!({"name": id, "revision": id.rsplit(':').next().and_then(|number| number.parse::<u64>().ok()), "link": cx.definition_link(id)});
-    let table = List::new(cx, "Active revisions", REVISIONS)
-        .sorted("-revision")
-        .sortable(1);
-    let (mut rows, total) = table.select(ids.iter().map(row).collect());
-    add_details(cx, &mut rows).await;
+    let table = |rows: &[Row<'_>]| {
+        let columns = Columns::of(rows)
+            .with("Revision", Kind::Number, |(id, _)| {
+                id.rsplit(':').next()?.parse::<u64>().ok()
+            })
+            .with("Images", Kind::Code, |(_, it)| images(it))
+            .with("Registered", Kind::Time, |(_, it)| it.registered_at)
+            .with("By", Kind::Arn, |(_, it)| &it.registered_by)
+            .link(|(id, _)| cx.definition_link(id));
+        List::new(cx, "Active revisions", columns)
+            .sorted("-revision")
+            .sortable(1)
+    };
     let actions = html! {
         (button(ids.len() > 1, cx.url(&["diff"]).with("from", ids.get(1).unwrap_or(newest)).with("to", newest), "Compare"))
         (primary_button(cx.may(&editor::any_revision(family)).await, cx.url(&["edit-definition"]).with("from", newest), "New revision"))
@@ -136,7 +141,7 @@ pub(crate) async fn revisions(cx: &Context, family: &str) -> Result<Page> {
     Ok(Page::new(
         "definitions",
         family,
-        html! { (cut_short(arns.len())) (table.show_page(&rows, total, "")) },
+        html! { (cut_short(arns.len())) (show(cx, &ids, table, Markup::default()).await) },
     )
     .actions(actions))
 }
@@ -144,28 +149,25 @@ pub(crate) async fn revisions(cx: &Context, family: &str) -> Result<Page> {
 pub(crate) async fn detail(cx: &Context, family: &str, revision: &str) -> Result<Page> {
     let id = format!("{family}:{revision}");
     let described = describe(cx, &id).await?;
-    let one = &described["taskDefinition"];
-    let (is_active, previous) = (
-        one["status"] == "ACTIVE",
-        one["revision"].as_u64().unwrap_or(1) - 1,
-    );
+    let one = &described.task_definition;
+    let (is_active, previous) = (one.status == "ACTIVE", one.revision - 1);
     let actions = html! {
         (button(previous > 0, cx.url(&["diff"]).with("from", format!("{family}:{previous}")).with("to", &id), "Compare"))
         (button(is_active && cx.may(&launch::task_of(cx, &id)).await, cx.url(&["run-task"]).with("definition", &id), "Run task"))
         (button(is_active && cx.may(&launch::service_of(cx, &id)).await, cx.url(&["create-service"]).with("definition", &id), "Create service"))
-        (primary_button(cx.may(&editor::register(source(&described))).await, cx.url(&["edit-definition"]).with("from", &id), "New revision"))
+        (primary_button(cx.may(&editor::register(source(&described.json))).await, cx.url(&["edit-definition"]).with("from", &id), "New revision"))
     };
     let details = facts(&[
         (
             "Family",
             &html! { a href=(cx.url(&["definitions", family])) { (family) } },
         ),
-        ("Registered", &moment(cx, &one["registeredAt"])),
-        ("By", &text(one, "/registeredBy")),
+        ("Registered", &moment(cx, one.registered_at)),
+        ("By", &one.registered_by),
     ]);
-    let body = html! { (card("Details", "", details)) (card("JSON", "", preformatted("JSON", &format!("{:#}", source(&described))))) };
+    let body = html! { (card("Details", "", details)) (card("JSON", "", preformatted("JSON", &format!("{:#}", source(&described.json))))) };
     Ok(Page::new("definitions", &id, body)
-        .badge(badge(&text(one, "/status")))
+        .badge(badge(&one.status))
         .actions(actions))
 }
 
@@ -176,8 +178,8 @@ pub(crate) async fn diff(cx: &Context) -> Result<Page> {
             html! { p.empty { "Name two revisions, as FAMILY:REVISION." } }
         }
         Ok((old, new)) => crate::ui::diff::diff(
-            &format!("{:#}\n", source(&old)),
-            &format!("{:#}\n", source(&new)),
+            &format!("{:#}\n", source(&old.json)),
+            &format!("{:#}\n", source(&new.json)),
         ),
         Err(error) => html! { p.empty { (error.message) } },
     };

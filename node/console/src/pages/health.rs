@@ -1,10 +1,11 @@
 //! How a service, an instance or the control plane is doing. The API decides it for the first two.
 
-use quorate_presentation::{list, text};
-use serde_json::{Value, json};
+use quorate_presentation::short;
+use quorate_responses::{admin, ecs};
+use serde_json::json;
 
 use crate::api::quorate;
-use crate::context::Context;
+use crate::context::{Context, Response};
 
 #[derive(Debug)]
 pub(crate) struct Health {
@@ -27,61 +28,46 @@ impl Health {
     }
 }
 
-pub(crate) async fn service(cx: &Context, service: &Value) -> Health {
-    match text(service, "/status").as_str() {
-        "INACTIVE" => Health::new("Deleted", ""),
-        _ => {
-            of_summary(
-                cx,
-                "ListServiceSummaries",
-                "/services",
-                &text(service, "/serviceName"),
-            )
-            .await
-        }
+pub(crate) async fn service(cx: &Context, service: &ecs::Service) -> Health {
+    if service.status == "INACTIVE" {
+        return Health::new("Deleted", "");
     }
+    let mut found: admin::ServiceSummaryList =
+        summary(cx, "ListServiceSummaries", &service.service_name).await;
+    let health = found.services.pop().unwrap_or_default().health;
+    Health::new(&health.status, health.detail)
 }
 
-pub(crate) async fn instance(cx: &Context, instance: &Value) -> Health {
-    let arn = text(instance, "/containerInstanceArn");
-    match text(instance, "/status").as_str() {
-        "INACTIVE" => Health::new("Deregistered", ""),
-        _ => {
-            of_summary(
-                cx,
-                "ListInstanceSummaries",
-                "/instances",
-                quorate_presentation::short(&arn),
-            )
-            .await
-        }
+pub(crate) async fn instance(cx: &Context, instance: &ecs::ContainerInstance) -> Health {
+    if instance.status == "INACTIVE" {
+        return Health::new("Deregistered", "");
     }
+    let mut found: admin::InstanceSummaryList = summary(
+        cx,
+        "ListInstanceSummaries",
+        short(&instance.container_instance_arn),
+    )
+    .await;
+    let health = found.instances.pop().unwrap_or_default().health;
+    Health::new(&health.status, health.detail)
 }
 
 /// Empty for a user who may describe the resource but not list it.
-async fn of_summary(cx: &Context, operation: &'static str, pointer: &str, name: &str) -> Health {
-    let response = cx
-        .read(quorate(
-            operation,
-            json!({"cluster": cx.cluster, "name": name}),
-        ))
-        .await;
-    let response = response.unwrap_or_default();
-    let part = |member| text(&response, &format!("{pointer}/0/health/{member}"));
-    Health::new(&part("status"), part("detail"))
+async fn summary<R: Response>(cx: &Context, operation: &'static str, name: &str) -> R {
+    let call = quorate(operation, json!({"cluster": cx.cluster, "name": name}));
+    cx.read(call).await.unwrap_or_default()
 }
 
-/// Of a response of ListNodes.
-pub(crate) fn control_plane(response: &Value) -> Health {
-    let nodes = list(response, "/nodes");
-    let voters = || nodes.iter().filter(|node| node["votes"] == true);
+pub(crate) fn control_plane(response: &admin::NodeList) -> Health {
+    let nodes = &response.nodes;
+    let voters = || nodes.iter().filter(|node| node.votes);
     let (all, up) = (
         voters().count(),
-        voters().filter(|node| node["reachable"] == true).count(),
+        voters().filter(|node| node.reachable).count(),
     );
     let issues: Vec<String> = nodes
         .iter()
-        .filter_map(|node| Some(format!("Node {}: {}.", node["nodeId"], node_issue(node)?)))
+        .filter_map(|node| Some(format!("Node {}: {}.", node.node_id, node_issue(node)?)))
         .collect();
     if 2 * up <= all {
         Health::new(
@@ -90,7 +76,7 @@ pub(crate) fn control_plane(response: &Value) -> Health {
                 "Quorum is lost: {up} of {all} voting nodes answer. Running tasks go on, but nothing can be read or changed."
             ),
         )
-    } else if nodes.iter().all(|node| node["role"] != "LEADER") {
+    } else if response.leader().is_none() {
         Health::new(
             "Degraded",
             "There is no leader. The nodes are electing one.",
@@ -102,14 +88,17 @@ pub(crate) fn control_plane(response: &Value) -> Health {
     }
 }
 
-pub(crate) fn node_issue(node: &Value) -> Option<String> {
-    let backup = Some(text(node, "/backup/error"))
+pub(crate) fn node_issue(node: &admin::Node) -> Option<String> {
+    let backup = node
+        .backup
+        .as_ref()
+        .map(|backup| &backup.error)
         .filter(|error| !error.is_empty())
         .map(|error| format!("its backup failed: {error}"));
-    let unreachable = (node["reachable"] == false).then(|| "it does not answer".to_owned());
+    let unreachable = (!node.reachable).then(|| "it does not answer".to_owned());
     let issues: Vec<String> = unreachable
         .into_iter()
-        .chain(list(node, "/ailments").iter().map(|one| text(one, "")))
+        .chain(node.ailments.iter().flatten().cloned())
         .chain(backup)
         .collect();
     (!issues.is_empty()).then(|| issues.join("; "))
@@ -122,7 +111,9 @@ mod tests {
     #[test]
     fn learners_do_not_count_for_quorum() {
         let node = |votes, reachable, role| json!({"nodeId": 1, "votes": votes, "reachable": reachable, "role": role});
-        let status = |nodes: &[Value]| control_plane(&json!({"nodes": nodes})).status;
+        let status = |nodes: &[serde_json::Value]| {
+            control_plane(&quorate_responses::read(json!({"nodes": nodes})).unwrap()).status
+        };
         let (leader, up, down) = (
             node(true, true, "LEADER"),
             node(true, true, "FOLLOWER"),

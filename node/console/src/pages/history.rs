@@ -3,24 +3,17 @@
 use std::collections::BTreeMap;
 
 use maud::html;
-use quorate_presentation::{list, short, text};
+use quorate_presentation::short;
+use quorate_responses::admin;
 use serde_json::{Value, json};
 
 use crate::api::{Result, quorate};
 use crate::context::Context;
-use crate::ui::format::{amount, number, visible};
+use crate::ui::format::{amount, visible};
 use crate::ui::layout::Page;
-use crate::ui::list::{Column, Kind, List};
+use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{choices, moment};
 
-const COLUMNS: &[Column] = &[
-    ("When", "/at", Kind::Time),
-    ("Kind", "/kind", Kind::Text),
-    ("Resource", "/arn", Kind::Arn),
-    ("Change", "/change", Kind::Status),
-    ("Causes", "/by", Kind::Prose),
-    ("Members", "/members", Kind::Prose),
-];
 const SPANS: [(&str, &str, f64); 3] = [
     ("", "15 min", 900.0),
     ("1h", "1 h", 3600.0),
@@ -29,7 +22,7 @@ const SPANS: [(&str, &str, f64); 3] = [
 const MEMBERS_SHOWN: usize = 6;
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
-    let kept = cx.send(quorate("DescribeHistory", json!({}))).await?;
+    let kept: admin::History = cx.send(quorate("DescribeHistory", json!({}))).await?;
     let span_s = SPANS
         .iter()
         .find(|span| span.0 == cx.param("span"))
@@ -37,7 +30,9 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         .2;
     let from = match &cx.at {
         Some(at) => at.clone(),
-        None if number(&kept, "/beginsAt") > cx.clock_s - span_s => text(&kept, "/firstIndex"),
+        None if kept.begins_at > Some(cx.clock_s - span_s) => {
+            kept.first_index.unwrap_or(0).to_string()
+        }
         None => format!("{span_s}s"),
     };
     let mut call = quorate(
@@ -47,55 +42,58 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     if cx.check(&call).await.is_err() {
         call.input["cluster"] = cx.cluster.as_str().into();
     }
-    let changes = cx.send(call).await?;
+    let changes: admin::Changes = cx.send(call).await?;
     let tools = html! {
         @if cx.at.is_none() { (choices(cx, "span", &SPANS.map(|(value, label, _)| (value, label)))) }
         (choices(cx, "tasks", &[("", "Without tasks"), ("yes", "With tasks")]))
     };
-    let (rows, left_out) = (
-        list(&changes, "/changes")
-            .iter()
-            .map(|change| row(cx, change))
-            .collect(),
-        number(&changes, "/leftOutCount"),
-    );
+    let columns = Columns::of(&changes.changes)
+        .with("When", Kind::Time, |it| {
+            it.causes.first().map(|newest| newest.at)
+        })
+        .with("Kind", Kind::Text, |it| {
+            it.resource_arn.splitn(6, ':').last()?.split('/').next()
+        })
+        .with("Resource", Kind::Arn, |it| &it.resource_arn)
+        .with("Change", Kind::Status, |it| &it.change)
+        .with("Causes", Kind::Prose, |it| by_principal(&it.causes))
+        .with("Members", Kind::Prose, |it| members(&it.members))
+        .link(|it| link_before(cx, it));
+    let left_out = changes.left_out_count as f64;
     let body = html! {
         p.hint {
             "Enter an age or a time under “As of” to see any page as it was then. A change's time leads to the moment before it."
-            @if number(&kept, "/beginsAt") > 0.0 { " This node's history begins " (moment(cx, &kept["beginsAt"])) "." }
+            @if kept.begins_at > Some(0.0) { " This node's history begins " (moment(cx, kept.begins_at)) "." }
         }
-        (List::new(cx, "Changes", COLUMNS).sorted("-when").tools(tools).show(rows, "Nothing has changed in this time."))
+        (List::new(cx, "Changes", columns).sorted("-when").tools(tools).show( "Nothing has changed in this time."))
         @if left_out > 0.0 { p.hint { (amount(left_out)) " more changes are left out. Choose a shorter time." } }
     };
     Ok(Page::new("history", "History", body).without_updates())
 }
 
-fn row(cx: &Context, change: &Value) -> Value {
-    let (arn, causes) = (text(change, "/resourceArn"), list(change, "/causes"));
-    let (newest, oldest) = (&change["causes"][0], causes.last().unwrap_or(&Value::Null));
+/// The resource's page at the moment before the change.
+fn link_before(cx: &Context, change: &admin::Change) -> String {
     let page = cx
-        .link_to(&arn)
-        .filter(|_| change["change"] != "CREATED" && cx.at.is_none())
+        .link_to(&change.resource_arn)
+        .filter(|_| change.change != "CREATED" && cx.at.is_none())
         .unwrap_or_else(|| crate::ROOT.to_owned());
-    let before = format!(
-        "{page}{}at={}",
-        if page.contains('?') { '&' } else { '?' },
-        number(oldest, "/index") - 1.0
-    );
-    let kind = arn
-        .splitn(6, ':')
+    let index = change
+        .causes
         .last()
-        .and_then(|resource| resource.split('/').next());
-    json!({"at": newest["at"], "link": before, "kind": kind, "arn": arn, "change": change["change"], "by": by_principal(causes), "members": members(list(change, "/members"))})
+        .map_or(0, |oldest| oldest.index.saturating_sub(1));
+    format!(
+        "{page}{}at={index}",
+        if page.contains('?') { '&' } else { '?' }
+    )
 }
 
 /// A line for each principal with its calls, the oldest first, and then one for Quorate's own components.
-fn by_principal(newest_first: &[Value]) -> String {
+fn by_principal(newest_first: &[admin::ChangeCause]) -> String {
     let mut groups: BTreeMap<Option<&str>, Vec<&str>> = BTreeMap::new();
     for cause in newest_first.iter().rev() {
         let (names, name) = (
-            groups.entry(cause["principal"].as_str()).or_default(),
-            cause["name"].as_str().unwrap_or_default(),
+            groups.entry(cause.principal.as_deref()).or_default(),
+            cause.name.as_str(),
         );
         if !names.contains(&name) {
             names.push(name);
@@ -111,7 +109,7 @@ fn by_principal(newest_first: &[Value]) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-fn members(members: &[Value]) -> String {
+fn members(members: &[admin::ChangedMember]) -> String {
     let value = |value: &Value| {
         visible(
             &value.as_str().map_or_else(
@@ -129,16 +127,16 @@ fn members(members: &[Value]) -> String {
         )
     };
     // The deployments repeat what the service's own members say.
-    let (own, nested): (Vec<&Value>, Vec<&Value>) = members
+    let (own, nested): (Vec<_>, Vec<_>) = members
         .iter()
-        .partition(|member| !text(member, "/member").contains('[') && !member["to"].is_array());
+        .partition(|member| !member.member.contains('[') && !member.to.is_array());
     let shown = if own.is_empty() { nested } else { own };
     let each = shown.iter().take(MEMBERS_SHOWN).map(|member| {
         format!(
             "{}: {} → {}",
-            text(member, "/member"),
-            value(&member["from"]),
-            value(&member["to"])
+            member.member,
+            value(&member.from),
+            value(&member.to)
         )
     });
     let more = members.len() - shown.len().min(MEMBERS_SHOWN);

@@ -3,86 +3,80 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use quorate_presentation::{list, text};
-use serde_json::{Value, json};
+use quorate_responses::{WithJson, admin, ecs};
+use serde_json::json;
 
 use super::{health, task, tasks};
 use crate::actions::{self, join};
 use crate::api::{Result, ecs, quorate};
-use crate::context::{Context, take_list};
-use crate::ui::format::{amount, counted, mebibytes, number, percent, visible};
+use crate::context::Context;
+use crate::ui::format::{amount, counted, mebibytes, percent, visible};
 use crate::ui::layout::Page;
-use crate::ui::list::{Column, Kind, List};
+use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{
     Tone, badge, begin, button, card, facts, figures, gauge, moment, notice, primary_button, shell,
 };
 
-const COLUMNS: &[Column] = &[
-    ("Instance", "/instanceId", Kind::Code),
-    ("Host", "/hostname", Kind::Text),
-    ("Status", "/health", Kind::Status),
-    ("Zone", "/zone", Kind::Text),
-    ("Tasks", "/taskCount", Kind::Number),
-    ("CPU reserved", "/cpuPercent", Kind::Percent),
-    ("Memory reserved", "/memoryPercent", Kind::Percent),
-];
-const ATTRIBUTES: &[Column] = &[
-    ("Name", "/name", Kind::Code),
-    ("Value", "/value", Kind::Prose),
-];
 /// Up to this many instances get a card each; more get a square.
 const CARDS_MAX: usize = 24;
 /// The markup of the map. Zones beyond it show only their totals.
 const MAP_BYTES_MAX: usize = 200_000;
 const ZONES_MAX: usize = 64;
 
-pub(super) async fn summaries(cx: &Context, cluster: &str) -> Result<Vec<Value>> {
-    Ok(take_list(
-        &mut cx
-            .read(quorate(
-                "ListInstanceSummaries",
-                json!({"cluster": cluster}),
-            ))
-            .await?,
-        "/instances",
-    ))
+pub(super) async fn summaries(cx: &Context, cluster: &str) -> Result<Vec<admin::InstanceSummary>> {
+    let call = quorate("ListInstanceSummaries", json!({"cluster": cluster}));
+    Ok(cx.read::<admin::InstanceSummaryList>(call).await?.instances)
 }
 
-/// The sums of their tasks and resources, with the reserved shares.
-pub(super) fn totals<'a>(instances: impl IntoIterator<Item = &'a Value> + Copy) -> Value {
-    let sum = |member: &str| {
-        instances
-            .into_iter()
-            .fold(0.0, |sum, one| sum + one[member].as_f64().unwrap_or(0.0))
-    };
-    let mut totals: Value = [
-        "taskCount",
-        "cpu",
-        "cpuReserved",
-        "memory",
-        "memoryReserved",
-    ]
-    .into_iter()
-    .map(|member| (member, sum(member)))
-    .collect();
-    add_shares(&mut totals);
-    totals
+/// The tasks and resources of some instances.
+#[derive(Default)]
+pub(super) struct Totals {
+    pub(super) instances: f64,
+    pub(super) tasks: f64,
+    pub(super) cpu: f64,
+    pub(super) cpu_reserved: f64,
+    pub(super) memory: f64,
+    pub(super) memory_reserved: f64,
 }
 
-fn add_shares(row: &mut Value) {
-    row["cpuPercent"] = percent(number(row, "/cpuReserved"), number(row, "/cpu")).into();
-    row["memoryPercent"] = percent(number(row, "/memoryReserved"), number(row, "/memory")).into();
+impl Totals {
+    pub(super) fn of<'a>(instances: impl IntoIterator<Item = &'a admin::InstanceSummary>) -> Self {
+        let mut sum = Self::default();
+        for one in instances {
+            sum.instances += 1.0;
+            sum.tasks += one.task_count as f64;
+            sum.cpu += one.cpu as f64;
+            sum.cpu_reserved += one.cpu_reserved as f64;
+            sum.memory += one.memory as f64;
+            sum.memory_reserved += one.memory_reserved as f64;
+        }
+        sum
+    }
+
+    pub(super) fn cpu_percent(&self) -> f64 {
+        percent(self.cpu_reserved, self.cpu)
+    }
+
+    pub(super) fn memory_percent(&self) -> f64 {
+        percent(self.memory_reserved, self.memory)
+    }
 }
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
-    let mut rows = cx.or_empty(summaries(cx, &cx.cluster).await)?;
-    for row in &mut rows {
-        add_shares(row);
-        (row["health"], row["link"]) = (
-            row["health"]["status"].take(),
-            cx.link(&["instances", &text(row, "/instanceId")]).into(),
-        );
-    }
+    let rows = cx.or_empty(summaries(cx, &cx.cluster).await)?;
+    let columns = Columns::of(&rows)
+        .with("Instance", Kind::Code, |it| &it.instance_id)
+        .with("Host", Kind::Text, |it| &it.hostname)
+        .with("Status", Kind::Status, |it| &it.health.status)
+        .with("Zone", Kind::Text, |it| &it.zone)
+        .with("Tasks", Kind::Number, |it| it.task_count)
+        .with("CPU reserved", Kind::Percent, |it| {
+            Totals::of([it]).cpu_percent()
+        })
+        .with("Memory reserved", Kind::Percent, |it| {
+            Totals::of([it]).memory_percent()
+        })
+        .link(|it| cx.link(&["instances", &it.instance_id]));
     let join = primary_button(
         cx.may(&join::token_call(cx, "agent", 1)).await,
         cx.url(&["join"]),
@@ -92,27 +86,27 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         "An instance is a machine that runs tasks. Print the line that joins one:",
         &shell(&cx.cluster, &["quorate", "token", "create"], &[]),
     );
-    let body = html! { @if !rows.is_empty() { (map(&rows)) } (List::new(cx, "All instances", COLUMNS).sorted("status").show(rows, empty)) };
+    let body = html! { @if !rows.is_empty() { (map(cx, &rows)) } (List::new(cx, "All instances", columns).sorted("status").show(empty)) };
     Ok(Page::new("instances", "Instances", body).actions(join))
 }
 
-fn map(instances: &[Value]) -> Markup {
-    let mut zones: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
+fn map(cx: &Context, instances: &[admin::InstanceSummary]) -> Markup {
+    let mut zones: BTreeMap<&str, Vec<_>> = BTreeMap::new();
     instances.iter().for_each(|one| {
         zones
-            .entry(one["zone"].as_str().unwrap_or("No zone"))
+            .entry(one.zone.as_deref().unwrap_or("No zone"))
             .or_default()
             .push(one);
     });
     let (has_cards, mut bytes) = (instances.len() <= CARDS_MAX, 0);
     let shown = zones.iter().take(ZONES_MAX).map(|(zone, members)| {
         // The table has the same links for the keyboard and for screen readers.
-        let drawn = if has_cards { html! { div.machines { @for one in members { (machine(one)) } } } } else { html! { div.squares aria-hidden="true" { @for one in members { (square(one)) } } } };
+        let drawn = if has_cards { html! { div.machines { @for one in members { (machine(cx, one)) } } } } else { html! { div.squares aria-hidden="true" { @for one in members { (square(cx, one)) } } } };
         bytes += drawn.0.len();
-        let sum = |pointer| members.iter().map(|one| number(one, pointer)).sum();
+        let sum = Totals::of(members.iter().copied());
         html! { div.zone {
             h3 { (zone) }
-            p.hint { (counted(members.len() as f64, "instance")) " · " (counted(sum("/taskCount"), "task")) " · " (format!("{:.0}% of memory", percent(sum("/memoryReserved"), sum("/memory")))) }
+            p.hint { (counted(sum.instances, "instance")) " · " (counted(sum.tasks, "task")) " · " (format!("{:.0}% of memory", sum.memory_percent())) }
             @if bytes <= MAP_BYTES_MAX { (drawn) }
         } }
     });
@@ -123,41 +117,43 @@ fn map(instances: &[Value]) -> Markup {
     card("By zone", legend, zones_shown)
 }
 
-fn machine(one: &Value) -> Markup {
-    html! { a.machine href=(text(one, "/link")) {
-        span.name { strong { (text(one, "/hostname")) } (badge(&text(one, "/health"))) }
-        span.hint { (text(one, "/instanceId")) " · " (counted(number(one, "/taskCount"), "task")) }
-        span.meter { "CPU" (gauge(number(one, "/cpuPercent"))) }
-        span.meter { "Memory" (gauge(number(one, "/memoryPercent"))) }
+fn machine(cx: &Context, one: &admin::InstanceSummary) -> Markup {
+    let load = Totals::of([one]);
+    html! { a.machine href=(cx.link(&["instances", &one.instance_id])) {
+        span.name { strong { (one.hostname) } (badge(&one.health.status)) }
+        span.hint { (one.instance_id) " · " (counted(load.tasks, "task")) }
+        span.meter { "CPU" (gauge(load.cpu_percent())) }
+        span.meter { "Memory" (gauge(load.memory_percent())) }
     } }
 }
 
-fn square(one: &Value) -> Markup {
-    let fullest = number(one, "/cpuPercent").max(number(one, "/memoryPercent"));
-    let class = match Tone::of(&text(one, "/health")) {
+fn square(cx: &Context, one: &admin::InstanceSummary) -> Markup {
+    let load = Totals::of([one]);
+    let fullest = load.cpu_percent().max(load.memory_percent());
+    let class = match Tone::of(&one.health.status) {
         Tone::Good => format!("l{}", (fullest / 25.0).ceil().min(4.0)),
         tone => tone.class().to_owned(),
     };
     let title = format!(
         "{}: {}, {fullest:.0}%",
-        visible(&text(one, "/hostname"), 30),
-        counted(number(one, "/taskCount"), "task")
+        visible(&one.hostname, 30),
+        counted(load.tasks, "task")
     );
-    html! { a.(class) href=(text(one, "/link")) title=(title) tabindex="-1" {} }
+    html! { a.(class) href=(cx.link(&["instances", &one.instance_id])) title=(title) tabindex="-1" {} }
 }
 
-pub(crate) async fn describe(cx: &Context, id: &str) -> Result<Value> {
+pub(crate) async fn describe(cx: &Context, id: &str) -> Result<WithJson<ecs::ContainerInstance>> {
     let input = json!({"cluster": cx.cluster, "containerInstances": [id], "include": ["TAGS", "CONTAINER_INSTANCE_HEALTH"]});
     cx.read_one(
         ecs("DescribeContainerInstances", input),
-        "/containerInstances",
+        |found: ecs::DescribeContainerInstancesResponse| found.container_instances,
         &format!("instance {id}"),
     )
     .await
 }
 
 pub(crate) async fn detail(cx: &Context, id: &str) -> Result<Page> {
-    let (mut one, tasks) = futures::try_join!(
+    let (one, tasks) = futures::try_join!(
         describe(cx, id),
         tasks::table(
             cx,
@@ -166,27 +162,30 @@ pub(crate) async fn detail(cx: &Context, id: &str) -> Result<Page> {
         )
     )?;
     let health = health::instance(cx, &one).await;
-    let (action, label, status) = if one["status"] == "DRAINING" {
+    let (action, label, status) = if one.status == "DRAINING" {
         ("activate", "Activate", "ACTIVE")
     } else {
         ("drain", "Drain", "DRAINING")
     };
     let is_offered =
-        one["status"] != "INACTIVE" && cx.may(&actions::instance::state_call(cx, id, status)).await;
+        one.status != "INACTIVE" && cx.may(&actions::instance::state_call(cx, id, status)).await;
     let details = facts(&[
-        ("Agent", &text(&one, "/versionInfo/agentVersion")),
-        ("Runtime", &text(&one, "/versionInfo/dockerVersion")),
-        ("Registered", &moment(cx, &one["registeredAt"])),
-        ("Capacity provider", &text(&one, "/capacityProviderName")),
-        ("Tags", &task::tags(&one)),
+        ("Agent", &one.version_info.agent_version),
+        ("Runtime", &one.version_info.docker_version),
+        ("Registered", &moment(cx, one.registered_at)),
+        ("Capacity provider", &one.capacity_provider_name),
+        ("Tags", &task::tags(&one.tags)),
     ]);
+    let attributes = Columns::of(&one.attributes)
+        .with("Name", Kind::Code, |it| &it.name)
+        .with("Value", Kind::Prose, |it| &it.value);
     let body = html! {
         @if health.needs_attention() { (notice(Tone::Bad, &health.detail)) }
         (capacity(&one))
         (tasks)
         @if cx.cluster == "default" && cx.clusters.len() > 1 { p.hint { "Fargate tasks of other clusters may run here too. They are listed in their own cluster." } }
         (card("Details", "", details))
-        (List::new(cx, "Attributes", ATTRIBUTES).prefix("attributes.").sorted("-value").show(take_list(&mut one, "/attributes"), "None."))
+        (List::new(cx, "Attributes", attributes).prefix("attributes.").sorted("-value").show( "None."))
     };
     Ok(Page::new("instances", id, body)
         .badge(badge(&health.status))
@@ -197,24 +196,22 @@ pub(crate) async fn detail(cx: &Context, id: &str) -> Result<Page> {
         )))
 }
 
-fn capacity(instance: &Value) -> Markup {
-    let value = |pointer, name: &str| {
-        list(instance, pointer)
+fn capacity(instance: &ecs::ContainerInstance) -> Markup {
+    let value = |resources: &[ecs::Resource], name: &str| {
+        resources
             .iter()
-            .find(|one| one["name"] == name)
-            .map_or(0.0, |one| number(one, "/integerValue"))
+            .find(|one| one.name == name)
+            .map_or(0.0, |one| one.integer_value as f64)
     };
     let [(cpu, cpus), (memory, memories)] = ["CPU", "MEMORY"].map(|name| {
-        (
-            value("/registeredResources", name) - value("/remainingResources", name),
-            value("/registeredResources", name),
-        )
+        let all = value(&instance.registered_resources, name);
+        (all - value(&instance.remaining_resources, name), all)
     });
     figures(&[
         (
             "Running tasks",
-            text(instance, "/runningTasksCount"),
-            html! { (text(instance, "/pendingTasksCount")) " pending" },
+            instance.running_tasks_count.to_string(),
+            html! { (instance.pending_tasks_count) " pending" },
         ),
         (
             "vCPU reserved",

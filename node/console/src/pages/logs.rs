@@ -2,8 +2,8 @@
 
 use jiff::Timestamp;
 use maud::{Markup, html};
-use quorate_presentation::{list, text};
-use serde_json::{Value, json};
+use quorate_responses::admin;
+use serde_json::json;
 
 use crate::api::{Result, quorate};
 use crate::context::Context;
@@ -84,8 +84,8 @@ async fn read(cx: &Context, member: &str, name: &str, token: &str) -> Result<Mar
     ))
 }
 
-fn lines(response: &Value, names_tasks: bool) -> Markup {
-    let (events, mut bytes) = (list(response, "/events"), 0);
+fn lines(response: &admin::LogPage, names_tasks: bool) -> Markup {
+    let (events, mut bytes) = (&response.events, 0);
     let newest = events
         .iter()
         .rev()
@@ -96,21 +96,20 @@ fn lines(response: &Value, names_tasks: bool) -> Markup {
         });
     let newest: Vec<Markup> = newest.collect();
     html! {
-        @for warning in list(response, "/warnings") { div.note { (text(warning, "")) } }
+        @for warning in &response.warnings { div.note { (warning) } }
         @if newest.len() < events.len() { div.note { (counted((events.len() - newest.len()) as f64, "line")) " skipped. quorate logs prints all." } }
         @for line in newest.iter().rev() { (line) }
-        input type="hidden" value=(text(response, "/nextToken"));
+        input type="hidden" value=(response.next_token);
     }
 }
 
-fn line(event: &Value, names_task: bool) -> Markup {
-    let time =
-        Timestamp::from_millisecond(event["timestamp"].as_i64().unwrap_or(0)).unwrap_or_default();
-    let task = text(event, "/taskId");
-    html! { div.stderr[event["isStderr"] == true] {
+fn line(event: &admin::LogEvent, names_task: bool) -> Markup {
+    let time = Timestamp::from_millisecond(event.timestamp).unwrap_or_default();
+    let task = &event.task_id;
+    html! { div.stderr[event.is_stderr] {
         time title=(time.to_string()) { (time.strftime("%T").to_string()) }
-        b title=(task) { @if names_task { (task.get(task.len().saturating_sub(6)..).unwrap_or_default()) "/" } (text(event, "/container")) }
-        span { (visible(&text(event, "/message"), LINE_CHARACTERS_MAX)) }
+        b title=(task) { @if names_task { (task.get(task.len().saturating_sub(6)..).unwrap_or_default()) "/" } (event.container) }
+        span { (visible(&event.message, LINE_CHARACTERS_MAX)) }
     } }
 }
 
@@ -120,10 +119,14 @@ mod tests {
 
     #[test]
     fn a_flood_is_cut_to_its_newest_lines() {
-        let events: Vec<Value> = (0..1000)
+        let events: Vec<_> = (0..1000)
             .map(|number| json!({"message": format!("{number} {}", "<".repeat(5000))}))
             .collect();
-        let shown = lines(&json!({"events": events}), true).0;
+        let shown = lines(
+            &quorate_responses::read(json!({"events": events})).unwrap(),
+            true,
+        )
+        .0;
         assert!(
             shown.len() < BYTES_MAX + 200
                 && shown.contains("<span>999 &lt;")

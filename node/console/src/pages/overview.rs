@@ -2,40 +2,25 @@
 
 use futures::join;
 use maud::{Markup, html};
-use quorate_presentation::{list, text};
-use serde_json::{Value, json};
+use quorate_responses::admin;
+use serde_json::json;
 
 use super::health::{self, Health};
+use super::instances::Totals;
 use super::{control_plane, instances, services};
 use crate::api::{Result, quorate};
 use crate::context::{CLUSTERS_MAX, Context};
-use crate::ui::format::{amount, counted, mebibytes, number, percent, words};
+use crate::ui::format::{amount, counted, mebibytes, percent, words};
 use crate::ui::layout::Page;
-use crate::ui::list::{Column, Kind, List};
+use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{Tone, begin, figures, gauge, notice};
 
-const ATTENTION: &[Column] = &[
-    ("Name", "/name", Kind::Text),
-    ("Status", "/status", Kind::Status),
-    ("Kind", "/kind", Kind::Text),
-    ("Cluster", "/cluster", Kind::Text),
-    ("Detail", "/detail", Kind::Prose),
-];
-const CLUSTERS: &[Column] = &[
-    ("Cluster", "/name", Kind::Text),
-    ("Services", "/services", Kind::Number),
-    ("Tasks on instances", "/taskCount", Kind::Number),
-    ("Instances", "/instances", Kind::Number),
-    ("CPU reserved", "/cpuPercent", Kind::Percent),
-    ("Memory reserved", "/memoryPercent", Kind::Percent),
-];
-
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
-    let attention = cx.read(quorate("DescribeAttention", json!({})));
+    let attention = cx.read::<admin::Attention>(quorate("DescribeAttention", json!({})));
     let (nodes, items) = join!(control_plane::nodes(cx), attention);
     let (mut attention, mut clusters, mut unread) = (Vec::new(), Vec::new(), Vec::new());
     match items {
-        Ok(items) => attention.extend(list(&items, "/items").iter().map(|item| row(cx, item))),
+        Ok(items) => attention = items.items,
         Err(error) => {
             // Without a quorum nothing can be read, and only the nodes can say why.
             let health = nodes
@@ -44,7 +29,13 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
                 .filter(|_| cx.at.is_none())
                 .map(health::control_plane);
             attention.extend(health.filter(Health::needs_attention).map(|health| {
-                row(cx, &json!({"kind": "node", "name": "Control plane", "status": health.status, "detail": health.detail}))
+                admin::AttentionItem {
+                    kind: "node".to_owned(),
+                    cluster: None,
+                    name: "Control plane".to_owned(),
+                    status: health.status,
+                    detail: health.detail,
+                }
             }));
             unread.push(error.message);
         }
@@ -57,92 +48,102 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         }
     }
     unread.dedup();
+    let items = Columns::of(&attention)
+        .with("Name", Kind::Text, |it| &it.name)
+        .with("Status", Kind::Status, |it| &it.status)
+        .with("Kind", Kind::Text, |it| words(&it.kind.replace('-', " ")))
+        .with("Cluster", Kind::Text, |it| &it.cluster)
+        .with("Detail", Kind::Prose, |it| &it.detail)
+        .link(|it| link(cx, it));
+    let sizes = Columns::of(&clusters)
+        .with("Cluster", Kind::Text, |it| it.name)
+        .with("Services", Kind::Number, |it| it.services)
+        .with("Tasks on instances", Kind::Number, |it| it.totals.tasks)
+        .with("Instances", Kind::Number, |it| it.totals.instances)
+        .with("CPU reserved", Kind::Percent, |it| it.totals.cpu_percent())
+        .with("Memory reserved", Kind::Percent, |it| {
+            it.totals.memory_percent()
+        })
+        .link(|it| cx.in_cluster(it.name, &["services"]).to_string());
     let body = html! {
         @for message in &unread { (notice(Tone::Warn, message)) }
-        @if !attention.is_empty() { (List::new(cx, "Needs attention", ATTENTION).sorted("status").show(attention, "")) }
+        @if !attention.is_empty() { (List::new(cx, "Needs attention", items).sorted("status").show( "")) }
         @else if unread.is_empty() { (notice(Tone::Good, "Nothing needs attention.")) }
         @if unread.is_empty() || !clusters.is_empty() {
             (capacity(&clusters, nodes.ok().filter(|_| cx.at.is_none())))
-            (List::new(cx, "Clusters", CLUSTERS).prefix("clusters.").show(clusters, begin("There is no cluster yet. The first machine that joins creates one:", "quorate token create")))
+            (List::new(cx, "Clusters", sizes).prefix("clusters.").show( begin("There is no cluster yet. The first machine that joins creates one:", "quorate token create")))
         }
         @if cx.clusters.len() >= CLUSTERS_MAX { p.hint { "Only the first " (CLUSTERS_MAX) " clusters are shown." } }
     };
     Ok(Page::new("", "Overview", body))
 }
 
-/// An item of DescribeAttention, with a link to its page.
-fn row(cx: &Context, item: &Value) -> Value {
-    let (kind, name, mut row) = (text(item, "/kind"), text(item, "/name"), item.clone());
+/// The page of an item.
+fn link(cx: &Context, item: &admin::AttentionItem) -> Option<String> {
     let in_cluster = |section| {
-        cx.in_cluster(&text(item, "/cluster"), &[section, &name])
-            .to_string()
+        Some(
+            cx.in_cluster(item.cluster.as_ref()?, &[section, &item.name])
+                .to_string(),
+        )
     };
-    row["link"] = match kind.as_str() {
-        "service" => Some(in_cluster("services")),
-        "instance" => Some(in_cluster("instances")),
+    match item.kind.as_str() {
+        "service" => in_cluster("services"),
+        "instance" => in_cluster("instances"),
         "fleet" => Some(cx.link(&["instances"])),
-        "load-balancer" => Some(cx.link(&["balancers", &name])),
+        "load-balancer" => Some(cx.link(&["balancers", &item.name])),
         "schedule" => Some(cx.link(&["schedules"])),
         "node" | "backup" | "certificate" => Some(cx.link(&["control-plane"])),
         _ => None,
     }
-    .into();
-    row["kind"] = words(&kind.replace('-', " ")).into();
-    row
 }
 
-async fn cluster(cx: &Context, name: &str) -> Result<Value> {
+struct Cluster<'a> {
+    name: &'a str,
+    services: f64,
+    totals: Totals,
+}
+
+async fn cluster<'a>(cx: &Context, name: &'a str) -> Result<Cluster<'a>> {
     let (services, instances) = futures::try_join!(
         services::summaries(cx, name),
         instances::summaries(cx, name)
     )?;
-    let mut row = instances::totals(&instances);
-    (row["name"], row["services"], row["instances"]) =
-        (name.into(), services.len().into(), instances.len().into());
-    row["link"] = cx.in_cluster(name, &["services"]).to_string().into();
-    Ok(row)
+    Ok(Cluster {
+        name,
+        services: services.len() as f64,
+        totals: Totals::of(&instances),
+    })
 }
 
-fn capacity(clusters: &[Value], nodes: Option<Value>) -> Markup {
-    let sum = |pointer| {
-        clusters
-            .iter()
-            .fold(0.0, |sum, row| sum + number(row, pointer))
-    };
-    let (cpu, memory) = (sum("/cpuReserved"), sum("/memoryReserved"));
+fn capacity(clusters: &[Cluster<'_>], nodes: Option<admin::NodeList>) -> Markup {
+    let sum = |of: fn(&Totals) -> f64| clusters.iter().fold(0.0, |sum, one| sum + of(&one.totals));
+    let (cpu, memory) = (sum(|it| it.cpu_reserved), sum(|it| it.memory_reserved));
+    let (cpus, memories) = (sum(|it| it.cpu), sum(|it| it.memory));
+    let services = clusters.iter().fold(0.0, |sum, one| sum + one.services);
     let mut shown = vec![
         (
             "Tasks",
-            amount(sum("/taskCount")),
-            html! { (counted(sum("/services"), "service")) " on " (counted(sum("/instances"), "instance")) },
+            amount(sum(|it| it.tasks)),
+            html! { (counted(services, "service")) " on " (counted(sum(|it| it.instances), "instance")) },
         ),
         (
             "vCPU reserved",
-            format!(
-                "{} of {}",
-                amount(cpu / 1024.0),
-                amount(sum("/cpu") / 1024.0)
-            ),
-            gauge(percent(cpu, sum("/cpu"))),
+            format!("{} of {}", amount(cpu / 1024.0), amount(cpus / 1024.0)),
+            gauge(percent(cpu, cpus)),
         ),
         (
             "Memory reserved",
-            format!("{} of {}", mebibytes(memory), mebibytes(sum("/memory"))),
-            gauge(percent(memory, sum("/memory"))),
+            format!("{} of {}", mebibytes(memory), mebibytes(memories)),
+            gauge(percent(memory, memories)),
         ),
     ];
-    if let Some(nodes) = nodes.as_ref().map(|nodes| list(nodes, "/nodes")) {
-        let up = nodes
-            .iter()
-            .filter(|node| node["reachable"] == true)
-            .count();
-        let leader = nodes
-            .iter()
-            .find(|node| node["role"] == "LEADER")
-            .map_or_else(
-                || "No leader".to_owned(),
-                |node| format!("Node {} leads", node["nodeId"]),
-            );
+    if let Some(list) = &nodes {
+        let nodes = &list.nodes;
+        let up = nodes.iter().filter(|node| node.reachable).count();
+        let leader = list.leader().map_or_else(
+            || "No leader".to_owned(),
+            |node| format!("Node {} leads", node.node_id),
+        );
         shown.push((
             "Nodes up",
             format!("{up} of {}", nodes.len()),

@@ -2,26 +2,16 @@
 
 use maud::{Markup, html};
 use quorate_presentation::placement::strategy_scores;
-use quorate_presentation::{list, text};
+use quorate_responses::admin;
 use serde_json::{Value, json};
 
 use crate::api::{Result, quorate};
-use crate::context::{Context, take_list};
+use crate::context::Context;
 use crate::ui::format::counted;
-use crate::ui::list::{Column, Kind, List};
+use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{begin, card, facts, resource};
 
-const COLUMNS: &[Column] = &[
-    ("Instance", "/containerInstanceArn", Kind::Arn),
-    ("Result", "/result", Kind::Status),
-    ("Strategies", "/strategies", Kind::Text),
-    ("Group tasks", "/score/groupTasks", Kind::Number),
-    ("MiB left", "/score/memoryLeft", Kind::Number),
-    ("CPU left", "/score/cpuLeft", Kind::Number),
-    ("Detail", "/detail", Kind::Prose),
-];
-
-async fn explain(cx: &Context, mut subject: Value) -> Result<Value> {
+async fn explain(cx: &Context, mut subject: Value) -> Result<admin::Placement> {
     subject["cluster"] = cx.cluster.as_str().into();
     cx.read_if_allowed(quorate("DescribePlacement", subject))
         .await
@@ -49,21 +39,15 @@ pub(crate) async fn summary(cx: &Context, id: &str) -> Result<Markup> {
     Ok(decision(cx, &explain(cx, json!({"task": id})).await?))
 }
 
-fn decision(cx: &Context, explained: &Value) -> Markup {
-    let (all, chosen) = (list(explained, "/containerInstances"), &explained["chosen"]);
-    let fitting = all.iter().filter(|one| one["fits"] == true).count();
-    let joined = |pointer| {
-        list(explained, pointer)
-            .iter()
-            .map(|one| text(one, ""))
-            .collect::<Vec<_>>()
-            .join("; ")
-    };
+fn decision(cx: &Context, explained: &admin::Placement) -> Markup {
+    let all = explained.container_instances.as_deref().unwrap_or_default();
+    let fitting = all.iter().filter(|one| one.fits).count();
+    let rules = explained.rules.clone().unwrap_or_default();
     let best = html! {
-        @if chosen.is_null() { "None: no instance can take the task." } @else {
-            (resource(cx, &text(chosen, "/containerInstanceArn"))) ": " (text(chosen, "/reason"))
-            @if let Some(next) = chosen["over"].as_str() { " than " (resource(cx, next)) }
-        }
+        @if let Some(chosen) = &explained.chosen {
+            (resource(cx, &chosen.container_instance_arn)) ": " (chosen.reason)
+            @if let Some(next) = &chosen.over { " than " (resource(cx, next)) }
+        } @else { "None: no instance can take the task." }
     };
     facts(&[
         ("Best instance", &best),
@@ -71,34 +55,51 @@ fn decision(cx: &Context, explained: &Value) -> Markup {
             "Candidates",
             &format!("{fitting} of {} fit", counted(all.len() as f64, "instance")),
         ),
-        ("Strategies", &joined("/rules/strategies")),
-        ("Constraints", &joined("/rules/constraints")),
-        ("Notes", &joined("/notes")),
-        ("Blocked", &joined("/blocked")),
+        ("Strategies", &rules.strategies.join("; ")),
+        ("Constraints", &rules.constraints.join("; ")),
+        ("Notes", &explained.notes.join("; ")),
+        (
+            "Blocked",
+            &explained.blocked.as_deref().unwrap_or_default().join("; "),
+        ),
     ])
 }
 
 /// `subject` names a task or a service.
 pub(super) async fn table(cx: &Context, subject: Value) -> Result<Markup> {
-    let title = if subject["task"].is_null() {
+    let title = if subject.get("task").is_none() {
         "Where the next task would go"
     } else {
         "Decision"
     };
-    let mut explained = explain(cx, subject).await?;
+    let explained = explain(cx, subject).await?;
     let summary = card(title, "", decision(cx, &explained));
-    let mut rows = take_list(&mut explained, "/containerInstances");
-    for row in &mut rows {
-        let is_best = row["containerInstanceArn"] == explained["chosen"]["containerInstanceArn"];
-        let result = row["reason"]
-            .as_str()
-            .unwrap_or(if is_best { "Best" } else { "Fits" })
-            .to_owned();
-        (row["result"], row["strategies"]) = (result.into(), strategy_scores(row).into());
-    }
+    let best = explained
+        .chosen
+        .as_ref()
+        .map(|it| &it.container_instance_arn);
+    let result = |one: &admin::Candidate| match one.fits {
+        false => one.reason.clone(),
+        true if best == Some(&one.container_instance_arn) => "Best".to_owned(),
+        true => "Fits".to_owned(),
+    };
+    let columns = Columns::of(explained.container_instances.as_deref().unwrap_or_default())
+        .with("Instance", Kind::Arn, |it| &it.container_instance_arn)
+        .with("Result", Kind::Status, result)
+        .with("Strategies", Kind::Text, strategy_scores)
+        .with("Group tasks", Kind::Number, |it| {
+            Some(it.score.as_ref()?.group_tasks)
+        })
+        .with("MiB left", Kind::Number, |it| {
+            Some(it.score.as_ref()?.memory_left)
+        })
+        .with("CPU left", Kind::Number, |it| {
+            Some(it.score.as_ref()?.cpu_left)
+        })
+        .with("Detail", Kind::Prose, |it| &it.detail);
     let empty = begin(
         "The cluster has no instances. Print the line that joins a machine:",
         "quorate token create",
     );
-    Ok(html! { (summary) (List::new(cx, "Instances, best first", COLUMNS).show(rows, empty)) })
+    Ok(html! { (summary) (List::new(cx, "Instances, best first", columns).show( empty)) })
 }

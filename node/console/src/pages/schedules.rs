@@ -2,46 +2,40 @@
 
 use maud::html;
 use quorate_presentation::schedule::{describe_target, name, next, when};
-use quorate_presentation::{list, text};
-use serde_json::{Value, json};
+use quorate_responses::admin;
+use serde_json::json;
 
 use crate::actions;
 use crate::api::{Result, quorate};
 use crate::context::Context;
 use crate::ui::format::duration;
 use crate::ui::layout::Page;
-use crate::ui::list::{Column, Kind, List};
+use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{badge, begin, button, card, facts};
 
-const SCHEDULES: &[Column] = &[
-    ("Name", "/name", Kind::Text),
-    ("State", "/state", Kind::Status),
-    ("When", "/when", Kind::Code),
-    ("Next", "/next/0", Kind::Time),
-    ("Last run", "/runs/0/scheduledAt", Kind::Time),
-    ("Outcome", "/runs/0/status", Kind::Status),
-];
-const RUNS: &[Column] = &[
-    ("Run", "/number", Kind::Number),
-    ("Status", "/status", Kind::Status),
-    ("Scheduled", "/scheduledAt", Kind::Time),
-    ("Took", "/took", Kind::Text),
-    ("Exit code", "/exitCode", Kind::Number),
-    ("Task", "/task", Kind::Arn),
-    ("Reason", "/reason", Kind::Prose),
-];
-
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
-    let mut rows = cx
-        .read_all(quorate("DescribeSchedules", json!({})), "/schedules")
+    let rows = cx
+        .read_all(
+            quorate("DescribeSchedules", json!({})),
+            |page: admin::ScheduleList| page.schedules,
+        )
         .await?;
-    for row in &mut rows {
-        let link = cx
-            .url(&["schedules", "runs"])
-            .with("source", text(row, "/source"));
-        (row["name"], row["when"], row["link"]) =
-            (name(row).into(), when(row).into(), link.to_string().into());
-    }
+    let columns = Columns::of(&rows)
+        .with("Name", Kind::Text, name)
+        .with("State", Kind::Status, |it| &it.state)
+        .with("When", Kind::Code, when)
+        .with("Next", Kind::Time, |it| it.next.first())
+        .with("Last run", Kind::Time, |it| {
+            it.runs.first().map(|run| run.scheduled_at)
+        })
+        .with("Outcome", Kind::Status, |it| {
+            it.runs.first().map(|run| &run.status)
+        })
+        .link(|it| {
+            cx.url(&["schedules", "runs"])
+                .with("source", &it.source)
+                .to_string()
+        });
     let empty = begin(
         "A schedule starts a task at set times:",
         "quorate schedule create nightly backup --cron '0 3 * * ? *'",
@@ -49,16 +43,16 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     Ok(Page::new(
         "schedules",
         "Schedules",
-        List::new(cx, "Schedules and rules", SCHEDULES)
+        List::new(cx, "Schedules and rules", columns)
             .sorted("name")
-            .show_read(rows, empty),
+            .show_read(empty),
     ))
 }
 
-pub(crate) async fn describe(cx: &Context) -> Result<Value> {
+pub(crate) async fn describe(cx: &Context) -> Result<admin::Schedule> {
     cx.read_one(
         quorate("DescribeSchedules", json!({"source": cx.param("source")})),
-        "/schedules",
+        |page: admin::ScheduleList| page.schedules,
         "such schedule",
     )
     .await
@@ -66,23 +60,33 @@ pub(crate) async fn describe(cx: &Context) -> Result<Value> {
 
 pub(crate) async fn detail(cx: &Context) -> Result<Page> {
     let one = describe(cx).await?;
-    let may_run = one["state"] != "DELETED" && cx.may(&actions::schedule::run_call(cx)).await;
-    let targets = list(&one, "/targets")
+    let may_run = one.state != "DELETED" && cx.may(&actions::schedule::run_call(cx)).await;
+    let targets = one
+        .targets
         .iter()
         .map(describe_target)
         .collect::<Vec<_>>()
         .join("; ");
     let details = facts(&[
         ("When", &when(&one)),
-        ("Event pattern", &text(&one, "/eventPattern")),
+        (
+            "Event pattern",
+            &one.event_pattern.as_deref().unwrap_or_default(),
+        ),
         ("Next", &next(&one)),
         ("Target", &targets),
     ]);
-    let runs = list(&one, "/runs")
-        .iter()
-        .map(|run| run_row(&one, run))
-        .collect();
-    let body = html! { (card("Details", "", details)) (List::new(cx, "Runs", RUNS).sorted("-run").show(runs, "It has not run yet.")) };
+    let runs = Columns::of(&one.runs)
+        .with("Run", Kind::Number, |it| it.number)
+        .with("Status", Kind::Status, |it| &it.status)
+        .with("Scheduled", Kind::Time, |it| it.scheduled_at)
+        .with("Took", Kind::Text, |it| {
+            Some(duration(it.ended_at? - it.started_at?))
+        })
+        .with("Exit code", Kind::Number, |it| it.exit_code)
+        .with("Task", Kind::Arn, |it| first_task(&one, it))
+        .with("Reason", Kind::Prose, |it| &it.reason);
+    let body = html! { (card("Details", "", details)) (List::new(cx, "Runs", runs).sorted("-run").show( "It has not run yet.")) };
     let run = button(
         may_run,
         cx.url(&["schedules", "run"])
@@ -90,26 +94,20 @@ pub(crate) async fn detail(cx: &Context) -> Result<Page> {
         "Run now",
     );
     Ok(Page::new("schedules", name(&one), body)
-        .badge(badge(&text(&one, "/state")))
+        .badge(badge(&one.state))
         .actions(run))
 }
 
-fn run_row(schedule: &Value, run: &Value) -> Value {
-    let mut row = run.clone();
-    let target = list(schedule, "/targets")
+/// The ARN of a run's first task.
+fn first_task(schedule: &admin::Schedule, run: &admin::Run) -> Option<String> {
+    let target = schedule
+        .targets
         .iter()
-        .find(|target| target["Id"].is_null() || target["Id"] == run["targetId"]);
-    let cluster = target
-        .map(|target| text(target, "/Arn").replacen(":cluster/", ":task/", 1))
-        .unwrap_or_default();
-    row["task"] = run["tasks"][0]
-        .as_str()
-        .map(|id| format!("{cluster}/{id}"))
-        .into();
-    row["took"] = run["endedAt"]
-        .as_f64()
-        .zip(run["startedAt"].as_f64())
-        .map(|(end, start)| duration(end - start))
-        .into();
-    row
+        .find(|target| target.id.as_ref().is_none_or(|id| *id == run.target_id));
+    let cluster = target.map(|target| target.arn.replacen(":cluster/", ":task/", 1));
+    Some(format!(
+        "{}/{}",
+        cluster.unwrap_or_default(),
+        run.tasks.first()?
+    ))
 }

@@ -1,35 +1,24 @@
 //! The names of secrets and parameters. The console never asks for a value.
 
 use maud::html;
+use quorate_responses::{WithJson, secrets, ssm};
 use serde_json::json;
 
 use crate::api::{Result, call};
 use crate::context::Context;
 use crate::ui::layout::Page;
-use crate::ui::list::{Column, Kind, List};
+use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{begin, section};
-
-const SECRETS: &[Column] = &[
-    ("Name", "/Name", Kind::Code),
-    ("Changed", "/LastChangedDate", Kind::Time),
-    ("Description", "/Description", Kind::Prose),
-];
-const PARAMETERS: &[Column] = &[
-    ("Name", "/Name", Kind::Code),
-    ("Type", "/Type", Kind::Text),
-    ("Version", "/Version", Kind::Number),
-    ("Changed", "/LastModifiedDate", Kind::Time),
-];
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let (secrets, parameters) = futures::join!(
         cx.read_all(
             call("secretsmanager", "ListSecrets", json!({"MaxResults": 100})),
-            "/SecretList"
+            |page: secrets::ListSecretsResponse| page.secret_list
         ),
         cx.read_all(
             call("ssm", "DescribeParameters", json!({"MaxResults": 50})),
-            "/Parameters"
+            |page: ssm::DescribeParametersResult| page.parameters
         ),
     );
     let no_secrets = begin(
@@ -41,9 +30,26 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         "aws ssm put-parameter --name /app/mode --type String --value test",
     );
     let body = html! {
-        (section("Secrets Manager", secrets, |rows| List::new(cx, "Secrets Manager", SECRETS).sorted("name").show_read(rows, no_secrets)))
-        (section("Parameter Store", parameters, |rows| List::new(cx, "Parameter Store", PARAMETERS).prefix("parameters.").sorted("name").show_read(rows, no_parameters)))
+        (section("Secrets Manager", secrets, |rows| List::new(cx, "Secrets Manager", secret_columns(&rows)).sorted("name").show_read(no_secrets)))
+        (section("Parameter Store", parameters, |rows| List::new(cx, "Parameter Store", parameter_columns(&rows)).prefix("parameters.").sorted("name").show_read(no_parameters)))
         p.hint { "Values are never shown here." }
     };
     Ok(Page::new("secrets", "Secrets", body))
+}
+
+fn secret_columns(
+    items: &[WithJson<secrets::SecretListEntry>],
+) -> Columns<'_, WithJson<secrets::SecretListEntry>> {
+    Columns::of(items)
+        .with("Name", Kind::Code, |it| &it.name)
+        .with("Changed", Kind::Time, |it| it.last_changed_date)
+        .with("Description", Kind::Prose, |it| &it.description)
+}
+
+fn parameter_columns(items: &[ssm::ParameterMetadata]) -> Columns<'_, ssm::ParameterMetadata> {
+    Columns::of(items)
+        .with("Name", Kind::Code, |it| &it.name)
+        .with("Type", Kind::Text, |it| &it.r#type)
+        .with("Version", Kind::Number, |it| it.version)
+        .with("Changed", Kind::Time, |it| it.last_modified_date)
 }

@@ -1,42 +1,31 @@
 //! The list of a cluster's services.
 
-use quorate_presentation::text;
-use serde_json::{Value, json};
+use quorate_responses::admin;
+use serde_json::json;
 
 use crate::actions::launch;
 use crate::api::{Result, quorate};
-use crate::context::{Context, take_list};
+use crate::context::Context;
 use crate::ui::layout::Page;
-use crate::ui::list::{Column, Kind, List};
+use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{begin, primary_button, shell};
 
-const COLUMNS: &[Column] = &[
-    ("Service", "/serviceName", Kind::Text),
-    ("Health", "/health", Kind::Status),
-    ("Running", "/runningCount", Kind::Number),
-    ("Desired", "/desiredCount", Kind::Number),
-    ("Pending", "/pendingCount", Kind::Number),
-    ("Definition", "/taskDefinition", Kind::Text),
-    ("Deployed", "/deployedAt", Kind::Time),
-];
-
-pub(super) async fn summaries(cx: &Context, cluster: &str) -> Result<Vec<Value>> {
-    Ok(take_list(
-        &mut cx
-            .read(quorate("ListServiceSummaries", json!({"cluster": cluster})))
-            .await?,
-        "/services",
-    ))
+pub(super) async fn summaries(cx: &Context, cluster: &str) -> Result<Vec<admin::ServiceSummary>> {
+    let call = quorate("ListServiceSummaries", json!({"cluster": cluster}));
+    Ok(cx.read::<admin::ServiceSummaryList>(call).await?.services)
 }
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
-    let mut rows = cx.or_empty(summaries(cx, &cx.cluster).await)?;
-    for row in &mut rows {
-        (row["health"], row["link"]) = (
-            row["health"]["status"].take(),
-            cx.link(&["services", &text(row, "/serviceName")]).into(),
-        );
-    }
+    let rows = cx.or_empty(summaries(cx, &cx.cluster).await)?;
+    let columns = Columns::of(&rows)
+        .with("Service", Kind::Text, |it| &it.service_name)
+        .with("Health", Kind::Status, |it| &it.health.status)
+        .with("Running", Kind::Number, |it| it.running_count)
+        .with("Desired", Kind::Number, |it| it.desired_count)
+        .with("Pending", Kind::Number, |it| it.pending_count)
+        .with("Definition", Kind::Text, |it| &it.task_definition)
+        .with("Deployed", Kind::Time, |it| it.deployed_at)
+        .link(|it| cx.link(&["services", &it.service_name]));
     let create = primary_button(
         cx.may(&launch::any_service(cx)).await,
         cx.url(&["create-service"]),
@@ -60,9 +49,9 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     Ok(Page::new(
         "services",
         "Services",
-        List::new(cx, "All services", COLUMNS)
+        List::new(cx, "All services", columns)
             .sorted("service")
-            .show(rows, empty),
+            .show(empty),
     )
     .actions(create))
 }

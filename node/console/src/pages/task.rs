@@ -1,8 +1,9 @@
 //! One task: why it stopped, its phases, containers, placement and logs.
 
 use maud::{Markup, html};
-use quorate_presentation::{list, text, time};
-use serde_json::{Value, json};
+use quorate_presentation::time;
+use quorate_responses::{admin, ecs};
+use serde_json::json;
 
 use super::{logs, placement};
 use crate::actions;
@@ -11,7 +12,7 @@ use crate::context::Context;
 use crate::routes::no_such_page;
 use crate::ui::format::{duration, mebibytes, percent};
 use crate::ui::layout::Page;
-use crate::ui::list::{Column, Kind, List};
+use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{Tone, badge, bar, button, card, facts, notice, preformatted, resource};
 
 const TABS: &[(&str, &str)] = &[
@@ -19,32 +20,14 @@ const TABS: &[(&str, &str)] = &[
     ("logs", "Logs"),
     ("placement", "Placement"),
 ];
-const CONTAINERS: &[Column] = &[
-    ("Container", "/name", Kind::Text),
-    ("Status", "/lastStatus", Kind::Status),
-    ("Health", "/healthStatus", Kind::Status),
-    ("Image", "/image", Kind::Code),
-    ("Ports", "/ports", Kind::Code),
-    ("Exit code", "/exitCode", Kind::Number),
-    ("Reason", "/reason", Kind::Prose),
-];
-/// Each phase begins at the time in its member, if the task has that.
-const PHASES: [(&str, &str); 7] = [
-    ("Created", "createdAt"),
-    ("Pulling images", "pullStartedAt"),
-    ("Starting containers", "pullStoppedAt"),
-    ("Running", "startedAt"),
-    ("Stopping", "stoppingAt"),
-    ("Cleaning up", "executionStoppedAt"),
-    ("Stopped", "stoppedAt"),
-];
 
-pub(crate) async fn describe(cx: &Context, id: &str) -> Result<Value> {
+pub(crate) async fn describe(cx: &Context, id: &str) -> Result<ecs::Task> {
     let call = ecs(
         "DescribeTasks",
         json!({"cluster": cx.cluster, "tasks": [id], "include": ["TAGS"]}),
     );
-    cx.read_one(call, "/tasks", &format!("task {id}")).await
+    let tasks = |found: ecs::DescribeTasksResponse| found.tasks;
+    Ok(cx.read_one(call, tasks, &format!("task {id}")).await?.value)
 }
 
 pub(crate) async fn page(cx: &Context, id: &str, tab: &str) -> Result<Page> {
@@ -56,9 +39,9 @@ pub(crate) async fn page(cx: &Context, id: &str, tab: &str) -> Result<Page> {
         _ => return no_such_page().await,
     };
     let may_stop =
-        task["desiredStatus"] == "RUNNING" && cx.may(&actions::task::stop_call(cx, id, "")).await;
+        task.desired_status == "RUNNING" && cx.may(&actions::task::stop_call(cx, id, "")).await;
     let page = Page::new("tasks", id, body)
-        .badge(badge(&text(&task, "/lastStatus")))
+        .badge(badge(&task.last_status))
         .tabs(cx, ["tasks", id], TABS, tab);
     let page = page.actions(button(may_stop, cx.url(&["tasks", id, "stop"]), "Stop"));
     Ok(if tab == "placement" {
@@ -68,34 +51,41 @@ pub(crate) async fn page(cx: &Context, id: &str, tab: &str) -> Result<Page> {
     })
 }
 
-async fn overview(cx: &Context, id: &str, task: &Value) -> Markup {
-    let output = cx
+async fn overview(cx: &Context, id: &str, task: &ecs::Task) -> Markup {
+    let mut outputs: admin::TaskOutputList = cx
         .read_if_allowed(quorate(
             "DescribeTaskOutput",
             json!({"cluster": cx.cluster, "tasks": [id]}),
         ))
         .await
         .unwrap_or_default();
-    let not_applied: Vec<String> = list(&output, "/tasks/0/notApplied")
-        .iter()
-        .map(|member| text(member, ""))
-        .collect();
+    let output = outputs.tasks.pop().unwrap_or_default();
+    let not_applied = &output.not_applied;
+    let containers = Columns::of(&task.containers)
+        .with("Container", Kind::Text, |it| &it.name)
+        .with("Status", Kind::Status, |it| &it.last_status)
+        .with("Health", Kind::Status, |it| &it.health_status)
+        .with("Image", Kind::Code, |it| &it.image)
+        .with("Ports", Kind::Code, ports)
+        .with("Exit code", Kind::Number, |it| it.exit_code)
+        .with("Reason", Kind::Prose, |it| &it.reason);
     html! {
-        @if task["stoppedReason"].is_string() { (stop_reason(task, &output)) }
+        @if !task.stopped_reason.is_empty() { (stop_reason(task, &output)) }
         @if !not_applied.is_empty() { (notice(Tone::Warn, format!("Not applied to this task: {}.", not_applied.join(", ")))) }
         div.columns { (card("Details", "", details(cx, task))) (card("Timeline", "", timeline(task, cx.clock_s))) }
-        (List::new(cx, "Containers", CONTAINERS).show(list(task, "/containers").iter().map(container).collect(), ""))
-        (placement::placeholder(cx, id, task["containerInstanceArn"].is_string()))
+        (List::new(cx, "Containers", containers).show( ""))
+        (placement::placeholder(cx, id, !task.container_instance_arn.is_empty()))
     }
 }
 
-fn stop_reason(task: &Value, output: &Value) -> Markup {
-    let has_failed = list(task, "/containers")
+fn stop_reason(task: &ecs::Task, output: &admin::TaskOutput) -> Markup {
+    let has_failed = task
+        .containers
         .iter()
-        .any(|one| one["exitCode"].as_i64().is_none_or(|code| code != 0));
+        .any(|one| one.exit_code.is_none_or(|code| code != 0));
     let was_asked = matches!(
-        task["stopCode"].as_str(),
-        Some("UserInitiated" | "ServiceSchedulerInitiated")
+        task.stop_code.as_str(),
+        "UserInitiated" | "ServiceSchedulerInitiated"
     );
     notice(
         if has_failed && !was_asked {
@@ -104,61 +94,60 @@ fn stop_reason(task: &Value, output: &Value) -> Markup {
             Tone::Plain
         },
         html! {
-            strong { "Stop reason: " } (text(task, "/stoppedReason")) " (" (text(task, "/stopCode")) ")"
-            @for one in list(output, "/tasks/0/containers").iter().filter(|one| one["lastOutput"] != "") {
-                p { "Last output of " (text(one, "/name")) ":" }
-                (preformatted("Last output", &text(one, "/lastOutput")))
+            strong { "Stop reason: " } (task.stopped_reason) " (" (task.stop_code) ")"
+            @for one in output.containers.iter().filter(|one| !one.last_output.is_empty()) {
+                p { "Last output of " (one.name) ":" }
+                (preformatted("Last output", &one.last_output))
             }
         },
     )
 }
 
-fn details(cx: &Context, task: &Value) -> Markup {
-    let group = text(task, "/group");
+fn details(cx: &Context, task: &ecs::Task) -> Markup {
+    let group = &task.group;
     let group = html! { @if let Some(name) = group.strip_prefix("service:") { a href=(cx.url(&["services", name])) { (group) } } @else { (group) } };
     let reserved = format!(
         "{} CPU units, {}",
-        text(task, "/cpu"),
-        mebibytes(text(task, "/memory").parse().unwrap_or(0.0))
+        task.cpu,
+        mebibytes(task.memory.parse().unwrap_or(0.0))
     );
     facts(&[
-        (
-            "Definition",
-            &resource(cx, &text(task, "/taskDefinitionArn")),
-        ),
+        ("Definition", &resource(cx, &task.task_definition_arn)),
         ("Group", &group),
-        (
-            "Instance",
-            &resource(cx, &text(task, "/containerInstanceArn")),
-        ),
-        ("Zone", &text(task, "/availabilityZone")),
-        (
-            "Address",
-            &text(task, "/containers/0/networkInterfaces/0/privateIpv4Address"),
-        ),
+        ("Instance", &resource(cx, &task.container_instance_arn)),
+        ("Zone", &task.availability_zone),
+        ("Address", &task.address().unwrap_or_default()),
         ("Reserved", &reserved),
-        ("Health", &badge(&text(task, "/healthStatus"))),
-        ("Started by", &text(task, "/startedBy")),
-        ("Tags", &tags(task)),
+        ("Health", &badge(&task.health_status)),
+        ("Started by", &task.started_by),
+        ("Tags", &tags(&task.tags)),
     ])
 }
 
-/// The member `tags` of an ECS resource.
-pub(super) fn tags(resource: &Value) -> Markup {
-    html! { @for tag in list(resource, "/tags") { span.tag { (text(tag, "/key")) "=" (text(tag, "/value")) } " " } }
+pub(super) fn tags(tags: &[ecs::Tag]) -> Markup {
+    html! { @for tag in tags { span.tag { (tag.key) "=" (tag.value) } " " } }
 }
 
-fn timeline(task: &Value, now_s: f64) -> Markup {
-    let mut phases: Vec<(&str, f64)> = PHASES
-        .iter()
-        .filter_map(|(name, member)| Some((*name, task[member].as_f64()?)))
+fn timeline(task: &ecs::Task, now_s: f64) -> Markup {
+    let starts = [
+        ("Created", task.created_at),
+        ("Pulling images", task.pull_started_at),
+        ("Starting containers", task.pull_stopped_at),
+        ("Running", task.started_at),
+        ("Stopping", task.stopping_at),
+        ("Cleaning up", task.execution_stopped_at),
+        ("Stopped", task.stopped_at),
+    ];
+    let mut phases: Vec<(&str, f64)> = starts
+        .into_iter()
+        .filter_map(|(name, start)| Some((name, start?)))
         .collect();
     phases.sort_by(|a, b| a.1.total_cmp(&b.1));
     let ends = phases
         .iter()
         .skip(1)
         .map(|next| Some(next.1))
-        .chain([task["stoppedAt"].is_null().then_some(now_s)]);
+        .chain([task.stopped_at.is_none().then_some(now_s)]);
     let spans: Vec<_> = phases
         .iter()
         .zip(ends)
@@ -172,7 +161,7 @@ fn timeline(task: &Value, now_s: f64) -> Markup {
         .fold(0.0, f64::max);
     html! { ol.timeline { @for (name, start, took) in spans { li {
         span { (name) }
-        time datetime=(time(&start.into())) { (time(&start.into()).get(11..19).unwrap_or_default()) " UTC" }
+        time datetime=(time(start)) { (time(start).get(11..19).unwrap_or_default()) " UTC" }
         @if let Some(took) = took {
             (bar(percent(took, longest).max(2.0), if name == "Running" { Tone::Good } else { Tone::Busy }))
             span.number { (duration(took)) }
@@ -180,21 +169,14 @@ fn timeline(task: &Value, now_s: f64) -> Markup {
     } } } }
 }
 
-fn container(container: &Value) -> Value {
-    let port = |one: &Value| {
-        format!(
-            "{}→{}/{}",
-            one["hostPort"],
-            one["containerPort"],
-            text(one, "/protocol")
-        )
+fn ports(container: &ecs::Container) -> String {
+    let port = |one: &ecs::NetworkBinding| {
+        format!("{}→{}/{}", one.host_port, one.container_port, one.protocol)
     };
-    let mut row = container.clone();
-    row["ports"] = list(container, "/networkBindings")
+    container
+        .network_bindings
         .iter()
         .map(port)
         .collect::<Vec<_>>()
         .join(" ")
-        .into();
-    row
 }

@@ -1,29 +1,19 @@
 //! Lists of tasks: of a cluster, a service or an instance. The node filters and sorts them, and only one page is described.
 
 use maud::Markup;
-use quorate_presentation::{list, short, text};
+use quorate_presentation::short;
+use quorate_responses::{admin, ecs};
 use serde_json::{Value, json};
 
 use crate::actions::launch;
 use crate::api::{Result, ecs, quorate};
 use crate::context::Context;
-use crate::ui::format::number;
 use crate::ui::layout::Page;
-use crate::ui::list::{Column, Kind, List, PAGE_ROWS};
+use crate::ui::list::{Columns, Kind, List, PAGE_ROWS};
 use crate::ui::widgets::{begin, choices, primary_button, shell};
 
 /// Enough to tell tasks apart, also as an argument of the CLI.
 const ID_DIGITS: usize = 12;
-/// The titles of the first six are the orders of SearchTasks.
-const COLUMNS: &[Column] = &[
-    ("Task", "/id", Kind::Code),
-    ("Status", "/lastStatus", Kind::Status),
-    ("Definition", "/taskDefinitionArn", Kind::Arn),
-    ("Group", "/group", Kind::Text),
-    ("Instance", "/containerInstanceArn", Kind::Arn),
-    ("Created", "/createdAt", Kind::Time),
-    ("Stop reason", "/stoppedReason", Kind::Prose),
-];
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let run = primary_button(
@@ -39,36 +29,60 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
 }
 
 /// The described tasks that SearchTasks finds, and the number of all matches.
-pub(super) async fn search(cx: &Context, mut input: Value) -> Result<(Vec<Value>, usize)> {
+pub(super) async fn search(cx: &Context, mut input: Value) -> Result<(Vec<ecs::Task>, usize)> {
     input["cluster"] = cx.cluster.as_str().into();
-    let found = cx.or_empty(cx.read(quorate("SearchTasks", input)).await)?;
+    let found: admin::TaskSearch = cx.or_empty(cx.read(quorate("SearchTasks", input)).await)?;
     let tasks = cx
-        .describe(list(&found, "/taskArns"), 100, "/tasks", |arns| {
-            ecs(
-                "DescribeTasks",
-                json!({"cluster": cx.cluster, "tasks": arns}),
-            )
-        })
+        .describe(
+            &found.task_arns,
+            100,
+            |found: ecs::DescribeTasksResponse| found.tasks,
+            |arns| {
+                ecs(
+                    "DescribeTasks",
+                    json!({"cluster": cx.cluster, "tasks": arns}),
+                )
+            },
+        )
         .await?;
-    Ok((tasks, number(&found, "/total") as usize))
+    Ok((
+        tasks.into_iter().map(|task| task.value).collect(),
+        found.total,
+    ))
 }
 
 /// `scope` has the members of SearchTasks that narrow the list.
 pub(super) async fn table(cx: &Context, mut scope: Value, empty: Markup) -> Result<Markup> {
-    let (status, columns) = match cx.param("status") {
-        "stopped" => (Some("STOPPED"), COLUMNS),
-        "all" => (None, COLUMNS),
-        _ => (Some("RUNNING"), &COLUMNS[..6]),
+    let status = match cx.param("status") {
+        "stopped" => Some("STOPPED"),
+        "all" => None,
+        _ => Some("RUNNING"),
     };
     let statuses = choices(
         cx,
         "status",
         &[("", "Running"), ("stopped", "Stopped"), ("all", "All")],
     );
-    let table = List::new(cx, "Tasks", columns)
-        .sorted("-created")
-        .sortable(6)
-        .tools(statuses);
+    // The titles of these six are the orders of SearchTasks.
+    let list = |tasks: &[ecs::Task]| {
+        let mut columns = Columns::of(tasks)
+            .with("Task", Kind::Code, |it| {
+                short(&it.task_arn).get(..ID_DIGITS)
+            })
+            .with("Status", Kind::Status, |it| &it.last_status)
+            .with("Definition", Kind::Arn, |it| &it.task_definition_arn)
+            .with("Group", Kind::Text, |it| &it.group)
+            .with("Instance", Kind::Arn, |it| &it.container_instance_arn)
+            .with("Created", Kind::Time, |it| it.created_at)
+            .link(|it| cx.link_to(&it.task_arn));
+        if status != Some("RUNNING") {
+            columns = columns.with("Stop reason", Kind::Prose, |it| &it.stopped_reason);
+        }
+        List::new(cx, "Tasks", columns)
+            .sorted("-created")
+            .sortable(6)
+    };
+    let table = list(&[]);
     let (sort, is_descending) = table.sort();
     (
         scope["desiredStatus"],
@@ -82,10 +96,6 @@ pub(super) async fn table(cx: &Context, mut scope: Value, empty: Markup) -> Resu
         is_descending.into(),
     );
     (scope["offset"], scope["limit"]) = (table.offset().into(), PAGE_ROWS.into());
-    let (mut tasks, total) = search(cx, scope).await?;
-    for task in &mut tasks {
-        let arn = text(task, "/taskArn");
-        (task["id"], task["link"]) = (short(&arn).get(..ID_DIGITS).into(), cx.link_to(&arn).into());
-    }
-    Ok(table.show_page(&tasks, total, empty))
+    let (tasks, total) = search(cx, scope).await?;
+    Ok(list(&tasks).tools(statuses).show_page(total, empty))
 }

@@ -1,14 +1,5 @@
 //! Numbers, durations and constants as people read them.
 
-use serde_json::Value;
-
-pub(crate) fn number(value: &Value, pointer: &str) -> f64 {
-    value
-        .pointer(pointer)
-        .and_then(Value::as_f64)
-        .unwrap_or(0.0)
-}
-
 /// With thousands separators, and a decimal only below 10.
 pub(crate) fn amount(value: f64) -> String {
     if value.fract() != 0.0 && value.abs() < 10.0 {

@@ -3,10 +3,9 @@
 use std::cmp::Ordering;
 
 use maud::{Markup, html};
-use quorate_presentation::{short, text};
-use serde_json::Value;
+use quorate_presentation::{Cell, ToCell, short};
 
-use super::format::{amount, number, visible};
+use super::format::{amount, visible};
 use super::widgets::{Tone, badge, card, gauge, hidden, moment, resource};
 use crate::context::{Context, ITEMS_MAX};
 use crate::url::Url;
@@ -33,16 +32,58 @@ pub(crate) enum Kind {
     Status,
 }
 
-/// A title, a JSON pointer into each row, and a kind.
-pub(crate) type Column = (&'static str, &'static str, Kind);
+struct Column {
+    title: &'static str,
+    kind: Kind,
+    /// One for each row.
+    cells: Vec<Cell>,
+}
 
-/// A row's member `link` makes its first cell a link.
+/// Builds the columns of a list, with a row for each item.
+pub(crate) struct Columns<'a, T> {
+    items: &'a [T],
+    columns: Vec<Column>,
+    links: Vec<Option<String>>,
+}
+
+impl<'a, T> Columns<'a, T> {
+    pub(crate) fn of(items: &'a [T]) -> Self {
+        Self {
+            items,
+            columns: Vec::new(),
+            links: vec![None; items.len()],
+        }
+    }
+
+    pub(crate) fn with<C: ToCell>(
+        mut self,
+        title: &'static str,
+        kind: Kind,
+        value: impl Fn(&'a T) -> C,
+    ) -> Self {
+        let mut cells = Vec::with_capacity(self.items.len());
+        for item in self.items {
+            cells.push(value(item).to_cell());
+        }
+        self.columns.push(Column { title, kind, cells });
+        self
+    }
+
+    /// Makes each row's first cell a link.
+    pub(crate) fn link<L: Into<Option<String>>>(mut self, link: impl Fn(&'a T) -> L) -> Self {
+        self.links = self.items.iter().map(|item| link(item).into()).collect();
+        self
+    }
+}
+
 pub(crate) struct List<'a> {
     cx: &'a Context,
     title: &'a str,
     /// Starts the names of its parameters, on a page with several lists.
     prefix: &'a str,
-    columns: &'a [Column],
+    columns: Vec<Column>,
+    /// One for each row.
+    links: Vec<Option<String>>,
     default_sort: &'a str,
     /// Only so many of the first columns can be sorted by.
     sortable: usize,
@@ -50,14 +91,19 @@ pub(crate) struct List<'a> {
 }
 
 impl<'a> List<'a> {
-    pub(crate) fn new(cx: &'a Context, title: &'a str, columns: &'a [Column]) -> Self {
+    pub(crate) fn new<T>(
+        cx: &'a Context,
+        title: &'a str,
+        Columns { columns, links, .. }: Columns<'_, T>,
+    ) -> Self {
         Self {
             cx,
             title,
             prefix: "",
-            columns,
-            default_sort: "",
             sortable: columns.len(),
+            columns,
+            links,
+            default_sort: "",
             tools: Markup::default(),
         }
     }
@@ -109,20 +155,21 @@ impl<'a> List<'a> {
         (page.max(1) as usize - 1) * PAGE_ROWS
     }
 
-    /// The rows of the current page, and the number that match the filter.
-    pub(crate) fn select(&self, mut rows: Vec<Value>) -> (Vec<Value>, usize) {
+    /// The indexes of the current page's rows, and the number of rows that match the filter.
+    pub(crate) fn select(&self) -> (Vec<usize>, usize) {
         let (filter, (sort, is_descending)) = (self.filter().to_lowercase(), self.sort());
+        let mut rows: Vec<usize> = (0..self.links.len()).collect();
         if !filter.is_empty() {
             rows.retain(|row| {
                 self.columns
                     .iter()
-                    .any(|column| searched(row, column).to_lowercase().contains(&filter))
+                    .any(|column| searched(*row, column).to_lowercase().contains(&filter))
             });
         }
         if let Some(column) = self.columns.iter().find(|column| key(column) == sort) {
             let mut keyed: Vec<_> = rows
                 .into_iter()
-                .map(|row| (sort_key(&row, column), row))
+                .map(|row| (sort_key(row, column), row))
                 .collect();
             keyed.sort_by(|(a, _), (b, _)| {
                 if is_descending {
@@ -144,22 +191,22 @@ impl<'a> List<'a> {
     }
 
     /// Shows a list whose rows are all known. `empty` says how to begin.
-    pub(crate) fn show(&self, rows: Vec<Value>, empty: impl maud::Render) -> Markup {
-        let (page, total) = self.select(rows);
-        self.show_page(&page, total, empty)
+    pub(crate) fn show(&self, empty: impl maud::Render) -> Markup {
+        let (page, total) = self.select();
+        self.render(&page, total, empty)
     }
 
     /// The same for the result of [`Context::read_all`], which may be incomplete.
-    pub(crate) fn show_read(&self, rows: Vec<Value>, empty: impl maud::Render) -> Markup {
-        html! { (cut_short(rows.len())) (self.show(rows, empty)) }
+    pub(crate) fn show_read(&self, empty: impl maud::Render) -> Markup {
+        html! { (cut_short(self.links.len())) (self.show(empty)) }
     }
 
-    pub(crate) fn show_page(
-        &self,
-        rows: &[Value],
-        total: usize,
-        empty: impl maud::Render,
-    ) -> Markup {
+    /// Shows a list whose rows are already those of the current page.
+    pub(crate) fn show_page(&self, total: usize, empty: impl maud::Render) -> Markup {
+        self.render(&Vec::from_iter(0..self.links.len()), total, empty)
+    }
+
+    fn render(&self, rows: &[usize], total: usize, empty: impl maud::Render) -> Markup {
         let (here, is_empty) = (
             self.cx.here().without(&self.name("page")),
             total == 0 && self.filter().is_empty(),
@@ -177,7 +224,7 @@ impl<'a> List<'a> {
             @else {
                 div.scroll { table {
                     thead { tr { @for (place, column) in self.columns.iter().enumerate() { (self.heading(&here, column, place < self.sortable)) } } }
-                    tbody { @for row in rows { (self.row(row)) } }
+                    tbody { @for row in rows { (self.row(*row)) } }
                 } }
                 @if total > PAGE_ROWS || self.offset() > 0 { (self.pager(&here, rows.len(), total)) }
             }
@@ -197,16 +244,16 @@ impl<'a> List<'a> {
         } else {
             key
         };
-        html! { th.number[column.2 == Kind::Number] scope="col" aria-sort=[order] {
-            @if is_sortable { a href=(here.clone().with(&self.name("sort"), next)) { (column.0) } } @else { (column.0) }
+        html! { th.number[column.kind == Kind::Number] scope="col" aria-sort=[order] {
+            @if is_sortable { a href=(here.clone().with(&self.name("sort"), next)) { (column.title) } } @else { (column.title) }
         } }
     }
 
-    fn row(&self, row: &Value) -> Markup {
+    fn row(&self, row: usize) -> Markup {
         html! { tr { @for (place, column) in self.columns.iter().enumerate() {
             @let cell = cell(self.cx, row, column);
-            td.number[column.2 == Kind::Number].prose[column.2 == Kind::Prose].code[column.2 == Kind::Code] {
-                @if let Some(link) = row["link"].as_str().filter(|_| place == 0) { a href=(link) { (cell) } } @else { (cell) }
+            td.number[column.kind == Kind::Number].prose[column.kind == Kind::Prose].code[column.kind == Kind::Code] {
+                @if let Some(link) = self.links[row].as_ref().filter(|_| place == 0) { a href=(link) { (cell) } } @else { (cell) }
             }
         } } }
     }
@@ -229,7 +276,7 @@ pub(crate) fn cut_short(count: usize) -> Markup {
 }
 
 fn key(column: &Column) -> String {
-    column.0.to_lowercase()
+    column.title.to_lowercase()
 }
 
 fn split(sort: &str) -> (&str, bool) {
@@ -237,20 +284,28 @@ fn split(sort: &str) -> (&str, bool) {
         .map_or((sort, false), |key| (key, true))
 }
 
-fn searched(row: &Value, (_, pointer, kind): &Column) -> String {
-    match kind {
-        Kind::Arn => short(&text(row, pointer)).to_owned(),
-        Kind::Status => text(row, pointer).replace('_', " "),
+fn searched(row: usize, column: &Column) -> String {
+    let text = column.cells[row].to_string();
+    match column.kind {
+        Kind::Arn => short(&text).to_owned(),
+        Kind::Status => text.replace('_', " "),
         Kind::Time | Kind::Percent => String::new(),
-        Kind::Text | Kind::Prose | Kind::Code | Kind::Number => text(row, pointer),
+        Kind::Text | Kind::Prose | Kind::Code | Kind::Number => text,
     }
 }
 
-fn sort_key(row: &Value, column: &Column) -> (f64, String) {
+fn number(cell: &Cell) -> Option<f64> {
+    match cell {
+        Cell::Number(number) => Some(*number),
+        Cell::Text(_) => None,
+    }
+}
+
+fn sort_key(row: usize, column: &Column) -> (f64, String) {
     let text = searched(row, column).to_lowercase();
-    match column.2 {
+    match column.kind {
         Kind::Status => (f64::from(Tone::of(&text) as u8), text),
-        _ => (number(row, column.1), text),
+        _ => (number(&column.cells[row]).unwrap_or(0.0), text),
     }
 }
 
@@ -258,18 +313,16 @@ fn compare(a: &(f64, String), b: &(f64, String)) -> Ordering {
     a.0.total_cmp(&b.0).then_with(|| a.1.cmp(&b.1))
 }
 
-fn cell(cx: &Context, row: &Value, (_, pointer, kind): &Column) -> Markup {
-    let (value, text) = (
-        row.pointer(pointer).unwrap_or(&Value::Null),
-        text(row, pointer),
-    );
+fn cell(cx: &Context, row: usize, column: &Column) -> Markup {
+    let (cell, kind) = (&column.cells[row], &column.kind);
+    let (value, text) = (number(cell), cell.to_string());
     match kind {
         _ if text.is_empty() || *kind == Kind::Status && text == "UNKNOWN" => {
             html! { span.none { "–" } }
         }
         Kind::Arn => resource(cx, &text),
-        Kind::Number if value.is_number() => html! { (amount(number(value, ""))) },
-        Kind::Percent => gauge(number(value, "")),
+        Kind::Number if let Some(value) = value => html! { (amount(value)) },
+        Kind::Percent => gauge(value.unwrap_or(0.0)),
         Kind::Time => moment(cx, value),
         Kind::Status => badge(&text),
         // The style sheet cuts it, and the title has the rest.

@@ -2,7 +2,6 @@
 
 use maud::{Markup, Render, html};
 use quorate_presentation::{short, time};
-use serde_json::Value;
 
 use super::format::{age, visible, words};
 use crate::api::Result;
@@ -78,8 +77,8 @@ pub(crate) fn gauge(percent: f64) -> Markup {
 }
 
 /// The age of a time in seconds since 1970.
-pub(crate) fn moment(cx: &Context, seconds: &Value) -> Markup {
-    html! { @if let Some(at) = seconds.as_f64() { time datetime=(time(seconds)) title=(time(seconds)) { (age(cx.clock_s - at)) } } }
+pub(crate) fn moment(cx: &Context, seconds: impl Into<Option<f64>>) -> Markup {
+    html! { @if let Some(at) = seconds.into() { time datetime=(time(at)) title=(time(at)) { (age(cx.clock_s - at)) } } }
 }
 
 /// The end of an ARN, as a link if it has a page.

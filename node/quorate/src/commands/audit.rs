@@ -3,12 +3,14 @@
 use std::io::{self, Write as _};
 
 use clap::Args;
-use serde_json::{Value, json};
+use quorate_responses::{WithJson, admin};
+use serde_json::json;
 
 use super::ClientArgs;
 use super::logs::since;
 use crate::failure::{Exit, Failure};
-use crate::render::{list, show, table, text};
+use crate::render::{row, show_text, table};
+use crate::response::Typed;
 
 #[derive(Args, Debug)]
 pub(crate) struct AuditArgs {
@@ -45,19 +47,20 @@ pub(crate) async fn run(args: AuditArgs, client_args: &ClientArgs) -> Result<(),
         .access
         .client()?
         .call_quorate("ReadAuditLog", input)
-        .await?;
-    show(client_args.output, &answer, lines_table)?;
-    if answer["hasOlder"] == true {
+        .await?
+        .with_json::<admin::AuditPage>()?;
+    show_text(client_args.output, &answer, &lines_table(&answer))?;
+    if let Some(oldest) = answer.lines.first().filter(|_| answer.has_older) {
         writeln!(
             io::stderr(),
             "There are older lines: --until {}",
-            text(&answer, "/lines/0/time")
+            oldest.time
         )?;
     }
-    match list(&answer, "/missingNodes") {
+    match &answer.missing_nodes[..] {
         [] => Ok(()),
         missing => {
-            let nodes: Vec<_> = missing.iter().map(Value::to_string).collect();
+            let nodes: Vec<_> = missing.iter().map(u64::to_string).collect();
             let what = format!("the lines of these nodes are missing: {}", nodes.join(", "));
             Err(Failure::new(Exit::Failed, what).next(
                 "`quorate status` shows which nodes answer; an older release cannot be searched",
@@ -66,25 +69,19 @@ pub(crate) async fn run(args: AuditArgs, client_args: &ClientArgs) -> Result<(),
     }
 }
 
-fn lines_table(answer: &Value) -> String {
-    let row = |line: &Value| {
-        let last_part = |arn: &Value| {
-            arn.as_str()
-                .and_then(|arn| arn.splitn(6, ':').last())
-                .unwrap_or("-")
-                .to_owned()
-        };
-        let resources: Vec<_> = list(line, "/resources").iter().map(last_part).collect();
-        let mut row = ["/time", "/node", "/decision"]
-            .map(|pointer| text(line, pointer))
-            .to_vec();
-        row.extend([
-            last_part(&line["principal"]),
-            text(line, "/source"),
-            text(line, "/action"),
-            resources.join(","),
-        ]);
-        row
+fn lines_table(answer: &admin::AuditPage) -> String {
+    let last_part = |arn: &String| arn.splitn(6, ':').last().unwrap_or_default().to_owned();
+    let row = |line: &WithJson<admin::AuditLine>| {
+        let resources: Vec<_> = line.resources.iter().map(last_part).collect();
+        row![
+            line.time,
+            line.node,
+            line.decision,
+            last_part(&line.principal),
+            line.source,
+            line.action,
+            resources.join(",")
+        ]
     };
     table(
         &[
@@ -96,6 +93,6 @@ fn lines_table(answer: &Value) -> String {
             "ACTION",
             "RESOURCES",
         ],
-        list(answer, "/lines").iter().map(row),
+        answer.lines.iter().map(row),
     )
 }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use quorate_api::keychain::{Encryptor, Keychain, decrypted, remove_secret};
 use quorate_raft::{About, check_backup, read_backup};
+use quorate_responses::admin;
 use serde_json::{Value, json};
 
 use super::ClientArgs;
@@ -15,7 +16,8 @@ use super::restore::{self, RestoreArgs};
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::outline::outline;
-use crate::render::show;
+use crate::render::show_text;
+use crate::response::Typed;
 
 /// A read from the disk; large, because all is read in order.
 const READ_BYTES: usize = 1 << 20;
@@ -56,7 +58,7 @@ pub(crate) async fn run(command: BackupCommand, client_args: &ClientArgs) -> Res
         BackupCommand::Inspect { file, key_file } => inspect(&file, key_file.as_deref())?,
         BackupCommand::Restore(args) => return restore::run(&args, client_args.output),
     };
-    show(client_args.output, &told, outline)
+    show_text(client_args.output, &told, &outline(&told))
 }
 
 fn default_name() -> PathBuf {
@@ -81,11 +83,7 @@ async fn save(
         .filter(|it| it.current_fingerprint() != it.fingerprint())
     {
         let security = client.call_quorate("DescribeSecurity", json!({})).await?;
-        keychain.select(
-            security["keyFile"]["fingerprint"]
-                .as_str()
-                .unwrap_or_default(),
-        );
+        keychain.select(&security.typed::<admin::Security>()?.key_file.fingerprint);
     }
     let mut download = client.backup().await?;
     let unfinished = path.with_added_extension("unfinished");

@@ -1,11 +1,12 @@
 //! `quorate capacity`: the machines of managed scaling.
 
-use serde_json::{Value, json};
+use quorate_responses::admin;
+use serde_json::json;
 
 use super::ClientArgs;
 use crate::escape;
 use crate::failure::Failure;
-use crate::render::{list, show, table, text, time};
+use crate::render::{row, show, table, time};
 
 pub(crate) async fn run(client_args: &ClientArgs) -> Result<(), Failure> {
     let answer = client_args
@@ -13,44 +14,47 @@ pub(crate) async fn run(client_args: &ClientArgs) -> Result<(), Failure> {
         .client()?
         .call_quorate("DescribeManagedScaling", json!({}))
         .await?;
-    show(client_args.output, &answer, |answer| {
-        match list(answer, "/capacityProviders") {
+    show(
+        client_args.output,
+        &answer,
+        |answer: &admin::ManagedScaling| match &answer.capacity_providers[..] {
             [] => "No capacity provider has managed scaling.\n".to_owned(),
             providers => providers
                 .iter()
                 .map(provider)
                 .collect::<Vec<_>>()
                 .join("\n"),
-        }
-    })
+        },
+    )
 }
 
-fn provider(provider: &Value) -> String {
-    let row = |one: &Value| {
-        vec![
-            text(one, "/name"),
-            text(one, "/status"),
-            time(&one["since"]),
-            text(one, "/instanceId"),
-            text(one, "/error"),
+fn provider(provider: &admin::ScalingProvider) -> String {
+    let row = |one: &admin::ScaledMachine| {
+        row![
+            one.name,
+            one.status,
+            time(one.since),
+            one.instance_id,
+            one.error,
         ]
     };
-    let problem = provider["problem"]
-        .as_str()
+    let problem = provider
+        .problem
+        .as_ref()
         .map(|problem| format!("; {problem}"))
         .unwrap_or_default();
-    let desired = provider["desiredCount"].as_u64().unwrap_or(0);
+    let desired = provider.desired_count.unwrap_or(0);
     let head = format!(
         "{} (group {}) wants {desired} instances{problem}",
-        text(provider, "/name"),
-        text(provider, "/group")
+        provider.name,
+        provider.group.as_deref().unwrap_or_default()
     );
     format!(
         "{}\n{}",
         escape::value(&head),
         table(
             &["MACHINE", "STATUS", "SINCE", "INSTANCE", "LAST ERROR"],
-            list(provider, "/machines").iter().map(row)
+            provider.machines.iter().map(row)
         )
     )
 }

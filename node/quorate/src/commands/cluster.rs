@@ -2,11 +2,13 @@
 
 use clap::Subcommand;
 use quorate_client::Client;
-use serde_json::{Value, json};
+use quorate_responses::{WithJson, ecs};
+use serde_json::json;
 
 use super::ClientArgs;
 use crate::failure::Failure;
-use crate::render::{list, show, table, text};
+use crate::render::{row, show, show_text, table};
+use crate::response::{Typed, list_all};
 
 /// What can be done with clusters.
 #[derive(Debug, Subcommand)]
@@ -28,7 +30,10 @@ pub(crate) enum ClusterCommand {
 pub(crate) async fn run(command: ClusterCommand, client_args: &ClientArgs) -> Result<(), Failure> {
     let client = client_args.access.client()?;
     let answer = match command {
-        ClusterCommand::Ls => describe_all(&client).await?,
+        ClusterCommand::Ls => {
+            let all = describe_all(&client).await?;
+            return show_text(client_args.output, &all, &clusters_table(&all.clusters));
+        }
         ClusterCommand::Create { name } => {
             client
                 .call("CreateCluster", json!({"clusterName": name}))
@@ -40,18 +45,18 @@ pub(crate) async fn run(command: ClusterCommand, client_args: &ClientArgs) -> Re
                 .await?
         }
     };
-    show(client_args.output, &answer, clusters_table)
+    show(
+        client_args.output,
+        &answer,
+        |one: &ecs::CreateClusterResponse| clusters_table(std::slice::from_ref(&one.cluster)),
+    )
 }
 
 /// Every cluster that the caller may describe.
-pub(crate) async fn describe_all(client: &Client) -> Result<Value, Failure> {
-    let arns = client
-        .paginate("ListClusters", json!({}), "clusterArns")
-        .await?;
-    let arns: Vec<String> = arns
-        .iter()
-        .filter_map(|arn| arn.as_str().map(str::to_owned))
-        .collect();
+pub(crate) async fn describe_all(
+    client: &Client,
+) -> Result<WithJson<ecs::DescribeClustersResponse>, Failure> {
+    let arns = list_all(client, "ListClusters", json!({}), "clusterArns").await?;
     let describe = async |arns: &[String]| match client
         .describe("DescribeClusters", json!({}), "clusters", arns)
         .await
@@ -60,44 +65,44 @@ pub(crate) async fn describe_all(client: &Client) -> Result<Value, Failure> {
         described => described.map(Some),
     };
     if let Some(all) = describe(&arns).await? {
-        return Ok(all);
+        return Ok(all.with_json()?);
     }
     let mut clusters = Vec::new();
     for arn in arns.chunks(1) {
-        clusters.extend_from_slice(list(&describe(arn).await?.unwrap_or_default(), "/clusters"));
+        let found: ecs::DescribeClustersResponse =
+            describe(arn).await?.unwrap_or_default().typed()?;
+        clusters.extend(found.clusters);
     }
-    Ok(json!({"clusters": clusters, "failures": []}))
+    Ok(json!({"clusters": clusters, "failures": []}).with_json()?)
 }
 
-/// The clusters of a list, or the one of an answer, as rows.
-pub(crate) fn clusters_table(answer: &Value) -> String {
-    let one = answer.get("cluster").into_iter();
-    let row = |cluster: &Value| {
-        let texts = [
-            "/clusterName",
-            "/status",
-            "/registeredContainerInstancesCount",
-            "/runningTasksCount",
-            "/pendingTasksCount",
-        ];
-        texts.iter().map(|pointer| text(cluster, pointer)).collect()
-    };
+/// Clusters as rows.
+pub(crate) fn clusters_table(clusters: &[WithJson<ecs::Cluster>]) -> String {
+    let rows = clusters.iter().map(|it| {
+        row![
+            it.cluster_name,
+            it.status,
+            it.registered_container_instances_count,
+            it.running_tasks_count,
+            it.pending_tasks_count
+        ]
+    });
     table(
         &["CLUSTER", "STATUS", "INSTANCES", "RUNNING", "PENDING"],
-        list(answer, "/clusters").iter().chain(one).map(row),
+        rows,
     )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::response::example;
 
     #[test]
-    fn one_cluster_and_many_look_alike() {
+    fn a_cluster_is_a_row() {
         let cluster = json!({"clusterName": "default", "status": "ACTIVE", "registeredContainerInstancesCount": 2,
             "runningTasksCount": 3, "pendingTasksCount": 0});
         let expected = "CLUSTER  STATUS  INSTANCES  RUNNING  PENDING\ndefault  ACTIVE  2          3        0\n";
-        assert_eq!(clusters_table(&json!({ "cluster": cluster })), expected);
-        assert_eq!(clusters_table(&json!({ "clusters": [cluster] })), expected);
+        assert_eq!(clusters_table(&[example(cluster)]), expected);
     }
 }

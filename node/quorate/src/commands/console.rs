@@ -1,27 +1,38 @@
 //! `quorate console`: prints a one-time link that signs in to the web console.
 
 use quorate_client::Client;
-use serde_json::{Value, json};
+use quorate_responses::admin;
+use serde::Serialize;
+use serde_json::json;
 
 use super::ClientArgs;
 use crate::failure::Failure;
-use crate::render::{show, text};
+use crate::render::show_text;
+use crate::response::Typed;
 
 pub(crate) async fn run(client_args: &ClientArgs) -> Result<(), Failure> {
-    show(
-        client_args.output,
-        &link(&client_args.access.client()?).await?,
-        |link| text(link, "/url") + "\n",
-    )
+    let link = link(&client_args.access.client()?).await?;
+    show_text(client_args.output, &link, &format!("{}\n", link.url))
 }
 
-/// Its `url` and `expiresAt`.
-pub(crate) async fn link(client: &Client) -> Result<Value, Failure> {
-    let created = client.call_quorate("CreateConsoleLink", json!({})).await?;
-    let url = format!(
-        "{}{}",
-        client.endpoint().trim_end_matches('/'),
-        text(&created, "/path")
-    );
-    Ok(json!({"url": url, "expiresAt": created["expiresAt"]}))
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Link {
+    pub(crate) url: String,
+    expires_at: f64,
+}
+
+pub(crate) async fn link(client: &Client) -> Result<Link, Failure> {
+    let created: admin::ConsoleLink = client
+        .call_quorate("CreateConsoleLink", json!({}))
+        .await?
+        .typed()?;
+    Ok(Link {
+        url: format!(
+            "{}{}",
+            client.endpoint().trim_end_matches('/'),
+            created.path
+        ),
+        expires_at: created.expires_at,
+    })
 }

@@ -180,8 +180,7 @@ impl RunningCluster<'_> {
         let link = super::console::link(self.client).await?;
         print(&format!(
             "\nOpen the web console (`{} console` prints a new link):\n  {}\n",
-            self.program,
-            crate::render::text(&link, "/url")
+            self.program, link.url
         ))?;
         if !self.args.empty && !self.layout.agents.is_empty() {
             print(&self.sample().await)?;

@@ -1,11 +1,12 @@
 //! `quorate diff`: what is different between two moments, and whose calls made it so.
 
 use clap::Args;
+use quorate_responses::admin;
 use serde_json::{Value, json};
 
 use super::ClientArgs;
 use crate::failure::Failure;
-use crate::render::{list, short, show, table, text};
+use crate::render::{row, short, show, table};
 
 /// The members that a table shows of one difference; JSON has all.
 const MEMBERS_SHOWN: usize = 3;
@@ -36,43 +37,37 @@ pub(crate) async fn run(args: &DiffArgs, client_args: &ClientArgs) -> Result<(),
 }
 
 /// One row for each object. It shows the first cause of a created object; of any other, the newest API call, or else the newest cause.
-fn differences(answer: &Value) -> String {
-    let row = |one: &Value| {
-        let causes = list(one, "/causes");
-        let cause = match one["change"] == "CREATED" {
+fn differences(answer: &admin::Changes) -> String {
+    let row = |one: &admin::Change| {
+        let causes = &one.causes;
+        let cause = match one.change == "CREATED" {
             true => causes.last(),
             false => causes
                 .iter()
-                .find(|cause| cause["principal"].is_string())
+                .find(|cause| cause.principal.is_some())
                 .or(causes.first()),
         };
-        let cause = cause.unwrap_or(&Value::Null);
-        vec![
-            resource(&text(one, "/resourceArn")).to_owned(),
-            text(one, "/change"),
-            members(list(one, "/members")),
-            short(&text(cause, "/principal")).to_owned(),
-            // A node of the first release sends only the command.
-            text(
-                cause,
-                if cause["name"].is_string() {
-                    "/name"
-                } else {
-                    "/command"
-                },
-            ),
-            text(cause, "/requestId"),
+        let cause = cause.cloned().unwrap_or_default();
+        let name = if cause.name.is_empty() {
+            &cause.command
+        } else {
+            &cause.name
+        };
+        row![
+            resource(&one.resource_arn),
+            one.change,
+            members(&one.members),
+            cause.principal.as_deref().map(short),
+            name,
+            cause.request_id
         ]
     };
     let heads = ["RESOURCE", "CHANGE", "WHAT", "BY", "CAUSE", "REQUEST"];
-    let mut shown = table(&heads, list(answer, "/changes").iter().map(row));
-    match answer["leftOutCount"].as_u64() {
-        Some(count) if count > 0 => {
-            shown.push_str(&format!(
-                "{count} more are left out: choose a shorter time range.\n"
-            ));
-        }
-        _ => {}
+    let mut shown = table(&heads, answer.changes.iter().map(row));
+    if let count @ 1.. = answer.left_out_count {
+        shown.push_str(&format!(
+            "{count} more are left out: choose a shorter time range.\n"
+        ));
     }
     shown
 }
@@ -82,10 +77,10 @@ fn resource(arn: &str) -> &str {
     arn.splitn(6, ':').last().unwrap_or(arn)
 }
 
-fn members(members: &[Value]) -> String {
-    let one = |member: &Value| {
-        let name = text(member, "/member");
-        match (&member["from"], &member["to"]) {
+fn members(members: &[admin::ChangedMember]) -> String {
+    let one = |member: &admin::ChangedMember| {
+        let name = member.member.clone();
+        match (&member.from, &member.to) {
             (Value::Object(_) | Value::Array(_), _) | (_, Value::Object(_) | Value::Array(_)) => {
                 name
             }
@@ -110,6 +105,7 @@ fn word(value: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::response::example;
 
     #[test]
     fn a_row_says_what_changed_and_by_whom() {
@@ -130,6 +126,6 @@ task/default/0f      CREATED  -                                 bob  RunTask    
 task/default/1f      CREATED  -                                 -    scheduler      -
 2 more are left out: choose a shorter time range.
 ";
-        assert_eq!(differences(&answer), expected);
+        assert_eq!(differences(&example(answer)), expected);
     }
 }

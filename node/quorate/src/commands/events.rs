@@ -1,14 +1,16 @@
 //! `quorate events`: what happened, and with --watch what happens; a line an event.
 
+use serde::Deserialize;
 use std::io::{ErrorKind, Write};
 
 use clap::{Args, ValueEnum};
 use quorate_client::{ClientError, EventQuery, Events, ToldEvent};
-use serde_json::Value;
+use quorate_responses::ecs;
 
 use super::ClientArgs;
 use crate::failure::Failure;
-use crate::render::{Format, list, short, text};
+use crate::render::{Format, short};
+use crate::response::Typed;
 
 #[derive(Args, Debug)]
 pub(crate) struct EventsArgs {
@@ -63,7 +65,7 @@ pub(crate) async fn run(args: &EventsArgs, client_args: &ClientArgs) -> Result<(
             Err(error) => return Err(lost(error, &events)),
         };
         let line = match client_args.output {
-            Format::Table => line(&told),
+            Format::Table => line(&told.kind, &told.event.typed()?),
             Format::Json => json_line(told),
         };
         if !write(&line)? {
@@ -109,70 +111,102 @@ fn json_line(told: ToldEvent) -> String {
     event.to_string()
 }
 
+/// An event as EventBridge has it.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Event {
+    time: String,
+    resources: Vec<String>,
+    detail: Detail,
+}
+
+/// The members that a line shows, of every kind of event.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Detail {
+    updated_at: Option<String>,
+    created_at: Option<String>,
+    version: u64,
+    last_status: String,
+    desired_status: String,
+    health_status: String,
+    group: String,
+    container_instance_arn: String,
+    stopped_reason: String,
+    status: String,
+    agent_connected: Option<bool>,
+    remaining_resources: Vec<ecs::Resource>,
+    deployment_id: String,
+    event_name: String,
+    reason: String,
+}
+
 /// When, what kind, which, and what is so now.
-fn line(told: &ToldEvent) -> String {
-    let detail = &told.event["detail"];
-    let at = ["/updatedAt", "/createdAt"].map(|pointer| text(detail, pointer));
-    let at = at.into_iter().find(|at| !at.is_empty());
-    let at = at.unwrap_or_else(|| text(&told.event, "/time"));
-    let resource = text(&told.event, "/resources/0");
+fn line(kind: &str, event: &Event) -> String {
+    let detail = &event.detail;
+    let at = detail
+        .updated_at
+        .as_ref()
+        .or(detail.created_at.as_ref())
+        .unwrap_or(&event.time);
+    let resource = event.resources.first().map_or("", String::as_str);
     // ARNs end in KIND/CLUSTER/NAME.
     let which = resource
         .split_once('/')
-        .map_or(&*resource, |(_, which)| which);
-    let now = match told.kind.as_str() {
+        .map_or(resource, |(_, which)| which);
+    let now = match kind {
         "task" => of_task(detail),
         "instance" => of_instance(detail),
-        "deployment" => format!("{} {}", text(detail, "/deploymentId"), of_action(detail)),
+        "deployment" => format!("{} {}", detail.deployment_id, of_action(detail)),
         _ => of_action(detail),
     };
-    format!("{at}  {:<10}  {which}  {now}", told.kind)
+    format!("{at}  {kind:<10}  {which}  {now}")
 }
 
-fn of_task(detail: &Value) -> String {
-    let (last, desired) = (text(detail, "/lastStatus"), text(detail, "/desiredStatus"));
+fn of_task(detail: &Detail) -> String {
+    let (last, desired) = (detail.last_status.clone(), detail.desired_status.clone());
     let mut parts = vec![last.clone()];
     if last != desired {
         parts.push(format!("desired {desired}"));
     }
-    let health = text(detail, "/healthStatus");
+    let health = detail.health_status.clone();
     if health != "UNKNOWN" {
         parts.push(health);
     }
-    parts.push(text(detail, "/group"));
-    let instance = text(detail, "/containerInstanceArn");
+    parts.push(detail.group.clone());
+    let instance = detail.container_instance_arn.clone();
     if !instance.is_empty() {
         parts.push(format!("on {}", short(&instance)));
     }
-    parts.push(text(detail, "/stoppedReason"));
+    parts.push(detail.stopped_reason.clone());
     parts.retain(|part| !part.is_empty());
-    format!("v{} {}", text(detail, "/version"), parts.join(", "))
+    format!("v{} {}", detail.version, parts.join(", "))
 }
 
-fn of_instance(detail: &Value) -> String {
-    let agent = match detail["agentConnected"].as_bool() {
+fn of_instance(detail: &Detail) -> String {
+    let agent = match detail.agent_connected {
         Some(false) => ", agent disconnected",
         _ => "",
     };
     let left = |name: &str| {
-        let resources = list(detail, "/remainingResources").iter();
-        let mut named = resources.filter(|one| one["name"] == name);
+        let resources = detail.remaining_resources.iter();
+        let mut named = resources.filter(|one| one.name == name);
         named
             .next()
-            .map(|one| text(one, "/integerValue"))
+            .map(|one| one.integer_value.to_string())
             .unwrap_or_default()
     };
     format!(
         "v{} {}{agent}, left: CPU {}, memory {}",
-        text(detail, "/version"),
-        text(detail, "/status"),
+        detail.version,
+        detail.status,
         left("CPU"),
         left("MEMORY")
     )
 }
 
-fn of_action(detail: &Value) -> String {
-    let (name, reason) = (text(detail, "/eventName"), text(detail, "/reason"));
+fn of_action(detail: &Detail) -> String {
+    let (name, reason) = (detail.event_name.clone(), detail.reason.clone());
     match reason.as_str() {
         "" => name,
         reason => format!("{name}: {reason}"),
@@ -181,9 +215,10 @@ fn of_action(detail: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::response::example;
 
     fn told(kind: &str, resource: &str, detail: Value) -> ToldEvent {
         ToldEvent {
@@ -195,6 +230,7 @@ mod tests {
 
     #[test]
     fn an_event_is_a_line() {
+        let line = |told: &ToldEvent| line(&told.kind, &example(told.event.clone()));
         let at = "2026-11-22T12:00:00.250Z";
         let stopped = told(
             "task",

@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal as _, Read as _, Write as _};
 
 use clap::Args;
 use quorate_client::{Client, SessionEvent, SessionInput, SessionOutput, TerminalSize};
+use quorate_responses::ecs;
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
@@ -11,6 +12,7 @@ use tokio::sync::mpsc;
 
 use super::logs::warn;
 use crate::failure::{Exit, Failure};
+use crate::response::Typed;
 use crate::signals::unless_interrupted;
 use crate::target::TargetArgs;
 
@@ -76,13 +78,14 @@ pub(crate) async fn run(args: &ExecArgs, client: &Client) -> Result<(), Failure>
     let task = args.target.running_task(client).await?;
     let command = shlex::try_join(args.command.iter().map(String::as_str))
         .map_err(|error| Failure::new(Exit::Usage, "the command is invalid").because(error))?;
-    let request = json!({"cluster": args.target.cluster, "task": task["taskArn"], "container": args.target.container, "command": command, "interactive": true});
+    let request = json!({"cluster": args.target.cluster, "task": task.task_arn, "container": args.target.container, "command": command, "interactive": true});
     let has_terminal =
         args.tty || !args.no_tty && io::stdin().is_terminal() && io::stdout().is_terminal();
-    let session = client.call("ExecuteCommand", request).await?;
+    let session: ecs::ExecuteCommandResponse =
+        client.call("ExecuteCommand", request).await?.typed()?;
     let failed = |error| Failure::new(Exit::Failed, "the session failed").because(error);
     let (input, output) = client
-        .open_session(&session["session"], has_terminal.then(terminal_size))
+        .open_session(&session.session.json, has_terminal.then(terminal_size))
         .await
         .map_err(failed)?;
     let _raw = has_terminal.then(RawMode::enter);

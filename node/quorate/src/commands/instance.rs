@@ -4,14 +4,16 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_client::{Client, ClientError};
-use serde_json::{Value, json};
+use quorate_responses::{WithJson, ecs};
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::id_prefix::Kind;
 use crate::outline::outline;
-use crate::render::{Format, list, print, short, show, table, text};
+use crate::render::{Format, row, short, show_text, table};
+use crate::response::{Typed, list_all};
 
 /// ECS's limit for one UpdateContainerInstancesState.
 const CHANGED_AT_ONCE: usize = 10;
@@ -19,6 +21,8 @@ const CHANGED_AT_ONCE: usize = 10;
 const HEALTH: &str = "CONTAINER_INSTANCE_HEALTH";
 /// Between two looks at what still runs.
 const POLL_EVERY: Duration = Duration::from_secs(1);
+
+type Instances = WithJson<ecs::DescribeContainerInstancesResponse>;
 
 /// What can be done with container instances.
 #[derive(Debug, Subcommand)]
@@ -96,14 +100,11 @@ pub(crate) async fn run(
     match command {
         InstanceCommand::Ls { cluster } => {
             let instances = describe_all(&client, &cluster).await?;
-            show(client_args.output, &instances, instances_table)
+            show_text(client_args.output, &instances, &instances_table(&instances))
         }
         InstanceCommand::Describe(which) => {
             let answer = describe(&client, &which).await?;
-            match client_args.output {
-                Format::Table => print(&in_full(&answer))?,
-                Format::Json => print(&format!("{answer:#}\n"))?,
-            }
+            show_text(client_args.output, &answer, &in_full(&answer))?;
             refused(&answer).map_or(Ok(()), Err)
         }
         InstanceCommand::GiveUp(args) => give_up(&client, args, client_args.output).await,
@@ -111,28 +112,30 @@ pub(crate) async fn run(
         InstanceCommand::Drain(args) => drain(&client, &args, client_args.output).await,
         InstanceCommand::Activate(which) => {
             let answer = set_status(&client, &which, "ACTIVE").await?;
-            show(client_args.output, &answer, instances_table)?;
+            show_text(client_args.output, &answer, &instances_table(&answer))?;
             refused(&answer).map_or(Ok(()), Err)
         }
     }
 }
 
-async fn describe(client: &Client, which: &InstancesArgs) -> Result<Value, ClientError> {
+async fn describe(client: &Client, which: &InstancesArgs) -> Result<Instances, ClientError> {
     let body = json!({"cluster": which.cluster, "include": [HEALTH]});
     let member = "containerInstances";
     client
         .describe("DescribeContainerInstances", body, member, &which.instances)
-        .await
+        .await?
+        .with_json()
 }
 
 async fn give_up(client: &Client, args: GiveUpArgs, output: Format) -> Result<(), Failure> {
     let instances = if args.disconnected {
         let all = describe_all(client, &args.cluster).await?;
-        let silent = list(&all, "/containerInstances")
+        let silent = all
+            .container_instances
             .iter()
-            .filter(|one| one["agentConnected"] == false);
+            .filter(|one| !one.agent_connected);
         silent
-            .map(|one| text(one, "/containerInstanceArn"))
+            .map(|one| one.container_instance_arn.clone())
             .collect()
     } else {
         Kind::Instance
@@ -154,26 +157,24 @@ async fn give_up(client: &Client, args: GiveUpArgs, output: Format) -> Result<()
             .await?;
     }
     if instances.is_empty() {
-        let none = |_: &Value| {
-            format!(
-                "no instance of the cluster {} is disconnected\n",
-                args.cluster
-            )
-        };
-        return show(output, &json!({"containerInstances": []}), none);
+        let none = format!(
+            "no instance of the cluster {} is disconnected\n",
+            args.cluster
+        );
+        return show_text(output, &json!({"containerInstances": []}), &none);
     }
-    show(output, &describe(client, &which).await?, |answer| {
-        let left = tasks_left(answer);
-        let kept = match left {
-            0 => "",
-            _ => " Tasks with a sticky volume are kept. See: quorate volume ls",
-        };
-        format!(
-            "{}Tasks given up: {}.{kept}\n",
-            instances_table(answer),
-            before.saturating_sub(left)
-        )
-    })
+    let answer = describe(client, &which).await?;
+    let left = tasks_left(&answer);
+    let kept = match left {
+        0 => "",
+        _ => " Tasks with a sticky volume are kept. See: quorate volume ls",
+    };
+    let text = format!(
+        "{}Tasks given up: {}.{kept}\n",
+        instances_table(&answer),
+        before.saturating_sub(left)
+    );
+    show_text(output, &answer, &text)
 }
 
 async fn drain(client: &Client, args: &DrainArgs, output: Format) -> Result<(), Failure> {
@@ -182,7 +183,7 @@ async fn drain(client: &Client, args: &DrainArgs, output: Format) -> Result<(), 
     if args.wait && refusal.is_none() {
         answer = empty(client, args).await?;
     }
-    show(output, &answer, instances_table)?;
+    show_text(output, &answer, &instances_table(&answer))?;
     refusal.map_or(Ok(()), Err)
 }
 
@@ -190,19 +191,22 @@ async fn set_status(
     client: &Client,
     which: &InstancesArgs,
     status: &str,
-) -> Result<Value, Failure> {
+) -> Result<Instances, Failure> {
     let (mut changed, mut failures) = (Vec::new(), Vec::new());
     for some in which.instances.chunks(CHANGED_AT_ONCE) {
         let body = json!({"cluster": which.cluster, "containerInstances": some, "status": status});
-        let answer = client.call("UpdateContainerInstancesState", body).await?;
-        changed.extend_from_slice(list(&answer, "/containerInstances"));
-        failures.extend_from_slice(list(&answer, "/failures"));
+        let answer: ecs::DescribeContainerInstancesResponse = client
+            .call("UpdateContainerInstancesState", body)
+            .await?
+            .typed()?;
+        changed.extend(answer.container_instances);
+        failures.extend(answer.failures);
     }
-    Ok(json!({"containerInstances": changed, "failures": failures}))
+    Ok(json!({"containerInstances": changed, "failures": failures}).with_json()?)
 }
 
 /// Waits until nothing is left on the instances.
-async fn empty(client: &Client, args: &DrainArgs) -> Result<Value, Failure> {
+async fn empty(client: &Client, args: &DrainArgs) -> Result<Instances, Failure> {
     let deadline = Instant::now() + Duration::from_secs(args.timeout);
     let mut seen = "no node answered".to_owned();
     loop {
@@ -228,30 +232,31 @@ async fn empty(client: &Client, args: &DrainArgs) -> Result<Value, Failure> {
     }
 }
 
-fn tasks_left(answer: &Value) -> u64 {
-    let of = |instance: &Value| {
-        let counts = ["runningTasksCount", "pendingTasksCount"];
-        let counts = counts.map(|count| instance[count].as_u64().unwrap_or(0));
-        counts[0] + counts[1]
-    };
-    list(answer, "/containerInstances").iter().map(of).sum()
+fn tasks_left(answer: &Instances) -> u64 {
+    let instances = answer.container_instances.iter();
+    instances
+        .map(|one| (one.running_tasks_count + one.pending_tasks_count).unsigned_abs())
+        .sum()
 }
 
-fn in_full(answer: &Value) -> String {
-    let instances = list(answer, "/containerInstances").iter();
-    instances.map(outline).collect::<Vec<_>>().join("\n")
+fn in_full(answer: &Instances) -> String {
+    let instances = answer.container_instances.iter();
+    instances
+        .map(|one| outline(&one.json))
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 /// The failures of an answer as one failure of the command.
-fn refused(answer: &Value) -> Option<Failure> {
-    let failures = list(answer, "/failures");
-    let one = |failure: &Value| {
-        let arn = text(failure, "/arn");
-        format!("{} {}", short(&arn), text(failure, "/reason"))
+fn refused(answer: &Instances) -> Option<Failure> {
+    let failures = &answer.failures;
+    let one = |failure: &WithJson<ecs::Failure>| {
+        let arn = &failure.arn;
+        format!("{} {}", short(arn), failure.reason)
     };
     let all = failures.iter().map(one).collect::<Vec<_>>().join("; ");
-    let is_missing = |failure: &Value| failure["reason"] == "MISSING";
-    let exit = match failures {
+    let is_missing = |failure: &WithJson<ecs::Failure>| failure.reason == "MISSING";
+    let exit = match &failures[..] {
         [] => return None,
         missing if missing.iter().all(is_missing) => Exit::NotFound,
         _ => Exit::Failed,
@@ -260,18 +265,14 @@ fn refused(answer: &Value) -> Option<Failure> {
 }
 
 /// Every instance of a cluster, described.
-pub(crate) async fn describe_all(client: &Client, cluster: &str) -> Result<Value, Failure> {
-    let arns = client
-        .paginate(
-            "ListContainerInstances",
-            json!({"cluster": cluster}),
-            "containerInstanceArns",
-        )
-        .await?;
-    let arns: Vec<String> = arns
-        .iter()
-        .filter_map(|arn| arn.as_str().map(str::to_owned))
-        .collect();
+pub(crate) async fn describe_all(client: &Client, cluster: &str) -> Result<Instances, Failure> {
+    let arns = list_all(
+        client,
+        "ListContainerInstances",
+        json!({"cluster": cluster}),
+        "containerInstanceArns",
+    )
+    .await?;
     Ok(client
         .describe(
             "DescribeContainerInstances",
@@ -279,31 +280,34 @@ pub(crate) async fn describe_all(client: &Client, cluster: &str) -> Result<Value
             "containerInstances",
             &arns,
         )
-        .await?)
+        .await?
+        .with_json()?)
 }
 
-fn instances_table(answer: &Value) -> String {
-    let row = |instance: &Value| {
+fn instances_table(answer: &Instances) -> String {
+    let row = |instance: &WithJson<ecs::ContainerInstance>| {
         let attribute = |name: &str| {
-            let found = list(instance, "/attributes")
-                .iter()
-                .find(|one| one["name"] == name);
-            found.map_or_else(String::new, |one| text(one, "/value"))
+            let found = instance.attributes.iter().find(|one| one.name == name);
+            found.map_or_else(String::new, |one| one.value.clone())
         };
-        let connected = if instance["agentConnected"] == json!(true) {
+        let connected = if instance.agent_connected {
             "yes"
         } else {
             "no"
         };
-        let is_impaired = instance["healthStatus"]["details"][1]["status"] == "IMPAIRED";
-        vec![
-            short(&text(instance, "/containerInstanceArn")).to_owned(),
-            text(instance, "/status") + if is_impaired { ",IMPAIRED" } else { "" },
-            connected.to_owned(),
+        let is_impaired = instance
+            .health_status
+            .details
+            .get(1)
+            .is_some_and(|it| it.status == "IMPAIRED");
+        row![
+            short(&instance.container_instance_arn),
+            instance.status.clone() + if is_impaired { ",IMPAIRED" } else { "" },
+            connected,
             free_of(instance, "CPU"),
             free_of(instance, "MEMORY"),
-            text(instance, "/runningTasksCount"),
-            text(instance, "/pendingTasksCount"),
+            instance.running_tasks_count,
+            instance.pending_tasks_count,
             attribute("quorate.address"),
             attribute("quorate.hostname"),
         ]
@@ -319,27 +323,26 @@ fn instances_table(answer: &Value) -> String {
         "ADDRESS",
         "HOST",
     ];
-    table(&heads, list(answer, "/containerInstances").iter().map(row))
+    table(&heads, answer.container_instances.iter().map(row))
 }
 
 /// `free/all` of one resource.
-fn free_of(instance: &Value, resource: &str) -> String {
-    let amount = |kind: &str| {
-        let found = list(instance, kind)
-            .iter()
-            .find(|one| one["name"] == resource);
-        found.map_or_else(String::new, |one| text(one, "/integerValue"))
+fn free_of(instance: &ecs::ContainerInstance, resource: &str) -> String {
+    let amount = |resources: &[ecs::Resource]| {
+        let found = resources.iter().find(|one| one.name == resource);
+        found.map_or_else(String::new, |one| one.integer_value.to_string())
     };
     format!(
         "{}/{}",
-        amount("/remainingResources"),
-        amount("/registeredResources")
+        amount(&instance.remaining_resources),
+        amount(&instance.registered_resources)
     )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::response::example;
 
     #[test]
     fn free_and_whole_stand_together() {
@@ -355,17 +358,18 @@ mod tests {
 INSTANCE              STATUS  CONNECTED  CPU FREE   MEMORY FREE  RUNNING  PENDING  ADDRESS   HOST
 mi-0123456789abcdef0  ACTIVE  no         1536/2048  900/1000     2        0        10.0.0.4  web-1
 ";
-        assert_eq!(instances_table(&answer), expected);
-        assert_eq!(tasks_left(&answer), 2);
-        assert!(in_full(&answer).contains("status: ACTIVE\n"));
+        assert_eq!(instances_table(&example(answer.clone())), expected);
+        assert_eq!(tasks_left(&example(answer.clone())), 2);
+        assert!(in_full(&example(answer)).contains("status: ACTIVE\n"));
     }
 
     #[test]
     fn failures_decide_the_exit_code() {
         let failure = |reason: &str| json!({"arn": "c/mi-1", "reason": reason});
-        let refused = |failures: &[Value]| refused(&json!({ "failures": failures }));
+        let refused =
+            |failures: &[serde_json::Value]| refused(&example(json!({ "failures": failures })));
         assert!(refused(&[]).is_none());
-        let code = |failures: &[Value]| refused(failures).map(|failure| failure.code);
+        let code = |failures: &[serde_json::Value]| refused(failures).map(|failure| failure.code);
         assert_eq!(code(&[failure("MISSING")]), Some(3));
         assert_eq!(code(&[failure("MISSING"), failure("INACTIVE")]), Some(1));
         let text = refused(&[failure("MISSING")]).map(|failure| failure.to_string());

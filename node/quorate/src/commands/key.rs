@@ -1,11 +1,12 @@
 //! `quorate key`: the access keys of the deployment, which every node knows.
 
 use clap::Subcommand;
-use serde_json::{Value, json};
+use quorate_responses::admin;
+use serde_json::json;
 
 use super::ClientArgs;
 use crate::failure::Failure;
-use crate::render::{list, show, table, text, time};
+use crate::render::{row, show, table, time};
 
 /// What can be done with access keys.
 #[derive(Debug, Subcommand)]
@@ -92,7 +93,14 @@ pub(crate) async fn run(command: KeyCommand, client_args: &ClientArgs) -> Result
                 .await?;
             return show(client_args.output, &made, variables);
         }
-        KeyCommand::Ls { user } => ("ListAccessKeys", json!({ "userName": user })),
+        KeyCommand::Ls { user } => {
+            let listed = client
+                .call_quorate("ListAccessKeys", json!({ "userName": user }))
+                .await?;
+            return show(client_args.output, &listed, |all: &admin::AccessKeyList| {
+                keys_table(&all.access_keys)
+            });
+        }
         KeyCommand::Disable { key } => ("UpdateAccessKey", status(key, "Inactive")),
         KeyCommand::Enable { key } => ("UpdateAccessKey", status(key, "Active")),
         KeyCommand::Expire { key, ttl_s, .. } => (
@@ -102,7 +110,9 @@ pub(crate) async fn run(command: KeyCommand, client_args: &ClientArgs) -> Result
         KeyCommand::Delete { key } => ("DeleteAccessKey", json!({ "accessKeyId": key })),
     };
     let answer = client.call_quorate(operation, input).await?;
-    show(client_args.output, &answer, keys_table)
+    show(client_args.output, &answer, |one: &admin::OneAccessKey| {
+        keys_table(std::slice::from_ref(&one.access_key))
+    })
 }
 
 fn seconds(text: &str) -> Result<u64, String> {
@@ -116,53 +126,53 @@ fn seconds(text: &str) -> Result<u64, String> {
 }
 
 /// Shell assignments, for `eval "$(quorate key create USER)"`.
-fn variables(made: &Value) -> String {
-    let of = |member: &str| text(&made["accessKey"], member);
+fn variables(made: &admin::OneAccessKey) -> String {
+    let key = &made.access_key;
     format!(
         "# The access key of {}. Its secret is not shown again.\nexport AWS_ACCESS_KEY_ID={}\nexport AWS_SECRET_ACCESS_KEY={}\n",
-        of("/userName"),
-        of("/accessKeyId"),
-        of("/secretAccessKey")
+        key.user_name,
+        key.access_key_id,
+        key.secret_access_key.as_deref().unwrap_or_default()
     )
 }
 
-/// The keys of a list, or the one of an answer, as rows.
-fn keys_table(answer: &Value) -> String {
-    let one = answer.get("accessKey").into_iter();
-    let row = |key: &Value| {
-        let texts = ["/accessKeyId", "/userName", "/status"];
-        let texts = texts.iter().map(|pointer| text(key, pointer));
-        let created = time(&key["createDate"]);
-        let times = ["lastUsedDate", "expiryDate"].map(|member| time(&key[member]));
-        texts
-            .chain([created, text(key, "/createdBy")])
-            .chain(times)
-            .collect()
-    };
+/// Keys as rows.
+fn keys_table(keys: &[admin::AccessKey]) -> String {
+    let rows = keys.iter().map(|it| {
+        row![
+            it.access_key_id,
+            it.user_name,
+            it.status,
+            time(it.create_date),
+            it.created_by,
+            time(it.last_used_date),
+            time(it.expiry_date)
+        ]
+    });
     table(
         &["KEY", "USER", "STATUS", "CREATED", "BY", "USED", "EXPIRES"],
-        list(answer, "/accessKeys").iter().chain(one).map(row),
+        rows,
     )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::response::example;
 
     #[test]
     fn a_new_key_is_printed_for_a_shell_and_others_as_rows() {
         let key = json!({"accessKeyId": "AKIA1", "userName": "ci", "status": "Active", "createDate": 1_795_348_800.5,
             "createdBy": "arn:aws:iam::000000000000:user/root", "secretAccessKey": "s"});
-        let printed = variables(&json!({ "accessKey": key }));
+        let printed = variables(&example(json!({ "accessKey": key })));
         assert!(
             printed.ends_with("\nexport AWS_ACCESS_KEY_ID=AKIA1\nexport AWS_SECRET_ACCESS_KEY=s\n")
         );
-        let rows = keys_table(&json!({ "accessKeys": [key] }));
+        let rows = keys_table(&[example(key)]);
         assert_eq!(
             rows,
             "KEY    USER  STATUS  CREATED               BY                                   USED  EXPIRES\n\
              AKIA1  ci    Active  2026-11-22T12:00:00Z  arn:aws:iam::000000000000:user/root  -     -\n"
         );
-        assert_eq!(keys_table(&json!({ "accessKey": key })), rows);
     }
 }

@@ -6,13 +6,15 @@ use std::time::Duration;
 use clap::Args;
 use jiff::{Span, SpanRelativeTo, Timestamp};
 use quorate_client::Client;
+use quorate_responses::{admin, ecs};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::ClientArgs;
 use crate::escape;
 use crate::failure::{Exit, Failure};
-use crate::render::{Format, list, text};
+use crate::render::Format;
+use crate::response::Typed;
 use crate::target::{Target, TargetArgs};
 
 pub(crate) const POLL: Duration = Duration::from_millis(200);
@@ -83,9 +85,9 @@ impl<'a> LogReader<'a> {
     }
 
     /// Prints each warning once. After the first response it outlasts an election or a node's death.
-    pub(crate) async fn next(&mut self) -> Result<Value, Failure> {
+    pub(crate) async fn next(&mut self) -> Result<admin::LogPage, Failure> {
         let deadline = Instant::now() + OUTAGE_LIMIT;
-        let page = loop {
+        let page: admin::LogPage = loop {
             match self
                 .client
                 .call_quorate("ReadTaskLogs", self.request.clone())
@@ -96,11 +98,11 @@ impl<'a> LogReader<'a> {
                 {
                     sleep(RETRY_PAUSE).await;
                 }
-                other => break other?,
+                other => break other?.typed()?,
             }
         };
-        (self.request["nextToken"], self.has_answered) = (page["nextToken"].clone(), true);
-        for warning in list(&page, "/warnings").iter().filter_map(Value::as_str) {
+        (self.request["nextToken"], self.has_answered) = (json!(page.next_token), true);
+        for warning in &page.warnings {
             if !self.warned.iter().any(|known| known == warning) {
                 warn(warning);
                 self.warned.push(warning.to_owned());
@@ -124,29 +126,27 @@ pub(crate) struct Prefix {
 
 impl Prefix {
     /// In JSON, an object on one line.
-    pub(crate) fn render_as(self, format: Format, event: &Value) -> String {
+    pub(crate) fn render_as(self, format: Format, event: &admin::LogEvent) -> String {
         if format == Format::Json {
-            escape::lines(&format!("{event}\n"))
+            escape::lines(&format!("{}\n", json!(event)))
         } else {
             self.render(event)
         }
     }
 
     /// Every line of the event, with control characters escaped.
-    fn render(self, event: &Value) -> String {
-        let time = event["timestamp"]
-            .as_i64()
+    fn render(self, event: &admin::LogEvent) -> String {
+        let time = Some(event.timestamp)
             .filter(|_| self.time)
             .and_then(|ms| Timestamp::from_millisecond(ms).ok());
         let parts = [
             time.map(|time| format!("{time:.3} ")),
-            self.task.then(|| format!("{:.8} ", text(event, "/taskId"))),
-            self.container.then(|| text(event, "/container") + " | "),
+            self.task.then(|| format!("{:.8} ", event.task_id)),
+            self.container.then(|| event.container.clone() + " | "),
         ];
         let prefix = escape::value(&parts.into_iter().flatten().collect::<String>());
-        event["message"]
-            .as_str()
-            .unwrap_or_default()
+        event
+            .message
             .split('\n')
             .map(|line| format!("{prefix}{}\n", escape::lines(line)))
             .collect()
@@ -161,12 +161,12 @@ pub(crate) async fn run(args: &LogsArgs, client_args: &ClientArgs) -> Result<(),
     });
     let (containers, is_service) = match target.resolve(&client).await? {
         Target::Service(service) => {
-            request["service"] = service["serviceName"].clone();
+            request["service"] = service.into();
             (None, true)
         }
         Target::Task(id) => {
             request["task"] = id.as_str().into();
-            (containers_of(&client, target, &id, &request).await?, false)
+            (containers_of(&client, target, &id).await?, false)
         }
     };
     let is_named = target.container.is_some();
@@ -178,7 +178,7 @@ pub(crate) async fn run(args: &LogsArgs, client_args: &ClientArgs) -> Result<(),
     let (mut reader, mut is_empty) = (LogReader::new(&client, request), true);
     loop {
         let page = reader.next().await?;
-        let events = list(&page, "/events");
+        let events = &page.events;
         let lines = events
             .iter()
             .map(|event| prefix.render_as(client_args.output, event));
@@ -187,7 +187,7 @@ pub(crate) async fn run(args: &LogsArgs, client_args: &ClientArgs) -> Result<(),
             other => other?,
         }
         is_empty &= events.is_empty();
-        match (page["hasMore"] == true, args.follow) {
+        match (page.has_more, args.follow) {
             (true, _) => {}
             (false, true) => sleep(POLL).await,
             (false, false) => break,
@@ -204,7 +204,6 @@ async fn containers_of(
     client: &Client,
     target: &TargetArgs,
     id: &str,
-    request: &Value,
 ) -> Result<Option<usize>, Failure> {
     let described = if id.len() == 32 {
         client
@@ -216,18 +215,25 @@ async fn containers_of(
     } else {
         Value::Null
     };
-    let names: Vec<String> = list(&described, "/tasks/0/containers")
-        .iter()
-        .map(|one| text(one, "/name"))
+    let task = described
+        .typed::<ecs::DescribeTasksResponse>()?
+        .tasks
+        .pop()
+        .unwrap_or_default();
+    let names: Vec<String> = task
+        .value
+        .containers
+        .into_iter()
+        .map(|one| one.name)
         .collect();
     if names.is_empty() {
         let any = client
             .call_quorate(
                 "ReadTaskLogs",
-                json!({"cluster": request["cluster"], "task": id, "tail": 1, "acceptsPartial": true}),
+                json!({"cluster": target.cluster, "task": id, "tail": 1, "acceptsPartial": true}),
             )
             .await?;
-        return if list(&any, "/events").is_empty() {
+        return if any.typed::<admin::LogPage>()?.events.is_empty() {
             Err(target.not_found())
         } else {
             Ok(None)
@@ -250,6 +256,7 @@ async fn containers_of(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::response::example;
 
     #[test]
     fn each_line_of_an_event_has_the_prefix_and_no_escape_sequence() {
@@ -261,7 +268,7 @@ mod tests {
                 task: true,
                 container: true
             }
-            .render(&event),
+            .render(&example(event)),
             format!("{prefix}a\\u001b[2J\n{prefix}\tb\n")
         );
     }

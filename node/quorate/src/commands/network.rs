@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use quorate_client::Client;
-use serde_json::{Value, json};
+use quorate_responses::{WithJson, admin};
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::ClientArgs;
 use crate::escape;
 use crate::failure::{Exit, Failure};
-use crate::render::{list, rows, show, table, text};
+use crate::render::{row, show, show_text, table};
+use crate::response::Typed;
 
 /// Probes that get no answer take 15 seconds and the start of a container, and their result waits for a heartbeat.
 const CHECK_LIMIT: Duration = Duration::from_secs(45);
@@ -35,9 +37,12 @@ pub(crate) async fn run(command: NetworkCommand, client_args: &ClientArgs) -> Re
     let client = client_args.access.client()?;
     match command {
         NetworkCommand::Check => {
-            let network = check(&client).await?;
-            show(client_args.output, &network, check_report)?;
-            match list(&network, "/problems").len() {
+            let (network, round) = check(&client).await?;
+            let problems = problems(&network, round);
+            let (text, mut json) = (check_report(&network, &problems), network.json);
+            json["problems"] = json!(problems);
+            show_text(client_args.output, &json, &text)?;
+            match problems.len() {
                 0 => Ok(()),
                 count => Err(Failure::new(
                     Exit::Failed,
@@ -57,75 +62,76 @@ pub(crate) async fn run(command: NetworkCommand, client_args: &ClientArgs) -> Re
     }
 }
 
-/// DescribeNetwork's output once every connected instance has reported, with `problems` added.
-async fn check(client: &Client) -> Result<Value, Failure> {
-    let round = client.call_quorate("StartNetworkCheck", json!({})).await?["round"].as_u64();
+/// The network once every connected instance has reported, and the round of the check.
+async fn check(client: &Client) -> Result<(WithJson<admin::Network>, u64), Failure> {
+    let admin::NetworkCheck { round } = client
+        .call_quorate("StartNetworkCheck", json!({}))
+        .await?
+        .typed()?;
     let deadline = Instant::now() + CHECK_LIMIT;
     loop {
-        let mut network = client.call_quorate("DescribeNetwork", json!({})).await?;
-        let is_awaited = |one: &Value| {
-            !one["subnet"].is_null()
-                && one["agentConnected"] == true
-                && one["check"]["round"].as_u64() < round
+        let network: WithJson<admin::Network> = client
+            .call_quorate("DescribeNetwork", json!({}))
+            .await?
+            .with_json()?;
+        let is_awaited = |one: &admin::NetworkInstance| {
+            one.subnet.is_some() && one.agent_connected && report_of(one, round).is_none()
         };
-        if !list(&network, "/instances").iter().any(is_awaited) || Instant::now() >= deadline {
-            network["problems"] = problems(&network, round).into();
-            return Ok(network);
+        if !network.instances.iter().any(is_awaited) || Instant::now() >= deadline {
+            return Ok((network, round));
         }
         sleep(POLL).await;
     }
 }
 
-fn problems(network: &Value, round: Option<u64>) -> Vec<String> {
-    let of_instance = |one: &Value| {
-        let found = if one["subnet"].is_null() {
+fn report_of(instance: &admin::NetworkInstance, round: u64) -> Option<&admin::NetworkReport> {
+    instance.check.as_ref().filter(|check| check.round >= round)
+}
+
+fn problems(network: &admin::Network, round: u64) -> Vec<String> {
+    let of_instance = |one: &admin::NetworkInstance| {
+        let found = if one.subnet.is_none() {
             vec![format!(
                 "not on the task network: {}",
-                one["problem"]
-                    .as_str()
+                one.problem
+                    .as_deref()
                     .unwrap_or("its agent does not support it")
             )]
-        } else if one["check"]["round"].as_u64() < round {
-            vec!["not checked: its agent did not report".to_owned()]
+        } else if let Some(report) = report_of(one, round) {
+            report.problems.clone()
         } else {
-            list(one, "/check/problems")
-                .iter()
-                .map(|problem| text(problem, ""))
-                .collect()
+            vec!["not checked: its agent did not report".to_owned()]
         };
         found
             .into_iter()
-            .map(|problem| format!("{}: {problem}", text(one, "/instanceId")))
+            .map(|problem| format!("{}: {problem}", one.instance_id))
             .collect::<Vec<_>>()
     };
-    let of_group = |one: &Value| {
+    let of_group = |one: &admin::UnenforcedGroup| {
         format!(
             "{}: not enforced, because {} (tasks: {})",
-            text(one, "/groupId"),
-            text(one, "/reason"),
-            text(one, "/taskCount")
+            one.group_id, one.reason, one.task_count
         )
     };
-    list(network, "/instances")
+    network
+        .instances
         .iter()
         .flat_map(of_instance)
-        .chain(
-            list(network, "/unenforcedSecurityGroups")
-                .iter()
-                .map(of_group),
-        )
+        .chain(network.unenforced_security_groups.iter().map(of_group))
         .collect()
 }
 
-fn check_report(network: &Value) -> String {
-    let pointers = [
-        "/instanceId",
-        "/hostname",
-        "/address",
-        "/subnet",
-        "/freeAddresses",
-        "/check/peersProbed",
-    ];
+fn check_report(network: &admin::Network, problems: &[String]) -> String {
+    let rows = network.instances.iter().map(|it| {
+        row![
+            it.instance_id,
+            it.hostname,
+            it.address,
+            it.subnet,
+            it.free_addresses,
+            it.check.as_ref().map(|check| check.peers_probed)
+        ]
+    });
     let instances = table(
         &[
             "INSTANCE",
@@ -135,11 +141,11 @@ fn check_report(network: &Value) -> String {
             "FREE",
             "PEERS PROBED",
         ],
-        rows(list(network, "/instances"), &pointers),
+        rows,
     );
-    let problems: String = list(network, "/problems")
+    let problems: String = problems
         .iter()
-        .map(|problem| escape::lines(&text(problem, "")) + "\n")
+        .map(|problem| escape::lines(problem) + "\n")
         .collect();
     format!(
         "{instances}\n{}",
@@ -151,20 +157,23 @@ fn check_report(network: &Value) -> String {
     )
 }
 
-fn endpoints_table(answer: &Value) -> String {
-    let endpoints = list(answer, "/endpoints");
-    let ports = |one: &Value| {
-        list(one, "/ports")
+fn endpoints_table(answer: &admin::EndpointList) -> String {
+    let endpoints = &answer.endpoints;
+    let ports = |one: &admin::Endpoint| {
+        one.ports
             .iter()
-            .map(|port| format!("{}/{}", text(port, "/port"), text(port, "/protocol")))
+            .map(|port| format!("{}/{}", port.port, port.protocol))
             .collect::<Vec<_>>()
             .join(",")
     };
-    let rows = rows(
-        endpoints,
-        &["/taskId", "/serviceName", "/healthy", "/address"],
-    )
-    .zip(endpoints)
-    .map(|(row, one)| [row, vec![ports(one)]].concat());
+    let rows = endpoints.iter().map(|it| {
+        row![
+            it.task_id,
+            it.service_name,
+            it.healthy,
+            it.address,
+            ports(it)
+        ]
+    });
     table(&["TASK", "SERVICE", "HEALTHY", "ADDRESS", "PORTS"], rows)
 }

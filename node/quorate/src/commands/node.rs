@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use quorate_client::Client;
+use quorate_responses::{WithJson, admin};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::{ClientArgs, status};
+use super::ClientArgs;
 use crate::failure::{Exit, Failure};
-use crate::render::{list, show, table, text};
+use crate::render::{row, show, show_text, table, time};
+use crate::response::Typed;
 
 /// How long a change may take: an election and a hand-over fit in.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -55,7 +57,7 @@ pub(crate) enum NodeCommand {
 pub(crate) async fn run(command: NodeCommand, client_args: &ClientArgs) -> Result<(), Failure> {
     let client = client_args.access.client()?;
     match command {
-        NodeCommand::Ls => show(client_args.output, &nodes(&client).await?, nodes_table),
+        NodeCommand::Ls => show(client_args.output, &nodes(&client).await?.json, nodes_table),
         NodeCommand::Join => invite(&client, client_args, json!({})).await,
         NodeCommand::Replace { node } => {
             invite(&client, client_args, json!({ "replaces": node })).await
@@ -64,16 +66,16 @@ pub(crate) async fn run(command: NodeCommand, client_args: &ClientArgs) -> Resul
             let input = json!({ "nodeId": node, "force": force });
             client.call_quorate("PromoteNode", input).await?;
             // One that does not answer may vote all the same.
-            let votes = |all: &Value| {
+            let votes = |all: &admin::NodeList| {
                 let found = of(all, node);
-                found.is_some_and(|one| one["votes"] == true && one["role"] != "LEARNER")
+                found.is_some_and(|one| one.votes && !one.has_role("LEARNER"))
             };
             until(&client, client_args, votes, format!("node {node} votes")).await
         }
         NodeCommand::Remove { node, force } => {
             let input = json!({ "nodeId": node, "force": force });
             client.call_quorate("RemoveNode", input).await?;
-            let is_gone = |all: &Value| of(all, node).is_none();
+            let is_gone = |all: &admin::NodeList| of(all, node).is_none();
             until(
                 &client,
                 client_args,
@@ -85,27 +87,34 @@ pub(crate) async fn run(command: NodeCommand, client_args: &ClientArgs) -> Resul
         NodeCommand::Transfer { node } => {
             let next = match node {
                 Some(node) => node,
-                None => furthest(&nodes(&client).await?)?,
+                None => furthest(&nodes(&client).await?.value)?,
             };
             let input = json!({ "nodeId": next });
             client.call_quorate("TransferLeader", input).await?;
-            let leads = |all: &Value| role(all, next) == Some("LEADER");
+            let leads =
+                |all: &admin::NodeList| of(all, next).is_some_and(|one| one.has_role("LEADER"));
             until(&client, client_args, leads, format!("node {next} leads")).await
         }
     }
 }
 
 /// The nodes as the first endpoint sees them that knows a leader, or else as the first that answers. A node that is cut off sees none.
-pub(super) async fn nodes(client: &Client) -> Result<Value, Failure> {
-    let first = client.call_quorate("ListNodes", json!({})).await?;
-    if status::leader(&first).is_some() {
+pub(super) async fn nodes(client: &Client) -> Result<WithJson<admin::NodeList>, Failure> {
+    let list = async || {
+        client
+            .call_quorate("ListNodes", json!({}))
+            .await?
+            .with_json::<admin::NodeList>()
+    };
+    let first = list().await?;
+    if first.leader().is_some() {
         return Ok(first);
     }
     let mut asked = BTreeSet::from([client.endpoint()]);
     client.skip_endpoint();
     while asked.insert(client.endpoint()) {
-        let answer = client.call_quorate("ListNodes", json!({})).await.ok();
-        if let Some(answer) = answer.filter(|answer| status::leader(answer).is_some()) {
+        let answer = list().await.ok();
+        if let Some(answer) = answer.filter(|answer| answer.leader().is_some()) {
             return Ok(answer);
         }
         asked.insert(client.endpoint());
@@ -120,22 +129,20 @@ async fn invite(client: &Client, client_args: &ClientArgs, input: Value) -> Resu
     show(client_args.output, &invited, invitation)
 }
 
-fn invitation(invited: &Value) -> String {
+fn invitation(invited: &admin::NodeInvitation) -> String {
     let usual = quorate_server::Config::default();
-    let mut realm = String::new();
-    for (flag, pointer, default) in [
-        ("region", "/region", usual.region),
-        ("account", "/account", usual.account),
+    let mut flags = String::new();
+    for (flag, value, default) in [
+        ("region", &invited.region, usual.region),
+        ("account", &invited.account, usual.account),
     ] {
-        let value = text(invited, pointer);
-        if value != default {
-            realm += &format!("--{flag} {value} ");
+        if *value != default {
+            flags += &format!("--{flag} {value} ");
         }
     }
     format!(
-        "# Makes a machine node {}; valid once, for an hour. If the other nodes have settings, give it the same, without nodes and node-id.\nquorate server --api 0.0.0.0:6570 --peer 0.0.0.0:6571 {realm}--join {}\n",
-        text(invited, "/nodeId"),
-        text(invited, "/token")
+        "# Makes a machine node {}; valid once, for an hour. If the other nodes have settings, give it the same, without nodes and node-id.\nquorate server --api 0.0.0.0:6570 --peer 0.0.0.0:6571 {flags}--join {}\n",
+        invited.node_id, invited.token
     )
 }
 
@@ -143,15 +150,15 @@ fn invitation(invited: &Value) -> String {
 async fn until(
     client: &Client,
     client_args: &ClientArgs,
-    is_so: impl Fn(&Value) -> bool,
+    is_so: impl Fn(&admin::NodeList) -> bool,
     what: String,
 ) -> Result<(), Failure> {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         // The node that is asked may be the one that leaves.
         let seen = nodes(client).await.ok();
-        if let Some(all) = seen.filter(&is_so) {
-            return show(client_args.output, &all, |_| format!("{what}\n"));
+        if let Some(all) = seen.filter(|all| is_so(all)) {
+            return show_text(client_args.output, &all, &format!("{what}\n"));
         }
         if Instant::now() > deadline {
             return Err(Failure::new(
@@ -164,58 +171,51 @@ async fn until(
     }
 }
 
-fn of(all: &Value, id: u64) -> Option<&Value> {
-    let mut nodes = list(all, "/nodes").iter();
-    nodes.find(|node| node["nodeId"] == json!(id))
-}
-
-fn role(all: &Value, id: u64) -> Option<&str> {
-    of(all, id)?["role"].as_str()
+fn of(all: &admin::NodeList, id: u64) -> Option<&admin::Node> {
+    let mut nodes = all.nodes.iter();
+    nodes.find(|node| node.node_id == id)
 }
 
 /// The follower with the most in its log.
-fn furthest(all: &Value) -> Result<u64, Failure> {
-    let followers = list(all, "/nodes").iter();
-    let followers = followers.filter(|node| node["role"] == "FOLLOWER");
-    let next = followers.max_by_key(|node| node["lastIndex"].as_u64());
-    next.and_then(|node| node["nodeId"].as_u64())
-        .ok_or_else(|| {
-            Failure::new(
-                Exit::Failed,
-                "there is no other node that votes and answers",
-            )
-            .next("`quorate node join` makes the line with which another machine joins")
-        })
+fn furthest(all: &admin::NodeList) -> Result<u64, Failure> {
+    let followers = all.nodes.iter();
+    let followers = followers.filter(|node| node.has_role("FOLLOWER"));
+    let next = followers.max_by_key(|node| node.last_index);
+    next.map(|node| node.node_id).ok_or_else(|| {
+        Failure::new(
+            Exit::Failed,
+            "there is no other node that votes and answers",
+        )
+        .next("`quorate node join` makes the line with which another machine joins")
+    })
 }
 
 /// The nodes as rows; used by `status` as well.
-pub(crate) fn nodes_table(answer: &Value) -> String {
-    let row = |node: &Value| {
-        let reachable = if node["reachable"] == json!(true) {
-            "yes"
-        } else {
-            "no"
-        };
-        let texts = |pointers: &[&str]| -> Vec<String> {
-            pointers.iter().map(|pointer| text(node, pointer)).collect()
-        };
-        // Of one that says nothing it is known whether it votes.
-        let role = match (node["role"].as_str(), node["votes"].as_bool()) {
-            (None, Some(true)) => "VOTER".to_owned(),
-            (None, Some(false)) => "LEARNER".to_owned(),
-            _ => text(node, "/role"),
-        };
-        let numbers = texts(&["/term", "/lastIndex", "/appliedIndex", "/lag"]);
-        let (disk, since) = (size(&node["diskBytes"]), time(&node["startedAt"]));
-        let rest = texts(&["/apiAddress", "/peerAddress"]);
-        [
-            vec![text(node, "/nodeId"), role],
-            numbers,
-            vec![disk, health(node), text(node, "/version"), since],
-            rest,
-            vec![reachable.to_owned()],
+pub(crate) fn nodes_table(answer: &admin::NodeList) -> String {
+    let row = |node: &admin::Node| {
+        // Of one that does not answer it is known whether it votes.
+        let role = node
+            .role
+            .as_deref()
+            .unwrap_or(if node.votes { "VOTER" } else { "LEARNER" });
+        let disk = node
+            .disk_bytes
+            .map(|bytes| format!("{}MiB", bytes.div_ceil(1 << 20)));
+        row![
+            node.node_id,
+            role,
+            node.term,
+            node.last_index,
+            node.applied_index,
+            node.lag,
+            disk,
+            node.ailments.as_deref().map(health),
+            node.version,
+            time(node.started_at),
+            node.api_address,
+            node.peer_address,
+            if node.reachable { "yes" } else { "no" }
         ]
-        .concat()
     };
     let heads = [
         "NODE",
@@ -232,35 +232,16 @@ pub(crate) fn nodes_table(answer: &Value) -> String {
         "PEER",
         "REACHABLE",
     ];
-    table(&heads, list(answer, "/nodes").iter().map(row))
+    table(&heads, answer.nodes.iter().map(row))
 }
 
 /// What makes the node a bad leader, if anything.
-fn health(node: &Value) -> String {
-    let Some(ailments) = node["ailments"].as_array() else {
-        return String::new();
-    };
-    let ailments: Vec<&str> = ailments.iter().filter_map(Value::as_str).collect();
-    if ailments.is_empty() {
+fn health(issues: &[String]) -> String {
+    if issues.is_empty() {
         "good".to_owned()
     } else {
-        ailments.join(", ")
+        issues.join(", ")
     }
-}
-
-/// In MiB, of which a node has some from its first moment on.
-fn size(bytes: &Value) -> String {
-    let bytes = bytes.as_u64();
-    bytes.map_or_else(String::new, |bytes| {
-        format!("{}MiB", bytes.div_ceil(1 << 20))
-    })
-}
-
-/// Seconds since 1970, to the second.
-fn time(seconds: &Value) -> String {
-    let second = seconds.as_f64().map(|seconds| seconds as i64);
-    let time = second.and_then(|second| jiff::Timestamp::from_second(second).ok());
-    time.map_or_else(String::new, |time| time.to_string())
 }
 
 #[cfg(test)]
@@ -269,6 +250,7 @@ mod tests {
     use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
     use super::*;
+    use crate::response::example;
 
     /// An endpoint that answers every call with a list of one node in this role.
     async fn endpoint(role: &str) -> String {
@@ -309,7 +291,7 @@ mod tests {
                 timeout: TIMEOUT,
             });
             let listed = nodes(&client.unwrap()).await.unwrap();
-            assert_eq!(listed["nodes"][0]["role"], shown);
+            assert_eq!(listed.nodes[0].role.as_deref(), Some(shown));
         }
     }
 
@@ -333,14 +315,14 @@ NODE  ROLE    TERM  LOG  APPLIED  LAG  DISK  HEALTH     VERSION  SINCE          
 1     LEADER  3     43   42       1    5MiB  slow disk  0.1.0    2026-11-22T12:00:00Z  127.0.0.1:6570  127.0.0.1:6571  yes
 2     VOTER   -     -    -        -    -     -          -        -                     127.0.0.1:6580  127.0.0.1:6581  no
 ";
-        assert_eq!(nodes_table(&answer), expected);
+        assert_eq!(nodes_table(&example(answer.clone())), expected);
     }
 
     #[test]
     fn the_voter_that_is_furthest_leads_next() {
-        let found = furthest(&answer()).map_err(|failure| failure.to_string());
+        let found = furthest(&example(answer())).map_err(|failure| failure.to_string());
         assert_eq!(found, Ok(3));
-        assert!(furthest(&json!({"nodes": []})).is_err());
+        assert!(furthest(&example(json!({"nodes": []}))).is_err());
     }
 
     #[test]
@@ -348,13 +330,13 @@ NODE  ROLE    TERM  LOG  APPLIED  LAG  DISK  HEALTH     VERSION  SINCE          
         let mut invited = json!({
             "nodeId": 4, "token": "4.c.s@a:1", "region": "us-east-1", "account": "000000000000",
         });
-        let text = invitation(&invited);
+        let text = invitation(&example(invited.clone()));
         let line = text.lines().last();
         assert_eq!(
             line,
             Some("quorate server --api 0.0.0.0:6570 --peer 0.0.0.0:6571 --join 4.c.s@a:1")
         );
         invited["account"] = json!("123456789012");
-        assert!(invitation(&invited).contains(" --account 123456789012 --join "));
+        assert!(invitation(&example(invited.clone())).contains(" --account 123456789012 --join "));
     }
 }

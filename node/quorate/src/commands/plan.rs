@@ -4,12 +4,14 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use quorate_presentation::definition::registrable;
+use quorate_responses::{WithJson, admin};
 use serde_json::{Value, json};
 
 use super::{ClientArgs, pair};
 use crate::failure::{Exit, Failure};
 use crate::input_file;
-use crate::render::{list, short, show, table, text};
+use crate::render::{row, short, show_text, table};
+use crate::response::Typed;
 
 pub(crate) const EXIT_CODES: &str = "Exit codes: 0 all tasks fit, 1 some would not fit or the plan does not converge; the others are those of every command (`quorate help`).";
 
@@ -96,8 +98,11 @@ pub(crate) async fn run(mut command: PlanCommand, client_args: &ClientArgs) -> R
             .await?;
     }
     let body = thought(&command)?;
-    let answer = client.call_quorate("DescribePlan", body).await?;
-    show(client_args.output, &answer, plan)?;
+    let answer: WithJson<admin::Plan> = client
+        .call_quorate("DescribePlan", body)
+        .await?
+        .with_json()?;
+    show_text(client_args.output, &answer, &plan(&answer))?;
     verdict(&answer).map_or(Ok(()), Err)
 }
 
@@ -134,67 +139,72 @@ fn definition(file: &Path) -> Result<Value, Failure> {
 }
 
 /// Moves in order, what services end with, what would not fit, what stays where it should not.
-fn plan(answer: &Value) -> String {
+fn plan(answer: &admin::Plan) -> String {
     let mut out = moves_table(answer);
-    let mut part = |head: &str, pointer: &str, rows: String| {
-        if !list(answer, pointer).is_empty() {
+    let mut part = |head: &str, count: usize, rows: String| {
+        if count > 0 {
             out.push_str(&format!("\n{head}\n{rows}"));
         }
     };
-    part("services at the end:", "/services", services_table(answer));
-    part("would not fit:", "/shortfalls", shortfalls_table(answer));
-    part("stays on what is drained:", "/left", left_table(answer));
+    part(
+        "services at the end:",
+        answer.services.len(),
+        services_table(answer),
+    );
+    part(
+        "would not fit:",
+        answer.shortfalls.len(),
+        shortfalls_table(answer),
+    );
+    part(
+        "stays on what is drained:",
+        answer.left.len(),
+        left_table(answer),
+    );
     out.push_str(&summary(answer));
     out
 }
 
-fn moves_table(answer: &Value) -> String {
-    let row = |one: &Value| {
-        vec![
-            format!("{}s", text(one, "/afterSeconds")),
-            text(one, "/action"),
-            text(one, "/serviceName"),
-            short(&text(one, "/taskArn")).to_owned(),
-            short(&text(one, "/containerInstanceArn")).to_owned(),
+fn moves_table(answer: &admin::Plan) -> String {
+    let row = |one: &admin::Move| {
+        row![
+            format!("{}s", one.after_seconds),
+            one.action,
+            one.service_name,
+            short(&one.task_arn),
+            one.container_instance_arn.as_deref().map(short),
         ]
     };
     let heads = ["AFTER", "MOVE", "SERVICE", "TASK", "INSTANCE"];
-    table(&heads, list(answer, "/moves").iter().map(row))
+    table(&heads, answer.moves.iter().map(row))
 }
 
-fn services_table(answer: &Value) -> String {
-    let pointers = [
-        "/serviceName",
-        "/desiredCount",
-        "/runningCount",
-        "/pendingCount",
-        "/missingCount",
-        "/rolloutState",
-    ];
-    let row = |one: &Value| pointers.map(|pointer| text(one, pointer)).to_vec();
+fn services_table(answer: &admin::Plan) -> String {
+    let row = |it: &admin::PlannedService| {
+        row![
+            it.service_name,
+            it.desired_count,
+            it.running_count,
+            it.pending_count,
+            it.missing_count,
+            it.rollout_state
+        ]
+    };
     let heads = [
         "SERVICE", "DESIRED", "RUNNING", "PENDING", "MISSING", "ROLLOUT",
     ];
-    table(&heads, list(answer, "/services").iter().map(row))
+    table(&heads, answer.services.iter().map(row))
 }
 
 /// A row for each instance that takes no more, and for each thing that the service says itself.
-fn shortfalls_table(answer: &Value) -> String {
-    let rows = |short_of: &Value| {
-        let head = [
-            text(short_of, "/serviceName"),
-            text(short_of, "/missingCount"),
-        ];
-        let instances = list(short_of, "/containerInstances").iter().map(|one| {
-            let instance = text(one, "/containerInstanceArn");
-            vec![
-                short(&instance).to_owned(),
-                text(one, "/reason"),
-                text(one, "/detail"),
-            ]
-        });
-        let said = list(short_of, "/messages").iter();
-        let said = said.map(|one| vec![String::new(), String::new(), text(one, "")]);
+fn shortfalls_table(answer: &admin::Plan) -> String {
+    let rows = |short_of: &admin::Shortfall| {
+        let head = row![short_of.service_name, short_of.missing_count];
+        let instances = short_of
+            .container_instances
+            .iter()
+            .map(|one| row![short(&one.container_instance_arn), one.reason, one.detail]);
+        let said = short_of.messages.iter().map(|one| row!["", "", one]);
         let all: Vec<Vec<String>> = instances.chain(said).collect();
         let all = if all.is_empty() {
             vec![vec![String::new(); 3]]
@@ -206,26 +216,26 @@ fn shortfalls_table(answer: &Value) -> String {
             .collect::<Vec<_>>()
     };
     let heads = ["SERVICE", "MISSING", "INSTANCE", "REASON", "DETAIL"];
-    table(&heads, list(answer, "/shortfalls").iter().flat_map(rows))
+    table(&heads, answer.shortfalls.iter().flat_map(rows))
 }
 
-fn left_table(answer: &Value) -> String {
-    let row = |one: &Value| {
-        vec![
-            short(&text(one, "/containerInstanceArn")).to_owned(),
-            short(&text(one, "/taskArn")).to_owned(),
-            text(one, "/group"),
+fn left_table(answer: &admin::Plan) -> String {
+    let row = |one: &admin::StayingTask| {
+        row![
+            short(&one.container_instance_arn),
+            short(&one.task_arn),
+            one.group,
         ]
     };
     let heads = ["INSTANCE", "TASK", "GROUP"];
-    table(&heads, list(answer, "/left").iter().map(row))
+    table(&heads, answer.left.iter().map(row))
 }
 
-fn summary(answer: &Value) -> String {
-    let moves = list(answer, "/moves");
-    let count = |action: &str| moves.iter().filter(|one| one["action"] == action).count();
+fn summary(answer: &admin::Plan) -> String {
+    let moves = &answer.moves;
+    let count = |action: &str| moves.iter().filter(|one| one.action == action).count();
     let last = moves.last().map_or_else(String::new, |one| {
-        format!(", the last after {} s", text(one, "/afterSeconds"))
+        format!(", the last after {} s", one.after_seconds)
     });
     format!(
         "\n{} start, {} stop, {} are lost{last}\n",
@@ -236,16 +246,16 @@ fn summary(answer: &Value) -> String {
 }
 
 /// How the command fails, if the plan does.
-fn verdict(answer: &Value) -> Option<Failure> {
-    let missing = list(answer, "/shortfalls").iter();
-    let missing: u64 = missing.filter_map(|one| one["missingCount"].as_u64()).sum();
+fn verdict(answer: &admin::Plan) -> Option<Failure> {
+    let missing = answer.shortfalls.iter();
+    let missing: u64 = missing.map(|one| one.missing_count).sum();
     if missing > 0 {
         let what = format!("{missing} tasks would not fit");
         return Some(Failure::new(Exit::Failed, what).next(
             "add instances, or free what the reasons name; `quorate instance ls` shows what is free where",
         ));
     }
-    (answer["settled"] == json!(false)).then(|| {
+    (!answer.settled).then(|| {
         let what = "the plan does not converge; the moves above are the first";
         Failure::new(Exit::Failed, what).next("plan a smaller change")
     })
@@ -256,6 +266,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
+    use crate::response::example;
 
     fn answer() -> Value {
         json!({
@@ -294,18 +305,18 @@ mi-1      0456  family:job
 
 1 start, 1 stop, 0 are lost, the last after 41 s
 ";
-        assert_eq!(plan(&answer()), expected);
+        assert_eq!(plan(&example(answer())), expected);
     }
 
     #[test]
     fn what_would_not_fit_is_a_failure() {
-        let failure = verdict(&answer()).unwrap();
+        let failure = verdict(&example(answer())).unwrap();
         assert_eq!(failure.code, 1);
         assert!(failure.to_string().starts_with("1 tasks would not fit"));
         let mut fits = answer();
         fits["shortfalls"] = json!([]);
-        assert!(verdict(&fits).is_none());
+        assert!(verdict(&example(fits.clone())).is_none());
         fits["settled"] = json!(false);
-        assert_eq!(verdict(&fits).unwrap().code, 1);
+        assert_eq!(verdict(&example(fits.clone())).unwrap().code, 1);
     }
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use clap::Args;
 use quorate_client::{Client, SessionEvent};
-use serde_json::{Value, json};
+use quorate_responses::ecs;
+use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
@@ -13,7 +14,8 @@ use tokio::task::JoinSet;
 
 use super::logs::warn;
 use crate::failure::{Exit, Failure};
-use crate::render::{print, short, text};
+use crate::render::{print, short};
+use crate::response::Typed;
 use crate::target::TargetArgs;
 
 const READ_BYTES: usize = 32 << 10;
@@ -50,7 +52,7 @@ struct Forwarder {
 }
 
 pub(crate) async fn run(args: PortForwardArgs, client: Client) -> Result<(), Failure> {
-    let task = text(&args.target.running_task(&client).await?, "/taskArn");
+    let task = args.target.running_task(&client).await?.task_arn;
     let (forwarder, mut listeners) = (
         Arc::new(Forwarder {
             args,
@@ -100,9 +102,9 @@ impl Forwarder {
         }
     }
 
-    async fn token(&self, task: &str, port: u16) -> Result<Value, Failure> {
+    async fn token(&self, task: &str, port: u16) -> Result<ecs::ExecuteCommandResponse, Failure> {
         let target = &self.args.target;
-        Ok(self.client.call_quorate("ForwardPort", json!({"cluster": target.cluster, "task": task, "container": target.container, "port": port})).await?)
+        Ok(self.client.call_quorate("ForwardPort", json!({"cluster": target.cluster, "task": task, "container": target.container, "port": port})).await?.typed()?)
     }
 
     /// When a service's task has stopped, connections go to another one.
@@ -111,15 +113,15 @@ impl Forwarder {
         let response = match self.token(&known, port).await {
             Ok(response) => response,
             Err(_) => {
-                let task = text(
-                    &self.args.target.running_task(&self.client).await?,
-                    "/taskArn",
-                );
+                let task = self.args.target.running_task(&self.client).await?.task_arn;
                 self.task.lock().await.clone_from(&task);
                 self.token(&task, port).await?
             }
         };
-        let (mut input, mut output) = self.client.open_session(&response["session"], None).await?;
+        let (mut input, mut output) = self
+            .client
+            .open_session(&response.session.json, None)
+            .await?;
         stream.set_nodelay(true)?;
         let (mut reader, mut writer) = stream.into_split();
         let inward = async {

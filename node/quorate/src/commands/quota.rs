@@ -1,11 +1,12 @@
 //! `quorate quota`: the limits on what can be stored.
 
 use clap::Subcommand;
-use serde_json::{Value, json};
+use quorate_responses::admin;
+use serde_json::json;
 
 use super::ClientArgs;
 use crate::failure::Failure;
-use crate::render::{list, show, table, text};
+use crate::render::{row, show, table};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
@@ -36,15 +37,11 @@ pub(crate) async fn run(command: QuotaCommand, client_args: &ClientArgs) -> Resu
         .client()?
         .call_quorate(operation, input)
         .await?;
-    show(client_args.output, &answer, |answer| {
-        let row = |quota: &Value| {
-            ["/name", "/used", "/value", "/default", "/counts"]
-                .map(|it| text(quota, it))
-                .to_vec()
-        };
+    show(client_args.output, &answer, |answer: &admin::QuotaList| {
+        let row = |it: &admin::Quota| row![it.name, it.used, it.value, it.default, it.counts];
         table(
             &["QUOTA", "USED", "LIMIT", "DEFAULT", "COUNTS"],
-            list(answer, "/quotas").iter().map(row),
+            answer.quotas.iter().map(row),
         )
     })
 }

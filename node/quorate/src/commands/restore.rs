@@ -15,7 +15,7 @@ use super::backup::{open, shown};
 use super::setup::Setup;
 use crate::failure::{Exit, Failure};
 use crate::outline::outline;
-use crate::render::{Format, show};
+use crate::render::{Format, show_text};
 
 const EFFECTS: &str = "This creates a new cluster. Nodes of the old one must not run beside it.\nAgents that connect to it stop the tasks that the backup lacks, and keep the others.\n";
 
@@ -53,9 +53,11 @@ pub(crate) fn run(args: &RestoreArgs, output: Format) -> Result<(), Failure> {
     };
     let mut told = shown(&restored.about, &restored.digest.to_string());
     told["restored"] = json!({"clusterId": restored.cluster_id, "nodeId": restored.node.node.0, "peerAddress": restored.node.peer_address});
-    show(output, &told, |told| {
-        format!("{}\n{EFFECTS}{next}", outline(told))
-    })
+    show_text(
+        output,
+        &told,
+        &format!("{}\n{EFFECTS}{next}", outline(&told)),
+    )
 }
 
 fn not_restored(exit: Exit) -> Failure {

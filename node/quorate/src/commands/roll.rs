@@ -5,13 +5,15 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use quorate_agent::Span;
 use quorate_client::Client;
-use serde_json::{Value, json};
+use quorate_responses::admin;
+use serde_json::json;
 use tokio::time::sleep;
 
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::id_prefix::Kind;
-use crate::render::{Format, list, print, short, show, text};
+use crate::render::{Format, print, row, short, show_text};
+use crate::response::Typed;
 
 const POLL: Duration = Duration::from_millis(500);
 
@@ -64,14 +66,20 @@ pub(crate) async fn run(client: &Client, args: &RollArgs, output: Format) -> Res
         None if args.stop => ("StopInstanceRoll", cluster.clone()),
         None => ("DescribeInstanceRoll", cluster.clone()),
     };
-    let (mut answer, mut last) = (client.call_quorate(operation, body).await?, String::new());
+    let (mut answer, mut last) = (
+        client
+            .call_quorate(operation, body)
+            .await?
+            .with_json::<admin::OneRoll>()?,
+        String::new(),
+    );
     loop {
-        let line = progress(&answer["roll"]);
+        let line = progress(&answer.roll);
         if output == Format::Table && line != last {
             print(&format!("{}\n", escape::value(&line)))?;
             last = line;
         }
-        if args.detach || has_ended(&answer["roll"]) {
+        if args.detach || has_ended(&answer.roll) {
             break;
         }
         sleep(POLL).await;
@@ -80,18 +88,18 @@ pub(crate) async fn run(client: &Client, args: &RollArgs, output: Format) -> Res
             .await
         {
             Err(error) if error.is_passing() => {}
-            other => answer = other?,
+            other => answer = other?.with_json()?,
         }
     }
-    let roll = &answer["roll"];
-    show(output, &answer, |_| {
-        text(roll, "/output")
-            .lines()
-            .map(|line| format!("  | {line}\n"))
-            .collect()
-    })?;
-    match text(roll, "/status").as_str() {
-        "FAILED" if !args.stop => Err(Failure::new(Exit::Failed, text(roll, "/reason"))
+    let roll = &answer.roll;
+    let printed: String = roll
+        .output
+        .lines()
+        .map(|line| format!("  | {line}\n"))
+        .collect();
+    show_text(output, &answer, &printed)?;
+    match roll.status.as_str() {
+        "FAILED" if !args.stop => Err(Failure::new(Exit::Failed, roll.reason.clone())
             .next("repair it, then run `quorate instance roll --resume`")),
         "STOPPED" if !args.stop => Err(Failure::new(Exit::Failed, "the roll was stopped")
             .next("`quorate instance roll --resume` continues")),
@@ -99,34 +107,29 @@ pub(crate) async fn run(client: &Client, args: &RollArgs, output: Format) -> Res
     }
 }
 
-fn has_ended(roll: &Value) -> bool {
-    roll["status"] != "IN_PROGRESS"
-        && list(roll, "/instances")
-            .iter()
-            .all(|one| one["phase"] == "FAILED")
+fn has_ended(roll: &admin::Roll) -> bool {
+    roll.status != "IN_PROGRESS" && roll.instances.iter().all(|one| one.phase == "FAILED")
 }
 
-fn progress(roll: &Value) -> String {
-    let instance = |one: &Value| {
-        let doing = match text(one, "/phase").as_str() {
-            "DRAINING" => format!("drains, {} tasks left", one["taskCount"]),
-            "RUNNING_HOOK" => format!("runs {}", text(roll, "/hook")),
+fn progress(roll: &admin::Roll) -> String {
+    let instance = |one: &admin::RollingInstance| {
+        let doing = match one.phase.as_str() {
+            "DRAINING" => format!("drains, {} tasks left", one.task_count),
+            "RUNNING_HOOK" => format!("runs {}", roll.hook),
             "RETURNING" => "is not back yet".to_owned(),
             "RESTORING" => "is active again".to_owned(),
             _ => "is not finished".to_owned(),
         };
-        let place = [text(one, "/hostname"), text(one, "/zone")].join(" ");
+        let place = row![one.hostname, one.zone].join(" ");
         format!(
             "; {} ({}) {doing}",
-            short(&text(one, "/containerInstanceArn")),
+            short(&one.container_instance_arn),
             place.trim()
         )
     };
-    let instances: String = list(roll, "/instances").iter().map(instance).collect();
+    let instances: String = roll.instances.iter().map(instance).collect();
     format!(
         "{}: {} of {} done{instances}",
-        text(roll, "/status"),
-        roll["doneCount"],
-        roll["totalCount"]
+        roll.status, roll.done_count, roll.total_count
     )
 }

@@ -4,11 +4,13 @@ use std::io::{self, IsTerminal as _, Read};
 
 use clap::Subcommand;
 use quorate_client::{Client, ClientError, client_token};
+use quorate_responses::{WithJson, secrets};
 use serde_json::{Value, json};
 
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
-use crate::render::{list, show, table, text, time};
+use crate::render::{row, show, table, time};
+use crate::response::Typed;
 
 /// Secrets Manager's limit.
 const VALUE_MAX_BYTES: u64 = 65_536;
@@ -47,9 +49,11 @@ pub(crate) async fn run(command: SecretCommand, client_args: &ClientArgs) -> Res
                 )));
             }
             let answer = set(&client, &name, &read_value(io::stdin())?).await?;
-            show(client_args.output, &answer, |answer| {
-                text(answer, "/ARN") + "\n"
-            })
+            show(
+                client_args.output,
+                &answer,
+                |answer: &secrets::GetSecretValueResponse| format!("{}\n", answer.arn),
+            )
         }
         SecretCommand::Ls => show(
             client_args.output,
@@ -59,9 +63,11 @@ pub(crate) async fn run(command: SecretCommand, client_args: &ClientArgs) -> Res
         SecretCommand::Rm { name, force } => {
             let body = json!({"SecretId": name, "ForceDeleteWithoutRecovery": force});
             let answer = client.call_secrets_manager("DeleteSecret", body).await?;
-            show(client_args.output, &answer, |answer| {
-                format!("deleted {}\n", text(answer, "/Name"))
-            })
+            show(
+                client_args.output,
+                &answer,
+                |answer: &secrets::DeleteSecretResponse| format!("deleted {}\n", answer.name),
+            )
         }
     }
 }
@@ -108,29 +114,28 @@ async fn set(client: &Client, name: &str, value: &str) -> Result<Value, ClientEr
     }
 }
 
-async fn all(client: &Client) -> Result<Vec<Value>, ClientError> {
+async fn all(client: &Client) -> Result<Vec<WithJson<secrets::SecretListEntry>>, ClientError> {
     let (mut secrets, mut body) = (Vec::new(), json!({}));
     loop {
-        let page = client.call_secrets_manager("ListSecrets", body).await?;
-        secrets.extend_from_slice(list(&page, "/SecretList"));
-        match page.get("NextToken") {
+        let page: secrets::ListSecretsResponse = client
+            .call_secrets_manager("ListSecrets", body)
+            .await?
+            .typed()?;
+        secrets.extend(page.secret_list);
+        match page.next_token {
             Some(token) => body = json!({ "NextToken": token }),
             None => return Ok(secrets),
         }
     }
 }
 
-fn secrets_table(answer: &Value) -> String {
-    let row = |secret: &Value| {
-        vec![
-            text(secret, "/Name"),
-            time(&secret["LastChangedDate"]),
-            text(secret, "/ARN"),
-        ]
+fn secrets_table(answer: &secrets::ListSecretsResponse) -> String {
+    let row = |secret: &WithJson<secrets::SecretListEntry>| {
+        row![secret.name, time(secret.last_changed_date), secret.arn,]
     };
     table(
         &["NAME", "CHANGED", "ARN"],
-        list(answer, "/SecretList").iter().map(row),
+        answer.secret_list.iter().map(row),
     )
 }
 

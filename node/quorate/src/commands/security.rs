@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_client::Client;
+use quorate_responses::{WithJson, admin};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
-use crate::render::{list, show, table, text, time};
+use crate::render::{row, show, show_text, table, time};
+use crate::response::Typed;
 
 const NODES_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(200);
@@ -41,23 +43,19 @@ pub(crate) struct SecureArgs {
 pub(crate) async fn run_ca(command: CaCommand, client_args: &ClientArgs) -> Result<(), Failure> {
     let client = client_args.access.client()?;
     if matches!(command, CaCommand::Show) {
-        return show(
-            client_args.output,
-            &describe(&client).await?["certificateAuthority"],
-            |ca| ca["bundle"].as_str().unwrap_or_default().to_owned(),
-        );
+        let ca = describe(&client).await?.value.certificate_authority;
+        return show_text(client_args.output, &ca, &ca.bundle);
     }
     rotate_ca(&client).await?;
-    show(
+    let ca = describe(&client).await?.value.certificate_authority;
+    show_text(
         client_args.output,
-        &describe(&client).await?["certificateAuthority"],
-        |ca| {
-            format!(
-                "The CA is now {}, and nodes refuse certificates of the old one.\n\
+        &ca,
+        &format!(
+            "The CA is now {}, and nodes refuse certificates of the old one.\n\
              next: give clients the new certificate (quorate ca show), and save a backup (quorate backup save)\n",
-                text(ca, "/fingerprint")
-            )
-        },
+            ca.fingerprint
+        ),
     )
 }
 
@@ -76,7 +74,7 @@ pub(crate) async fn run_key_file(
     let distribute =
         |adds_key| client.call_quorate("DistributeKeyFile", json!({"addsKey": adds_key}));
     // An interrupted rotation of the CA has a key that the old key file opens, so it is not the one that stays.
-    if describe(&client).await?["certificateAuthority"]["isRotating"] == true {
+    if describe(&client).await?.certificate_authority.is_rotating {
         rotate_ca(&client).await?;
     }
     let new = distribute(true).await?;
@@ -84,39 +82,50 @@ pub(crate) async fn run_key_file(
     distribute(false).await?;
     change(&client, "UseKey", new).await?;
     rotate_ca(&client).await?;
-    show(client_args.output, &describe(&client).await?, |security| {
-        format!(
-            "Secrets, access keys and encrypted backups are now written with the key {}, and the CA is {}. Sessions and unused join tokens have ended.\n\
+    show(
+        client_args.output,
+        &describe(&client).await?.json,
+        |security: &admin::Security| {
+            format!(
+                "Secrets, access keys and encrypted backups are now written with the key {}, and the CA is {}. Sessions and unused join tokens have ended.\n\
              next: copy the key file of a node to where you keep it, give clients the new certificate (quorate ca show), and save a backup.\n\
              Whoever has the old file can still read the access keys and secrets of before: replace those, check `quorate node ls`, and rotate once more.\n",
-            text(security, "/keyFile/fingerprint"),
-            text(security, "/certificateAuthority/fingerprint")
-        )
-    })
+                security.key_file.fingerprint, security.certificate_authority.fingerprint
+            )
+        },
+    )
 }
 
 pub(crate) async fn run_secure(args: &SecureArgs, client_args: &ClientArgs) -> Result<(), Failure> {
     let client = client_args.access.client()?;
-    let mut security = describe(&client).await?;
-    security["nodes"] = client.call_quorate("ListNodes", json!({})).await?["nodes"].take();
-    if security["isClosed"] == true {
-        return show(client_args.output, &security, |_| {
-            "The cluster already refuses plain HTTP and agents without a token.\n".to_owned()
-        });
+    let (security, nodes) = (describe(&client).await?, nodes(&client).await?);
+    let mut json = security.json.clone();
+    json["nodes"] = json!(nodes.nodes);
+    if security.is_closed {
+        return show_text(
+            client_args.output,
+            &json,
+            "The cluster already refuses plain HTTP and agents without a token.\n",
+        );
     }
+    let locked_out = locked_out(&security, &nodes);
     if !args.confirm {
-        return show(client_args.output, &security, |security| {
-            locked_out(security)
-                + "Nothing was changed. To close the cluster: quorate secure --confirm\n"
-        });
+        return show_text(
+            client_args.output,
+            &json,
+            &format!(
+                "{locked_out}Nothing was changed. To close the cluster: quorate secure --confirm\n"
+            ),
+        );
     }
-    if let Some(node) = list(&security, "/nodes")
+    if let Some(node) = nodes
+        .nodes
         .iter()
-        .find(|node| node["requiresNodeTls"] != true)
+        .find(|node| node.requires_node_tls != Some(true))
     {
         let what = format!(
             "node {} is down, or does not authenticate the other nodes yet",
-            node["nodeId"]
+            node.node_id
         );
         return Err(Failure::new(Exit::Failed, what)
             .next("start and upgrade every node, and give all the same key file"));
@@ -127,49 +136,61 @@ pub(crate) async fn run_secure(args: &SecureArgs, client_args: &ClientArgs) -> R
             json!({"confirm": true, "force": args.force}),
         )
         .await?;
-    security["isClosed"] = true.into();
-    show(client_args.output, &security, |security| {
-        locked_out(security) + "The cluster now refuses plain HTTP and agents without a token.\n"
-    })
+    json["isClosed"] = true.into();
+    show_text(
+        client_args.output,
+        &json,
+        &format!("{locked_out}The cluster now refuses plain HTTP and agents without a token.\n"),
+    )
 }
 
-/// What `quorate status` says of a cluster that is not closed. `nodes` is the answer of ListNodes.
-pub(crate) fn warnings(security: &Value, nodes: &Value) -> String {
+/// What `quorate status` says of a cluster that is not closed.
+pub(crate) fn warnings(security: Option<&admin::Security>, nodes: &admin::NodeList) -> String {
     let mut lines = String::new();
-    if security["isClosed"] == false {
-        let count = list(security, "/instancesWithoutToken").len();
+    if let Some(security) = security.filter(|it| !it.is_closed) {
+        let count = security.instances_without_token.len();
         lines += &format!(
             "\nwarning: this cluster accepts plain HTTP, and agents without a token ({count} now); see `quorate secure`\n"
         );
     }
-    if list(nodes, "/nodes")
+    if nodes
+        .nodes
         .iter()
-        .any(|node| node["requiresNodeTls"] == false)
+        .any(|node| node.requires_node_tls == Some(false))
     {
         lines += "warning: nodes are accepted without TLS until all of them are upgraded and have the same key file\n";
     }
     lines
 }
 
-pub(crate) async fn describe(client: &Client) -> Result<Value, Failure> {
-    Ok(client.call_quorate("DescribeSecurity", json!({})).await?)
+pub(crate) async fn describe(client: &Client) -> Result<WithJson<admin::Security>, Failure> {
+    Ok(client
+        .call_quorate("DescribeSecurity", json!({}))
+        .await?
+        .with_json()?)
+}
+
+async fn nodes(client: &Client) -> Result<admin::NodeList, Failure> {
+    Ok(client.call_quorate("ListNodes", json!({})).await?.typed()?)
 }
 
 /// Makes a change, and waits until every node has it on disk.
 async fn change(client: &Client, operation: &str, input: Value) -> Result<(), Failure> {
-    let revision = client.call_quorate(operation, input).await?["revision"].as_u64();
+    let admin::SecurityRevision { revision } =
+        client.call_quorate(operation, input).await?.typed()?;
     let deadline = Instant::now() + NODES_TIMEOUT;
     loop {
-        let nodes = client.call_quorate("ListNodes", json!({})).await?;
-        match list(&nodes, "/nodes")
+        let nodes = nodes(client).await?;
+        match nodes
+            .nodes
             .iter()
-            .find(|node| node["securityRevision"].as_u64() < revision)
+            .find(|node| node.security_revision < Some(revision))
         {
             None => return Ok(()),
             Some(node) if Instant::now() > deadline => {
                 return Err(Failure::new(
                     Exit::WaitTimedOut,
-                    format!("node {} has not stored the new CA", node["nodeId"]),
+                    format!("node {} has not stored the new CA", node.node_id),
                 )
                 .next("bring it back or remove it, and run the command again"));
             }
@@ -178,7 +199,7 @@ async fn change(client: &Client, operation: &str, input: Value) -> Result<(), Fa
     }
 }
 
-fn locked_out(security: &Value) -> String {
+fn locked_out(security: &admin::Security, nodes: &admin::NodeList) -> String {
     let section = |title: &str, heads: &[&str], rows: Vec<Vec<String>>| {
         if rows.is_empty() {
             format!("{title}: none.\n\n")
@@ -186,32 +207,19 @@ fn locked_out(security: &Value) -> String {
             format!("{title}:\n{}\n", table(heads, rows.into_iter()))
         }
     };
-    let agent = |one: &Value| {
-        ["/containerInstanceArn", "/hostname", "/agentConnected"]
-            .map(|pointer| text(one, pointer))
-            .to_vec()
+    let agent = |it: &admin::InstanceWithoutToken| {
+        row![it.container_instance_arn, it.hostname, it.agent_connected]
     };
-    let callers = list(security, "/nodes").iter().flat_map(|node| {
-        let row = |one: &Value| {
-            vec![
-                text(one, "/principal"),
-                text(one, "/source"),
-                text(node, "/nodeId"),
-                time(&one["lastCallAt"]),
-            ]
-        };
-        list(node, "/plainHttpCallers")
+    let callers = nodes.nodes.iter().flat_map(|node| {
+        node.plain_http_callers
             .iter()
-            .map(row)
-            .collect::<Vec<_>>()
+            .flatten()
+            .map(|it| row![it.principal, it.source, node.node_id, time(it.last_call_at)])
     });
     section(
         "Agents without a token (run `quorate join` on each; it keeps its tasks)",
         &["INSTANCE", "HOST", "CONNECTED"],
-        list(security, "/instancesWithoutToken")
-            .iter()
-            .map(agent)
-            .collect(),
+        security.instances_without_token.iter().map(agent).collect(),
     ) + &section(
         "Callers over plain HTTP in the last day (they need https:// and `quorate ca show`)",
         &["PRINCIPAL", "SOURCE", "NODE", "LAST CALL"],

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::{Args, FromArgMatches};
 use quorate_pki::{JoinToken, MachineRole};
+use quorate_responses::admin;
 use quorate_server::{Config, FIRST_ACCESS_KEY, FIRST_TOKENS, ServerError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -380,7 +381,7 @@ async fn announce(config: Config, running: String) -> Result<(), Failure> {
         loop {
             let tokens = fs::read(&tokens_file)
                 .ok()
-                .and_then(|bytes| serde_json::from_slice::<Value>(&bytes).ok());
+                .and_then(|bytes| serde_json::from_slice::<FirstTokens>(&bytes).ok());
             match tokens.filter(|_| key_file.exists() || !config.access_key.is_empty()) {
                 Some(tokens) => return tokens,
                 None => sleep(POLL).await,
@@ -408,8 +409,8 @@ async fn announce(config: Config, running: String) -> Result<(), Failure> {
     };
     print(&format!(
         "This machine is node 1 of a new cluster.\n{running}\n\n{}\n{}\n{}\n{access}",
-        join_line(&tokens["node"]),
-        join_line(&tokens["agent"]),
+        join_line(&tokens.node),
+        join_line(&tokens.agent),
         backup_advice(&config)
     ))?;
     Ok(fs::remove_file(tokens_file)?)
@@ -476,4 +477,11 @@ pub(crate) async fn join_as_agent(token: JoinToken, args: AgentArgs) -> Result<(
     } else {
         agent::serve(Given::here(&args, setup.file)).await
     }
+}
+
+/// The file in which the first node leaves its join tokens.
+#[derive(serde::Deserialize)]
+struct FirstTokens {
+    node: admin::JoinToken,
+    agent: admin::JoinToken,
 }

@@ -1,13 +1,14 @@
 //! `quorate token`: the tokens with which machines join.
 
 use clap::{Subcommand, ValueEnum};
+use quorate_responses::admin;
 use quorate_server::config::Span;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::ClientArgs;
 use crate::failure::Failure;
-use crate::render::{list, show, table, text, time};
+use crate::render::{row, show, table, time};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
@@ -49,7 +50,8 @@ pub(crate) enum Role {
 }
 
 pub(crate) async fn run(command: TokenCommand, client_args: &ClientArgs) -> Result<(), Failure> {
-    let (operation, input, render): (_, _, fn(&Value) -> String) = match command {
+    let (client, output) = (client_args.access.client()?, client_args.output);
+    match command {
         TokenCommand::Create {
             role,
             cluster,
@@ -57,64 +59,63 @@ pub(crate) async fn run(command: TokenCommand, client_args: &ClientArgs) -> Resu
             ttl,
             uses,
             ingress,
-        } => (
-            "CreateJoinToken",
-            json!({"role": role, "cluster": cluster, "replaces": replaces, "ttlSeconds": ttl.duration().as_secs(), "uses": uses, "ingress": ingress.then_some(true)}),
-            join_line,
-        ),
-        TokenCommand::Ls => ("ListJoinTokens", json!({}), |answer| {
-            tokens_table(list(answer, "/tokens"))
-        }),
+        } => {
+            let input = json!({"role": role, "cluster": cluster, "replaces": replaces, "ttlSeconds": ttl.duration().as_secs(), "uses": uses, "ingress": ingress.then_some(true)});
+            show(
+                output,
+                &client.call_quorate("CreateJoinToken", input).await?,
+                join_line,
+            )
+        }
+        TokenCommand::Ls => {
+            let listed = client.call_quorate("ListJoinTokens", json!({})).await?;
+            show(output, &listed, |all: &admin::JoinTokenList| {
+                tokens_table(&all.tokens)
+            })
+        }
         TokenCommand::Revoke { token } => {
             let id = token
                 .parse::<quorate_pki::JoinToken>()
                 .map_or(token, |whole| whole.id);
-            ("RevokeJoinToken", json!({"tokenId": id}), |one| {
+            let revoked = client
+                .call_quorate("RevokeJoinToken", json!({"tokenId": id}))
+                .await?;
+            show(output, &revoked, |one| {
                 tokens_table(std::slice::from_ref(one))
             })
         }
-    };
-    show(
-        client_args.output,
-        &client_args
-            .access
-            .client()?
-            .call_quorate(operation, input)
-            .await?,
-        render,
-    )
+    }
 }
 
 /// A comment and a command, for a shell.
-pub(crate) fn join_line(token: &Value) -> String {
-    let becomes = match token["cluster"].as_str() {
+pub(crate) fn join_line(token: &admin::JoinToken) -> String {
+    let becomes = match &token.cluster {
         Some(cluster) => format!("an agent of the cluster {cluster}"),
         None => "a node".to_owned(),
     };
-    let times = if token["uses"] == 1 {
+    let times = if token.uses == 1 {
         "once".to_owned()
     } else {
-        format!("{} times", token["uses"])
+        format!("{} times", token.uses)
     };
     format!(
         "# Run as root to make a machine {becomes}. Works {times}, until {}.\nquorate join {}\n",
-        time(&token["expiresAt"]),
-        text(token, "/token")
+        time(token.expires_at),
+        token.token
     )
 }
 
-fn tokens_table(tokens: &[Value]) -> String {
-    let row = |token: &Value| {
-        let texts =
-            ["/tokenId", "/role", "/cluster", "/status"].map(|pointer| text(token, pointer));
-        texts
-            .into_iter()
-            .chain([
-                format!("{}/{}", token["used"], token["uses"]),
-                time(&token["expiresAt"]),
-                text(token, "/createdBy"),
-            ])
-            .collect()
+fn tokens_table(tokens: &[admin::JoinToken]) -> String {
+    let row = |token: &admin::JoinToken| {
+        row![
+            token.token_id,
+            token.role,
+            token.cluster,
+            token.status,
+            format!("{}/{}", token.used, token.uses),
+            time(token.expires_at),
+            token.created_by
+        ]
     };
     table(
         &[

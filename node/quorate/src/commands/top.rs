@@ -5,11 +5,13 @@ use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use serde_json::{Value, json};
+use quorate_responses::{admin, ecs};
+use serde_json::json;
 
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
-use crate::render::{Format, list, print_over, show, table, text};
+use crate::render::{Format, print_over, show, table};
+use crate::response::Typed;
 
 const REFRESH: Duration = Duration::from_secs(2);
 /// Rows of each table when all three are shown.
@@ -42,20 +44,19 @@ pub(crate) async fn run(args: &TopArgs, client_args: &ClientArgs) -> Result<(), 
     let (client, mut shown_lines) = (client_args.access.client()?, 0);
     let service = match &args.service {
         Some(name) => {
-            let found = client
+            let mut found: ecs::DescribeServicesResponse = client
                 .call(
                     "DescribeServices",
                     json!({"cluster": args.cluster, "services": [name]}),
                 )
-                .await?;
-            found
-                .pointer("/services/0/serviceName")
-                .cloned()
-                .ok_or_else(|| {
-                    Failure::new(Exit::NotFound, format!("there is no service {name}"))
-                })?
+                .await?
+                .typed()?;
+            let service = found.services.pop().ok_or_else(|| {
+                Failure::new(Exit::NotFound, format!("there is no service {name}"))
+            })?;
+            Some(service.value.service_name)
         }
-        None => Value::Null,
+        None => None,
     };
     let is_live = !args.once && client_args.output == Format::Table && io::stdout().is_terminal();
     loop {
@@ -66,7 +67,7 @@ pub(crate) async fn run(args: &TopArgs, client_args: &ClientArgs) -> Result<(), 
             )
             .await
         {
-            Ok(usage) if is_live => render(&usage, args.by),
+            Ok(usage) if is_live => render(&usage.typed()?, args.by),
             Err(error) if shown_lines > 0 && error.is_passing() => format!("retrying: {error}\n"),
             usage => return show(client_args.output, &usage?, |usage| render(usage, args.by)),
         };
@@ -88,8 +89,8 @@ pub(crate) async fn run(args: &TopArgs, client_args: &ClientArgs) -> Result<(), 
     }
 }
 
-fn render(usage: &Value, by: Option<By>) -> String {
-    if list(usage, "/instances").is_empty() {
+fn render(usage: &admin::Usage, by: Option<By>) -> String {
+    if usage.instances.is_empty() {
         return "no agent of this cluster has reported its use in the last 15 seconds\n".to_owned();
     }
     by.map_or_else(
@@ -103,58 +104,54 @@ fn render(usage: &Value, by: Option<By>) -> String {
 }
 
 /// The busiest first. Percentages are of what tasks reserve, and for an instance of what it offers.
-fn table_by(usage: &Value, by: By, rows: usize) -> String {
-    let (heads, key) = match by {
-        By::Service => (["SERVICE", "TASKS"], "/serviceName"),
-        By::Task => (["TASK", "SERVICE"], "/taskId"),
-        By::Instance => (["INSTANCE", "HOST"], "/instanceId"),
+fn table_by(usage: &admin::Usage, by: By, rows: usize) -> String {
+    let (heads, key): (_, fn(&admin::TaskUsage) -> &String) = match by {
+        By::Service => (["SERVICE", "TASKS"], |task| &task.service_name),
+        By::Task => (["TASK", "SERVICE"], |task| &task.task_id),
+        By::Instance => (["INSTANCE", "HOST"], |task| &task.instance_id),
     };
-    let instances = list(usage, "/instances")
+    let instances = usage
+        .instances
         .iter()
         .filter(|_| matches!(by, By::Instance));
-    let instances: BTreeMap<String, &Value> = instances.map(|one| (text(one, key), one)).collect();
-    let mut groups: BTreeMap<String, Vec<&Value>> = instances
-        .keys()
-        .map(|id| (id.clone(), Vec::new()))
-        .collect();
-    list(usage, "/tasks")
+    let instances: BTreeMap<_, _> = instances.map(|one| (&one.instance_id, one)).collect();
+    let mut groups: BTreeMap<_, _> = instances.keys().map(|id| (*id, Vec::new())).collect();
+    usage
+        .tasks
         .iter()
-        .for_each(|task| groups.entry(text(task, key)).or_default().push(task));
-    let number = |value: &Value| value.as_f64().unwrap_or(0.0);
-    let row = |(name, tasks): (String, Vec<&Value>)| {
-        let sum = |member: &str| {
-            tasks
-                .iter()
-                .fold(0.0, |sum, task| sum + number(&task[member]))
-        };
-        let (cpu, memory_mib, count) = (
-            sum("cpuUnits"),
-            sum("memoryBytes") / MIB,
-            tasks.len() as f64,
+        .for_each(|task| groups.entry(key(task)).or_default().push(task));
+    let row = |(name, tasks): (&String, Vec<&admin::TaskUsage>)| {
+        let sum =
+            |of: fn(&admin::TaskUsage) -> f64| tasks.iter().fold(0.0, |sum, task| sum + of(task));
+        let (cpu, memory_mib) = (
+            sum(|it| it.cpu_units),
+            sum(|it| it.memory_bytes as f64) / MIB,
         );
-        let (second, cpu_percent, memory_percent) = match (by, instances.get(&name)) {
-            (_, Some(one)) => (
-                text(one, "/hostname"),
-                100.0 * cpu / number(&one["registeredCpu"]),
-                100.0 * memory_mib / number(&one["registeredMemory"]),
+        let mean = |of| sum(of) / tasks.len() as f64;
+        let (second, cpu_percent, memory_percent) = match instances.get(name) {
+            Some(one) => (
+                one.hostname.clone(),
+                100.0 * cpu / one.registered_cpu as f64,
+                100.0 * memory_mib / one.registered_memory as f64,
             ),
-            (By::Task, _) => (
-                text(tasks[0], "/serviceName"),
-                sum("cpuUtilization"),
-                sum("memoryUtilization"),
-            ),
-            _ => (
-                count.to_string(),
-                sum("cpuUtilization") / count,
-                sum("memoryUtilization") / count,
+            None => (
+                match by {
+                    By::Task => tasks[0].service_name.clone(),
+                    _ => tasks.len().to_string(),
+                },
+                mean(|it| it.cpu_utilization),
+                mean(|it| it.memory_utilization),
             ),
         };
-        let [received, sent] = ["receivedBytesPerSecond", "sentBytesPerSecond"]
-            .map(|member| format!("{:.1}KiB/s", sum(member) / 1024.0));
+        let [received, sent] = [
+            sum(|it| it.received_bytes_per_second),
+            sum(|it| it.sent_bytes_per_second),
+        ]
+        .map(|rate| format!("{:.1}KiB/s", rate / 1024.0));
         (
             cpu,
             vec![
-                name,
+                name.clone(),
                 second,
                 format!("{:.2}", cpu / 1024.0),
                 format!("{cpu_percent:.0}%"),

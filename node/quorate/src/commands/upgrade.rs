@@ -1,11 +1,12 @@
 //! `quorate upgrade`: the way to a new version of the program on all nodes.
 
 use clap::Subcommand;
-use serde_json::{Value, json};
+use quorate_responses::admin;
+use serde_json::json;
 
 use super::ClientArgs;
 use crate::failure::Failure;
-use crate::render::{list, rows, show, table, text};
+use crate::render::{row, show, table};
 
 /// What can be done about upgrades.
 #[derive(Debug, Subcommand)]
@@ -22,7 +23,7 @@ pub(crate) async fn run(command: UpgradeCommand, client_args: &ClientArgs) -> Re
                 .client()?
                 .call_quorate("DescribeUpgrade", json!({}))
                 .await?;
-            show(client_args.output, &plan, |plan| {
+            show(client_args.output, &plan, |plan: &admin::UpgradePlan| {
                 format!(
                     "{}\n{}{}",
                     nodes_table(plan),
@@ -34,18 +35,18 @@ pub(crate) async fn run(command: UpgradeCommand, client_args: &ClientArgs) -> Re
     }
 }
 
-fn nodes_table(plan: &Value) -> String {
-    let restart = list(plan, "/restart");
-    let row = |node: &Value| {
-        let id = &node["nodeId"];
+fn nodes_table(plan: &admin::UpgradePlan) -> String {
+    let restart = &plan.restart;
+    let row = |node: &admin::NodeVersion| {
+        let id = &node.node_id;
         let turn = restart.iter().position(|next| next == id);
-        let is_true = |member: &str| node[member] == json!(true);
-        vec![
-            text(id, ""),
-            text(node, "/version"),
-            text(node, "/knowsStateVersion"),
-            if is_true("isLeader") { "yes" } else { "no" }.to_owned(),
-            if is_true("reachable") { "yes" } else { "no" }.to_owned(),
+
+        row![
+            id,
+            node.version,
+            node.knows_state_version,
+            if node.is_leader { "yes" } else { "no" },
+            if node.reachable { "yes" } else { "no" },
             turn.map_or_else(String::new, |turn| (turn + 1).to_string()),
         ]
     };
@@ -57,20 +58,17 @@ fn nodes_table(plan: &Value) -> String {
         "REACHABLE",
         "RESTART",
     ];
-    table(&heads, list(plan, "/nodes").iter().map(row))
+    table(&heads, plan.nodes.iter().map(row))
 }
 
 /// The version comes last: scripts take every line that ends in a number for a node.
-fn agents(plan: &Value) -> String {
-    let versions = list(plan, "/agents");
+fn agents(plan: &admin::UpgradePlan) -> String {
+    let versions = &plan.agents;
     if versions.is_empty() {
         return String::new();
     }
-    let is_current = |agents: &Value| {
-        list(plan, "/nodes")
-            .iter()
-            .all(|node| node["version"] == agents["version"])
-    };
+    let is_current =
+        |agents: &admin::AgentVersion| plan.nodes.iter().all(|node| node.version == agents.version);
     let next = match versions.iter().all(is_current) {
         true => "All agents run the nodes' version. Upgrade them after the nodes:",
         false => "Once all nodes run the new version, upgrade the agents that do not:",
@@ -84,26 +82,20 @@ fn agents(plan: &Value) -> String {
                 "WITH UPDATE HOOK",
                 "AGENT VERSION"
             ],
-            rows(
-                versions,
-                &[
-                    "/count",
-                    "/connectedCount",
-                    "/withUpdateHookCount",
-                    "/version"
-                ]
-            )
+            versions.iter().map(|it| row![
+                it.count,
+                it.connected_count,
+                it.with_update_hook_count,
+                it.version
+            ])
         )
     )
 }
 
 /// Explains the table, and the next step.
-fn explanation(plan: &Value) -> String {
-    let (now, possible) = (
-        text(plan, "/stateVersion"),
-        text(plan, "/possibleStateVersion"),
-    );
-    let held_back_by = list(plan, "/heldBackBy");
+fn explanation(plan: &admin::UpgradePlan) -> String {
+    let (now, possible) = (plan.state_version, plan.possible_state_version);
+    let held_back_by = &plan.held_back_by;
     let state = if now == possible {
         format!("The cluster's state has version {now}, the newest that any node knows.")
     } else if held_back_by.is_empty() {
@@ -115,17 +107,17 @@ fn explanation(plan: &Value) -> String {
             run_of(held_back_by)
         )
     };
-    let down = list(plan, "/nodes").iter();
-    let down: Vec<Value> = down
-        .filter(|node| node["reachable"] != json!(true))
-        .map(|node| node["nodeId"].clone())
+    let down = plan.nodes.iter();
+    let down: Vec<u64> = down
+        .filter(|node| !node.reachable)
+        .map(|node| node.node_id)
         .collect();
     let next = if !down.is_empty() {
         format!(
             "First bring back {}: stop no other node before.",
             names(&down)
         )
-    } else if plan["isUnderWay"] == json!(true) {
+    } else if plan.is_under_way {
         "Restart the others with the newest program, one at a time in this order.".to_owned()
     } else {
         "All run the same. To upgrade, restart them with the new program, one at a time in this order.".to_owned()
@@ -135,7 +127,7 @@ fn explanation(plan: &Value) -> String {
     )
 }
 
-fn run_of(nodes: &[Value]) -> String {
+fn run_of(nodes: &[u64]) -> String {
     format!(
         "{} {}",
         names(nodes),
@@ -143,7 +135,7 @@ fn run_of(nodes: &[Value]) -> String {
     )
 }
 
-fn names(nodes: &[Value]) -> String {
+fn names(nodes: &[u64]) -> String {
     let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
     match ids.split_last() {
         Some((last, [])) => format!("node {last}"),
@@ -155,8 +147,9 @@ fn names(nodes: &[Value]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::response::example;
 
-    fn node(id: u64, knows: u64) -> Value {
+    fn node(id: u64, knows: u64) -> serde_json::Value {
         json!({"nodeId": id, "version": format!("0.{knows}.0"), "knowsStateVersion": knows, "isLeader": id == 1, "reachable": true})
     }
 
@@ -172,22 +165,22 @@ NODE  VERSION  KNOWS STATE  LEADS  REACHABLE  RESTART
 2     0.2.0    2            no     yes        -
 3     0.1.0    1            no     yes        1
 ";
-        assert_eq!(nodes_table(&plan), expected);
-        let words = explanation(&plan);
+        assert_eq!(nodes_table(&example(plan.clone())), expected);
+        let words = explanation(&example(plan.clone()));
         assert!(
             words.contains("gets version 2 when nodes 1 and 3 run a program that knows it"),
             "{words}"
         );
         assert!(words.contains("Restart the others"), "{words}");
         plan["nodes"][2]["reachable"] = json!(false);
-        assert!(explanation(&plan).contains("First bring back node 3:"));
+        assert!(explanation(&example(plan.clone())).contains("First bring back node 3:"));
     }
 
     #[test]
     fn a_cluster_of_one_program_can_be_upgraded() {
         let plan = json!({"stateVersion": 1, "possibleStateVersion": 1, "heldBackBy": [], "isUnderWay": false, "restart": [2, 1],
             "nodes": [node(1, 1), node(2, 1)]});
-        let words = explanation(&plan);
+        let words = explanation(&example(plan));
         assert!(words.starts_with("The cluster's state has version 1, the newest that any node knows.\nAll run the same."), "{words}");
     }
 }

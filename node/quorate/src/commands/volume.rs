@@ -2,12 +2,13 @@
 
 use clap::{Args, Subcommand};
 use quorate_client::Client;
+use quorate_responses::admin;
 use serde_json::{Value, json};
 
 use super::ClientArgs;
 use crate::failure::Failure;
 use crate::id_prefix::Kind;
-use crate::render::{list, short, show, table, text, time};
+use crate::render::{row, short, show, table, time};
 
 /// What can be done with sticky volumes.
 #[derive(Debug, Subcommand)]
@@ -73,7 +74,9 @@ impl CopyArgs {
 
 pub(crate) async fn run(command: VolumeCommand, client_args: &ClientArgs) -> Result<(), Failure> {
     let client = client_args.access.client()?;
-    let instance = |answer: &Value| short(&text(answer, "/containerInstanceArn")).to_owned();
+    let instance = |answer: &admin::VolumeHolder| {
+        short(answer.container_instance_arn.as_deref().unwrap_or_default()).to_owned()
+    };
     match command {
         VolumeCommand::Ls { cluster } => {
             let answer = client
@@ -112,21 +115,25 @@ pub(crate) async fn run(command: VolumeCommand, client_args: &ClientArgs) -> Res
         }
         VolumeCommand::Delete(copy) => {
             let answer = copy.call(&client, "DeleteVolumeCopy", false).await?;
-            show(client_args.output, &answer, |answer| {
-                let (name, instance) = (&copy.name, instance(answer));
-                match (
-                    answer["instanceStatus"].as_str(),
-                    answer["agentConnected"] == true,
-                ) {
-                    (Some("INACTIVE"), _) => format!(
-                        "{instance} is deregistered, so only the record of its copy of {name} was removed\n"
-                    ),
-                    (_, true) => format!("{instance} is deleting its copy of {name}\n"),
-                    (_, false) => format!(
-                        "{instance} will delete its copy of {name} when its agent is back\n"
-                    ),
-                }
-            })
+            show(
+                client_args.output,
+                &answer,
+                |answer: &admin::VolumeHolder| {
+                    let (name, instance) = (&copy.name, instance(answer));
+                    match (
+                        answer.instance_status.as_deref(),
+                        answer.agent_connected == Some(true),
+                    ) {
+                        (Some("INACTIVE"), _) => format!(
+                            "{instance} is deregistered, so only the record of its copy of {name} was removed\n"
+                        ),
+                        (_, true) => format!("{instance} is deleting its copy of {name}\n"),
+                        (_, false) => format!(
+                            "{instance} will delete its copy of {name} when its agent is back\n"
+                        ),
+                    }
+                },
+            )
         }
     }
 }
@@ -141,33 +148,33 @@ fn consequence(force: bool) -> &'static str {
 }
 
 /// Nodes of older releases list only the volumes.
-fn copies_table(answer: &Value) -> String {
-    let row = |copy: &Value| {
-        let is_it = |volume: &&Value| {
-            ["name", "containerInstanceArn", "generation"]
-                .iter()
-                .all(|key| volume[key] == copy[key])
-        };
-        let volume = list(answer, "/volumes")
+fn copies_table(answer: &admin::VolumeList) -> String {
+    let row = |copy: &admin::VolumeCopy| {
+        let at = &copy.location;
+        let volumes = answer
+            .volumes
             .iter()
-            .find(is_it)
-            .unwrap_or(&Value::Null);
-        let tasks = list(volume, "/taskArns")
-            .iter()
-            .filter_map(Value::as_str)
-            .map(short);
-        vec![
-            text(copy, "/name"),
-            text(copy, "/generation"),
-            text(copy, "/status"),
-            short(&text(copy, "/containerInstanceArn")).to_owned(),
-            text(copy, "/hostname"),
-            text(copy, "/instanceStatus"),
-            text(copy, "/agentConnected"),
-            text(copy, "/dockerVolume"),
-            copy["sizeBytes"].as_u64().map(size).unwrap_or_default(),
-            time(&copy["lastUsedAt"]),
-            tasks.collect::<Vec<_>>().join(","),
+            .filter(|admin::Volume { location, .. }| {
+                location.name == at.name
+                    && location.container_instance_arn == at.container_instance_arn
+                    && location.generation == at.generation
+            });
+        let tasks: Vec<&str> = volumes
+            .flat_map(|one| &one.task_arns)
+            .map(|arn| short(arn))
+            .collect();
+        row![
+            at.name,
+            at.generation,
+            copy.status,
+            short(&at.container_instance_arn),
+            at.hostname,
+            at.instance_status,
+            at.agent_connected,
+            copy.docker_volume,
+            copy.size_bytes.map(size),
+            time(copy.last_used_at),
+            tasks.join(",")
         ]
     };
     let heads = [
@@ -183,14 +190,14 @@ fn copies_table(answer: &Value) -> String {
         "LAST USED",
         "TASKS",
     ];
-    let rows = list(
-        answer,
-        if answer["copies"].is_null() {
-            "/volumes"
-        } else {
-            "/copies"
-        },
-    );
+    let of_volume = |one: &admin::Volume| admin::VolumeCopy {
+        location: one.location.clone(),
+        ..Default::default()
+    };
+    let rows = answer
+        .copies
+        .clone()
+        .unwrap_or_else(|| answer.volumes.iter().map(of_volume).collect());
     table(&heads, rows.iter().map(row))
 }
 

@@ -3,12 +3,14 @@
 use clap::Args;
 use quorate_client::Client;
 use quorate_presentation::placement::strategy_scores;
-use serde_json::{Value, json};
+use quorate_responses::{admin, ecs};
+use serde_json::json;
 
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::id_prefix::Kind;
-use crate::render::{list, short, show, table, text};
+use crate::render::{row, short, show, table};
+use crate::response::Typed;
 
 #[derive(Args, Debug)]
 pub(crate) struct WhyArgs {
@@ -60,7 +62,11 @@ async fn subject(client: &Client, args: &WhyArgs) -> Result<String, Failure> {
             json!({"cluster": args.cluster, "services": [args.what]}),
         )
         .await?;
-    if list(&found, "/services").is_empty() {
+    if found
+        .typed::<ecs::DescribeServicesResponse>()?
+        .services
+        .is_empty()
+    {
         return Kind::Task
             .complete_one(client, &args.cluster, &args.what)
             .await;
@@ -75,65 +81,60 @@ fn is_task(text: &str) -> bool {
 }
 
 /// The subject, a row for each instance, the chosen one, and notes.
-fn explanation(answer: &Value) -> String {
+fn explanation(answer: &admin::Placement) -> String {
     let mut out = head(answer);
     out.push_str(&rules(answer));
     out.push_str(&instances_table(answer));
-    let chosen = &answer["chosen"];
-    if !chosen.is_null() {
+    if let Some(chosen) = &answer.chosen {
         let mut line = format!(
             "best: {}, {}",
-            short(&text(chosen, "/containerInstanceArn")),
-            text(chosen, "/reason")
+            short(&chosen.container_instance_arn),
+            chosen.reason
         );
-        let over = text(chosen, "/over");
-        if !over.is_empty() {
-            line.push_str(&format!(" than {}", short(&over)));
+        if let Some(over) = &chosen.over {
+            line.push_str(&format!(" than {}", short(over)));
         }
         out.push_str(&format!("{line}\n"));
     }
-    for pointer in ["/notes", "/blocked"] {
-        for note in list(answer, pointer).iter().filter_map(Value::as_str) {
-            out.push_str(&format!("note: {note}\n"));
-        }
+    for note in answer.notes.iter().chain(answer.blocked.iter().flatten()) {
+        out.push_str(&format!("note: {note}\n"));
     }
-    for event in list(answer, "/events") {
-        out.push_str(&format!("event: {}\n", text(event, "/message")));
+    for event in answer.events.iter().flatten() {
+        out.push_str(&format!("event: {}\n", event.message));
     }
     out
 }
 
-fn head(answer: &Value) -> String {
-    let definition = text(answer, "/taskDefinitionArn");
-    let definition = short(&definition);
-    let task = text(answer, "/taskArn");
-    if task.is_empty() {
-        let part = |pointer| text(answer, pointer);
+fn head(answer: &admin::Placement) -> String {
+    let definition = short(&answer.task_definition_arn);
+    if answer.task_arn.is_empty() {
+        let [wanted, running, pending, missing] = [
+            answer.desired_count,
+            answer.running_count,
+            answer.pending_count,
+            answer.missing_count,
+        ]
+        .map(Option::unwrap_or_default);
         return format!(
-            "the next task of service {} ({definition}): {} wanted, {} running, {} pending, {} missing\n",
-            short(&part("/serviceArn")),
-            part("/desiredCount"),
-            part("/runningCount"),
-            part("/pendingCount"),
-            part("/missingCount"),
+            "the next task of service {} ({definition}): {wanted} wanted, {running} running, {pending} pending, {missing} missing\n",
+            short(&answer.service_arn)
         );
     }
-    let instance = text(answer, "/containerInstanceArn");
     format!(
         "task {} ({definition}) is on {}\n",
-        short(&task),
-        short(&instance)
+        short(&answer.task_arn),
+        short(&answer.container_instance_arn)
     )
 }
 
-fn rules(answer: &Value) -> String {
+fn rules(answer: &admin::Placement) -> String {
     let mut out = String::new();
-    for (name, pointer) in [
-        ("constraints", "/rules/constraints"),
-        ("strategies", "/rules/strategies"),
+    let rules = answer.rules.clone().unwrap_or_default();
+    for (name, all) in [
+        ("constraints", rules.constraints),
+        ("strategies", rules.strategies),
     ] {
-        let all = list(answer, pointer).iter().filter_map(Value::as_str);
-        let all = all.collect::<Vec<_>>().join(", ");
+        let all = all.join(", ");
         if !all.is_empty() {
             out.push_str(&format!("{name}: {all}\n"));
         }
@@ -142,23 +143,23 @@ fn rules(answer: &Value) -> String {
 }
 
 /// In the order in which they come: the best first. A score stands in the order in which it is compared.
-fn instances_table(answer: &Value) -> String {
-    let best = text(answer, "/chosen/containerInstanceArn");
-    let row = |instance: &Value| {
-        let arn = text(instance, "/containerInstanceArn");
-        let result = match instance["fits"].as_bool() {
-            Some(true) if arn == best => "best".to_owned(),
-            Some(true) => "fits".to_owned(),
-            _ => text(instance, "/reason"),
+fn instances_table(answer: &admin::Placement) -> String {
+    let best = answer.chosen.as_ref().map(|it| &it.container_instance_arn);
+    let row = |instance: &admin::Candidate| {
+        let (arn, score) = (&instance.container_instance_arn, instance.score.as_ref());
+        let result = match instance.fits {
+            true if Some(arn) == best => "best",
+            true => "fits",
+            false => &instance.reason,
         };
-        vec![
-            short(&arn).to_owned(),
+        row![
+            short(arn),
             result,
             strategy_scores(instance),
-            text(instance, "/score/groupTasks"),
-            text(instance, "/score/memoryLeft"),
-            text(instance, "/score/cpuLeft"),
-            text(instance, "/detail"),
+            score.map(|it| it.group_tasks),
+            score.map(|it| it.memory_left),
+            score.map(|it| it.cpu_left),
+            instance.detail
         ]
     };
     let heads = [
@@ -170,12 +171,13 @@ fn instances_table(answer: &Value) -> String {
         "CPU LEFT",
         "DETAIL",
     ];
-    table(&heads, list(answer, "/containerInstances").iter().map(row))
+    table(&heads, answer.container_instances.iter().flatten().map(row))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::response::example;
 
     #[test]
     fn a_task_is_known_by_its_form() {
@@ -217,6 +219,6 @@ mi-2      fits       1 in its zone  1            800          924       -
 mi-3      ATTRIBUTE  -              -            -            -         The container instance lacks the attribute gpu.
 best: mi-1, better by spread(attribute:zone) than mi-2
 ";
-        assert_eq!(explanation(&answer), expected);
+        assert_eq!(explanation(&example(answer)), expected);
     }
 }

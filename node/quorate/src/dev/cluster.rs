@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use quorate_client::{Client, ClientConfig, ClientError, TaskStatus};
+use quorate_responses::{admin, ecs};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::defaults;
 use super::layout::Layout;
-use crate::commands::{cluster, instance, status};
+use crate::commands::{cluster, instance};
 use crate::failure::Failure;
-use crate::render::{list, text};
+use crate::response::{Typed, list_all};
 
 /// The cluster that agents join and tasks run in.
 pub(crate) const CLUSTER: &str = "default";
@@ -59,11 +60,10 @@ pub(crate) async fn agent_token(client: &Client, layout: &Layout) -> Result<Stri
     })
     .await?;
     // Most systems resolve every name under `localhost` to loopback.
-    if client
+    let balancing = client
         .call_quorate("DescribeLoadBalancing", json!({}))
-        .await?["domain"]
-        == "elb.internal"
-    {
+        .await?;
+    if balancing.typed::<admin::LoadBalancing>()?.domain == "elb.internal" {
         until(async || {
             Ok(client
                 .call_quorate("ConfigureLoadBalancing", json!({"domain": "elb.localhost"}))
@@ -72,14 +72,15 @@ pub(crate) async fn agent_token(client: &Client, layout: &Layout) -> Result<Stri
         })
         .await?;
     }
-    Ok(text(&made, "/token"))
+    Ok(made.typed::<admin::JoinToken>()?.token)
 }
 
-async fn until_nodes(client: &Client, layout: &Layout) -> Result<Value, Failure> {
+async fn until_nodes(client: &Client, layout: &Layout) -> Result<admin::NodeList, Failure> {
     until(async || {
         Ok(client
             .call_quorate("ListNodes", json!({}))
             .await
+            .and_then(Value::typed)
             .ok()
             .filter(|nodes| all_there(nodes, layout)))
     })
@@ -87,13 +88,17 @@ async fn until_nodes(client: &Client, layout: &Layout) -> Result<Value, Failure>
 }
 
 /// Waits until every node and agent is there, and returns the nodes.
-pub(crate) async fn until_ready(client: &Client, layout: &Layout) -> Result<Value, Failure> {
+pub(crate) async fn until_ready(
+    client: &Client,
+    layout: &Layout,
+) -> Result<admin::NodeList, Failure> {
     let nodes = until_nodes(client, layout).await?;
     until(async || {
         let instances = instance::describe_all(client, CLUSTER).await?;
-        let connected = list(&instances, "/containerInstances")
+        let connected = instances
+            .container_instances
             .iter()
-            .filter(|one| one["agentConnected"] == json!(true))
+            .filter(|one| one.agent_connected)
             .count();
         Ok((connected >= layout.agents.len()).then_some(()))
     })
@@ -103,10 +108,13 @@ pub(crate) async fn until_ready(client: &Client, layout: &Layout) -> Result<Valu
 
 /// Whether tasks get addresses and names, or what is missing for that.
 pub(crate) async fn describe_network(client: &Client) -> Result<String, Failure> {
-    let network = client.call_quorate("DescribeNetwork", json!({})).await?;
-    let instances = list(&network, "/instances");
-    Ok(match instances.iter().find(|one| one["subnet"].is_null()) {
-        Some(one) => format!("off: {}", text(one, "/problem")),
+    let network: admin::Network = client
+        .call_quorate("DescribeNetwork", json!({}))
+        .await?
+        .typed()?;
+    let instances = &network.instances;
+    Ok(match instances.iter().find(|one| one.subnet.is_none()) {
+        Some(one) => format!("off: {}", one.problem.as_deref().unwrap_or_default()),
         None if instances.is_empty() => "off: there is no agent".to_owned(),
         None => "on: awsvpc tasks get addresses, and every service is SERVICE.default.internal"
             .to_owned(),
@@ -115,10 +123,11 @@ pub(crate) async fn describe_network(client: &Client) -> Result<String, Failure>
 
 /// Creates the cluster if it is missing, and attaches FARGATE, which deployment tools launch by default, unless its providers were set.
 async fn make_default(client: &Client) -> Result<(), Failure> {
-    let made = client
+    let made: ecs::CreateClusterResponse = client
         .call("CreateCluster", json!({"clusterName": CLUSTER}))
-        .await?;
-    if list(&made, "/cluster/capacityProviders").is_empty() {
+        .await?
+        .typed()?;
+    if made.cluster.capacity_providers.is_empty() {
         let capacity = json!({
             "cluster": CLUSTER, "capacityProviders": ["FARGATE", "FARGATE_SPOT"], "defaultCapacityProviderStrategy": [],
         });
@@ -127,12 +136,9 @@ async fn make_default(client: &Client) -> Result<(), Failure> {
     Ok(())
 }
 
-fn all_there(nodes: &Value, layout: &Layout) -> bool {
-    let reachable = list(nodes, "/nodes")
-        .iter()
-        .filter(|node| node["reachable"] == json!(true))
-        .count();
-    status::leader(nodes).is_some() && reachable == layout.nodes.len()
+fn all_there(nodes: &admin::NodeList, layout: &Layout) -> bool {
+    let reachable = nodes.nodes.iter().filter(|node| node.reachable).count();
+    nodes.leader().is_some() && reachable == layout.nodes.len()
 }
 
 /// Asks until there is an answer; the caller sets the limit.
@@ -151,22 +157,17 @@ pub(super) async fn until<T>(
 pub(crate) async fn stop_tasks(client: &Client) -> Result<usize, Failure> {
     let clusters = cluster::describe_all(client).await?;
     let mut stopped = 0;
-    for cluster in list(&clusters, "/clusters")
+    for cluster in clusters
+        .clusters
         .iter()
-        .map(|cluster| text(cluster, "/clusterName"))
+        .map(|cluster| &cluster.cluster_name)
     {
-        let tasks = client
-            .paginate("ListTasks", json!({"cluster": cluster}), "taskArns")
-            .await?;
-        let tasks: Vec<String> = tasks
-            .iter()
-            .filter_map(|arn| arn.as_str().map(str::to_owned))
-            .collect();
+        let tasks = list_all(client, "ListTasks", json!({"cluster": cluster}), "taskArns").await?;
         for task in &tasks {
-            stop(client, &cluster, task).await?;
+            stop(client, cluster, task).await?;
         }
         client
-            .wait_tasks(&cluster, &tasks, TaskStatus::Stopped, STOP_LIMIT)
+            .wait_tasks(cluster, &tasks, TaskStatus::Stopped, STOP_LIMIT)
             .await?;
         stopped += tasks.len();
     }

@@ -1,15 +1,14 @@
 //! What `quorate dev` prints once it serves: the addresses, and commands to try.
 
-use std::path::Path;
+use quorate_responses::admin;
 
-use serde_json::Value;
+use std::path::Path;
 
 use super::child::Kept;
 use super::defaults;
 use super::layout::Layout;
 use super::runtime::Chosen;
-use crate::commands::status;
-use crate::render::{table, text};
+use crate::render::table;
 
 /// Everything there is to say.
 pub(crate) struct Report<'a> {
@@ -17,7 +16,7 @@ pub(crate) struct Report<'a> {
     pub(crate) nodes: &'a [Kept],
     pub(crate) agents: &'a [Kept],
     /// The answer of ListNodes.
-    pub(crate) members: &'a Value,
+    pub(crate) members: &'a admin::NodeList,
     pub(crate) chosen: &'a Chosen,
     pub(crate) network: &'a str,
     pub(crate) data: &'a str,
@@ -29,13 +28,11 @@ pub(crate) struct Report<'a> {
 impl Report<'_> {
     /// The tables, the runtime, and three things to try.
     pub(crate) fn render(&self) -> String {
-        let leader = status::leader(self.members)
-            .map(|node| text(node, "/nodeId"))
-            .unwrap_or_default();
+        let leader = self.members.leader().map(|node| node.node_id);
         let mut leader_pid = None;
         let mut node_rows = Vec::new();
         for (number, (node, kept)) in (1..).zip(self.layout.nodes.iter().zip(self.nodes)) {
-            let (leads, pid) = (number.to_string() == leader, kept.pid());
+            let (leads, pid) = (Some(number) == leader, kept.pid());
             leader_pid = if leads { pid } else { leader_pid };
             node_rows.push(vec![
                 node.member.name.clone(),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_client::{Client, TaskStatus, client_token};
+use quorate_responses::{ecs, elbv2};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -11,7 +12,7 @@ use super::cluster::until;
 use crate::commands::lb::{elb, provision};
 use crate::failure::{Exit, Failure};
 use crate::render::short;
-use crate::render::{list, text};
+use crate::response::{Typed, list_all};
 
 /// The family of the sample's definition.
 pub(crate) const FAMILY: &str = "quorate-sample";
@@ -28,18 +29,14 @@ pub(crate) const CONTAINER_PORT: u16 = 8080;
 const START_LIMIT: Duration = Duration::from_secs(60);
 
 /// Starts the tasks unless they run, and returns them once they do.
-pub(crate) async fn run(client: &Client) -> Result<Vec<Value>, Failure> {
-    let running = client
-        .paginate(
-            "ListTasks",
-            json!({"cluster": CLUSTER, "family": FAMILY}),
-            "taskArns",
-        )
-        .await?;
-    let mut tasks: Vec<String> = running
-        .iter()
-        .filter_map(|arn| arn.as_str().map(str::to_owned))
-        .collect();
+pub(crate) async fn run(client: &Client) -> Result<Vec<ecs::Task>, Failure> {
+    let mut tasks = list_all(
+        client,
+        "ListTasks",
+        json!({"cluster": CLUSTER, "family": FAMILY}),
+        "taskArns",
+    )
+    .await?;
     if tasks.is_empty() {
         client.call("RegisterTaskDefinition", definition()).await?;
         tasks = start(client).await?;
@@ -47,16 +44,20 @@ pub(crate) async fn run(client: &Client) -> Result<Vec<Value>, Failure> {
     let tasks = client
         .wait_tasks(CLUSTER, &tasks, TaskStatus::Running, START_LIMIT)
         .await?;
-    Ok(tasks)
+    Ok(Value::from(tasks).typed()?)
 }
 
 /// Puts the tasks behind the shared load balancer, and returns its URL once one of them is healthy there.
-pub(crate) async fn expose(client: &Client, tasks: &[Value], port: u16) -> Result<String, Failure> {
+pub(crate) async fn expose(
+    client: &Client,
+    tasks: &[ecs::Task],
+    port: u16,
+) -> Result<String, Failure> {
     let group = provision::group(client, FAMILY, "instance", CONTAINER_PORT, None).await?;
     let listener =
         provision::listener(client, &provision::balancer(client).await?, port, None).await?;
     provision::route(client, &listener, None, &group).await?;
-    let target = |task: &Value| json!({"Id": short(&text(task, "/containerInstanceArn")), "Port": task["containers"][0]["networkBindings"][0]["hostPort"]});
+    let target = |task: &ecs::Task| json!({"Id": short(&task.container_instance_arn), "Port": host_ports(task).next()});
     let targets: Vec<Value> = tasks.iter().map(target).collect();
     let described = async || {
         elb(
@@ -64,11 +65,14 @@ pub(crate) async fn expose(client: &Client, tasks: &[Value], port: u16) -> Resul
             "DescribeTargetHealth",
             json!({"TargetGroupArn": group}),
         )
-        .await
+        .await?
+        .typed::<elbv2::DescribeTargetHealthOutput>()
     };
-    let earlier: Vec<Value> = list(&described().await?, "/TargetHealthDescriptions")
+    let earlier: Vec<Value> = described()
+        .await?
+        .target_health_descriptions
         .iter()
-        .map(|one| one["Target"].clone())
+        .map(|one| one.target.json.clone())
         .filter(|one| !targets.contains(one))
         .collect();
     elb(
@@ -84,9 +88,11 @@ pub(crate) async fn expose(client: &Client, tasks: &[Value], port: u16) -> Resul
     )
     .await?;
     let healthy = until(async || {
-        Ok(list(&described().await?, "/TargetHealthDescriptions")
+        Ok(described()
+            .await?
+            .target_health_descriptions
             .iter()
-            .any(|one| one["TargetHealth"]["State"] == "healthy")
+            .any(|one| one.target_health.state == "healthy")
             .then_some(()))
     });
     let late = |_| {
@@ -103,17 +109,19 @@ async fn start(client: &Client) -> Result<Vec<String>, Failure> {
     let ask = json!({
         "cluster": CLUSTER, "taskDefinition": FAMILY, "count": TASKS, "startedBy": "quorate dev", "enableExecuteCommand": true, "clientToken": client_token(),
     });
-    let answer = client
+    let answer: ecs::DescribeTasksResponse = client
         .call_until("RunTask", ask, Instant::now() + START_LIMIT)
-        .await?;
-    match list(&answer, "/failures") {
-        [] => Ok(list(&answer, "/tasks")
+        .await?
+        .typed()?;
+    match &answer.failures[..] {
+        [] => Ok(answer
+            .tasks
             .iter()
-            .map(|task| text(task, "/taskArn"))
+            .map(|task| task.task_arn.clone())
             .collect()),
         [first, ..] => Err(Failure::new(
             Exit::Failed,
-            format!("the sample was not placed: {}", text(first, "/reason")),
+            format!("the sample was not placed: {}", first.reason),
         )),
     }
 }
@@ -134,11 +142,13 @@ fn definition() -> Value {
     })
 }
 
-pub(crate) fn urls(task: &Value) -> Vec<String> {
-    let bindings = list(task, "/containers")
-        .iter()
-        .flat_map(|container| list(container, "/networkBindings"));
-    bindings
-        .map(|binding| format!("http://127.0.0.1:{}", text(binding, "/hostPort")))
+pub(crate) fn urls(task: &ecs::Task) -> Vec<String> {
+    host_ports(task)
+        .map(|port| format!("http://127.0.0.1:{port}"))
         .collect()
+}
+
+fn host_ports(task: &ecs::Task) -> impl Iterator<Item = i64> {
+    let bindings = task.containers.iter().flat_map(|one| &one.network_bindings);
+    bindings.map(|binding| binding.host_port)
 }

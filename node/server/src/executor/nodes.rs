@@ -14,8 +14,7 @@ use quorate_core::node_health::{NodeHealth, health_issues};
 use quorate_proto::peer::relay_client::RelayClient;
 use quorate_proto::peer::{StatusReply, StatusRequest};
 use quorate_raft::{Consensus, Member};
-use serde::Serialize;
-use serde_json::{Value, json};
+use quorate_responses::admin;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -25,51 +24,6 @@ use super::Executor;
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// A digest that takes longer is left out, so that a node with a large state still answers in time.
 const DIGEST_WAIT: Duration = Duration::from_secs(1);
-
-#[derive(Serialize)]
-struct Answer {
-    nodes: Vec<NodeJson>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct NodeJson {
-    node_id: u64,
-    peer_address: String,
-    api_address: String,
-    /// Whether it counts when a majority is needed; the others learn.
-    votes: bool,
-    reachable: bool,
-    #[serde(flatten)]
-    said: Option<NodeReportJson>,
-}
-
-/// A node's own status report.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct NodeReportJson {
-    role: String,
-    term: u64,
-    /// The end of its log.
-    last_index: u64,
-    applied_index: u64,
-    /// How far its state is behind the leader's, in entries of the log.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    lag: Option<u64>,
-    disk_bytes: u64,
-    /// Seconds since 1970.
-    started_at: f64,
-    digest: String,
-    version: String,
-    /// What makes it a bad leader.
-    ailments: Vec<String>,
-    /// The revision of the security settings on its disk.
-    security_revision: u64,
-    requires_node_tls: bool,
-    plain_http_callers: Vec<Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    backup: Option<Value>,
-}
 
 /// ListNodes: all members by id.
 pub(crate) async fn list(executor: &Executor, without_digest: bool, deadline: Instant) -> Bytes {
@@ -85,15 +39,17 @@ pub(crate) async fn list(executor: &Executor, without_digest: bool, deadline: In
             let votes = voters.contains(&member.node);
             node(member, votes, said, issues)
         });
-    let mut nodes: Vec<NodeJson> = nodes.collect();
-    let leaders = nodes.iter().filter_map(|node| node.said.as_ref());
-    let leaders = leaders.filter(|said| said.role == "LEADER");
-    let end = leaders.max_by_key(|said| said.term);
-    if let Some(end) = end.map(|leader| leader.applied_index) {
-        let said = nodes.iter_mut().filter_map(|node| node.said.as_mut());
-        said.for_each(|said| said.lag = Some(end.saturating_sub(said.applied_index)));
+    let mut nodes: Vec<admin::Node> = nodes.collect();
+    let leaders = nodes.iter().filter(|node| node.has_role("LEADER"));
+    let end = leaders
+        .max_by_key(|node| node.term)
+        .and_then(|leader| leader.applied_index);
+    for node in &mut nodes {
+        node.lag = end
+            .zip(node.applied_index)
+            .map(|(end, own)| end.saturating_sub(own));
     }
-    json_body(&Answer { nodes })
+    json_body(&admin::NodeList { nodes })
 }
 
 /// All members, for the list of what needs attention.
@@ -118,10 +74,10 @@ pub(super) async fn reports(executor: &Executor, deadline: Instant) -> Vec<NodeR
 
 /// What makes each node a bad leader. All were asked at one moment.
 fn issues(executor: &Executor, nodes: &[(Member, Option<StatusReply>)]) -> Vec<Vec<String>> {
-    let all: Vec<NodeHealth> = nodes.iter().filter_map(|(_, said)| vitals(said)).collect();
+    let all: Vec<NodeHealth> = nodes.iter().filter_map(|(_, said)| health(said)).collect();
     let voters = executor.consensus.status().voters.len();
     let of = |(_, said): &(Member, _)| {
-        let issues = vitals(said).map(|own| health_issues(&own, &all, voters));
+        let issues = health(said).map(|own| health_issues(&own, &all, voters));
         issues.iter().flatten().map(ToString::to_string).collect()
     };
     nodes.iter().map(of).collect()
@@ -241,7 +197,7 @@ async fn ask(
 }
 
 /// How a node is, by what it says; programs of before there was such a thing do not say what time it is.
-fn vitals(said: &Option<StatusReply>) -> Option<NodeHealth> {
+fn health(said: &Option<StatusReply>) -> Option<NodeHealth> {
     let said = said.as_ref().filter(|said| said.wall_ms > 0)?;
     Some(NodeHealth {
         node: NodeId(said.node),
@@ -251,29 +207,48 @@ fn vitals(said: &Option<StatusReply>) -> Option<NodeHealth> {
     })
 }
 
-fn node(member: Member, votes: bool, said: Option<StatusReply>, ailments: Vec<String>) -> NodeJson {
-    NodeJson {
+fn node(
+    member: Member,
+    votes: bool,
+    status: Option<StatusReply>,
+    issues: Vec<String>,
+) -> admin::Node {
+    let known = admin::Node {
         node_id: member.node.0,
         peer_address: member.peer_address,
         api_address: member.api_address,
         votes,
-        reachable: said.is_some(),
-        said: said.map(|reply| NodeReportJson {
-            role: reply.role,
-            term: reply.term,
-            last_index: reply.last_index,
-            applied_index: reply.applied_index,
-            lag: None,
-            disk_bytes: reply.disk_bytes,
-            started_at: reply.started_at_ms as f64 / 1000.0,
-            digest: reply.digest,
-            version: reply.version,
-            ailments,
-            security_revision: reply.security_revision,
-            requires_node_tls: reply.requires_node_tls,
-            backup: reply.backup.map(|one| json!({"directory": one.directory, "checkedAt": (one.checked_at_ms > 0).then_some(one.checked_at_ms as f64 / 1000.0), "error": one.error})),
-            plain_http_callers: reply.plain_callers.iter().map(|one| json!({"principal": one.principal, "source": one.source, "lastCallAt": one.at_ms as f64 / 1000.0})).collect(),
+        reachable: status.is_some(),
+        ..admin::Node::default()
+    };
+    let Some(reply) = status else { return known };
+    let callers = reply
+        .plain_callers
+        .into_iter()
+        .map(|one| admin::PlainHttpCaller {
+            principal: one.principal,
+            source: one.source,
+            last_call_at: one.at_ms as f64 / 1000.0,
+        });
+    admin::Node {
+        role: Some(reply.role),
+        term: Some(reply.term),
+        last_index: Some(reply.last_index),
+        applied_index: Some(reply.applied_index),
+        disk_bytes: Some(reply.disk_bytes),
+        started_at: Some(reply.started_at_ms as f64 / 1000.0),
+        digest: Some(reply.digest),
+        version: Some(reply.version),
+        ailments: Some(issues),
+        security_revision: Some(reply.security_revision),
+        requires_node_tls: Some(reply.requires_node_tls),
+        backup: reply.backup.map(|one| admin::NodeBackup {
+            directory: one.directory,
+            checked_at: (one.checked_at_ms > 0).then_some(one.checked_at_ms as f64 / 1000.0),
+            error: one.error,
         }),
+        plain_http_callers: Some(callers.collect()),
+        ..known
     }
 }
 

@@ -7,64 +7,27 @@ use bytes::Bytes;
 use quorate_api::fleet::hooks;
 use quorate_api::json_body;
 use quorate_core::StateVersion;
-use quorate_core::ids::NodeId;
 use quorate_core::state::{InstanceStatus, State};
 use quorate_core::upgrade::{Runs, plan};
 use quorate_proto::peer::StatusRequest;
-use serde::Serialize;
+use quorate_responses::admin;
 use tokio::time::Instant;
 
 use super::nodes;
 
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Answer {
-    /// What nodes may write now.
-    state_version: StateVersion,
-    /// What they could write if all ran the newest program that is there.
-    possible_state_version: StateVersion,
-    /// The nodes that do not know that version.
-    held_back_by: Vec<NodeId>,
-    /// Whether some run a newer program than others.
-    is_under_way: bool,
-    /// The nodes that are still to be restarted, in order.
-    restart: Vec<NodeId>,
-    nodes: Vec<NodeJson>,
-    agents: Vec<AgentsJson>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct NodeJson {
-    node_id: NodeId,
-    version: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    knows_state_version: Option<StateVersion>,
-    is_leader: bool,
-    reachable: bool,
-}
-
-/// The agents of one version, in all clusters.
-#[derive(Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct AgentsJson {
-    version: String,
-    count: usize,
-    connected_count: usize,
-    with_update_hook_count: usize,
-}
-
-fn agents(state: &State) -> Vec<AgentsJson> {
+fn agents(state: &State) -> Vec<admin::AgentVersion> {
     let mut versions = BTreeMap::new();
     for instance in state
         .instances()
         .filter(|one| one.status != InstanceStatus::Inactive)
     {
         let version = &instance.version.agent_version;
-        let agents = versions.entry(version).or_insert_with(|| AgentsJson {
-            version: version.clone(),
-            ..AgentsJson::default()
-        });
+        let agents = versions
+            .entry(version)
+            .or_insert_with(|| admin::AgentVersion {
+                version: version.clone(),
+                ..admin::AgentVersion::default()
+            });
         agents.count += 1;
         agents.connected_count += usize::from(instance.connected);
         agents.with_update_hook_count += usize::from(hooks::can_update(instance));
@@ -106,22 +69,22 @@ pub(crate) async fn describe(executor: &super::Executor, deadline: Instant) -> B
         })
         .collect();
     let plan = plan(state.version(), &members);
-    json_body(&Answer {
-        state_version: state.version(),
-        possible_state_version: plan.possible,
-        held_back_by: plan.held_back_by,
+    json_body(&admin::UpgradePlan {
+        state_version: state.version().0,
+        possible_state_version: plan.possible.0,
+        held_back_by: plan.held_back_by.iter().map(|node| node.0).collect(),
         is_under_way: plan.is_under_way,
-        restart: plan.restart,
+        restart: plan.restart.iter().map(|node| node.0).collect(),
         nodes: members.into_iter().map(shown).collect(),
         agents: agents(&state),
     })
 }
 
-fn shown(runs: Runs) -> NodeJson {
-    NodeJson {
-        node_id: runs.node,
+fn shown(runs: Runs) -> admin::NodeVersion {
+    admin::NodeVersion {
+        node_id: runs.node.0,
         version: runs.program,
-        knows_state_version: runs.knows,
+        knows_state_version: runs.knows.map(|version| version.0),
         is_leader: runs.is_leader,
         reachable: runs.is_reachable,
     }

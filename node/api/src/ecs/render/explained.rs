@@ -3,37 +3,43 @@
 use quorate_core::ids::ClusterName;
 use quorate_core::placement::{Advantage, Refused, Row, Rules, Score, Strategy, Winner};
 use quorate_core::{ArnScope, Explained};
-use serde_json::{Value, json};
+use quorate_responses::admin;
 
 use crate::ecs::refusals;
 
+const AVOIDED: &str =
+    "It is chosen last: it is impaired, or a task of this revision failed to start there.";
+
 /// The rules in words.
-pub(crate) fn rules(rules: &Rules) -> Value {
+pub(crate) fn rules(rules: &Rules) -> admin::PlacementRules {
     let constraints: Vec<String> = rules.constraints.iter().map(ToString::to_string).collect();
     let strategies: Vec<String> = rules.strategies.iter().map(ToString::to_string).collect();
-    json!({"constraints": constraints, "strategies": strategies})
+    admin::PlacementRules {
+        constraints,
+        strategies,
+    }
 }
 
 /// A row for each instance: those that take the task, the best first, then the others.
-pub(crate) fn rows(arn_scope: &ArnScope, cluster: &ClusterName, why: &Explained) -> Vec<Value> {
+pub(crate) fn rows(
+    arn_scope: &ArnScope,
+    cluster: &ClusterName,
+    why: &Explained,
+) -> Vec<admin::Candidate> {
     let rows = why.why.rows.iter();
     rows.map(|one| row(arn_scope, cluster, &why.rules, one))
         .collect()
 }
 
-fn row(arn_scope: &ArnScope, cluster: &ClusterName, rules: &Rules, row: &Row) -> Value {
+fn row(arn_scope: &ArnScope, cluster: &ClusterName, rules: &Rules, row: &Row) -> admin::Candidate {
     match &row.verdict {
-        Ok(score) => {
-            let mut shown = json!({
-                "containerInstanceArn": arn_scope.instance(cluster, row.instance),
-                "fits": true,
-                "score": of_score(rules, score),
-            });
-            if score.is_avoided {
-                shown["detail"] = "It is chosen last: it is impaired, or a task of this revision failed to start there.".into();
-            }
-            shown
-        }
+        Ok(score) => admin::Candidate {
+            container_instance_arn: arn_scope.instance(cluster, row.instance),
+            fits: true,
+            score: Some(of_score(rules, score)),
+            reason: String::new(),
+            detail: score.is_avoided.then(|| AVOIDED.to_owned()),
+        },
         Err(why) => refused(
             arn_scope,
             cluster,
@@ -46,46 +52,53 @@ fn row(arn_scope: &ArnScope, cluster: &ClusterName, rules: &Rules, row: &Row) ->
 }
 
 /// An instance that does not take it.
-pub(crate) fn refused(arn_scope: &ArnScope, cluster: &ClusterName, refused: &Refused) -> Value {
+pub(crate) fn refused(
+    arn_scope: &ArnScope,
+    cluster: &ClusterName,
+    refused: &Refused,
+) -> admin::Candidate {
     let failure = refusals::failure(refused, cluster, arn_scope);
-    let mut shown = json!({
-        "containerInstanceArn": failure.arn,
-        "fits": false,
-        "reason": failure.reason,
-    });
-    if let Some(detail) = failure.detail {
-        shown["detail"] = detail.into();
+    admin::Candidate {
+        container_instance_arn: failure.arn,
+        fits: false,
+        score: None,
+        reason: failure.reason.to_string(),
+        detail: failure.detail,
     }
-    shown
 }
 
 /// In the order in which it is compared.
-fn of_score(rules: &Rules, score: &Score) -> Value {
-    let of = |(strategy, value): (&Strategy, &u64)| json!({"strategy": strategy.to_string(), "value": value});
-    let strategies = rules.strategies.iter().zip(&score.by_strategy).map(of);
-    json!({
-        "strategies": strategies.collect::<Vec<_>>(),
-        "groupTasks": score.same_group,
-        "memoryLeft": score.memory_mib_free_after.0,
-        "cpuLeft": score.cpu_units_free_after.0,
-    })
+fn of_score(rules: &Rules, score: &Score) -> admin::Score {
+    let of = |(strategy, value): (&Strategy, &u64)| admin::StrategyScore {
+        strategy: strategy.to_string(),
+        value: *value,
+    };
+    admin::Score {
+        strategies: rules
+            .strategies
+            .iter()
+            .zip(&score.by_strategy)
+            .map(of)
+            .collect(),
+        group_tasks: score.same_group.into(),
+        memory_left: score.memory_mib_free_after.0,
+        cpu_left: score.cpu_units_free_after.0,
+    }
 }
 
-/// Who wins by what over whom; `null` if nobody takes it.
-pub(crate) fn choice(arn_scope: &ArnScope, cluster: &ClusterName, why: &Explained) -> Value {
-    let Some(winner) = &why.why.winner else {
-        return Value::Null;
-    };
-    let over = winner.over.map(|next| arn_scope.instance(cluster, next));
-    let mut shown = json!({
-        "containerInstanceArn": arn_scope.instance(cluster, winner.instance),
-        "by": by(winner),
-        "reason": reason(&why.rules, winner),
-    });
-    if let Some(over) = over {
-        shown["over"] = over.into();
-    }
-    shown
+/// Who wins by what over whom, if any instance takes it.
+pub(crate) fn choice(
+    arn_scope: &ArnScope,
+    cluster: &ClusterName,
+    why: &Explained,
+) -> Option<admin::Choice> {
+    let winner = why.why.winner.as_ref()?;
+    Some(admin::Choice {
+        container_instance_arn: arn_scope.instance(cluster, winner.instance),
+        by: by(winner).to_owned(),
+        reason: reason(&why.rules, winner),
+        over: winner.over.map(|next| arn_scope.instance(cluster, next)),
+    })
 }
 
 fn by(winner: &Winner) -> &'static str {

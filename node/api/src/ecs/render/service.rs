@@ -255,7 +255,7 @@ pub(crate) fn event(event: &ServiceEvent) -> EventJson<'_> {
 }
 
 /// The same for an event wherever and whenever it is shown.
-fn event_id(event: &ServiceEvent) -> String {
+pub(crate) fn event_id(event: &ServiceEvent) -> String {
     let mut hash = Sha256::new();
     hash.update(event.service.to_string());
     hash.update(event.at.0.to_be_bytes());

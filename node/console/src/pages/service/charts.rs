@@ -1,7 +1,7 @@
 //! A service's CPU, memory and request charts.
 
 use maud::{Markup, html};
-use quorate_presentation::{list, text};
+use quorate_responses::{WithJson, cloudwatch, ecs, elbv2};
 use serde_json::{Value, json};
 
 use crate::api::call;
@@ -16,7 +16,7 @@ const RANGES: [(&str, &str, f64); 3] = [
     ("24h", "24 h", 86_400.0),
 ];
 
-pub(super) async fn card(cx: &Context, service: &Value) -> Markup {
+pub(super) async fn card(cx: &Context, service: &ecs::Service) -> Markup {
     let span_s = RANGES
         .iter()
         .find(|range| range.0 == cx.param("range"))
@@ -34,7 +34,7 @@ pub(super) async fn card(cx: &Context, service: &Value) -> Markup {
         period_s,
     };
     let query = |id: &str, namespace, name, dimensions: &Value, statistic| json!({"Id": id, "MetricStat": {"Metric": {"Namespace": namespace, "MetricName": name, "Dimensions": dimensions}, "Period": period_s as u32, "Stat": statistic}});
-    let of_service = json!([{"Name": "ClusterName", "Value": cx.cluster}, {"Name": "ServiceName", "Value": service["serviceName"]}]);
+    let of_service = json!([{"Name": "ClusterName", "Value": cx.cluster}, {"Name": "ServiceName", "Value": service.service_name}]);
     let mut queries = vec![
         query("cpu", "AWS/ECS", "CPUUtilization", &of_service, "Average"),
         query(
@@ -80,46 +80,35 @@ pub(super) async fn card(cx: &Context, service: &Value) -> Markup {
 }
 
 /// The dimensions of each pair of a target group of the service and its balancer.
-async fn routes(cx: &Context, service: &Value) -> Vec<Value> {
+async fn routes(cx: &Context, service: &ecs::Service) -> Vec<Value> {
     let arns = super::target_groups(service);
     if arns.is_empty() {
         return Vec::new();
     }
-    let groups = cx
+    let groups: elbv2::DescribeTargetGroupsOutput = cx
         .read_if_allowed(elb(
             "DescribeTargetGroups",
             json!({"TargetGroupArns": arns}),
         ))
         .await
         .unwrap_or_default();
-    let dimensions = |group: &Value| {
-        let (balancer, group) = (
-            text(group, "/LoadBalancerArns/0"),
-            text(group, "/TargetGroupArn"),
-        );
+    let dimensions = |group: &WithJson<elbv2::TargetGroup>| {
+        let (balancer, group) = (group.load_balancer_arns.first()?, &group.target_group_arn);
         Some(
             json!([{"Name": "LoadBalancer", "Value": balancer.split_once(":loadbalancer/")?.1}, {"Name": "TargetGroup", "Value": group.rsplit(':').next()}]),
         )
     };
-    list(&groups, "/TargetGroups")
-        .iter()
-        .filter_map(dimensions)
-        .collect()
+    groups.target_groups.iter().filter_map(dimensions).collect()
 }
 
 /// The sum of the results whose ids start with `prefix`, in time order.
-fn points(data: &Value, prefix: &str) -> Vec<(f64, f64)> {
-    let results = list(data, "/MetricDataResults")
+fn points(data: &cloudwatch::GetMetricDataOutput, prefix: &str) -> Vec<(f64, f64)> {
+    let results = data
+        .metric_data_results
         .iter()
-        .filter(|result| text(result, "/Id").starts_with(prefix));
-    let pairs = results.flat_map(|result| {
-        list(result, "/Timestamps")
-            .iter()
-            .zip(list(result, "/Values"))
-    });
-    let mut all: Vec<(f64, f64)> = pairs
-        .filter_map(|(time, value)| time.as_f64().zip(value.as_f64()))
-        .collect();
+        .filter(|result| result.id.starts_with(prefix));
+    let pairs = results.flat_map(|result| result.timestamps.iter().zip(&result.values));
+    let mut all: Vec<(f64, f64)> = pairs.map(|(time, value)| (*time, *value)).collect();
     all.sort_by(|a, b| a.0.total_cmp(&b.0));
     all.chunk_by(|a, b| a.0 == b.0)
         .map(|same| (same[0].0, same.iter().map(|point| point.1).sum()))

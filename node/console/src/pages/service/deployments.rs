@@ -2,128 +2,133 @@
 
 use maud::{Markup, html};
 use quorate_presentation::cause::Cause;
-use quorate_presentation::{list, short, text};
-use serde_json::{Value, json};
+use quorate_presentation::short;
+use quorate_responses::ecs;
+use serde_json::json;
 
 use crate::api::{Result, ecs, quorate};
 use crate::context::Context;
 use crate::pages::tasks;
-use crate::ui::format::{amount, number, percent, words};
-use crate::ui::list::{Column, Kind, List};
+use crate::ui::format::{amount, percent, words};
+use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{Tone, badge, bar, card, moment, notice, preformatted, resource};
 
-const COLUMNS: &[Column] = &[
-    ("Started", "/createdAt", Kind::Time),
-    ("Status", "/status", Kind::Status),
-    ("Definition", "/definition", Kind::Arn),
-    ("Finished", "/finishedAt", Kind::Time),
-    ("Reason", "/statusReason", Kind::Prose),
-];
-
 /// The rows of ListServiceDeployments, the newest first.
-pub(crate) async fn history(cx: &Context, service: &str) -> Result<Vec<Value>> {
+pub(crate) async fn history(
+    cx: &Context,
+    service: &str,
+) -> Result<Vec<ecs::ServiceDeploymentBrief>> {
     cx.read_all(
         ecs(
             "ListServiceDeployments",
             json!({"cluster": cx.cluster, "service": service, "maxResults": 100}),
         ),
-        "/serviceDeployments",
+        |page: ecs::ListServiceDeploymentsResponse| page.service_deployments,
     )
     .await
 }
 
-pub(crate) async fn revisions(cx: &Context, arns: &[Value]) -> Result<Vec<Value>> {
-    cx.describe(arns, 20, "/serviceRevisions", |arns| {
-        ecs(
-            "DescribeServiceRevisions",
-            json!({"serviceRevisionArns": arns}),
-        )
-    })
+pub(crate) async fn revisions(cx: &Context, arns: &[String]) -> Result<Vec<ecs::ServiceRevision>> {
+    cx.describe(
+        arns,
+        20,
+        |found: ecs::DescribeServiceRevisionsResponse| found.service_revisions,
+        |arns| {
+            ecs(
+                "DescribeServiceRevisions",
+                json!({"serviceRevisionArns": arns}),
+            )
+        },
+    )
     .await
 }
 
-pub(crate) fn definition_of(revisions: &[Value], arn: &Value) -> String {
+pub(crate) fn definition_of(revisions: &[ecs::ServiceRevision], arn: &str) -> String {
     revisions
         .iter()
-        .find(|one| one["serviceRevisionArn"] == *arn)
-        .map(|one| text(one, "/taskDefinition"))
+        .find(|one| one.service_revision_arn == arn)
+        .map(|one| one.task_definition.clone())
         .unwrap_or_default()
 }
 
 /// An item of DescribeServiceDeployments.
-pub(crate) struct Deployment(pub(crate) Value);
+pub(crate) struct Deployment(pub(crate) ecs::ServiceDeployment);
 
 impl Deployment {
     /// Describes a row of [`history`].
-    pub(crate) async fn read(cx: &Context, listed: Option<&Value>) -> Result<Option<Self>> {
-        let arns = Vec::from_iter(listed.map(|one| one["serviceDeploymentArn"].clone()));
+    pub(crate) async fn read(
+        cx: &Context,
+        listed: Option<&ecs::ServiceDeploymentBrief>,
+    ) -> Result<Option<Self>> {
+        let arns = Vec::from_iter(listed.map(|one| one.service_deployment_arn.clone()));
         let mut found = cx
-            .describe(&arns, 1, "/serviceDeployments", |arns| {
-                ecs(
-                    "DescribeServiceDeployments",
-                    json!({"serviceDeploymentArns": arns}),
-                )
-            })
+            .describe(
+                &arns,
+                1,
+                |found: ecs::DescribeServiceDeploymentsResponse| found.service_deployments,
+                |arns| {
+                    ecs(
+                        "DescribeServiceDeployments",
+                        json!({"serviceDeploymentArns": arns}),
+                    )
+                },
+            )
             .await?;
         Ok(found.pop().map(Self))
     }
 
     pub(crate) fn is_in_progress(&self) -> bool {
-        self.0["status"] == "IN_PROGRESS"
+        self.0.status == "IN_PROGRESS"
     }
 
     /// The hook at which it waits for a person.
-    pub(crate) fn pause(&self) -> Option<&Value> {
-        list(&self.0, "/lifecycleHookDetails").iter().find(|hook| {
-            self.is_in_progress()
-                && hook["targetType"] == "PAUSE"
-                && hook["status"] == "AWAITING_ACTION"
+    pub(crate) fn pause(&self) -> Option<&ecs::DeploymentLifecycleHookDetail> {
+        self.0.lifecycle_hook_details.iter().find(|hook| {
+            self.is_in_progress() && hook.target_type == "PAUSE" && hook.status == "AWAITING_ACTION"
         })
     }
 
-    pub(super) async fn card(&self, cx: &Context, service: &Value) -> Markup {
-        let (one, target) = (&self.0, &self.0["targetServiceRevision"]);
-        let is_over = !one["finishedAt"].is_null();
-        let sources = list(one, "/sourceServiceRevisions")
+    pub(super) async fn card(&self, cx: &Context, service: &ecs::Service) -> Markup {
+        let (one, target) = (&self.0, &self.0.target_service_revision);
+        let is_over = one.finished_at.is_some();
+        let sources = one
+            .source_service_revisions
             .iter()
-            .filter(|source| !is_over || number(source, "/runningTaskCount") > 0.0);
-        let shown: Vec<&Value> = [target].into_iter().chain(sources).collect();
-        let arns: Vec<Value> = shown
-            .iter()
-            .map(|revision| revision["arn"].clone())
-            .collect();
+            .filter(|source| !is_over || source.running_task_count > 0);
+        let shown: Vec<_> = [target].into_iter().chain(sources).collect();
+        let arns: Vec<String> = shown.iter().map(|revision| revision.arn.clone()).collect();
         // A deployment that succeeded says nothing about how its tasks are doing now.
-        let is_primary = short(&text(target, "/arn")) == short(&text(service, "/deployments/0/id"));
+        let is_primary = service
+            .deployments
+            .first()
+            .is_some_and(|primary| short(&primary.id) == short(&target.arn));
         let (status, health) = (
-            text(one, "/status"),
+            &one.status,
             crate::pages::health::service(cx, service).await,
         );
         let is_ailing = is_primary && status == "SUCCESSFUL" && health.needs_attention();
         let (revisions, cause) =
             futures::join!(revisions(cx, &arns), self.cause(cx, service, is_ailing));
-        let (revisions, desired) = (
-            revisions.unwrap_or_default(),
-            number(service, "/desiredCount"),
-        );
+        let (revisions, desired) = (revisions.unwrap_or_default(), service.desired_count as f64);
         let tools = html! {
-            span.hint { "Started " (moment(cx, &one["createdAt"])) @if let Some(stage) = one["lifecycleStage"].as_str() { " · " (words(stage)) } }
-            (badge(if is_ailing { &health.status } else { &status }))
+            span.hint { "Started " (moment(cx, one.created_at)) @if !one.lifecycle_stage.is_empty() { " · " (words(&one.lifecycle_stage)) } }
+            (badge(if is_ailing { &health.status } else { status }))
         };
         card(
             "Deployment",
             tools,
             html! { div.padded {
                 @for (place, revision) in shown.iter().enumerate() { div.progress {
-                    span { span.hint { @if place == 0 { "Target " } @else { "Previous " } } (resource(cx, &definition_of(&revisions, &revision["arn"]))) }
-                    (bar(percent(number(revision, "/runningTaskCount"), desired), if place == 0 { Tone::Good } else { Tone::Plain }))
+                    span { span.hint { @if place == 0 { "Target " } @else { "Previous " } } (resource(cx, &definition_of(&revisions, &revision.arn))) }
+                    (bar(percent(revision.running_task_count as f64, desired), if place == 0 { Tone::Good } else { Tone::Plain }))
                     span {
-                        (amount(number(revision, "/runningTaskCount"))) " running"
-                        @if number(revision, "/pendingTaskCount") > 0.0 { ", " (revision["pendingTaskCount"].to_string()) " pending" }
-                        @if let Some(weight) = revision["requestedProductionTrafficWeight"].as_f64() { " · " (amount(weight)) "% of traffic" }
+                        (amount(revision.running_task_count as f64)) " running"
+                        @if revision.pending_task_count > 0 { ", " (revision.pending_task_count) " pending" }
+                        @if let Some(weight) = revision.requested_production_traffic_weight { " · " (amount(weight)) "% of traffic" }
                     }
                 } }
-                @if let Some(pause) = self.pause() { p { "Paused. Unless someone continues it, it will " @if pause["timeoutAction"] == "ROLLBACK" { "roll back " } @else { "continue " } (moment(cx, &pause["expiresAt"])) "." } }
-                @if let Some(reason) = one["rollback"]["reason"].as_str().or(one["statusReason"].as_str()) { p.hint { (reason) } }
+                @if let Some(pause) = self.pause() { p { "Paused. Unless someone continues it, it will " @if pause.timeout_action == "ROLLBACK" { "roll back " } @else { "continue " } (moment(cx, pause.expires_at)) "." } }
+                @if let Some(reason) = one.rollback.reason.as_ref().or(Some(&one.status_reason)).filter(|it| !it.is_empty()) { p.hint { (reason) } }
                 @if let Some(cause) = cause { (notice(Tone::Bad, html! {
                     strong { "First cause: " } (cause.what)
                     @if let Some(link) = cause.task.as_ref().and_then(|arn| cx.link_to(arn)) { " " a href=(link) { "Open the task" } }
@@ -134,15 +139,12 @@ impl Deployment {
     }
 
     /// Stopped tasks are kept for an hour, so an older deployment has only its reason.
-    async fn cause(&self, cx: &Context, service: &Value, is_ailing: bool) -> Option<Cause> {
-        if self.0["status"] == "SUCCESSFUL" && !is_ailing {
+    async fn cause(&self, cx: &Context, service: &ecs::Service, is_ailing: bool) -> Option<Cause> {
+        if self.0.status == "SUCCESSFUL" && !is_ailing {
             return None;
         }
-        let started_by = format!(
-            "ecs-svc/{}",
-            short(&text(&self.0, "/targetServiceRevision/arn"))
-        );
-        let search = json!({"serviceName": service["serviceName"], "startedBy": started_by, "desiredStatus": "STOPPED", "limit": 50});
+        let started_by = format!("ecs-svc/{}", short(&self.0.target_service_revision.arn));
+        let search = json!({"serviceName": service.service_name, "startedBy": started_by, "desiredStatus": "STOPPED", "limit": 50});
         if let Some(cause) = Cause::of_tasks(&tasks::search(cx, search).await.ok()?.0) {
             let output = cx
                 .read_if_allowed(quorate(
@@ -152,18 +154,22 @@ impl Deployment {
                 .await;
             return Some(cause.with_output(&output.unwrap_or_default()));
         }
-        let during =
-            number(&self.0, "/createdAt")..=self.0["finishedAt"].as_f64().unwrap_or(f64::MAX);
-        let events = list(service, "/events")
+        let during = self.0.created_at..=self.0.finished_at.or(Some(f64::MAX));
+        let events = service
+            .events
             .iter()
-            .filter(|event| during.contains(&number(event, "/createdAt")));
-        Cause::of_events(events.filter_map(|event| event["message"].as_str()))
+            .filter(|event| during.contains(&event.created_at));
+        Cause::of_events(events.map(|event| event.message.as_str()))
     }
 }
 
 /// The deployment that the URL names, or else the newest, and the list of all.
-pub(super) async fn tab(cx: &Context, service: &Value, mut rows: Vec<Value>) -> Result<Markup> {
-    let id = |row: &Value| short(&text(row, "/targetServiceRevisionArn")).to_owned();
+pub(super) async fn tab(
+    cx: &Context,
+    service: &ecs::Service,
+    mut rows: Vec<ecs::ServiceDeploymentBrief>,
+) -> Result<Markup> {
+    let id = |row: &ecs::ServiceDeploymentBrief| short(&row.target_service_revision_arn).to_owned();
     let chosen = Deployment::read(
         cx,
         rows.iter()
@@ -171,27 +177,32 @@ pub(super) async fn tab(cx: &Context, service: &Value, mut rows: Vec<Value>) -> 
             .or(rows.first()),
     )
     .await?;
-    let arns: Vec<Value> = rows
+    let arns: Vec<String> = rows
         .iter()
-        .map(|row| row["targetServiceRevisionArn"].clone())
+        .map(|row| row.target_service_revision_arn.clone())
         .collect();
     let revisions = revisions(cx, &arns).await?;
     let health = crate::pages::health::service(cx, service).await;
-    let is_ailing = |row: &&mut Value| row["status"] == "SUCCESSFUL" && health.needs_attention();
-    if let Some(newest) = rows.first_mut().filter(is_ailing) {
-        newest["status"] = health.status.as_str().into();
+    if let Some(newest) = rows.first_mut()
+        && newest.status == "SUCCESSFUL"
+        && health.needs_attention()
+    {
+        newest.status = health.status;
     }
-    for (row, arn) in rows.iter_mut().zip(&arns) {
-        (row["definition"], row["link"]) = (
-            definition_of(&revisions, arn).into(),
-            cx.here().with("id", id(row)).to_string().into(),
-        );
-    }
+    let columns = Columns::of(&rows)
+        .with("Started", Kind::Time, |it| it.created_at)
+        .with("Status", Kind::Status, |it| &it.status)
+        .with("Definition", Kind::Arn, |it| {
+            definition_of(&revisions, &it.target_service_revision_arn)
+        })
+        .with("Finished", Kind::Time, |it| it.finished_at)
+        .with("Reason", Kind::Prose, |it| &it.status_reason)
+        .link(|it| cx.here().with("id", id(it)).to_string());
     let card = match chosen {
         Some(one) => one.card(cx, service).await,
         None => Markup::default(),
     };
     Ok(
-        html! { (card) (List::new(cx, "All deployments", COLUMNS).sorted("-started").show(rows, "The service has no deployments.")) },
+        html! { (card) (List::new(cx, "All deployments", columns).sorted("-started").show( "The service has no deployments.")) },
     )
 }

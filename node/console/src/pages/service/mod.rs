@@ -6,8 +6,8 @@ mod scaling;
 
 use futures::FutureExt as _;
 use maud::{Markup, html};
-use quorate_presentation::{list, text};
-use serde_json::{Value, json};
+use quorate_responses::ecs;
+use serde_json::json;
 
 use self::deployments::Deployment;
 use super::{balancers, health, logs, placement, task, tasks};
@@ -16,7 +16,7 @@ use crate::api::{Result, ecs};
 use crate::context::Context;
 use crate::routes::no_such_page;
 use crate::ui::layout::Page;
-use crate::ui::list::{Column, Kind, List};
+use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{
     Tone, badge, begin, card, facts, moment, notice, resource, section, shell,
 };
@@ -31,18 +31,17 @@ const TABS: &[(&str, &str)] = &[
     ("scaling", "Scaling"),
     ("placement", "Placement"),
 ];
-const EVENTS: &[Column] = &[
-    ("When", "/createdAt", Kind::Time),
-    ("Event", "/message", Kind::Prose),
-];
 
-pub(crate) async fn describe(cx: &Context, name: &str) -> Result<Value> {
+pub(crate) async fn describe(cx: &Context, name: &str) -> Result<ecs::Service> {
     let call = ecs(
         "DescribeServices",
         json!({"cluster": cx.cluster, "services": [name], "include": ["TAGS"]}),
     );
-    cx.read_one(call, "/services", &format!("service {name}"))
-        .await
+    let services = |found: ecs::DescribeServicesResponse| found.services;
+    Ok(cx
+        .read_one(call, services, &format!("service {name}"))
+        .await?
+        .value)
 }
 
 pub(crate) async fn page(cx: &Context, name: &str, tab: &str) -> Result<Page> {
@@ -73,10 +72,12 @@ pub(crate) async fn page(cx: &Context, name: &str, tab: &str) -> Result<Page> {
             )
             .await?
         }
-        "events" => List::new(cx, "Events", EVENTS).show(
-            list(&service, "/events").to_vec(),
-            "There are no events yet.",
-        ),
+        "events" => {
+            let columns = Columns::of(&service.events)
+                .with("When", Kind::Time, |it| it.created_at)
+                .with("Event", Kind::Prose, |it| &it.message);
+            List::new(cx, "Events", columns).show("There are no events yet.")
+        }
         "logs" => logs::viewer(cx, "service", name).await,
         "targets" => {
             let empty = begin(
@@ -101,21 +102,22 @@ pub(crate) async fn page(cx: &Context, name: &str, tab: &str) -> Result<Page> {
     })
 }
 
-fn target_groups(service: &Value) -> Vec<String> {
-    let of_balancer = |one: &Value| {
+fn target_groups(service: &ecs::Service) -> Vec<String> {
+    let balancers = service.load_balancers.iter();
+    let arns = balancers.flat_map(|one| {
         [
-            text(one, "/targetGroupArn"),
-            text(one, "/advancedConfiguration/alternateTargetGroupArn"),
+            &one.target_group_arn,
+            &one.advanced_configuration.alternate_target_group_arn,
         ]
-    };
-    list(service, "/loadBalancers")
-        .iter()
-        .flat_map(of_balancer)
-        .filter(|arn| !arn.is_empty())
-        .collect()
+    });
+    arns.filter(|arn| !arn.is_empty()).cloned().collect()
 }
 
-async fn overview(cx: &Context, service: &Value, newest: Result<Option<Deployment>>) -> Markup {
+async fn overview(
+    cx: &Context,
+    service: &ecs::Service,
+    newest: Result<Option<Deployment>>,
+) -> Markup {
     let deployment = async {
         Ok(match newest? {
             Some(one) => one.card(cx, service).await,
@@ -123,12 +125,10 @@ async fn overview(cx: &Context, service: &Value, newest: Result<Option<Deploymen
         })
     };
     let (deployment, charts) = futures::join!(deployment, charts::card(cx, service));
-    let (configuration, count) = (&service["deploymentConfiguration"], |pointer| {
-        text(service, pointer)
-    });
+    let configuration = &service.deployment_configuration;
     let breaker = match (
-        configuration["deploymentCircuitBreaker"]["enable"] == true,
-        configuration["deploymentCircuitBreaker"]["rollback"] == true,
+        configuration.deployment_circuit_breaker.enable,
+        configuration.deployment_circuit_breaker.rollback,
     ) {
         (true, true) => "On, with rollback",
         (true, false) => "On",
@@ -136,31 +136,27 @@ async fn overview(cx: &Context, service: &Value, newest: Result<Option<Deploymen
     };
     let limits = format!(
         "{}, {}–{}% of the tasks",
-        crate::ui::format::words(&text(configuration, "/strategy")),
-        configuration["minimumHealthyPercent"],
-        configuration["maximumPercent"]
+        crate::ui::format::words(&configuration.strategy),
+        configuration.minimum_healthy_percent,
+        configuration.maximum_percent
     );
     let details = facts(&[
         (
             "Tasks",
             &format!(
                 "{} running, {} pending, {} desired",
-                count("/runningCount"),
-                count("/pendingCount"),
-                count("/desiredCount")
+                service.running_count, service.pending_count, service.desired_count
             ),
         ),
-        (
-            "Definition",
-            &resource(cx, &text(service, "/taskDefinition")),
-        ),
+        ("Definition", &resource(cx, &service.task_definition)),
         ("Deploys", &limits),
         ("Circuit breaker", &breaker),
-        ("Created", &moment(cx, &service["createdAt"])),
-        ("Tags", &task::tags(service)),
+        ("Created", &moment(cx, service.created_at)),
+        ("Tags", &task::tags(&service.tags)),
     ]);
-    let events = html! { ol.feed { @for event in list(service, "/events").iter().take(4) { li { (moment(cx, &event["createdAt"])) span { (text(event, "/message")) } } } } };
-    let all_events = html! { a href=(cx.url(&["services", &text(service, "/serviceName"), "events"])) { "All events" } };
+    let events = html! { ol.feed { @for event in service.events.iter().take(4) { li { (moment(cx, event.created_at)) span { (event.message) } } } } };
+    let all_events =
+        html! { a href=(cx.url(&["services", &service.service_name, "events"])) { "All events" } };
     html! {
         (section("Deployment", deployment, |card| card))
         (charts)

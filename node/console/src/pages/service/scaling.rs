@@ -1,47 +1,22 @@
 //! A service's autoscaling: its limits, policies and activities.
 
 use maud::{Markup, html};
-use quorate_presentation::text;
-use serde_json::{Value, json};
+use quorate_presentation::scaling::tracked;
+use quorate_responses::autoscaling;
+use serde_json::json;
 
 use crate::api::{Result, call};
 use crate::context::Context;
-use crate::ui::list::{Column, Kind, List};
+use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{begin, card, facts, shell};
-
-const POLICIES: &[Column] = &[
-    ("Policy", "/PolicyName", Kind::Text),
-    ("Type", "/PolicyType", Kind::Text),
-    ("Metric", "/metric", Kind::Text),
-    (
-        "Target",
-        "/TargetTrackingScalingPolicyConfiguration/TargetValue",
-        Kind::Number,
-    ),
-];
-const SCHEDULED: &[Column] = &[
-    ("Action", "/ScheduledActionName", Kind::Text),
-    ("When", "/Schedule", Kind::Code),
-    ("Minimum", "/ScalableTargetAction/MinCapacity", Kind::Number),
-    ("Maximum", "/ScalableTargetAction/MaxCapacity", Kind::Number),
-];
-const ACTIVITIES: &[Column] = &[
-    ("When", "/StartTime", Kind::Time),
-    ("Status", "/StatusCode", Kind::Status),
-    ("Activity", "/Description", Kind::Prose),
-    ("Cause", "/Cause", Kind::Prose),
-];
 
 pub(super) async fn tab(cx: &Context, name: &str) -> Result<Markup> {
     let id = format!("service/{}/{name}", cx.cluster);
-    let read = |operation, pointer| {
-        cx.read_all(
-            call(
-                "application-autoscaling",
-                operation,
-                json!({"ServiceNamespace": "ecs", "ResourceId": id}),
-            ),
-            pointer,
+    let of_service = |operation| {
+        call(
+            "application-autoscaling",
+            operation,
+            json!({"ServiceNamespace": "ecs", "ResourceId": id}),
         )
     };
     let targets = call(
@@ -49,7 +24,8 @@ pub(super) async fn tab(cx: &Context, name: &str) -> Result<Markup> {
         "DescribeScalableTargets",
         json!({"ServiceNamespace": "ecs", "ResourceIds": [id]}),
     );
-    let Some(target) = cx.read_all(targets, "/ScalableTargets").await?.pop() else {
+    let targets: autoscaling::DescribeScalableTargetsResponse = cx.read_if_allowed(targets).await?;
+    let Some(target) = targets.scalable_targets.first() else {
         let line = shell(
             &cx.cluster,
             &[
@@ -72,34 +48,57 @@ pub(super) async fn tab(cx: &Context, name: &str) -> Result<Markup> {
             html! { div.empty { (begin("The service does not scale by itself. To follow its CPU use:", &line)) } },
         ));
     };
-    let (mut policies, scheduled, activities) = futures::try_join!(
-        read("DescribeScalingPolicies", "/ScalingPolicies"),
-        read("DescribeScheduledActions", "/ScheduledActions"),
-        read("DescribeScalingActivities", "/ScalingActivities"),
+    let (policies, scheduled, activities) = futures::try_join!(
+        cx.read_all(
+            of_service("DescribeScalingPolicies"),
+            |page: autoscaling::DescribeScalingPoliciesResponse| page.scaling_policies
+        ),
+        cx.read_all(
+            of_service("DescribeScheduledActions"),
+            |page: autoscaling::DescribeScheduledActionsResponse| page.scheduled_actions
+        ),
+        cx.read_all(
+            of_service("DescribeScalingActivities"),
+            |page: autoscaling::DescribeScalingActivitiesResponse| page.scaling_activities
+        ),
     )?;
-    policies
-        .iter_mut()
-        .for_each(|policy| policy["metric"] = metric(policy).into());
-    let suspended = target["SuspendedState"]
-        .as_object()
-        .into_iter()
-        .flatten()
-        .filter(|(_, is_suspended)| **is_suspended == true);
+    let state = &target.suspended_state;
+    let suspended = [
+        ("DynamicScalingIn", state.dynamic_scaling_in_suspended),
+        ("DynamicScalingOut", state.dynamic_scaling_out_suspended),
+        ("ScheduledScaling", state.scheduled_scaling_suspended),
+    ];
     let suspended: Vec<&str> = suspended
-        .map(|(what, _)| what.trim_end_matches("Suspended"))
+        .into_iter()
+        .filter_map(|(what, is_suspended)| is_suspended.then_some(what))
         .collect();
+    let policies = Columns::of(&policies)
+        .with("Policy", Kind::Text, |it| &it.policy_name)
+        .with("Type", Kind::Text, |it| &it.policy_type)
+        .with("Metric", Kind::Text, |it| {
+            tracked(it).map(|(metric, _)| metric)
+        })
+        .with("Target", Kind::Number, |it| {
+            tracked(it).map(|(_, target)| target)
+        });
+    let actions = Columns::of(&scheduled)
+        .with("Action", Kind::Text, |it| &it.scheduled_action_name)
+        .with("When", Kind::Code, |it| &it.schedule)
+        .with("Minimum", Kind::Number, |it| {
+            it.scalable_target_action.min_capacity
+        })
+        .with("Maximum", Kind::Number, |it| {
+            it.scalable_target_action.max_capacity
+        });
+    let activities = Columns::of(&activities)
+        .with("When", Kind::Time, |it| it.start_time)
+        .with("Status", Kind::Status, |it| &it.status_code)
+        .with("Activity", Kind::Prose, |it| &it.description)
+        .with("Cause", Kind::Prose, |it| &it.cause);
     Ok(html! {
-        (card("Autoscaling", "", facts(&[("Tasks", &format!("{} to {}", target["MinCapacity"], target["MaxCapacity"])), ("Suspended", &suspended.join(", "))])))
-        (List::new(cx, "Policies", POLICIES).prefix("policies.").show(policies, "It has no policy."))
-        @if !scheduled.is_empty() { (List::new(cx, "Scheduled actions", SCHEDULED).prefix("scheduled.").show(scheduled, "")) }
-        (List::new(cx, "Activities", ACTIVITIES).sorted("-when").show(activities, "It has not scaled yet."))
+        (card("Autoscaling", "", facts(&[("Tasks", &format!("{} to {}", target.min_capacity, target.max_capacity)), ("Suspended", &suspended.join(", "))])))
+        (List::new(cx, "Policies", policies).prefix("policies.").show( "It has no policy."))
+        @if !scheduled.is_empty() { (List::new(cx, "Scheduled actions", actions).prefix("scheduled.").show( "")) }
+        (List::new(cx, "Activities", activities).sorted("-when").show( "It has not scaled yet."))
     })
-}
-
-fn metric(policy: &Value) -> String {
-    let tracking = &policy["TargetTrackingScalingPolicyConfiguration"];
-    text(
-        tracking,
-        "/PredefinedMetricSpecification/PredefinedMetricType",
-    ) + &text(tracking, "/CustomizedMetricSpecification/MetricName")
 }

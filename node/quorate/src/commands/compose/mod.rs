@@ -15,7 +15,7 @@ use self::apply::Applier;
 use super::ClientArgs;
 use crate::escape;
 use crate::failure::{Exit, Failure};
-use crate::render::{Format, print, show, table};
+use crate::render::{Format, print, show_text, table};
 use quorate_compose::{Project, Sources};
 
 /// In Compose's order of preference.
@@ -164,11 +164,9 @@ async fn converge(
         applier.apply(waits).await?;
     }
     let answer = json!({"project": project.name, "notApplied": project.notes, "changes": changes, "endpoints": applier.endpoints});
-    show(client_args.output, &answer, |_| {
-        applier
-            .endpoints
-            .iter()
-            .map(|one| format!("{} is at {}\n", one.service, one.address))
-            .collect()
-    })
+    let lines = applier
+        .endpoints
+        .iter()
+        .map(|one| format!("{} is at {}\n", one.service, one.address));
+    show_text(client_args.output, &answer, &lines.collect::<String>())
 }

@@ -12,12 +12,14 @@ use clap::Subcommand;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use quorate_client::{Client, ClientError};
+use quorate_responses::ecs;
 use serde_json::{Value, json};
 
 use super::ClientArgs;
 use super::doctor::{self, AGENT_SETTINGS, DoctorArgs, NODE_SETTINGS};
 use crate::failure::{Exit, Failure};
-use crate::render::{list, show, text};
+use crate::render::show_text;
+use crate::response::Typed;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Of clusters, and in each cluster of instances, services, running and stopped tasks, and definitions.
@@ -103,20 +105,18 @@ pub(crate) async fn run(
         )?;
     }
     archive.into_inner()?.finish()?;
-    show(
+    let missing: String = bundle
+        .missing
+        .iter()
+        .map(|what| format!("Not collected: {what}\n"))
+        .collect();
+    show_text(
         client_args.output,
         &json!({"file": path.to_string_lossy(), "missing": bundle.missing}),
-        |_| {
-            let missing: String = bundle
-                .missing
-                .iter()
-                .map(|what| format!("Not collected: {what}\n"))
-                .collect();
-            format!(
-                "{}\n{missing}It holds names, addresses and error messages. Read it before you share it.\n",
-                path.display()
-            )
-        },
+        &format!(
+            "{}\n{missing}It holds names, addresses and error messages. Read it before you share it.\n",
+            path.display()
+        ),
     )
 }
 
@@ -132,7 +132,10 @@ impl Bundle {
             "version.txt".to_owned(),
             format!("quorate {}\n", env!("CARGO_PKG_VERSION")),
         ));
-        self.add_json("doctor", doctor::report(&DoctorArgs::default()).await);
+        self.add_json(
+            "doctor",
+            json!(doctor::report(&DoctorArgs::default()).await),
+        );
         for (name, path) in [
             ("agent-settings", AGENT_SETTINGS),
             ("node-settings", NODE_SETTINGS),
@@ -169,13 +172,12 @@ impl Bundle {
                 Err(error) => self.missing.push(format!("{operation}: {error}")),
             }
         }
-        for cluster in list(
-            &client
-                .call("ListClusters", json!({"maxResults": LISTED_MAX}))
-                .await?,
-            "/clusterArns",
-        ) {
-            self.add_cluster(client, crate::render::short(&text(cluster, "")))
+        let listed: ecs::ListClustersResponse = client
+            .call("ListClusters", json!({"maxResults": LISTED_MAX}))
+            .await?
+            .typed()?;
+        for cluster in &listed.cluster_arns {
+            self.add_cluster(client, crate::render::short(cluster))
                 .await?;
         }
         Ok(())
@@ -195,15 +197,11 @@ impl Bundle {
                     json!({"cluster": cluster, "maxResults": LISTED_MAX, "desiredStatus": status}),
                 )
                 .await?;
-            if !listed["nextToken"].is_null() {
+            if listed.get("nextToken").is_some() {
                 self.missing
                     .push(format!("{name} of {cluster} after the first {LISTED_MAX}"));
             }
-            let arns = Vec::from_iter(
-                list(&listed, &format!("/{member}Arns"))
-                    .iter()
-                    .map(|arn| text(arn, "")),
-            );
+            let arns: Vec<String> = listed[format!("{member}Arns")].clone().typed()?;
             let described = client
                 .describe(
                     &format!("Describe{noun}"),
@@ -212,17 +210,19 @@ impl Bundle {
                     &arns,
                 )
                 .await?;
-            definitions.extend(
-                list(&described, "/tasks")
-                    .iter()
-                    .map(|task| text(task, "/taskDefinitionArn")),
-            );
-            definitions.extend(
-                list(&described, "/services")
-                    .iter()
-                    .flat_map(|service| list(service, "/deployments"))
-                    .map(|deployment| text(deployment, "/taskDefinition")),
-            );
+            let tasks = described
+                .clone()
+                .typed::<ecs::DescribeTasksResponse>()?
+                .tasks;
+            definitions.extend(tasks.into_iter().map(|task| task.value.task_definition_arn));
+            let services = described
+                .clone()
+                .typed::<ecs::DescribeServicesResponse>()?
+                .services;
+            let deployments = services
+                .into_iter()
+                .flat_map(|service| service.value.deployments);
+            definitions.extend(deployments.map(|one| one.task_definition));
             self.add_json(&format!("clusters/{cluster}/{name}"), described);
         }
         let mut described = Vec::new();

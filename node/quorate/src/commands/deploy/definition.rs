@@ -2,10 +2,11 @@
 
 use std::str::FromStr;
 
+use quorate_responses::ecs;
 use serde_json::{Map, Value, json};
 
 use crate::failure::{Exit, Failure};
-use crate::render::text;
+use crate::response::Typed;
 
 /// `[CONTAINER=]IMAGE`
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,20 +39,22 @@ pub(super) fn replace(
     definition: &mut Map<String, Value>,
     images: &[NewImage],
 ) -> Result<(), Failure> {
-    let containers = definition.get_mut("containerDefinitions");
-    let containers = containers.and_then(Value::as_array_mut);
-    let containers = containers.map_or(&mut [][..], Vec::as_mut_slice);
+    let names = typed(definition)
+        .container_definitions
+        .into_iter()
+        .map(|one| one.name);
+    let names: Vec<String> = names.collect();
     for new in images {
-        let place = place(containers, new)?;
-        containers[place]["image"] = json!(new.image);
+        let place = place(&names, new)?;
+        definition["containerDefinitions"][place]["image"] = json!(new.image);
     }
     Ok(())
 }
 
 /// The container that an image is for: the one that is named, else the only one.
-fn place(containers: &[Value], new: &NewImage) -> Result<usize, Failure> {
+fn place(containers: &[String], new: &NewImage) -> Result<usize, Failure> {
     let found = match &new.container {
-        Some(name) => containers.iter().position(|one| one["name"] == **name),
+        Some(name) => containers.iter().position(|one| one == name),
         None => (containers.len() == 1).then_some(0),
     };
     found.ok_or_else(|| {
@@ -59,28 +62,23 @@ fn place(containers: &[Value], new: &NewImage) -> Result<usize, Failure> {
             Some(name) => format!("the definition has no container {name}"),
             None => format!("the definition has {} containers", containers.len()),
         };
-        let names: Vec<String> = containers.iter().map(|one| text(one, "/name")).collect();
+
         Failure::new(Exit::Usage, what).next(format!(
             "choose one with --image CONTAINER={}: {}",
             new.image,
-            names.join(", ")
+            containers.join(", ")
         ))
     })
 }
 
 /// Checks the definition against what only the service knows: its network configuration and how many tasks it runs.
 pub(super) fn check_fits(
-    service: &Value,
+    service: &ecs::Service,
     definition: &Map<String, Value>,
-    sticky_volumes: &[Value],
+    sticky_volumes: &[String],
 ) -> Result<(), Failure> {
-    let is_awsvpc = definition
-        .get("networkMode")
-        .is_some_and(|mode| mode == "awsvpc");
-    if is_awsvpc
-        && service
-            .pointer("/networkConfiguration/awsvpcConfiguration")
-            .is_none()
+    if typed(definition).network_mode == "awsvpc"
+        && service.network_configuration.awsvpc_configuration.is_none()
     {
         return Err(Failure::new(
             Exit::Failed,
@@ -90,12 +88,11 @@ pub(super) fn check_fits(
             "register the definition, then give the service both with `aws ecs update-service`",
         ));
     }
-    let is_single =
-        service["desiredCount"].as_u64() <= Some(1) && service["schedulingStrategy"] != "DAEMON";
+    let is_single = service.desired_count <= 1 && service.scheduling_strategy != "DAEMON";
     match sticky_volumes.first() {
         Some(name) if !is_single => Err(Failure::new(
             Exit::Failed,
-            format!("the sticky volume {name} needs a REPLICA service of at most one task"),
+            format!("the sticky volume {name:?} needs a REPLICA service of at most one task"),
         )),
         _ => Ok(()),
     }
@@ -103,9 +100,15 @@ pub(super) fn check_fits(
 
 /// Whether the health of its tasks is what checks say, and not for how long they run.
 pub(super) fn has_health_check(definition: &Map<String, Value>) -> bool {
-    let containers = definition.get("containerDefinitions");
-    let mut containers = containers.and_then(Value::as_array).into_iter().flatten();
-    containers.any(|one| one["essential"] != json!(false) && one["healthCheck"].is_object())
+    typed(definition)
+        .container_definitions
+        .iter()
+        .any(|one| one.essential != Some(false) && one.health_check.is_some())
+}
+
+/// Empty for a definition with a member of the wrong type, which the API refuses by name.
+fn typed(definition: &Map<String, Value>) -> ecs::TaskDefinition {
+    json!(definition).typed().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use clap::Args;
 use quorate_client::{Client, ClientError};
 use quorate_presentation::cause::Cause;
 use quorate_presentation::definition::registrable;
+use quorate_responses::{admin, ecs};
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -21,7 +22,8 @@ use self::watch::{Progress, Seen, Target, Verdict, Watch};
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::input_file;
-use crate::render::{list, short, text};
+use crate::render::short;
+use crate::response::{Typed, list_all};
 use crate::signals::Endings;
 
 /// Between two looks.
@@ -132,45 +134,48 @@ async fn begin(
     let call =
         async |operation: &str, body: Value| client.call_until(operation, body, deadline).await;
     let body = json!({"cluster": args.cluster, "services": [args.service]});
-    let services = call("DescribeServices", body).await?;
-    let Some(service) = list(&services, "/services").first() else {
+    let services: ecs::DescribeServicesResponse = call("DescribeServices", body).await?.typed()?;
+    let Some(service) = services.services.first() else {
         return Err(Failure::new(
             Exit::NotFound,
             format!("there is no service {}", args.service),
         )
         .next("`quorate service ls` shows the services there are"));
     };
-    let current = json!({"taskDefinition": service["taskDefinition"], "include": ["TAGS"]});
+    let current = json!({"taskDefinition": service.task_definition, "include": ["TAGS"]});
     let current = call("DescribeTaskDefinition", current).await?;
     let definition = wanted(args, current)?;
     check_deployable(&client, service, &definition).await?;
     let has_health_check = has_health_check(&definition);
     // Retried if its outcome is unknown: an unused revision is harmless.
     let registered = call("RegisterTaskDefinition", Value::Object(definition)).await?;
-    let arn = text(&registered, "/taskDefinition/taskDefinitionArn");
+    let arn = registered
+        .typed::<ecs::DescribeTaskDefinitionResponse>()?
+        .task_definition
+        .task_definition_arn;
     screen.say(&format!("registered {}", short(&arn)))?;
 
     // May be repeated as well: the same definition again begins no other deployment.
     let update = json!({"cluster": args.cluster, "service": args.service, "taskDefinition": arn});
-    let updated = call("UpdateService", update).await?;
+    let updated = call("UpdateService", update).await?.typed()?;
     let deployment = deployment_of(&updated, &arn)?;
     let filter = json!({"cluster": args.cluster, "service": args.service});
-    let rollouts = call("ListServiceDeployments", filter).await?;
+    let rollouts = call("ListServiceDeployments", filter).await?.typed()?;
     let target = Target {
         cluster: args.cluster.clone(),
-        service: text(service, "/serviceName"),
+        service: service.service_name.clone(),
         arn: rollout_of(&rollouts, &deployment)?,
         deployment,
         definition: short(&arn).to_owned(),
         has_health_check,
         healthy_after: healthy_after(&client).await,
     };
-    let before = text(service, "/taskDefinition");
+    let before = &service.task_definition;
     let said = format!(
         "{}: {} in place of {}",
         target.deployment,
         target.definition,
-        short(&before)
+        short(before)
     );
     screen.say(&said)?;
     Ok(target)
@@ -179,7 +184,7 @@ async fn begin(
 /// Refuses a definition that the service would refuse, before it is registered.
 async fn check_deployable(
     client: &Client,
-    service: &Value,
+    service: &ecs::Service,
     definition: &Map<String, Value>,
 ) -> Result<(), Failure> {
     let validated = match client
@@ -193,7 +198,11 @@ async fn check_deployable(
         Err(error) if error.is_passing() => Value::Null,
         answer => answer?,
     };
-    definition::check_fits(service, definition, list(&validated, "/stickyVolumes"))
+    definition::check_fits(
+        service,
+        definition,
+        &validated.typed::<admin::Validation>()?.sticky_volumes,
+    )
 }
 
 /// The definition to register: the file's, else the service's, with the images that are to be deployed.
@@ -218,16 +227,22 @@ fn wanted(args: &DeployArgs, current: Value) -> Result<Map<String, Value>, Failu
 }
 
 /// The id of the deployment of this definition, in an answer of UpdateService.
-fn deployment_of(updated: &Value, definition: &str) -> Result<String, Failure> {
-    let mut deployments = list(updated, "/service/deployments").iter();
-    let ours = deployments.find(|one| one["taskDefinition"] == definition);
-    ours.map(|one| text(one, "/id")).ok_or_else(replaced)
+fn deployment_of(
+    updated: &ecs::UpdateServiceResponse,
+    definition: &str,
+) -> Result<String, Failure> {
+    let mut deployments = updated.service.deployments.iter();
+    let ours = deployments.find(|one| one.task_definition == definition);
+    ours.map(|one| one.id.clone()).ok_or_else(replaced)
 }
 
 /// The ARN of the service deployment of that number, in an answer of ListServiceDeployments.
-fn rollout_of(rollouts: &Value, deployment: &str) -> Result<String, Failure> {
-    let arns = list(rollouts, "/serviceDeployments").iter();
-    let mut arns = arns.map(|one| text(one, "/serviceDeploymentArn"));
+fn rollout_of(
+    rollouts: &ecs::ListServiceDeploymentsResponse,
+    deployment: &str,
+) -> Result<String, Failure> {
+    let arns = rollouts.service_deployments.iter();
+    let mut arns = arns.map(|one| one.service_deployment_arn.clone());
     let ours = arns.find(|arn| short(arn) == short(deployment));
     ours.ok_or_else(replaced)
 }
@@ -268,15 +283,15 @@ async fn follow(
 
 async fn look(client: &Client, target: &Target, watch: &Watch) -> Result<Seen, ClientError> {
     let body = json!({"serviceDeploymentArns": [target.arn]});
-    let rollouts = client.call("DescribeServiceDeployments", body).await?;
+    let mut rollouts: ecs::DescribeServiceDeploymentsResponse = client
+        .call("DescribeServiceDeployments", body)
+        .await?
+        .typed()?;
     let body = json!({"cluster": target.cluster, "services": [target.service]});
-    let services = client.call("DescribeServices", body).await?;
-    let first =
-        |answer: &Value, member: &str| list(answer, member).first().cloned().unwrap_or_default();
-    let (rollout, service) = (
-        first(&rollouts, "/serviceDeployments"),
-        first(&services, "/services"),
-    );
+    let mut services: ecs::DescribeServicesResponse =
+        client.call("DescribeServices", body).await?.typed()?;
+    let rollout = rollouts.service_deployments.pop().unwrap_or_default();
+    let service = services.services.pop().unwrap_or_default().value;
     let tasks = match Watch::wants_tasks(&service, &rollout) {
         true => Some(tasks_of(client, target, "RUNNING").await?),
         false => None,
@@ -298,21 +313,16 @@ async fn tasks_of(
     client: &Client,
     target: &Target,
     status: &str,
-) -> Result<Vec<Value>, ClientError> {
-    let mut body = json!({"cluster": target.cluster});
-    let mut filter = body.clone();
-    filter["serviceName"] = json!(target.service);
-    filter["desiredStatus"] = json!(status);
-    let arns = client.paginate("ListTasks", filter, "taskArns").await?;
-    let arns: Vec<String> = arns
-        .iter()
-        .filter_map(Value::as_str)
-        .map(str::to_owned)
-        .collect();
-    body = client
+) -> Result<Vec<ecs::Task>, ClientError> {
+    let filter =
+        json!({"cluster": target.cluster, "serviceName": target.service, "desiredStatus": status});
+    let arns = list_all(client, "ListTasks", filter, "taskArns").await?;
+    let body = json!({"cluster": target.cluster});
+    let found: ecs::DescribeTasksResponse = client
         .describe("DescribeTasks", body, "tasks", &arns)
-        .await?;
-    Ok(list(&body, "/tasks").to_vec())
+        .await?
+        .typed()?;
+    Ok(found.tasks.into_iter().map(|task| task.value).collect())
 }
 
 /// Asks what the task of a cause printed last. Without an answer it is still the cause.
@@ -321,7 +331,11 @@ async fn with_output(client: &Client, target: &Target, cause: Cause) -> Cause {
         return cause;
     };
     let body = json!({"cluster": target.cluster, "tasks": [task]});
-    match client.call_quorate("DescribeTaskOutput", body).await {
+    match client
+        .call_quorate("DescribeTaskOutput", body)
+        .await
+        .and_then(Value::typed)
+    {
         Ok(answer) => cause.with_output(&answer),
         Err(_) => cause,
     }
@@ -398,13 +412,12 @@ fn interrupted_early(service: &str) -> Failure {
 
 /// Only the progress display depends on it, so a failed call gives the default.
 async fn healthy_after(client: &Client) -> Duration {
-    let settings = client
-        .call_quorate("DescribeSettings", json!({}))
-        .await
-        .unwrap_or_default();
-    settings["healthyAfterMs"]
-        .as_u64()
-        .map_or(watch::HEALTHY_AFTER_DEFAULT, Duration::from_millis)
+    let settings = client.call_quorate("DescribeSettings", json!({})).await;
+    settings
+        .and_then(Value::typed)
+        .map_or(watch::HEALTHY_AFTER_DEFAULT, |it: admin::Settings| {
+            Duration::from_millis(it.healthy_after_ms)
+        })
 }
 
 #[cfg(test)]
@@ -412,19 +425,23 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
+    use crate::response::example;
 
     #[test]
     fn a_deployment_is_known_by_its_definition_and_its_number() {
         let updated = json!({"service": {"deployments": [
             {"id": "ecs-svc/12", "taskDefinition": "d/web:3"}, {"id": "ecs-svc/2", "taskDefinition": "d/web:2"}]}});
-        assert_eq!(deployment_of(&updated, "d/web:2").unwrap(), "ecs-svc/2");
-        assert!(deployment_of(&updated, "d/web:1").is_err());
+        assert_eq!(
+            deployment_of(&example(updated.clone()), "d/web:2").unwrap(),
+            "ecs-svc/2"
+        );
+        assert!(deployment_of(&example(updated), "d/web:1").is_err());
         let listed = json!({"serviceDeployments": [
             {"serviceDeploymentArn": "arn:x:service-deployment/default/web/12"},
             {"serviceDeploymentArn": "arn:x:service-deployment/default/web/2"}]});
-        let found = rollout_of(&listed, "ecs-svc/2").unwrap();
+        let found = rollout_of(&example(listed.clone()), "ecs-svc/2").unwrap();
         assert_eq!(found, "arn:x:service-deployment/default/web/2");
-        assert!(rollout_of(&listed, "ecs-svc/3").is_err());
+        assert!(rollout_of(&example(listed), "ecs-svc/3").is_err());
     }
 
     #[test]

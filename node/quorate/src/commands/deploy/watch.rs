@@ -4,15 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_presentation::cause::Cause;
-use serde_json::Value;
-
-use crate::render::{list, text};
+use quorate_responses::ecs;
 
 /// The `healthy-after` of nodes that do not report theirs.
 pub(super) const HEALTHY_AFTER_DEFAULT: Duration = Duration::from_secs(40);
 
 /// Tasks of a larger service are not looked at one by one: that would cost the cluster more than it tells.
-const TASKS_MAX: u64 = 500;
+const TASKS_MAX: i64 = 500;
 
 /// The deployment to watch.
 #[derive(Clone, Debug)]
@@ -32,16 +30,16 @@ pub(super) struct Target {
 }
 
 /// The responses of one poll.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Seen {
     /// The service, of DescribeServices.
-    pub(super) service: Value,
-    /// The service deployment, of DescribeServiceDeployments; null if it is not there any more.
-    pub(super) rollout: Value,
+    pub(super) service: ecs::Service,
+    /// The service deployment, of DescribeServiceDeployments; empty if it is not there any more.
+    pub(super) rollout: ecs::ServiceDeployment,
     /// Tasks of the service that are to run, if they are to be looked at.
-    pub(super) tasks: Option<Vec<Value>>,
+    pub(super) tasks: Option<Vec<ecs::Task>>,
     /// Tasks of the service that are to stop, or have, if they are to be looked at.
-    pub(super) ended: Vec<Value>,
+    pub(super) ended: Vec<ecs::Task>,
 }
 
 /// How far a deployment is.
@@ -109,18 +107,21 @@ impl Watch {
     }
 
     /// Whether the next poll has to include the tasks that should run.
-    pub(super) fn wants_tasks(service: &Value, rollout: &Value) -> bool {
-        let counts = ["runningCount", "pendingCount"].map(|count| number(service, count));
-        !is_rolling_back(rollout) && counts[0] + counts[1] <= TASKS_MAX
+    pub(super) fn wants_tasks(service: &ecs::Service, rollout: &ecs::ServiceDeployment) -> bool {
+        !is_rolling_back(rollout) && service.running_count + service.pending_count <= TASKS_MAX
     }
 
     /// Whether the next poll has to include ended tasks: something failed, and the first cause is unknown.
-    pub(super) fn wants_ended(&self, service: &Value, rollout: &Value) -> bool {
+    pub(super) fn wants_ended(
+        &self,
+        service: &ecs::Service,
+        rollout: &ecs::ServiceDeployment,
+    ) -> bool {
         let failed = listed(service, &self.target.deployment)
-            .map_or(0, |deployment| number(deployment, "failedTasks"));
+            .map_or(0, |deployment| deployment.failed_tasks);
         let is_well = matches!(
-            rollout["status"].as_str(),
-            Some("PENDING" | "IN_PROGRESS" | "SUCCESSFUL")
+            rollout.status.as_str(),
+            "PENDING" | "IN_PROGRESS" | "SUCCESSFUL"
         );
         self.failure.is_none() && (failed > 0 || !is_well)
     }
@@ -155,8 +156,8 @@ impl Watch {
 
     /// Events since the deployment began that were not seen before, oldest first.
     fn news(&mut self, seen: &Seen) -> Vec<String> {
-        let newest_first = since(seen).filter(|event| self.events.insert(text(event, "/id")));
-        let mut news: Vec<String> = newest_first.map(|event| text(event, "/message")).collect();
+        let newest_first = since(seen).filter(|event| self.events.insert(event.id.clone()));
+        let mut news: Vec<String> = newest_first.map(|event| event.message.clone()).collect();
         news.reverse();
         news
     }
@@ -164,59 +165,61 @@ impl Watch {
     fn find_cause(&mut self, seen: &Seen) {
         if self.failure.is_none() {
             let mut ended = seen.ended.clone();
-            ended.retain(|task| task["startedBy"] == *self.target.deployment);
+            ended.retain(|task| task.started_by == *self.target.deployment);
             self.failure = Cause::of_tasks(&ended);
         }
-        let messages = since(seen).filter_map(|event| event["message"].as_str());
+        let messages = since(seen).map(|event| event.message.as_str());
         self.complaint = Cause::of_events(messages);
     }
 
     fn progress_of(&mut self, seen: &Seen, at: Duration) -> Progress {
         // What comes back is PRIMARY then.
         let focus = if is_rolling_back(&seen.rollout) {
-            list(&seen.service, "/deployments").first()
+            seen.service.deployments.first()
         } else {
             listed(&seen.service, &self.target.deployment)
         };
-        let count = |member: &str| focus.map_or(0, |deployment| number(deployment, member));
+        let count = |of: fn(&ecs::Deployment) -> i64| focus.map_or(0, of).unsigned_abs();
         let failed = listed(&seen.service, &self.target.deployment);
-        let is_complete = seen.rollout["status"] == "SUCCESSFUL";
+        let is_complete = seen.rollout.status == "SUCCESSFUL";
         let tasks = seen.tasks.as_ref().map(|tasks| self.healthy(tasks, at));
         Progress {
-            status: text(&seen.rollout, "/status"),
-            desired: count("desiredCount"),
-            running: count("runningCount"),
-            pending: count("pendingCount"),
+            status: seen.rollout.status.clone(),
+            desired: count(|it| it.desired_count),
+            running: count(|it| it.running_count),
+            pending: count(|it| it.pending_count),
             // The cluster has just said that all are. Before that, a task does not show the health of its targets.
             healthy: tasks
-                .filter(|_| is_complete || list(&seen.service, "/loadBalancers").is_empty())
+                .filter(|_| is_complete || seen.service.load_balancers.is_empty())
                 .map(|healthy| {
                     if is_complete {
-                        count("runningCount")
+                        count(|it| it.running_count)
                     } else {
                         healthy
                     }
                 }),
-            failed: failed.map_or(self.progress.failed, |one| number(one, "failedTasks")),
+            failed: failed.map_or(self.progress.failed, |one| one.failed_tasks.unsigned_abs()),
             hook: hook(&seen.rollout),
-            traffic: seen.rollout["targetServiceRevision"]["requestedProductionTrafficWeight"]
-                .as_f64()
-                .map(|percent| (text(&seen.rollout, "/lifecycleStage"), percent.to_string())),
+            traffic: seen
+                .rollout
+                .target_service_revision
+                .requested_production_traffic_weight
+                .map(|percent| (seen.rollout.lifecycle_stage.clone(), percent.to_string())),
         }
     }
 
     /// How many of the deployment's tasks are healthy, by the rules of ECS.
-    fn healthy(&mut self, tasks: &[Value], at: Duration) -> u64 {
+    fn healthy(&mut self, tasks: &[ecs::Task], at: Duration) -> u64 {
         let mut healthy = 0;
         for task in tasks {
-            let is_ours = task["startedBy"] == *self.target.deployment;
-            if !is_ours || task["lastStatus"] != "RUNNING" {
+            let is_ours = task.started_by == *self.target.deployment;
+            if !is_ours || task.last_status != "RUNNING" {
                 continue;
             }
-            let since = self.running_since.entry(text(task, "/taskArn"));
+            let since = self.running_since.entry(task.task_arn.clone());
             let since = *since.or_insert(at);
             let is_healthy = if self.target.has_health_check {
-                task["healthStatus"] == "HEALTHY"
+                task.health_status == "HEALTHY"
             } else {
                 at.saturating_sub(since) >= self.target.healthy_after
             };
@@ -226,51 +229,46 @@ impl Watch {
     }
 }
 
-fn number(value: &Value, member: &str) -> u64 {
-    value[member].as_u64().unwrap_or(0)
-}
-
 /// One of `deployments[]`.
-fn listed<'a>(service: &'a Value, deployment: &str) -> Option<&'a Value> {
-    let mut listed = list(service, "/deployments").iter();
-    listed.find(|one| one["id"] == deployment)
+fn listed<'a>(service: &'a ecs::Service, deployment: &str) -> Option<&'a ecs::Deployment> {
+    let mut listed = service.deployments.iter();
+    listed.find(|one| one.id == deployment)
 }
 
 /// The service's events since the deployment began, newest first.
-fn since(seen: &Seen) -> impl Iterator<Item = &Value> {
-    let begun = seen.rollout["createdAt"].as_f64().unwrap_or(f64::MAX);
-    let events = list(&seen.service, "/events").iter();
-    events.filter(move |event| event["createdAt"].as_f64().is_some_and(|at| at >= begun))
+fn since(seen: &Seen) -> impl Iterator<Item = &ecs::ServiceEvent> {
+    let begun = seen.rollout.created_at.unwrap_or(f64::MAX);
+    let events = seen.service.events.iter();
+    events.filter(move |event| event.created_at.is_some_and(|at| at >= begun))
 }
 
-fn is_rolling_back(rollout: &Value) -> bool {
-    let status = rollout["status"].as_str().unwrap_or_default();
+fn is_rolling_back(rollout: &ecs::ServiceDeployment) -> bool {
     matches!(
-        status,
+        rollout.status.as_str(),
         "ROLLBACK_IN_PROGRESS" | "ROLLBACK_SUCCESSFUL" | "ROLLBACK_FAILED"
     )
 }
 
-fn hook(rollout: &Value) -> Option<String> {
-    let mut hooks = list(rollout, "/lifecycleHookDetails").iter();
-    let waits = hooks.find(|hook| hook["status"] == "AWAITING_ACTION")?;
-    Some(text(waits, "/hookId"))
+fn hook(rollout: &ecs::ServiceDeployment) -> Option<String> {
+    let mut hooks = rollout.lifecycle_hook_details.iter();
+    let waits = hooks.find(|hook| hook.status == "AWAITING_ACTION")?;
+    Some(waits.hook_id.clone())
 }
 
 /// Whether it is over, and how. A status that is not known here is not the end.
-fn verdict(rollout: &Value) -> Option<Verdict> {
+fn verdict(rollout: &ecs::ServiceDeployment) -> Option<Verdict> {
     let failed = |how: &str| {
-        let reason = text(rollout, "/statusReason");
+        let reason = &rollout.status_reason;
         let colon = if reason.is_empty() { "" } else { ": " };
         Some(Verdict::Failed(format!("{how}{colon}{reason}")))
     };
-    match rollout["status"].as_str() {
-        Some("SUCCESSFUL") => Some(Verdict::Completed),
-        Some("STOPPED") => failed("it was given up"),
-        Some("ROLLBACK_SUCCESSFUL") => failed("it was rolled back"),
-        Some("ROLLBACK_FAILED") => failed("it failed, and so did its rollback"),
-        Some(_) => None,
-        None => failed("the cluster does not know it any more"),
+    match rollout.status.as_str() {
+        "SUCCESSFUL" => Some(Verdict::Completed),
+        "STOPPED" => failed("it was given up"),
+        "ROLLBACK_SUCCESSFUL" => failed("it was rolled back"),
+        "ROLLBACK_FAILED" => failed("it failed, and so did its rollback"),
+        "" => failed("the cluster does not know it any more"),
+        _ => None,
     }
 }
 

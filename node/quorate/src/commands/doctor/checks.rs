@@ -15,12 +15,12 @@ pub(crate) const LIVE_RESTORE_FIX: &str =
 
 #[derive(Debug, Serialize)]
 pub(super) struct Finding {
-    check: &'static str,
+    pub(super) check: &'static str,
     /// `OK`, `WARN` or `FAIL`.
-    level: &'static str,
-    detail: String,
+    pub(super) level: &'static str,
+    pub(super) detail: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    fix: Option<String>,
+    pub(super) fix: Option<String>,
 }
 
 /// The level, what is wrong, and the fix.

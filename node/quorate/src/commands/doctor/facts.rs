@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_agent::{RuntimeChoice, TaskNetworkChoice};
-use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -15,7 +14,6 @@ use super::firewall::{Firewall, Ports};
 use super::latency::{self, Latency};
 use crate::commands::{agent, server};
 use crate::failure::{Exit, Failure};
-use crate::render::{list, text};
 use crate::settings::Given;
 
 const WAIT: Duration = Duration::from_secs(10);
@@ -124,13 +122,11 @@ pub(super) async fn read(agent_file: Option<PathBuf>, node_file: Option<PathBuf>
         facts.nodes.push((address, error));
     }
     let (links, routes) = (ip(&["link"]).await, ip(&["route", "show", "default"]).await);
-    let mtu = |name: &str| {
-        list(&links, "")
-            .iter()
-            .find(|link| link["ifname"] == name)?["mtu"]
-            .as_u64()
-    };
-    let uplink = text(&routes, "/0/dev");
+    let mtu = |name: &str| links.iter().find(|link| link.ifname == name)?.mtu;
+    let uplink = routes
+        .first()
+        .map(|route| route.dev.clone())
+        .unwrap_or_default();
     (facts.docker_mtu, facts.uplink) = (mtu("docker0"), mtu(&uplink).map(|mtu| (uplink, mtu)));
     let mut ports = vec![
         (node.api.port(), "tcp", "a node's API"),
@@ -165,7 +161,16 @@ pub(super) async fn read(agent_file: Option<PathBuf>, node_file: Option<PathBuf>
     facts
 }
 
-async fn ip(arguments: &[&str]) -> Value {
+/// A link or a route, as `ip -json` prints it.
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+struct IpEntry {
+    ifname: String,
+    mtu: Option<u64>,
+    dev: String,
+}
+
+async fn ip(arguments: &[&str]) -> Vec<IpEntry> {
     serde_json::from_str(
         &output("ip", &[&["-json"], arguments].concat())
             .await

@@ -8,13 +8,12 @@ mod latency;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use serde_json::{Value, json};
 
 pub(crate) use self::checks::{LIVE_RESTORE_FIX, NO_LIVE_RESTORE};
 pub(crate) use self::facts::output;
 use crate::escape;
 use crate::failure::{Exit, Failure};
-use crate::render::{Format, list, show, text};
+use crate::render::{Format, show_text};
 
 pub(crate) const AGENT_SETTINGS: &str = "/etc/quorate/agent.toml";
 pub(crate) const NODE_SETTINGS: &str = "/etc/quorate/node.toml";
@@ -34,12 +33,12 @@ pub(crate) struct DoctorArgs {
 
 pub(crate) async fn run(args: &DoctorArgs) -> Result<(), Failure> {
     let report = report(args).await;
-    show(args.output, &report, |report| {
-        list(report, "/findings").iter().map(lines).collect()
-    })?;
-    match list(&report, "/findings")
+    let text: String = report.findings.iter().map(lines).collect();
+    show_text(args.output, &report, &text)?;
+    match report
+        .findings
         .iter()
-        .filter(|one| one["level"] == "FAIL")
+        .filter(|one| one.level == "FAIL")
         .count()
     {
         0 => Ok(()),
@@ -50,14 +49,21 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<(), Failure> {
     }
 }
 
-pub(crate) async fn report(args: &DoctorArgs) -> Value {
+#[derive(serde::Serialize)]
+pub(crate) struct Report {
+    findings: Vec<checks::Finding>,
+}
+
+pub(crate) async fn report(args: &DoctorArgs) -> Report {
     let existing = |path: &str| Some(Path::new(path).to_owned()).filter(|path| path.exists());
     let facts = facts::read(
         args.config.clone().or_else(|| existing(AGENT_SETTINGS)),
         args.node_config.clone().or_else(|| existing(NODE_SETTINGS)),
     )
     .await;
-    json!({"findings": checks::all(&facts)})
+    Report {
+        findings: checks::all(&facts),
+    }
 }
 
 /// For `join`: what the probes find on this machine before its agent starts, each with its fix.
@@ -97,15 +103,16 @@ pub(crate) async fn probe_node_ports(node: &quorate_server::Config) -> Vec<(Stri
         .collect()
 }
 
-fn lines(finding: &Value) -> String {
-    let fix = finding["fix"]
-        .as_str()
+fn lines(finding: &checks::Finding) -> String {
+    let fix = finding
+        .fix
+        .as_ref()
         .map(|fix| format!("{:16}fix: {fix}\n", ""))
         .unwrap_or_default();
     format!(
         "{:6}{:10}{}\n{fix}",
-        text(finding, "/level"),
-        text(finding, "/check"),
-        escape::value(&text(finding, "/detail"))
+        finding.level,
+        finding.check,
+        escape::value(&finding.detail)
     )
 }

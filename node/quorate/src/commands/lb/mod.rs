@@ -3,15 +3,18 @@
 pub(crate) mod provision;
 mod view;
 
+use serde::de::DeserializeOwned;
 use std::path::PathBuf;
 
 use clap::Subcommand;
 use quorate_client::{Client, ClientError};
+use quorate_responses::{WithJson, elbv2};
 use serde_json::{Value, json};
 
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
-use crate::render::{list, show};
+use crate::render::{show, show_text};
+use crate::response::Typed;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LbCommand {
@@ -40,18 +43,21 @@ pub(crate) async fn run(command: LbCommand, client_args: &ClientArgs) -> Result<
     let client = client_args.access.client()?;
     match command {
         LbCommand::Ls => {
-            let balancers = all(&client, "LoadBalancers", json!({})).await?;
-            show(
+            let balancers = balancers(&client).await?;
+            show_text(
                 client_args.output,
                 &json!({"LoadBalancers": balancers}),
-                view::balancers,
+                &view::balancers(&balancers),
             )
         }
-        LbCommand::Describe { name } => show(
-            client_args.output,
-            &describe(&client, &name).await?,
-            view::in_full,
-        ),
+        LbCommand::Describe { name } => {
+            let balancer = describe(&client, &name).await?;
+            show_text(
+                client_args.output,
+                &balancer.json(),
+                &view::in_full(&balancer),
+            )
+        }
         LbCommand::Configure {
             domain,
             acme_directory,
@@ -92,57 +98,146 @@ pub(crate) async fn elb(
         .await
 }
 
-/// Every page of `Describe` and the list's name.
-pub(crate) async fn all(
+/// The items of every page.
+async fn all<R: DeserializeOwned + Default, T>(
     client: &Client,
-    member: &str,
+    operation: &str,
     mut body: Value,
-) -> Result<Vec<Value>, ClientError> {
+    items_of: fn(R) -> Vec<T>,
+) -> Result<Vec<T>, ClientError> {
     let mut found = Vec::new();
     loop {
-        let page = elb(client, &format!("Describe{member}"), body.clone()).await?;
-        found.extend_from_slice(list(&page, &format!("/{member}")));
-        if page["NextMarker"].is_null() {
-            return Ok(found);
+        let page = elb(client, operation, body.clone()).await?;
+        let next = page.get("NextMarker").cloned();
+        found.extend(items_of(page.typed()?));
+        match next {
+            Some(marker) => body["Marker"] = marker,
+            None => return Ok(found),
         }
-        body["Marker"] = page["NextMarker"].clone();
     }
 }
 
-/// The balancer, with `Listeners` that have `Rules`, and `TargetGroups` that have `Targets`.
-async fn describe(client: &Client, name: &str) -> Result<Value, Failure> {
-    let found = all(client, "LoadBalancers", json!({}))
+pub(crate) async fn balancers(
+    client: &Client,
+) -> Result<Vec<WithJson<elbv2::LoadBalancer>>, ClientError> {
+    all(
+        client,
+        "DescribeLoadBalancers",
+        json!({}),
+        |page: elbv2::DescribeLoadBalancersOutput| page.load_balancers,
+    )
+    .await
+}
+
+pub(crate) async fn listeners(
+    client: &Client,
+    balancer: &elbv2::LoadBalancer,
+) -> Result<Vec<WithJson<elbv2::Listener>>, ClientError> {
+    let body = json!({"LoadBalancerArn": balancer.load_balancer_arn});
+    all(
+        client,
+        "DescribeListeners",
+        body,
+        |page: elbv2::DescribeListenersOutput| page.listeners,
+    )
+    .await
+}
+
+async fn rules(
+    client: &Client,
+    listener: &elbv2::Listener,
+) -> Result<Vec<WithJson<elbv2::Rule>>, ClientError> {
+    let body = json!({"ListenerArn": listener.listener_arn});
+    all(
+        client,
+        "DescribeRules",
+        body,
+        |page: elbv2::DescribeRulesOutput| page.rules,
+    )
+    .await
+}
+
+pub(crate) async fn target_groups(
+    client: &Client,
+    filter: Value,
+) -> Result<Vec<WithJson<elbv2::TargetGroup>>, ClientError> {
+    all(
+        client,
+        "DescribeTargetGroups",
+        filter,
+        |page: elbv2::DescribeTargetGroupsOutput| page.target_groups,
+    )
+    .await
+}
+
+/// A resource with those that belong to it.
+type WithParts<T, P> = (WithJson<T>, Vec<WithJson<P>>);
+
+/// A balancer with all that it routes by and to.
+struct Described {
+    balancer: WithJson<elbv2::LoadBalancer>,
+    listeners: Vec<WithParts<elbv2::Listener, elbv2::Rule>>,
+    groups: Vec<WithParts<elbv2::TargetGroup, elbv2::TargetHealthDescription>>,
+}
+
+impl Described {
+    /// The balancer, with `Listeners` that have `Rules`, and `TargetGroups` that have `Targets`.
+    fn json(&self) -> Value {
+        let with = |whole: &Value, member: &str, parts: Value| {
+            let mut whole = whole.clone();
+            whole[member] = parts;
+            whole
+        };
+        let listeners = self
+            .listeners
+            .iter()
+            .map(|(one, rules)| with(&one.json, "Rules", json!(rules)));
+        let groups = self
+            .groups
+            .iter()
+            .map(|(one, targets)| with(&one.json, "Targets", json!(targets)));
+        with(
+            &with(&self.balancer.json, "Listeners", listeners.collect()),
+            "TargetGroups",
+            groups.collect(),
+        )
+    }
+}
+
+/// By name or ARN.
+async fn describe(client: &Client, name: &str) -> Result<Described, Failure> {
+    let found = balancers(client)
         .await?
         .into_iter()
-        .find(|one| one["LoadBalancerName"] == name || one["LoadBalancerArn"] == name);
-    let mut balancer = found.ok_or_else(|| {
+        .find(|one| one.load_balancer_name == name || one.load_balancer_arn == name);
+    let balancer = found.ok_or_else(|| {
         Failure::new(Exit::NotFound, format!("there is no load balancer {name}"))
             .next("`quorate lb ls` lists them")
     })?;
-    let of_it = json!({"LoadBalancerArn": balancer["LoadBalancerArn"]});
-    let (mut listeners, mut groups) = (
-        all(client, "Listeners", of_it.clone()).await?,
-        all(client, "TargetGroups", of_it).await?,
-    );
-    listeners.sort_by_key(|one| one["Port"].as_u64());
-    for listener in &mut listeners {
-        listener["Rules"] = all(
-            client,
-            "Rules",
-            json!({"ListenerArn": listener["ListenerArn"]}),
-        )
-        .await?
-        .into();
+    let (mut with_rules, mut groups) = (Vec::new(), Vec::new());
+    for listener in listeners(client, &balancer).await? {
+        let rules = rules(client, &listener).await?;
+        with_rules.push((listener, rules));
     }
-    for group in &mut groups {
-        group["Targets"] = elb(
+    with_rules.sort_by_key(|(listener, _)| listener.port);
+    for group in target_groups(
+        client,
+        json!({"LoadBalancerArn": balancer.load_balancer_arn}),
+    )
+    .await?
+    {
+        let health: elbv2::DescribeTargetHealthOutput = elb(
             client,
             "DescribeTargetHealth",
-            json!({"TargetGroupArn": group["TargetGroupArn"]}),
+            json!({"TargetGroupArn": group.target_group_arn}),
         )
-        .await?["TargetHealthDescriptions"]
-            .take();
+        .await?
+        .typed()?;
+        groups.push((group, health.target_health_descriptions));
     }
-    (balancer["Listeners"], balancer["TargetGroups"]) = (listeners.into(), groups.into());
-    Ok(balancer)
+    Ok(Described {
+        balancer,
+        listeners: with_rules,
+        groups,
+    })
 }

@@ -1,12 +1,13 @@
 //! Finds or creates what puts a target group on a port of the shared balancer. Every step can be repeated.
 
 use quorate_client::{Client, ClientError};
+use quorate_responses::{WithJson, acm, ec2, elbv2};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::{all, elb};
+use super::{balancers, elb, listeners, rules, target_groups};
 use crate::failure::{Exit, Failure};
-use crate::render::{list, text};
+use crate::response::Typed;
 
 /// One balancer for all exposed services, because they share the ports of the ingress instances.
 const BALANCER: &str = "quorate";
@@ -30,18 +31,27 @@ pub(crate) fn unique_name(readable: &str, identity: &str) -> String {
     .to_owned()
 }
 
-pub(crate) async fn balancer(client: &Client) -> Result<Value, ClientError> {
-    match all(client, "LoadBalancers", json!({}))
+pub(crate) async fn balancer(client: &Client) -> Result<elbv2::LoadBalancer, ClientError> {
+    if let Some(found) = balancers(client)
         .await?
         .into_iter()
-        .find(|one| one["LoadBalancerName"] == BALANCER)
+        .find(|one| one.load_balancer_name == BALANCER)
     {
-        Some(found) => Ok(found),
-        None => Ok(
-            elb(client, "CreateLoadBalancer", json!({"Name": BALANCER})).await?["LoadBalancers"][0]
-                .take(),
-        ),
+        return Ok(found.value);
     }
+    let mut created: elbv2::DescribeLoadBalancersOutput =
+        elb(client, "CreateLoadBalancer", json!({"Name": BALANCER}))
+            .await?
+            .typed()?;
+    Ok(created.load_balancers.pop().unwrap_or_default().value)
+}
+
+/// The ARN in a response of CreateTargetGroup or ModifyTargetGroup.
+pub(crate) fn only_group(response: Value) -> Result<String, ClientError> {
+    let mut groups = response
+        .typed::<elbv2::DescribeTargetGroupsOutput>()?
+        .target_groups;
+    Ok(groups.pop().unwrap_or_default().value.target_group_arn)
 }
 
 /// The ARN of an HTTP target group. Without a path, any answer to `/` below 500 is healthy.
@@ -51,19 +61,19 @@ pub(crate) async fn group(
     target_type: &str,
     port: u16,
     health_path: Option<&str>,
-) -> Result<Value, ClientError> {
+) -> Result<String, ClientError> {
     let mut body = json!({
         "HealthCheckPath": health_path.unwrap_or("/"), "Matcher": {"HttpCode": if health_path.is_some() { "200-399" } else { "200-499" }},
         "HealthCheckIntervalSeconds": 10, "HealthyThresholdCount": 2, "UnhealthyThresholdCount": 3,
     });
-    let operation = match all(client, "TargetGroups", json!({}))
+    let operation = match target_groups(client, json!({}))
         .await?
         .iter()
-        .find(|one| one["TargetGroupName"] == name)
+        .find(|one| one.target_group_name == name)
     {
-        Some(found) if health_path.is_none() => return Ok(found["TargetGroupArn"].clone()),
+        Some(found) if health_path.is_none() => return Ok(found.target_group_arn.clone()),
         Some(found) => {
-            body["TargetGroupArn"] = found["TargetGroupArn"].clone();
+            body["TargetGroupArn"] = json!(found.target_group_arn);
             "ModifyTargetGroup"
         }
         None => {
@@ -76,107 +86,117 @@ pub(crate) async fn group(
             "CreateTargetGroup"
         }
     };
-    Ok(elb(client, operation, body).await?["TargetGroups"][0]["TargetGroupArn"].take())
+    only_group(elb(client, operation, body).await?)
 }
 
 /// The listener on a port. A new one answers 404.
 pub(crate) async fn listener(
     client: &Client,
-    balancer: &Value,
+    balancer: &elbv2::LoadBalancer,
     port: u16,
     tls_name: Option<&str>,
-) -> Result<Value, Failure> {
+) -> Result<elbv2::Listener, Failure> {
     let (arn, protocol) = (
-        &balancer["LoadBalancerArn"],
+        &balancer.load_balancer_arn,
         if tls_name.is_some() { "HTTPS" } else { "HTTP" },
     );
-    let found = all(client, "Listeners", json!({"LoadBalancerArn": arn}))
+    let found = listeners(client, balancer)
         .await?
         .into_iter()
-        .find(|one| one["Port"] == port);
-    if let Some(other) = found.as_ref().filter(|one| one["Protocol"] != protocol) {
+        .find(|one| one.port == i64::from(port));
+    if let Some(other) = found.as_ref().filter(|one| one.protocol != protocol) {
         return Err(Failure::new(
             Exit::PortTaken,
-            format!("port {port} already serves {}", text(other, "/Protocol")),
+            format!("port {port} already serves {}", other.protocol),
         )
         .next("choose another --port"));
     }
-    let mut certificates = Vec::new();
+    let mut arns = Vec::new();
     if let Some(name) = tls_name {
-        certificates.push(json!({"CertificateArn": certificate(client, name).await?}));
+        arns.push(certificate(client, name).await?);
     }
+    let certificates = Vec::from_iter(arns.iter().map(|arn| json!({"CertificateArn": arn})));
     let Some(listener) = found else {
         let not_found = json!([{"Type": "fixed-response", "FixedResponseConfig": {"StatusCode": "404", "MessageBody": "No service is exposed under this name.\n"}}]);
         let body = json!({"LoadBalancerArn": arn, "Port": port, "Protocol": protocol, "Certificates": certificates, "DefaultActions": not_found});
-        return Ok(elb(client, "CreateListener", body).await?["Listeners"][0].take());
+        let mut created: elbv2::DescribeListenersOutput =
+            elb(client, "CreateListener", body).await?.typed()?;
+        return Ok(created.listeners.pop().unwrap_or_default().value);
     };
-    if certificates != list(&listener, "/Certificates") {
+    if arns
+        .iter()
+        .ne(listener.certificates.iter().map(|one| &one.certificate_arn))
+    {
         elb(
             client,
             "AddListenerCertificates",
-            json!({"ListenerArn": listener["ListenerArn"], "Certificates": certificates}),
+            json!({"ListenerArn": listener.listener_arn, "Certificates": certificates}),
         )
         .await?;
     }
-    Ok(listener)
+    Ok(listener.value)
 }
 
 /// The ARN of a certificate that names the host, imported or requested.
-async fn certificate(client: &Client, name: &str) -> Result<Value, ClientError> {
+async fn certificate(client: &Client, name: &str) -> Result<String, ClientError> {
     let names = [
         name.to_owned(),
         format!("*.{}", name.split_once('.').unwrap_or_default().1),
     ];
     let mut body = json!({"CertificateStatuses": ["ISSUED", "PENDING_VALIDATION"]});
     loop {
-        let page = client
+        let page: acm::ListCertificatesResponse = client
             .call_service("acm", "ListCertificates", body.clone())
-            .await?;
-        let covers = |one: &&Value| {
-            list(one, "/SubjectAlternativeNameSummaries")
+            .await?
+            .typed()?;
+        let covers = |one: &&acm::CertificateSummary| {
+            one.subject_alternative_name_summaries
                 .iter()
                 .any(|own| names.iter().any(|name| own == name))
         };
-        if let Some(found) = list(&page, "/CertificateSummaryList").iter().find(covers) {
-            return Ok(found["CertificateArn"].clone());
+        if let Some(found) = page.certificate_summary_list.iter().find(covers) {
+            return Ok(found.certificate_arn.clone());
         }
-        if page["NextToken"].is_null() {
+        if page.next_token.is_none() {
             return Ok(client
                 .call_service("acm", "RequestCertificate", json!({"DomainName": name}))
-                .await?["CertificateArn"]
-                .take());
+                .await?
+                .typed::<acm::RequestCertificateResponse>()?
+                .certificate_arn);
         }
-        body["NextToken"] = page["NextToken"].clone();
+        body["NextToken"] = json!(page.next_token);
     }
 }
 
 /// Forwards a host's requests to the group, or without a host all that no rule takes.
 pub(crate) async fn route(
     client: &Client,
-    listener: &Value,
+    listener: &elbv2::Listener,
     host: Option<&str>,
-    group: &Value,
+    group: &str,
 ) -> Result<(), Failure> {
     let (arn, actions) = (
-        &listener["ListenerArn"],
+        &listener.listener_arn,
         json!([{"Type": "forward", "TargetGroupArn": group}]),
     );
-    let rules = all(client, "Rules", json!({"ListenerArn": arn})).await?;
-    let is_it = |rule: &&Value| {
-        host.map_or(rule["IsDefault"] == true, |host| {
-            list(rule, "/Conditions").len() == 1
-                && rule["Conditions"][0]["HostHeaderConfig"]["Values"] == json!([host])
-        })
+    let rules = rules(client, listener).await?;
+    let is_it = |rule: &&WithJson<elbv2::Rule>| {
+        host.map_or(rule.is_default, |host| matches!(&rule.conditions[..], [only] if only.host_header_config.values == [host]))
     };
     match (
-        rules.iter().find(is_it).map(|rule| &rule["Actions"][0]),
+        rules
+            .iter()
+            .find(is_it)
+            .and_then(|rule| rule.actions.first()),
         host,
     ) {
         (Some(action), _)
-            if list(action, "/ForwardConfig/TargetGroups")
+            if action
+                .forward_config
+                .target_groups
                 .iter()
-                .any(|one| one["TargetGroupArn"] == *group) => {}
-        (Some(action), None) if action["Type"] == "fixed-response" => drop(
+                .any(|one| one.target_group_arn == group) => {}
+        (Some(action), None) if action.r#type == "fixed-response" => drop(
             elb(
                 client,
                 "ModifyListener",
@@ -188,7 +208,7 @@ pub(crate) async fn route(
             let priority = (1..).find(|priority: &u32| {
                 rules
                     .iter()
-                    .all(|rule| text(rule, "/Priority") != priority.to_string())
+                    .all(|rule| rule.priority != priority.to_string())
             });
             elb(client, "CreateRule", json!({"ListenerArn": arn, "Priority": priority, "Conditions": [{"Field": "host-header", "Values": [host]}], "Actions": actions})).await?;
         }
@@ -196,7 +216,7 @@ pub(crate) async fn route(
             let what = format!(
                 "{} of port {} already leads elsewhere",
                 host.unwrap_or("the default rule"),
-                text(listener, "/Port")
+                listener.port
             );
             return Err(Failure::new(Exit::PortTaken, what).next(format!(
                 "choose another --host or --port; `quorate lb describe {BALANCER}` shows the rules"
@@ -209,49 +229,43 @@ pub(crate) async fn route(
 /// Lets the balancer reach a port of the tasks in a security group. Returns false for a group that the cluster does not know.
 pub(crate) async fn allow(
     client: &Client,
-    balancer: &Value,
-    tasks_group: &Value,
+    balancer: &elbv2::LoadBalancer,
+    tasks_group: &str,
     port: u16,
 ) -> Result<bool, ClientError> {
     const NAME: &str = "quorate-load-balancer";
     let ec2 =
         async |operation: &str, body: Value| client.call_service("ec2", operation, body).await;
     let find = async |filters: Value| {
-        Ok::<_, ClientError>(
-            list(
-                &ec2("DescribeSecurityGroups", json!({"Filters": filters})).await?,
-                "/SecurityGroups",
-            )
-            .first()
-            .cloned(),
-        )
+        let found: ec2::DescribeSecurityGroupsResult =
+            ec2("DescribeSecurityGroups", json!({"Filters": filters}))
+                .await?
+                .typed()?;
+        Ok::<_, ClientError>(found.security_groups.into_iter().next())
     };
     let Some(vpc) = find(json!([{"Name": "group-id", "Values": [tasks_group]}]))
         .await?
-        .map(|group| group["VpcId"].clone())
+        .map(|group| group.vpc_id)
     else {
         return Ok(false);
     };
     let own = match find(json!([{"Name": "vpc-id", "Values": [vpc]}, {"Name": "group-name", "Values": [NAME]}])).await? {
-        Some(found) => found,
-        None => ec2("CreateSecurityGroup", json!({"GroupName": NAME, "VpcId": vpc, "Description": "The balancer of quorate service expose"})).await?,
+        Some(found) => found.group_id,
+        None => ec2("CreateSecurityGroup", json!({"GroupName": NAME, "VpcId": vpc, "Description": "The balancer of quorate service expose"})).await?.typed::<ec2::CreateSecurityGroupResult>()?.group_id,
     };
     let rules = [
         (
-            &own["GroupId"],
+            own.as_str(),
             json!({"IpProtocol": "tcp", "FromPort": 0, "ToPort": 65535, "IpRanges": [{"CidrIp": "0.0.0.0/0"}]}),
         ),
         (
             tasks_group,
-            json!({"IpProtocol": "tcp", "FromPort": port, "ToPort": port, "UserIdGroupPairs": [{"GroupId": own["GroupId"]}]}),
+            json!({"IpProtocol": "tcp", "FromPort": port, "ToPort": port, "UserIdGroupPairs": [{"GroupId": own}]}),
         ),
     ];
     // A group that is attached already may have been narrowed on purpose.
-    let mut attached = list(balancer, "/SecurityGroups").to_vec();
-    for (group, rule) in rules
-        .into_iter()
-        .skip(usize::from(attached.contains(&own["GroupId"])))
-    {
+    let mut attached = balancer.security_groups.clone();
+    for (group, rule) in rules.into_iter().skip(usize::from(attached.contains(&own))) {
         match ec2(
             "AuthorizeSecurityGroupIngress",
             json!({"GroupId": group, "IpPermissions": [rule]}),
@@ -262,12 +276,12 @@ pub(crate) async fn allow(
             other => drop(other?),
         }
     }
-    if !attached.contains(&own["GroupId"]) {
-        attached.push(own["GroupId"].clone());
+    if !attached.contains(&own) {
+        attached.push(own.clone());
         elb(
             client,
             "SetSecurityGroups",
-            json!({"LoadBalancerArn": balancer["LoadBalancerArn"], "SecurityGroups": attached}),
+            json!({"LoadBalancerArn": balancer.load_balancer_arn, "SecurityGroups": attached}),
         )
         .await?;
     }

@@ -1,67 +1,59 @@
 //! Load balancers as tables.
 
 use quorate_presentation::balancer::{action, conditions};
-use serde_json::Value;
+use quorate_responses::{WithJson, admin, elbv2};
 
+use super::Described;
 use crate::escape;
-use crate::render::{list, rows, table, text};
+use crate::render::{row, table};
 
-pub(super) fn balancers(answer: &Value) -> String {
-    of_balancers(list(answer, "/LoadBalancers"))
-}
-
-fn of_balancers(balancers: &[Value]) -> String {
+pub(super) fn balancers(balancers: &[WithJson<elbv2::LoadBalancer>]) -> String {
+    let rows = balancers.iter().map(|it| {
+        row![
+            it.load_balancer_name,
+            it.r#type,
+            it.scheme,
+            it.state.code,
+            it.dns_name,
+            it.state.reason
+        ]
+    });
     table(
         &["NAME", "TYPE", "SCHEME", "STATE", "DNS NAME", "DETAIL"],
-        rows(
-            balancers,
-            &[
-                "/LoadBalancerName",
-                "/Type",
-                "/Scheme",
-                "/State/Code",
-                "/DNSName",
-                "/State/Reason",
-            ],
-        ),
+        rows,
     )
 }
 
-pub(super) fn in_full(balancer: &Value) -> String {
-    let rules = list(balancer, "/Listeners").iter().flat_map(|listener| {
-        list(listener, "/Rules").iter().map(move |rule| {
-            vec![
-                format!(
-                    "{}:{}",
-                    text(listener, "/Protocol"),
-                    text(listener, "/Port")
-                ),
-                text(rule, "/Priority"),
+pub(super) fn in_full(described: &Described) -> String {
+    let rules = described.listeners.iter().flat_map(|(listener, rules)| {
+        rules.iter().map(|rule| {
+            row![
+                format!("{}:{}", listener.protocol, listener.port),
+                rule.priority,
                 conditions(rule),
-                action(&rule["Actions"][0]),
+                action(rule)
             ]
         })
     });
-    let targets = list(balancer, "/TargetGroups").iter().flat_map(|group| {
-        let mut targets: Vec<_> = rows(
-            list(group, "/Targets"),
-            &[
-                "/Target/Id",
-                "/Target/Port",
-                "/TargetHealth/State",
-                "/TargetHealth/Description",
-            ],
+    let targets = described.groups.iter().flat_map(|(group, targets)| {
+        let name = &group.target_group_name;
+        let rows = targets.iter().map(move |it| {
+            row![
+                name,
+                it.target.id,
+                it.target.port,
+                it.target_health.state,
+                it.target_health.description
+            ]
+        });
+        rows.chain(
+            targets
+                .is_empty()
+                .then(|| row![name, "", "", "", "no targets"]),
         )
-        .collect();
-        if targets.is_empty() {
-            targets.push(["", "", "", "no targets"].map(str::to_owned).to_vec());
-        }
-        targets
-            .into_iter()
-            .map(move |row| [vec![text(group, "/TargetGroupName")], row].concat())
     });
     [
-        of_balancers(std::slice::from_ref(balancer)),
+        balancers(std::slice::from_ref(&described.balancer)),
         table(&["LISTENER", "PRIORITY", "IF", "THEN"], rules),
         table(
             &["TARGET GROUP", "TARGET", "PORT", "HEALTH", "WHY"],
@@ -71,23 +63,23 @@ pub(super) fn in_full(balancer: &Value) -> String {
     .join("\n")
 }
 
-pub(super) fn settings(answer: &Value) -> String {
-    let issuer = answer["acmeDirectory"]
-        .as_str()
+pub(super) fn settings(answer: &admin::LoadBalancing) -> String {
+    let issuer = answer
+        .acme_directory
+        .as_deref()
         .unwrap_or("the cluster's CA");
-    let instances = rows(
-        list(answer, "/ingressInstances"),
-        &[
-            "/instanceId",
-            "/hostname",
-            "/address",
-            "/agentConnected",
-            "/checksTargets",
-        ],
-    );
+    let instances = answer.ingress_instances.iter().map(|it| {
+        row![
+            it.instance_id,
+            it.hostname,
+            it.address,
+            it.agent_connected,
+            it.checks_targets
+        ]
+    });
     let head = escape::lines(&format!(
         "domain        {}\ncertificates  {issuer}\n\n",
-        text(answer, "/domain")
+        answer.domain
     ));
     head + &table(
         &[

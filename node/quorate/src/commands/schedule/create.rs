@@ -4,13 +4,14 @@ use clap::{ArgGroup, Args};
 use jiff::SignedDuration;
 use quorate_client::{Client, client_token};
 use quorate_presentation::definition::needs_fargate;
+use quorate_responses::{ecs, iam};
 use serde_json::{Value, json};
 
 use super::Source;
 use crate::commands::logs::warn;
 use crate::commands::task::Overrides;
 use crate::failure::{Exit, Failure};
-use crate::render::text;
+use crate::response::Typed;
 
 const DEFAULT_ROLE: &str = "quorate-scheduler";
 
@@ -74,8 +75,12 @@ impl CreateArgs {
         })
     }
 
-    fn ecs_parameters(&self, definition: &Value, cluster: &Value) -> Result<Value, Failure> {
-        let arn = text(definition, "/taskDefinition/taskDefinitionArn");
+    fn ecs_parameters(
+        &self,
+        definition: &ecs::TaskDefinition,
+        cluster: &ecs::Cluster,
+    ) -> Result<Value, Failure> {
+        let arn = definition.task_definition_arn.as_str();
         let is_family = !self
             .definition
             .rsplit('/')
@@ -89,14 +94,14 @@ impl CreateArgs {
         let tags = policies.into_iter().filter_map(|(name, value)| {
             Some(json!({"key": format!("quorate:{name}"), "value": value.as_ref()?}))
         });
-        let mut parameters = json!({"TaskDefinitionArn": arn.rsplit_once(':').filter(|_| is_family).map_or(&*arn, |(family, _)| family), "Tags": tags.collect::<Vec<_>>()});
-        if (definition["taskDefinition"]["networkMode"] == "awsvpc") == self.subnet.is_empty() {
+        let mut parameters = json!({"TaskDefinitionArn": arn.rsplit_once(':').filter(|_| is_family).map_or(arn, |(family, _)| family), "Tags": tags.collect::<Vec<_>>()});
+        if (definition.network_mode == "awsvpc") == self.subnet.is_empty() {
             return Err(Failure::new(
                 Exit::Failed,
                 "a definition with the network mode awsvpc needs --subnet, and no other can have it",
             ));
         }
-        if needs_fargate(&definition["taskDefinition"], cluster) {
+        if needs_fargate(definition, Some(cluster)) {
             parameters["LaunchType"] = "FARGATE".into();
         }
         if !self.subnet.is_empty() {
@@ -123,11 +128,15 @@ pub(super) async fn run(args: &CreateArgs, client: &Client) -> Result<Source, Fa
             "DescribeTaskDefinition",
             json!({"taskDefinition": args.definition}),
         )
-        .await?;
-    let clusters = client
+        .await?
+        .typed::<ecs::DescribeTaskDefinitionResponse>()?
+        .task_definition;
+    let mut clusters: ecs::DescribeClustersResponse = client
         .call("DescribeClusters", json!({"clusters": [args.cluster]}))
-        .await?;
-    if clusters["clusters"][0]["status"] != "ACTIVE" {
+        .await?
+        .typed()?;
+    let cluster = clusters.clusters.pop().unwrap_or_default();
+    if cluster.status != "ACTIVE" {
         return Err(Failure::new(
             Exit::NotFound,
             format!("there is no cluster {}", args.cluster),
@@ -135,9 +144,9 @@ pub(super) async fn run(args: &CreateArgs, client: &Client) -> Result<Source, Fa
     }
     let (expression, parameters) = (
         args.expression()?,
-        args.ecs_parameters(&definition, &clusters["clusters"][0])?,
+        args.ecs_parameters(&definition, &cluster)?,
     );
-    let mut target = json!({"Arn": clusters["clusters"][0]["clusterArn"], "EcsParameters": parameters, "RetryPolicy": {"MaximumEventAgeInSeconds": args.deadline.as_secs()}});
+    let mut target = json!({"Arn": cluster.cluster_arn, "EcsParameters": parameters, "RetryPolicy": {"MaximumEventAgeInSeconds": args.deadline.as_secs()}});
     if let Some(overrides) = args
         .overrides
         .of_container(&args.definition, client)
@@ -147,7 +156,7 @@ pub(super) async fn run(args: &CreateArgs, client: &Client) -> Result<Source, Fa
             .to_string()
             .into();
     }
-    target["RoleArn"] = role_arn(&args.role, client).await?;
+    target["RoleArn"] = role_arn(&args.role, client).await?.into();
     let schedule = json!({
         "GroupName": group, "Name": name, "ScheduleExpression": expression, "ScheduleExpressionTimezone": args.time_zone,
         "FlexibleTimeWindow": {"Mode": "OFF"}, "Target": target, "ClientToken": client_token(),
@@ -158,11 +167,11 @@ pub(super) async fn run(args: &CreateArgs, client: &Client) -> Result<Source, Fa
     Ok(args.name.clone())
 }
 
-async fn role_arn(name: &str, client: &Client) -> Result<Value, Failure> {
+async fn role_arn(name: &str, client: &Client) -> Result<String, Failure> {
     let iam = async |operation, body| client.call_service("iam", operation, body).await;
     let policy =
         |statement: Value| json!({"Version": "2012-10-17", "Statement": statement}).to_string();
-    let mut found = match iam("GetRole", json!({"RoleName": name})).await {
+    let found = match iam("GetRole", json!({"RoleName": name})).await {
         Err(error)
             if name == DEFAULT_ROLE
                 && error
@@ -194,5 +203,5 @@ async fn role_arn(name: &str, client: &Client) -> Result<Value, Failure> {
         }
         other => other?,
     };
-    Ok(found["Role"]["Arn"].take())
+    Ok(found.typed::<iam::GetRoleResponse>()?.role.arn)
 }

@@ -5,11 +5,14 @@ mod view;
 
 use clap::{Args, Subcommand};
 use quorate_client::Client;
+use quorate_resources::without_nulls;
+use quorate_responses::admin;
 use serde_json::{Value, json};
 
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
-use crate::render::{list, show};
+use crate::render::{show, show_text};
+use crate::response::Typed;
 
 /// What can be done with schedules.
 #[derive(Debug, Subcommand)]
@@ -85,13 +88,15 @@ pub(crate) async fn run(command: ScheduleCommand, client_args: &ClientArgs) -> R
         }
         ScheduleCommand::Rm(Named { name }) => {
             let last = describe(&client, &name).await?;
-            remove(&client, &name, list(&last, "/schedules/0/targets")).await?;
-            return show(client_args.output, &last, |last| {
-                format!(
-                    "deleted {}\n",
-                    quorate_presentation::schedule::name(&last["schedules"][0])
-                )
-            });
+            let schedule = last
+                .clone()
+                .typed::<admin::ScheduleList>()?
+                .schedules
+                .pop()
+                .unwrap_or_default();
+            remove(&client, &name, &schedule).await?;
+            let name = quorate_presentation::schedule::name(&schedule);
+            return show_text(client_args.output, &last, &format!("deleted {name}\n"));
         }
         ScheduleCommand::Create(args) => create::run(&args, &client).await?,
         ScheduleCommand::Describe(Named { name }) => name,
@@ -120,12 +125,15 @@ async fn describe(client: &Client, source: &Source) -> Result<Value, Failure> {
 async fn all(client: &Client) -> Result<Value, Failure> {
     let (mut all, mut request) = (Vec::new(), json!({}));
     loop {
-        let page = client.call_quorate("DescribeSchedules", request).await?;
-        all.extend_from_slice(list(&page, "/schedules"));
-        if page["nextToken"].is_null() {
-            return Ok(json!({"schedules": all}));
+        let page: admin::ScheduleList = client
+            .call_quorate("DescribeSchedules", request)
+            .await?
+            .typed()?;
+        all.extend(page.schedules.iter().map(without_nulls));
+        match page.next_token {
+            Some(token) => request = json!({"nextToken": token}),
+            None => return Ok(json!({"schedules": all})),
         }
-        request = json!({"nextToken": page["nextToken"]});
     }
 }
 
@@ -162,7 +170,11 @@ async fn switch(client: &Client, source: Source, is_enabled: bool) -> Result<Sou
     Ok(source)
 }
 
-async fn remove(client: &Client, source: &Source, targets: &[Value]) -> Result<Value, Failure> {
+async fn remove(
+    client: &Client,
+    source: &Source,
+    schedule: &admin::Schedule,
+) -> Result<Value, Failure> {
     Ok(match source {
         Source::Schedule { group, name } => {
             client
@@ -174,8 +186,8 @@ async fn remove(client: &Client, source: &Source, targets: &[Value]) -> Result<V
                 .await?
         }
         Source::Rule(name) => {
-            if !targets.is_empty() {
-                let ids: Vec<&Value> = targets.iter().map(|target| &target["Id"]).collect();
+            if !schedule.targets.is_empty() {
+                let ids: Vec<_> = schedule.targets.iter().map(|target| &target.id).collect();
                 client
                     .call_service("events", "RemoveTargets", json!({"Rule": name, "Ids": ids}))
                     .await?;

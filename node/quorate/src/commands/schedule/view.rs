@@ -1,39 +1,44 @@
 //! Responses of DescribeSchedules as text.
 
 use quorate_presentation::schedule::{describe_target, name, next, when};
-use serde_json::Value;
+use quorate_responses::admin;
 
 use crate::escape;
-use crate::render::{list, table, text, time};
+use crate::render::{row, table, time};
 
-pub(super) fn schedules_table(answer: &Value) -> String {
-    let rows = list(answer, "/schedules").iter().map(|one| {
-        vec![
+pub(super) fn schedules_table(answer: &admin::ScheduleList) -> String {
+    let rows = answer.schedules.iter().map(|one| {
+        let last = one.runs.first();
+        row![
             name(one),
-            text(one, "/state"),
+            one.state,
             when(one),
             next(one),
-            time(&one["runs"][0]["scheduledAt"]),
-            text(one, "/runs/0/status"),
+            last.map(|run| time(run.scheduled_at)),
+            last.map(|run| &run.status),
         ]
     });
     table(&["NAME", "STATE", "WHEN", "NEXT", "LAST", "OUTCOME"], rows)
 }
 
-pub(super) fn in_full(answer: &Value) -> String {
-    let schedule = &answer["schedules"][0];
+pub(super) fn in_full(answer: &admin::ScheduleList) -> String {
+    let schedule = &answer.schedules.first().cloned().unwrap_or_default();
     let next = match next(schedule) {
         never if never == "never" => "never: it has no occurrence in the future".to_owned(),
         times => times,
     };
-    let targets = list(schedule, "/targets")
+    let targets = schedule
+        .targets
         .iter()
         .map(|target| ("target", describe_target(target)));
     let facts = [
         ("name", name(schedule)),
-        ("state", text(schedule, "/state")),
+        ("state", schedule.state.clone()),
         ("when", when(schedule)),
-        ("pattern", text(schedule, "/eventPattern")),
+        (
+            "pattern",
+            schedule.event_pattern.clone().unwrap_or_default(),
+        ),
         ("next", next),
     ];
     let lines: Vec<String> = facts
@@ -42,23 +47,20 @@ pub(super) fn in_full(answer: &Value) -> String {
         .filter(|(_, value)| !value.is_empty())
         .map(|(key, value)| format!("{key:<8} {}\n", escape::value(&value)))
         .collect();
-    let runs = list(schedule, "/runs").iter().map(|run| {
-        let took = run["endedAt"]
-            .as_f64()
-            .zip(run["startedAt"].as_f64())
+    let runs = schedule.runs.iter().map(|run| {
+        let took = run
+            .ended_at
+            .zip(run.started_at)
             .map(|(end, start)| format!("{:.0}s", end - start));
-        let tasks: Vec<&str> = list(run, "/tasks")
-            .iter()
-            .filter_map(Value::as_str)
-            .collect();
-        vec![
-            text(run, "/number"),
-            time(&run["scheduledAt"]),
-            text(run, "/status"),
-            text(run, "/exitCode"),
+
+        row![
+            run.number,
+            time(run.scheduled_at),
+            run.status,
+            run.exit_code,
             took.unwrap_or_default(),
-            tasks.join(","),
-            text(run, "/reason"),
+            run.tasks.join(","),
+            run.reason,
         ]
     });
     let runs = if runs.len() == 0 {
@@ -80,8 +82,8 @@ pub(super) fn in_full(answer: &Value) -> String {
     format!("{}\n{runs}", lines.concat())
 }
 
-pub(super) fn queued(answer: &Value) -> String {
-    let numbers: Vec<String> = list(answer, "/runs").iter().map(Value::to_string).collect();
+pub(super) fn queued(answer: &admin::QueuedRuns) -> String {
+    let numbers: Vec<String> = answer.runs.iter().map(u64::to_string).collect();
     if numbers.is_empty() {
         return "it has no target\n".to_owned();
     }

@@ -2,10 +2,15 @@
 
 use clap::Args;
 use quorate_client::Client;
+use quorate_presentation::scaling::tracked;
+use quorate_responses::{autoscaling, ecs};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::commands::lb::target_groups;
 use crate::failure::{Exit, Failure};
-use crate::render::{list, short, table, text, time};
+use crate::render::{row, short, table, time};
+use crate::response::Typed;
 
 const TRACKING: &str = "TargetTrackingScalingPolicyConfiguration";
 const ACTIVITIES_SHOWN: u32 = 10;
@@ -41,13 +46,14 @@ pub(crate) struct AutoscaleArgs {
 }
 
 pub(super) async fn run(args: &AutoscaleArgs, client: &Client) -> Result<Value, Failure> {
-    let found = client
+    let found: ecs::DescribeServicesResponse = client
         .call(
             "DescribeServices",
             json!({"cluster": args.cluster, "services": [args.service]}),
         )
-        .await?;
-    let service = found.pointer("/services/0").ok_or_else(|| {
+        .await?
+        .typed()?;
+    let service = found.services.first().ok_or_else(|| {
         Failure::new(
             Exit::NotFound,
             format!("there is no service {}", args.service),
@@ -55,8 +61,8 @@ pub(super) async fn run(args: &AutoscaleArgs, client: &Client) -> Result<Value, 
     })?;
     let id = format!(
         "service/{}/{}",
-        short(&text(service, "/clusterArn")),
-        text(service, "/serviceName")
+        short(&service.cluster_arn),
+        service.service_name
     );
     let call = async |operation: &str, mut body: Value| {
         (body["ServiceNamespace"], body["ScalableDimension"]) =
@@ -78,7 +84,7 @@ pub(super) async fn run(args: &AutoscaleArgs, client: &Client) -> Result<Value, 
     for (name, configuration) in policies {
         call("PutScalingPolicy", json!({"ResourceId": id, "PolicyName": name, "PolicyType": "TargetTrackingScaling", TRACKING: configuration})).await?;
     }
-    let mut shown = json!({"desiredCount": service["desiredCount"]});
+    let mut shown = json!({"desiredCount": service.desired_count});
     for (member, body) in [
         ("ScalableTargets", json!({"ResourceIds": [id]})),
         ("ScalingPolicies", json!({"ResourceId": id})),
@@ -96,7 +102,7 @@ pub(super) async fn run(args: &AutoscaleArgs, client: &Client) -> Result<Value, 
 /// Those that the flags ask for, by name.
 async fn policies(
     args: &AutoscaleArgs,
-    service: &Value,
+    service: &ecs::Service,
     client: &Client,
 ) -> Result<Vec<(&'static str, Value)>, Failure> {
     let mut policies = Vec::new();
@@ -121,7 +127,7 @@ async fn policies(
     Ok(policies)
 }
 
-async fn resource_label(service: &Value, client: &Client) -> Result<String, Failure> {
+async fn resource_label(service: &ecs::Service, client: &Client) -> Result<String, Failure> {
     let missing = || {
         Failure::new(
             Exit::Failed,
@@ -129,65 +135,71 @@ async fn resource_label(service: &Value, client: &Client) -> Result<String, Fail
         )
         .next("quorate service expose")
     };
-    let group = service["loadBalancers"][0]["targetGroupArn"]
-        .as_str()
+    let group = service
+        .load_balancers
+        .first()
+        .map(|one| &one.target_group_arn)
+        .filter(|arn| !arn.is_empty())
         .ok_or_else(missing)?;
-    let found = client
-        .call_service(
-            "elasticloadbalancing",
-            "DescribeTargetGroups",
-            json!({"TargetGroupArns": [group]}),
-        )
-        .await?;
-    let balancer = text(&found, "/TargetGroups/0/LoadBalancerArns/0");
-    let (_, balancer) = balancer.split_once(":loadbalancer/").ok_or_else(missing)?;
+    let found = target_groups(client, json!({"TargetGroupArns": [group]})).await?;
+    let mut balancers = found.iter().flat_map(|one| &one.load_balancer_arns);
+    let (_, balancer) = balancers
+        .find_map(|arn| arn.split_once(":loadbalancer/"))
+        .ok_or_else(missing)?;
     Ok(format!(
         "{balancer}/{}",
         group.rsplit(':').next().unwrap_or_default()
     ))
 }
 
-pub(super) fn report(shown: &Value) -> String {
-    let Some(target) = shown.pointer("/ScalableTargets/0") else {
+/// What [`run`] returns.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(super) struct Scaling {
+    #[serde(rename = "desiredCount")]
+    desired_count: i64,
+    scalable_targets: Vec<autoscaling::ScalableTarget>,
+    scaling_policies: Vec<autoscaling::ScalingPolicy>,
+    scheduled_actions: Vec<autoscaling::ScheduledAction>,
+    scaling_activities: Vec<autoscaling::ScalingActivity>,
+}
+
+pub(super) fn report(shown: &Scaling) -> String {
+    let Some(target) = shown.scalable_targets.first() else {
         return "autoscaling is off; --min, --max and --cpu turn it on\n".to_owned();
     };
-    let policies = list(shown, "/ScalingPolicies").iter().map(|one| {
-        let tracked = &one[TRACKING];
-        let metric = text(
-            tracked,
-            "/PredefinedMetricSpecification/PredefinedMetricType",
-        ) + &text(tracked, "/CustomizedMetricSpecification/MetricName");
-        let what = if tracked.is_null() {
-            format!("steps by the alarm {}", text(one, "/Alarms/0/AlarmName"))
-        } else {
-            format!("{metric} near {}", text(tracked, "/TargetValue"))
+    let policies = shown.scaling_policies.iter().map(|one| {
+        let what = match tracked(one) {
+            Some((metric, target)) => format!("{metric} near {target}"),
+            None => format!(
+                "steps by the alarm {}",
+                one.alarms.first().map_or("", |it| &it.alarm_name)
+            ),
         };
-        vec![text(one, "/PolicyName"), what]
+        row![one.policy_name, what]
     });
-    let actions = list(shown, "/ScheduledActions").iter().map(|one| {
-        vec![
-            text(one, "/ScheduledActionName"),
+    let actions = shown.scheduled_actions.iter().map(|one| {
+        row![
+            one.scheduled_action_name,
             format!(
                 "{} at {} {}",
-                one["ScalableTargetAction"],
-                text(one, "/Schedule"),
-                text(one, "/Timezone")
+                one.scalable_target_action.json, one.schedule, one.timezone
             ),
         ]
     });
-    let activities = list(shown, "/ScalingActivities").iter().map(|one| {
-        vec![
-            time(&one["StartTime"]),
-            text(one, "/StatusCode"),
-            text(one, "/Description"),
-            text(one, "/Cause"),
+    let activities = shown.scaling_activities.iter().map(|one| {
+        row![
+            time(one.start_time),
+            one.status_code,
+            one.description,
+            one.cause,
         ]
     });
     format!(
         "{} tasks, between {} and {}\n\n{}\n{}",
-        shown["desiredCount"],
-        target["MinCapacity"],
-        target["MaxCapacity"],
+        shown.desired_count,
+        target.min_capacity,
+        target.max_capacity,
         table(&["POLICY", "RULE"], policies.chain(actions)),
         table(&["TIME", "STATUS", "ACTIVITY", "CAUSE"], activities)
     )

@@ -2,12 +2,14 @@
 
 use clap::Args;
 use quorate_client::Client;
-use serde_json::{Value, json};
+use quorate_responses::ecs;
+use serde::Serialize;
+use serde_json::json;
 
 use crate::commands::lb::provision;
 use crate::escape;
 use crate::failure::{Exit, Failure};
-use crate::render::{list, text};
+use crate::response::Typed;
 
 #[derive(Args, Debug)]
 pub(crate) struct ExposeArgs {
@@ -33,15 +35,28 @@ pub(crate) struct ExposeArgs {
     health_path: Option<String>,
 }
 
-pub(super) async fn run(args: &ExposeArgs, client: &Client) -> Result<Value, Failure> {
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Exposed {
+    url: String,
+    load_balancer_name: String,
+    dns_name: String,
+    target_group_arn: String,
+    deploys: bool,
+}
+
+pub(super) async fn run(args: &ExposeArgs, client: &Client) -> Result<Exposed, Failure> {
     let service = client
         .call(
             "DescribeServices",
             json!({"cluster": args.cluster, "services": [args.service]}),
         )
-        .await?["services"][0]
-        .clone();
-    if service["status"] != "ACTIVE" {
+        .await?
+        .typed::<ecs::DescribeServicesResponse>()?
+        .services
+        .pop()
+        .unwrap_or_default();
+    if service.status != "ACTIVE" {
         return Err(Failure::new(
             Exit::NotFound,
             format!(
@@ -52,9 +67,9 @@ pub(super) async fn run(args: &ExposeArgs, client: &Client) -> Result<Value, Fai
         .next("`quorate service ls` lists them"));
     }
     if !matches!(
-        service["deploymentConfiguration"]["strategy"].as_str(),
-        None | Some("ROLLING")
-    ) || service["deploymentController"]["type"] != "ECS"
+        service.deployment_configuration.strategy.as_str(),
+        "" | "ROLLING"
+    ) || service.deployment_controller.r#type != "ECS"
     {
         return Err(Failure::new(
             Exit::Usage,
@@ -65,12 +80,13 @@ pub(super) async fn run(args: &ExposeArgs, client: &Client) -> Result<Value, Fai
     let definition = client
         .call(
             "DescribeTaskDefinition",
-            json!({"taskDefinition": service["taskDefinition"]}),
+            json!({"taskDefinition": service.task_definition}),
         )
-        .await?["taskDefinition"]
-        .take();
+        .await?
+        .typed::<ecs::DescribeTaskDefinitionResponse>()?
+        .task_definition;
     let (container, container_port) = container_port(&definition, args.container_port)?;
-    let target_type = if definition["networkMode"] == "awsvpc" {
+    let target_type = if definition.network_mode == "awsvpc" {
         "ip"
     } else {
         "instance"
@@ -80,7 +96,7 @@ pub(super) async fn run(args: &ExposeArgs, client: &Client) -> Result<Value, Fai
         args.host.as_ref().map(|host| host.to_lowercase()),
     );
     let balancer = provision::balancer(client).await?;
-    let name = host.clone().unwrap_or_else(|| text(&balancer, "/DNSName"));
+    let name = host.clone().unwrap_or_else(|| balancer.dns_name.clone());
     let listener = provision::listener(client, &balancer, port, args.tls.then_some(&name)).await?;
     let group = provision::group(
         client,
@@ -91,17 +107,19 @@ pub(super) async fn run(args: &ExposeArgs, client: &Client) -> Result<Value, Fai
     )
     .await?;
     provision::route(client, &listener, host.as_deref(), &group).await?;
-    for tasks_group in list(
-        &service,
-        "/networkConfiguration/awsvpcConfiguration/securityGroups",
-    ) {
+    let network = service.network_configuration.awsvpc_configuration.iter();
+    for tasks_group in network.flat_map(|it| &it.security_groups) {
         if provision::allow(client, &balancer, tasks_group, container_port).await? {
             break;
         }
     }
-    let mut balancers = list(&service, "/loadBalancers").to_vec();
-    let deploys = balancers.iter().all(|one| one["targetGroupArn"] != group);
+    let deploys = service
+        .load_balancers
+        .iter()
+        .all(|one| one.target_group_arn != group);
     if deploys {
+        let mut balancers =
+            Vec::from_iter(service.load_balancers.iter().map(|one| one.json.clone()));
         balancers.push(json!({"targetGroupArn": group, "containerName": container, "containerPort": container_port}));
         client.call("UpdateService", json!({"cluster": args.cluster, "service": args.service, "loadBalancers": balancers})).await?;
     }
@@ -110,23 +128,34 @@ pub(super) async fn run(args: &ExposeArgs, client: &Client) -> Result<Value, Fai
     } else {
         format!(":{port}")
     };
-    Ok(json!({
-        "url": format!("{}://{name}{suffix}/", if args.tls { "https" } else { "http" }),
-        "loadBalancerName": balancer["LoadBalancerName"], "dnsName": balancer["DNSName"], "targetGroupArn": group, "deploys": deploys,
-    }))
+    Ok(Exposed {
+        url: format!(
+            "{}://{name}{suffix}/",
+            if args.tls { "https" } else { "http" }
+        ),
+        load_balancer_name: balancer.load_balancer_name,
+        dns_name: balancer.dns_name,
+        target_group_arn: group,
+        deploys,
+    })
 }
 
-fn container_port(definition: &Value, wanted: Option<u16>) -> Result<(String, u16), Failure> {
-    let mut ports = list(definition, "/containerDefinitions")
+fn container_port(
+    definition: &ecs::TaskDefinition,
+    wanted: Option<u16>,
+) -> Result<(String, u16), Failure> {
+    let mut ports = definition
+        .container_definitions
         .iter()
         .flat_map(|container| {
-            let mappings = list(container, "/portMappings")
+            let mappings = container
+                .port_mappings
                 .iter()
-                .filter(|mapping| mapping["protocol"] != "udp");
+                .filter(|mapping| mapping.protocol != "udp");
             mappings.filter_map(move |mapping| {
                 Some((
-                    text(container, "/name"),
-                    u16::try_from(mapping["containerPort"].as_u64()?).ok()?,
+                    container.name.clone(),
+                    u16::try_from(mapping.container_port?).ok()?,
                 ))
             })
         });
@@ -142,23 +171,22 @@ fn container_port(definition: &Value, wanted: Option<u16>) -> Result<(String, u1
         })
 }
 
-fn group_name(service: &Value, target_type: &str, port: u16) -> String {
+fn group_name(service: &ecs::Service, target_type: &str, port: u16) -> String {
     provision::unique_name(
-        &text(service, "/serviceName"),
-        &format!("{} {target_type} {port}", text(service, "/serviceArn")),
+        &service.service_name,
+        &format!("{} {target_type} {port}", service.service_arn),
     )
 }
 
 /// The URL has the first line to itself.
-pub(super) fn report(answer: &Value) -> String {
-    let start = if answer["deploys"] == true {
+pub(super) fn report(answer: &Exposed) -> String {
+    let start = if answer.deploys {
         "It answers once the new deployment has a healthy task. "
     } else {
         ""
     };
     escape::lines(&format!(
         "{}\n{start}`quorate lb describe {}` shows the targets.\n",
-        text(answer, "/url"),
-        text(answer, "/loadBalancerName")
+        answer.url, answer.load_balancer_name
     ))
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_client::{Client, ClientError, client_token};
+use quorate_responses::{WithJson, ecs};
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
@@ -17,7 +18,8 @@ use self::args::ServiceArgs;
 use self::view::{in_full, refused, services_table};
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
-use crate::render::{Format, list, print, show, text};
+use crate::render::{Format, show, show_text};
+use crate::response::{Typed, list_all};
 
 /// A creation is asked for again for so long; an election is over by then.
 const CREATE_LIMIT: Duration = Duration::from_secs(60);
@@ -112,11 +114,10 @@ pub(crate) async fn run(command: ServiceCommand, client_args: &ClientArgs) -> Re
             let answer = update(&args, &client).await?;
             settled(&client, answer, &args.wait, client_args.output).await
         }
-        ServiceCommand::Expose(args) => show(
-            client_args.output,
-            &expose::run(&args, &client).await?,
-            expose::report,
-        ),
+        ServiceCommand::Expose(args) => {
+            let exposed = expose::run(&args, &client).await?;
+            show_text(client_args.output, &exposed, &expose::report(&exposed))
+        }
         ServiceCommand::Autoscale(args) => show(
             client_args.output,
             &autoscale::run(&args, &client).await?,
@@ -125,15 +126,10 @@ pub(crate) async fn run(command: ServiceCommand, client_args: &ClientArgs) -> Re
         ServiceCommand::Ls { cluster } => show(
             client_args.output,
             &all(&client, &cluster).await?,
-            services_table,
+            |all: &ecs::DescribeServicesResponse| services_table(&all.services),
         ),
         ServiceCommand::Describe { services, cluster } => {
-            let answer = describe(&client, &cluster, &services).await?;
-            match client_args.output {
-                Format::Table => print(&in_full(&answer))?,
-                Format::Json => print(&format!("{answer:#}\n"))?,
-            }
-            refused(&answer).map_or(Ok(()), Err)
+            describe(&client, &cluster, &services, client_args.output).await
         }
         ServiceCommand::Delete {
             service,
@@ -143,7 +139,7 @@ pub(crate) async fn run(command: ServiceCommand, client_args: &ClientArgs) -> Re
             let body = json!({"cluster": cluster, "service": service, "force": force});
             let deleted = client.call("DeleteService", body).await;
             let answer = deleted.map_err(|error| explained(error, &service))?;
-            show(client_args.output, &answer, services_table)
+            show_one(client_args.output, answer.typed()?)
         }
     }
 }
@@ -160,8 +156,8 @@ async fn create(args: &CreateArgs, client: &Client) -> Result<Value, Failure> {
     }
     complete(&body)?;
     body.insert("clientToken".into(), json!(client_token()));
+    let name = named(&body, "serviceName");
     let body = Value::Object(body);
-    let name = text(&body, "/serviceName");
     let deadline = Instant::now() + CREATE_LIMIT;
     let created = client.call_until("CreateService", body, deadline).await;
     created.map_err(|error| explained(error, &name))
@@ -208,8 +204,8 @@ async fn update(args: &UpdateArgs, client: &Client) -> Result<Value, Failure> {
         let failure = Failure::new(Exit::Usage, "which service is to change is needed");
         return Err(failure.next("quorate service update SERVICE ..."));
     }
+    let service = named(&body, "service");
     let body = Value::Object(body);
-    let service = text(&body, "/service");
     let updated = client.call("UpdateService", body).await;
     updated.map_err(|error| explained(error, &service))
 }
@@ -217,53 +213,89 @@ async fn update(args: &UpdateArgs, client: &Client) -> Result<Value, Failure> {
 /// Shows what came of a change, at once or when it has come about.
 async fn settled(
     client: &Client,
-    mut answer: Value,
+    answer: Value,
     args: &WaitArgs,
     output: Format,
 ) -> Result<(), Failure> {
+    let mut answer: ecs::UpdateServiceResponse = answer.typed()?;
     if args.wait {
-        answer = stable::wait(client, &answer, Duration::from_secs(args.timeout)).await?;
+        answer.service =
+            stable::wait(client, &answer.service, Duration::from_secs(args.timeout)).await?;
     }
-    show(output, &answer, services_table)
+    show_one(output, answer)
+}
+
+fn show_one(
+    output: Format,
+    ecs::UpdateServiceResponse { service }: ecs::UpdateServiceResponse,
+) -> Result<(), Failure> {
+    show_text(
+        output,
+        &json!({"service": service}),
+        &services_table(&[service]),
+    )
+}
+
+/// The service that a request names.
+fn named(body: &Map<String, Value>, member: &str) -> String {
+    body.get(member)
+        .and_then(Value::as_str)
+        .unwrap_or_default()
+        .to_owned()
 }
 
 /// Every ACTIVE service of a cluster, described.
 async fn all(client: &Client, cluster: &str) -> Result<Value, ClientError> {
     let body = json!({"cluster": cluster});
-    let arns = client
-        .paginate("ListServices", body.clone(), "serviceArns")
-        .await?;
+    let arns = list_all(client, "ListServices", body.clone(), "serviceArns").await?;
     client
-        .describe("DescribeServices", body, "services", &strings(&arns))
+        .describe("DescribeServices", body, "services", &arns)
         .await
 }
 
-/// Services in full, each with those of its tasks that are protected.
-async fn describe(client: &Client, cluster: &str, named: &[String]) -> Result<Value, ClientError> {
+/// Shows services in full, each with those of its tasks that are protected.
+async fn describe(
+    client: &Client,
+    cluster: &str,
+    named: &[String],
+    output: Format,
+) -> Result<(), Failure> {
     let body = json!({"cluster": cluster});
-    let mut answer = client
+    let WithJson { mut json, value } = client
         .describe("DescribeServices", body, "services", named)
-        .await?;
-    for service in answer["services"].as_array_mut().into_iter().flatten() {
-        service["protectedTasks"] = protected(client, service).await?;
+        .await?
+        .with_json::<ecs::DescribeServicesResponse>()?;
+    let mut texts = Vec::new();
+    for (place, service) in value.services.iter().enumerate() {
+        let protected = protected(client, service).await?;
+        texts.push(in_full(service, &protected));
+        json["services"][place]["protectedTasks"] = json!(protected);
     }
-    Ok(answer)
+    show_text(output, &json, &texts.join("\n"))?;
+    refused(&value.failures).map_or(Ok(()), Err)
 }
 
-async fn protected(client: &Client, service: &Value) -> Result<Value, ClientError> {
-    let mut body = json!({"cluster": service["clusterArn"]});
-    let mut filter = body.clone();
-    filter["serviceName"] = service["serviceName"].clone();
-    let tasks = client.paginate("ListTasks", filter, "taskArns").await?;
+async fn protected(
+    client: &Client,
+    service: &ecs::Service,
+) -> Result<Vec<WithJson<ecs::ProtectedTask>>, ClientError> {
+    let filter = json!({"cluster": service.cluster_arn, "serviceName": service.service_name});
     let mut protected = Vec::new();
-    for some in tasks.chunks(PROTECTION_AT_ONCE) {
-        body["tasks"] = json!(some);
-        let answer = client.call("GetTaskProtection", body.clone()).await?;
-        let is_protected = |task: &&Value| task["protectionEnabled"] == true;
-        let found = list(&answer, "/protectedTasks").iter().filter(is_protected);
-        protected.extend(found.cloned());
+    for some in list_all(client, "ListTasks", filter, "taskArns")
+        .await?
+        .chunks(PROTECTION_AT_ONCE)
+    {
+        let body = json!({"cluster": service.cluster_arn, "tasks": some});
+        let answer: ecs::GetTaskProtectionResponse =
+            client.call("GetTaskProtection", body).await?.typed()?;
+        protected.extend(
+            answer
+                .protected_tasks
+                .into_iter()
+                .filter(|task| task.protection_enabled),
+        );
     }
-    Ok(Value::Array(protected))
+    Ok(protected)
 }
 
 /// A refusal with what can be done about it.
@@ -284,11 +316,6 @@ fn explained(error: ClientError, service: &str) -> Failure {
         _ => return error.into(),
     };
     Failure::from(error).next(next)
-}
-
-fn strings(values: &[Value]) -> Vec<String> {
-    let texts = values.iter().filter_map(Value::as_str);
-    texts.map(str::to_owned).collect()
 }
 
 #[cfg(test)]

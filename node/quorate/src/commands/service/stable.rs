@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use quorate_client::Client;
+use quorate_responses::{WithJson, admin, ecs};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::failure::{Exit, Failure};
-use crate::render::{list, text};
+use crate::response::Typed;
 
 /// Between two looks.
 const POLL_EVERY: Duration = Duration::from_secs(1);
@@ -23,26 +24,28 @@ enum Standing {
     Failed(String),
 }
 
-/// Waits for the service of an answer of CreateService or UpdateService, and gives it as it is then.
+/// Waits for a service that was created or updated, and returns it as it is then.
 pub(crate) async fn wait(
     client: &Client,
-    answer: &Value,
+    asked: &ecs::Service,
     limit: Duration,
-) -> Result<Value, Failure> {
-    let asked = &answer["service"];
-    let deployment = text(asked, "/deployments/0/id");
-    let body = json!({"cluster": asked["clusterArn"], "services": [asked["serviceArn"]]});
-    let name = text(asked, "/serviceName");
+) -> Result<WithJson<ecs::Service>, Failure> {
+    let deployment = asked.deployments.first().map_or("", |it| &it.id);
+    let body = json!({"cluster": asked.cluster_arn, "services": [asked.service_arn]});
+    let name = &asked.service_name;
     let deadline = Instant::now() + limit;
     let mut seen = "no node answered".to_owned();
     loop {
         match client.call("DescribeServices", body.clone()).await {
             Ok(answer) => {
-                let service = list(&answer, "/services").first().cloned();
+                let service = answer
+                    .typed::<ecs::DescribeServicesResponse>()?
+                    .services
+                    .pop();
                 let service = service.unwrap_or_default();
-                match standing(&service, &deployment) {
+                match standing(&service, deployment) {
                     Standing::Stable => match lacks_health(client, &service).await {
-                        None => return Ok(json!({"service": service})),
+                        None => return Ok(service),
                         Some(how) => seen = how,
                     },
                     Standing::Moving(how) => seen = how,
@@ -68,18 +71,19 @@ pub(crate) async fn wait(
 }
 
 /// Scaling starts no deployment, and ECS's answer does not say whether the new tasks are healthy. Older nodes and some keys cannot tell either.
-async fn lacks_health(client: &Client, service: &Value) -> Option<String> {
-    let input = json!({"cluster": service["clusterArn"], "name": service["serviceName"]});
+async fn lacks_health(client: &Client, service: &ecs::Service) -> Option<String> {
+    let input = json!({"cluster": service.cluster_arn, "name": service.service_name});
     let answer = client
         .call_quorate("ListServiceSummaries", input)
         .await
+        .and_then(Value::typed::<admin::ServiceSummaryList>)
         .ok()?;
-    let summary = &answer["services"][0];
-    let (healthy, desired) = (
-        summary["healthyCount"].as_u64()?,
-        summary["desiredCount"].as_u64()?,
+    let summary = answer.services.first()?;
+    let (healthy, desired, detail) = (
+        summary.healthy_count?,
+        summary.desired_count,
+        &summary.health.detail,
     );
-    let detail = text(summary, "/health/detail");
     (healthy < desired).then(|| {
         format!("{healthy} of {desired} tasks are healthy. {detail}")
             .trim_end()
@@ -88,32 +92,33 @@ async fn lacks_health(client: &Client, service: &Value) -> Option<String> {
 }
 
 /// How it stands, where `deployment` is the one that is to be completed.
-fn standing(service: &Value, deployment: &str) -> Standing {
-    let status = text(service, "/status");
+fn standing(service: &ecs::Service, deployment: &str) -> Standing {
+    let status = &service.status;
     if status != "ACTIVE" {
         return Standing::Failed(format!("the service is {status}"));
     }
-    let listed = list(service, "/deployments");
-    let one = listed.iter().find(|one| one["id"] == deployment);
+    let listed = &service.deployments;
+    let one = listed.iter().find(|one| one.id == deployment);
     match one {
-        Some(one) if one["rolloutState"] == "FAILED" => {
-            return Standing::Failed(text(one, "/rolloutStateReason"));
+        Some(one) if one.rollout_state == "FAILED" => {
+            return Standing::Failed(one.rollout_state_reason.clone());
         }
-        Some(one) if one["status"] == "PRIMARY" => {}
+        Some(one) if one.status == "PRIMARY" => {}
         _ => return Standing::Failed(format!("another deployment took the place of {deployment}")),
     }
-    let rollout = text(service, "/deployments/0/rolloutState");
-    let counts = ["desiredCount", "runningCount", "pendingCount"];
-    let [desired, running, pending] = counts.map(|count| service[count].as_u64().unwrap_or(0));
+    let rollout = &listed[0].rollout_state;
+    let (desired, running, pending) = (
+        service.desired_count,
+        service.running_count,
+        service.pending_count,
+    );
     if listed.len() == 1 && rollout == "COMPLETED" && running == desired && pending == 0 {
         return Standing::Stable;
     }
-    let event = text(service, "/events/0/message");
-    let newest = if event.is_empty() {
-        String::new()
-    } else {
-        format!("; {event}")
-    };
+    let newest = service
+        .events
+        .first()
+        .map_or_else(String::new, |event| format!("; {}", event.message));
     Standing::Moving(format!(
         "{rollout}, {running} of {desired} tasks run, {pending} are pending{newest}"
     ))
@@ -122,6 +127,7 @@ fn standing(service: &Value, deployment: &str) -> Standing {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::response::example;
 
     fn service(deployments: Value, running: u64) -> Value {
         json!({"status": "ACTIVE", "desiredCount": 2, "runningCount": running, "pendingCount": 0, "deployments": deployments,
@@ -137,14 +143,17 @@ mod tests {
         let done = one("ecs-svc/2", "PRIMARY", "COMPLETED");
         let before = one("ecs-svc/1", "ACTIVE", "COMPLETED");
         assert_eq!(
-            standing(&service(json!([done]), 2), "ecs-svc/2"),
+            standing(&example(service(json!([done]), 2)), "ecs-svc/2"),
             Standing::Stable
         );
         let both = service(json!([done, before]), 2);
-        assert!(matches!(standing(&both, "ecs-svc/2"), Standing::Moving(_)));
+        assert!(matches!(
+            standing(&example(both), "ecs-svc/2"),
+            Standing::Moving(_)
+        ));
         let how = "COMPLETED, 1 of 2 tasks run, 0 are pending; (service web) has started 2 tasks.";
         assert_eq!(
-            standing(&service(json!([done]), 1), "ecs-svc/2"),
+            standing(&example(service(json!([done]), 1)), "ecs-svc/2"),
             Standing::Moving(how.to_owned())
         );
     }
@@ -155,14 +164,17 @@ mod tests {
         let back = one("ecs-svc/1", "PRIMARY", "COMPLETED");
         let rolled_back = service(json!([back, failed]), 2);
         assert_eq!(
-            standing(&rolled_back, "ecs-svc/2"),
+            standing(&example(rolled_back), "ecs-svc/2"),
             Standing::Failed("why".to_owned())
         );
         let gone = service(json!([back]), 2);
-        assert!(matches!(standing(&gone, "ecs-svc/2"), Standing::Failed(_)));
+        assert!(matches!(
+            standing(&example(gone), "ecs-svc/2"),
+            Standing::Failed(_)
+        ));
         let deleted = json!({"status": "DRAINING", "deployments": []});
         assert!(matches!(
-            standing(&deleted, "ecs-svc/2"),
+            standing(&example(deleted), "ecs-svc/2"),
             Standing::Failed(_)
         ));
     }

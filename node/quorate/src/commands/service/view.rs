@@ -1,26 +1,24 @@
 //! How services look: as rows, and one in full.
 
-use jiff::Timestamp;
-use serde_json::Value;
+use quorate_responses::{WithJson, ecs};
 
 use crate::failure::{Exit, Failure};
-use crate::render::{list, short, table, text};
+use crate::render::{row, short, table, time};
 
 /// Events that are shown of one service; there are up to 100.
 const EVENTS_SHOWN: usize = 10;
 
-/// The services of a list, or the one of an answer, as rows.
-pub(super) fn services_table(answer: &Value) -> String {
-    let one = answer.get("service").into_iter();
-    let row = |service: &Value| {
-        vec![
-            text(service, "/serviceName"),
-            text(service, "/status"),
-            text(service, "/desiredCount"),
-            text(service, "/runningCount"),
-            text(service, "/pendingCount"),
-            short(&text(service, "/taskDefinition")).to_owned(),
-            text(service, "/deployments/0/rolloutState"),
+/// Services as rows.
+pub(super) fn services_table(services: &[WithJson<ecs::Service>]) -> String {
+    let row = |service: &WithJson<ecs::Service>| {
+        row![
+            service.service_name,
+            service.status,
+            service.desired_count,
+            service.running_count,
+            service.pending_count,
+            short(&service.task_definition),
+            service.deployments.first().map(|it| &it.rollout_state),
         ]
     };
     let heads = [
@@ -32,38 +30,33 @@ pub(super) fn services_table(answer: &Value) -> String {
         "DEFINITION",
         "ROLLOUT",
     ];
-    table(&heads, list(answer, "/services").iter().chain(one).map(row))
+    table(&heads, services.iter().map(row))
 }
 
-/// The services of an answer in full, one after the other.
-pub(super) fn in_full(answer: &Value) -> String {
-    let services = list(answer, "/services").iter();
-    services.map(whole).collect::<Vec<_>>().join("\n")
-}
-
-fn whole(service: &Value) -> String {
+pub(super) fn in_full(
+    service: &ecs::Service,
+    protected_tasks: &[WithJson<ecs::ProtectedTask>],
+) -> String {
+    let strategies = service
+        .placement_strategy
+        .iter()
+        .map(|it| (&it.r#type, &it.field));
+    let constraints = service
+        .placement_constraints
+        .iter()
+        .map(|it| (&it.r#type, &it.expression));
     let facts = [
         (
             "service",
-            format!(
-                "{} ({})",
-                text(service, "/serviceName"),
-                text(service, "/status")
-            ),
+            format!("{} ({})", service.service_name, service.status),
         ),
-        (
-            "definition",
-            short(&text(service, "/taskDefinition")).to_owned(),
-        ),
+        ("definition", short(&service.task_definition).to_owned()),
         ("tasks", counts(service)),
         ("scheduling", scheduling(service)),
         ("breaker", breaker(service)),
-        ("strategy", rules(service, "/placementStrategy", "/field")),
-        (
-            "constraints",
-            rules(service, "/placementConstraints", "/expression"),
-        ),
-        ("protected", protected(service)),
+        ("strategy", rules(strategies)),
+        ("constraints", rules(constraints)),
+        ("protected", protected(protected_tasks)),
     ];
     let facts = facts.map(|(name, fact)| {
         let fact = if fact.is_empty() {
@@ -81,28 +74,24 @@ fn whole(service: &Value) -> String {
     )
 }
 
-fn counts(service: &Value) -> String {
-    let [desired, running, pending] =
-        ["/desiredCount", "/runningCount", "/pendingCount"].map(|count| text(service, count));
-    format!("{desired} desired, {running} running, {pending} pending")
+fn counts(service: &ecs::Service) -> String {
+    format!(
+        "{} desired, {} running, {} pending",
+        service.desired_count, service.running_count, service.pending_count
+    )
 }
 
-fn scheduling(service: &Value) -> String {
-    let [kind, minimum, maximum] = [
-        "/schedulingStrategy",
-        "/deploymentConfiguration/minimumHealthyPercent",
-        "/deploymentConfiguration/maximumPercent",
-    ]
-    .map(|pointer| text(service, pointer));
-    format!("{kind}, {minimum}% to {maximum}% while tasks are replaced")
+fn scheduling(service: &ecs::Service) -> String {
+    let limits = &service.deployment_configuration;
+    format!(
+        "{}, {}% to {}% while tasks are replaced",
+        service.scheduling_strategy, limits.minimum_healthy_percent, limits.maximum_percent
+    )
 }
 
-fn breaker(service: &Value) -> String {
-    let is = |member: &str| {
-        let pointer = format!("/deploymentConfiguration/deploymentCircuitBreaker/{member}");
-        service.pointer(&pointer) == Some(&Value::Bool(true))
-    };
-    match (is("enable"), is("rollback")) {
+fn breaker(service: &ecs::Service) -> String {
+    let breaker = &service.deployment_configuration.deployment_circuit_breaker;
+    match (breaker.enable, breaker.rollback) {
         (false, _) => "off",
         (true, false) => "on",
         (true, true) => "on, rolls back",
@@ -110,38 +99,41 @@ fn breaker(service: &Value) -> String {
     .to_owned()
 }
 
+fn protected(tasks: &[WithJson<ecs::ProtectedTask>]) -> String {
+    let each = tasks.iter().map(|task| {
+        format!(
+            "{} until {}",
+            short(&task.task_arn),
+            time(task.expiration_date)
+        )
+    });
+    each.collect::<Vec<_>>().join(", ")
+}
+
 /// `type:rest` of each rule, as the flags of `create` and `update` take them.
-fn rules(service: &Value, pointer: &str, rest: &str) -> String {
-    let one = |rule: &Value| {
-        let parts = [text(rule, "/type"), text(rule, rest)];
-        let parts = parts.into_iter().filter(|part| !part.is_empty());
-        parts.collect::<Vec<_>>().join(":")
-    };
-    let rules = list(service, pointer).iter().map(one);
-    rules.collect::<Vec<_>>().join(", ")
+fn rules<'a>(rules: impl Iterator<Item = (&'a String, &'a String)>) -> String {
+    let each = rules.map(|(kind, rest)| {
+        if rest.is_empty() {
+            kind.clone()
+        } else {
+            format!("{kind}:{rest}")
+        }
+    });
+    each.collect::<Vec<_>>().join(", ")
 }
 
-fn protected(service: &Value) -> String {
-    let one = |task: &Value| {
-        let arn = text(task, "/taskArn");
-        format!("{} until {}", short(&arn), time(task, "/expirationDate"))
-    };
-    let tasks = list(service, "/protectedTasks").iter().map(one);
-    tasks.collect::<Vec<_>>().join(", ")
-}
-
-fn deployments(service: &Value) -> String {
-    let row = |one: &Value| {
-        vec![
-            text(one, "/id"),
-            text(one, "/status"),
-            short(&text(one, "/taskDefinition")).to_owned(),
-            text(one, "/desiredCount"),
-            text(one, "/runningCount"),
-            text(one, "/pendingCount"),
-            text(one, "/failedTasks"),
-            text(one, "/rolloutState"),
-            text(one, "/rolloutStateReason"),
+fn deployments(service: &ecs::Service) -> String {
+    let row = |one: &ecs::Deployment| {
+        row![
+            one.id,
+            one.status,
+            short(&one.task_definition),
+            one.desired_count,
+            one.running_count,
+            one.pending_count,
+            one.failed_tasks,
+            one.rollout_state,
+            one.rollout_state_reason,
         ]
     };
     let heads = [
@@ -155,32 +147,23 @@ fn deployments(service: &Value) -> String {
         "ROLLOUT",
         "REASON",
     ];
-    table(&heads, list(service, "/deployments").iter().map(row))
+    table(&heads, service.deployments.iter().map(row))
 }
 
 /// The newest events, newest first.
-fn events(service: &Value) -> String {
-    let row = |event: &Value| vec![time(event, "/createdAt"), text(event, "/message")];
-    let newest = list(service, "/events").iter().take(EVENTS_SHOWN);
+fn events(service: &ecs::Service) -> String {
+    let row = |event: &ecs::ServiceEvent| row![time(event.created_at), event.message];
+    let newest = service.events.iter().take(EVENTS_SHOWN);
     table(&["AT", "EVENT"], newest.map(row))
 }
 
-/// A time of the API, which counts seconds, in UTC.
-fn time(value: &Value, pointer: &str) -> String {
-    let seconds = value.pointer(pointer).and_then(Value::as_f64);
-    #[allow(clippy::cast_possible_truncation)]
-    // Whole seconds, of times long before the end of an i64.
-    let at = seconds.and_then(|seconds| Timestamp::from_second(seconds as i64).ok());
-    at.map_or_else(String::new, |at| at.to_string())
-}
-
 /// The failures of an answer as one failure of the command.
-pub(super) fn refused(answer: &Value) -> Option<Failure> {
-    let one = |failure: &Value| {
-        let arn = text(failure, "/arn");
-        format!("{} {}", short(&arn), text(failure, "/reason"))
+pub(super) fn refused(failures: &[ecs::Failure]) -> Option<Failure> {
+    let one = |failure: &ecs::Failure| {
+        let arn = &failure.arn;
+        format!("{} {}", short(arn), failure.reason)
     };
-    let failures: Vec<String> = list(answer, "/failures").iter().map(one).collect();
+    let failures: Vec<String> = failures.iter().map(one).collect();
     (!failures.is_empty()).then(|| {
         Failure::new(Exit::NotFound, failures.join("; "))
             .next("`quorate service ls` shows the services there are")
@@ -192,8 +175,9 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::response::example;
 
-    fn service() -> Value {
+    fn service() -> serde_json::Value {
         json!({
             "serviceName": "web", "status": "ACTIVE", "schedulingStrategy": "REPLICA",
             "desiredCount": 3, "runningCount": 2, "pendingCount": 1,
@@ -212,13 +196,12 @@ mod tests {
     }
 
     #[test]
-    fn one_service_and_many_look_alike() {
+    fn a_service_is_a_row() {
         let expected = "\
 SERVICE  STATUS  DESIRED  RUNNING  PENDING  DEFINITION  ROLLOUT
 web      ACTIVE  3        2        1        web:4       IN_PROGRESS
 ";
-        assert_eq!(services_table(&json!({"service": service()})), expected);
-        assert_eq!(services_table(&json!({"services": [service()]})), expected);
+        assert_eq!(services_table(&[example(service())]), expected);
     }
 
     #[test]
@@ -239,14 +222,16 @@ ecs-svc/7   PRIMARY  web:4       3        2        1        0       IN_PROGRESS 
 AT                    EVENT
 2023-11-14T22:13:20Z  (service web) has started 1 tasks: (task 0123).
 ";
-        assert_eq!(in_full(&json!({"services": [service()]})), expected);
+        let protected: Vec<_> = example(service()["protectedTasks"].take());
+        assert_eq!(in_full(&example(service()), &protected), expected);
     }
 
     #[test]
     fn a_missing_service_is_not_found() {
-        assert!(refused(&json!({"failures": []})).is_none());
-        let failure =
-            refused(&json!({"failures": [{"arn": "service/default/web", "reason": "MISSING"}]}));
+        assert!(refused(&[]).is_none());
+        let failure = refused(&[example(
+            json!({"arn": "service/default/web", "reason": "MISSING"}),
+        )]);
         let failure = failure.map(|failure| (failure.code, failure.to_string()));
         assert!(failure.is_some_and(|(code, text)| code == 3 && text.starts_with("web MISSING\n")));
     }

@@ -4,12 +4,14 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 
 use quorate_client::Client;
-use serde_json::{Value, json};
+use quorate_responses::ecs;
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::commands::logs::{LogReader, POLL, Prefix, warn};
 use crate::failure::{Exit, Failure};
-use crate::render::{Format, list, short, text};
+use crate::render::{Format, short};
+use crate::response::Typed;
 use crate::signals::unless_interrupted;
 
 /// How long after the task's end, and after the last line, the rest of its output is waited for.
@@ -19,24 +21,28 @@ const CALL_LIMIT: Duration = Duration::from_secs(60);
 /// `container` names the one whose exit code counts. The task has `start_limit` to start.
 pub(super) async fn attach(
     client: &Client,
-    task: &Value,
+    task: &ecs::Task,
     container: Option<&str>,
     start_limit: Duration,
     output: Format,
 ) -> Result<(), Failure> {
-    let id = short(&text(task, "/taskArn")).to_owned();
-    let definition = client
+    let id = short(&task.task_arn).to_owned();
+    let definition: ecs::DescribeTaskDefinitionResponse = client
         .call(
             "DescribeTaskDefinition",
-            json!({"taskDefinition": task["taskDefinitionArn"]}),
+            json!({"taskDefinition": task.task_definition_arn}),
         )
-        .await?;
-    let is_deciding =
-        |one: &&Value| container.map_or(one["essential"] != false, |name| one["name"] == name);
-    let deciding: Vec<&Value> = list(&definition, "/taskDefinition/containerDefinitions")
+        .await?
+        .typed()?;
+    let is_deciding = |one: &&ecs::ContainerDefinition| {
+        container.map_or(one.essential != Some(false), |name| one.name == name)
+    };
+    let deciding: Vec<&str> = definition
+        .task_definition
+        .container_definitions
         .iter()
         .filter(is_deciding)
-        .map(|one| &one["name"])
+        .map(|one| one.name.as_str())
         .collect();
     let followed = unless_interrupted(follow(client, task, &id, start_limit, output)).await;
     exit_status(
@@ -52,17 +58,17 @@ pub(super) async fn attach(
 /// Returns the stopped task.
 async fn follow(
     client: &Client,
-    task: &Value,
+    task: &ecs::Task,
     id: &str,
     start_limit: Duration,
     output: Format,
-) -> Result<Value, Failure> {
+) -> Result<ecs::Task, Failure> {
     let prefix = Prefix {
-        container: list(task, "/containers").len() > 1,
+        container: task.containers.len() > 1,
         ..Prefix::default()
     };
     let (mut reader, began, mut active_at) = (
-        LogReader::new(client, json!({"cluster": task["clusterArn"], "task": id})),
+        LogReader::new(client, json!({"cluster": task.cluster_arn, "task": id})),
         Instant::now(),
         Instant::now(),
     );
@@ -70,33 +76,37 @@ async fn follow(
         let now = client
             .call_until(
                 "DescribeTasks",
-                json!({"cluster": task["clusterArn"], "tasks": [id]}),
+                json!({"cluster": task.cluster_arn, "tasks": [id]}),
                 Instant::now() + CALL_LIMIT,
             )
             .await?;
-        let (now, page) = (now["tasks"][0].clone(), reader.next().await?);
-        for event in list(&page, "/events") {
+        let (now, page) = (
+            now.typed::<ecs::DescribeTasksResponse>()?
+                .tasks
+                .pop()
+                .unwrap_or_default()
+                .value,
+            reader.next().await?,
+        );
+        for event in &page.events {
             let line = prefix.render_as(output, event);
             // The exit code matters even if the output is no longer read.
-            let _ = if event["isStderr"] == true && output != Format::Json {
+            let _ = if event.is_stderr && output != Format::Json {
                 io::stderr().write_all(line.as_bytes())
             } else {
                 io::stdout().write_all(line.as_bytes())
             };
         }
-        let is_stopped = now["lastStatus"] == "STOPPED" || now.is_null();
-        if !is_stopped || !list(&page, "/events").is_empty() {
+        let is_stopped = now.last_status == "STOPPED" || now.task_arn.is_empty();
+        if !is_stopped || !page.events.is_empty() {
             active_at = Instant::now();
         }
-        let is_read = |one: &Value| {
-            one["exitCode"].is_null()
-                || list(&page, "/ended")
-                    .iter()
-                    .any(|ended| ended["container"] == one["name"])
+        let is_read = |one: &ecs::Container| {
+            one.exit_code.is_none() || page.ended.iter().any(|ended| ended.container == one.name)
         };
-        if page["hasMore"] == true {
+        if page.has_more {
             continue;
-        } else if is_stopped && list(&now, "/containers").iter().all(is_read) {
+        } else if is_stopped && now.containers.iter().all(is_read) {
             return Ok(now);
         } else if active_at.elapsed() > OUTPUT_WAIT {
             warn(
@@ -104,9 +114,10 @@ async fn follow(
             );
             return Ok(now);
         } else if !is_stopped
-            && list(&now, "/containers")
+            && now
+                .containers
                 .iter()
-                .all(|one| one["lastStatus"] == "PENDING")
+                .all(|one| one.last_status == "PENDING")
             && began.elapsed() > start_limit
         {
             return Err(Failure::new(
@@ -122,29 +133,28 @@ async fn follow(
 }
 
 /// Of several deciding containers, one that ended by itself counts before those that were stopped because of it.
-fn exit_status(task: &Value, deciding: &[&Value]) -> Result<(), Failure> {
+fn exit_status(task: &ecs::Task, deciding: &[&str]) -> Result<(), Failure> {
     const STOPPED_BY_SIGNAL: [i64; 2] = [137, 143];
     let containers = || {
-        list(task, "/containers")
+        task.containers
             .iter()
-            .filter(|one| deciding.contains(&&one["name"]))
+            .filter(|one| deciding.contains(&one.name.as_str()))
     };
     let codes = containers()
-        .map(|one| one["exitCode"].as_i64())
+        .map(|one| one.exit_code)
         .collect::<Option<Vec<i64>>>();
     let reasons = containers()
-        .map(|one| text(one, "/reason"))
+        .map(|one| one.reason.clone())
         .filter(|reason| !reason.is_empty());
     let reason = reasons
-        .chain([text(task, "/stoppedReason")])
+        .chain([task.stopped_reason.clone()])
         .next()
         .unwrap_or_default();
     let was_stopped = |code: &i64| {
-        task["stopCode"] == "EssentialContainerExited"
+        task.stop_code == "EssentialContainerExited"
             && STOPPED_BY_SIGNAL.contains(code)
-            && !containers().any(|one| {
-                one["exitCode"] == *code && text(one, "/reason").starts_with("OutOfMemory")
-            })
+            && !containers()
+                .any(|one| one.exit_code == Some(*code) && one.reason.starts_with("OutOfMemory"))
     };
     match codes
         .into_iter()
@@ -166,6 +176,7 @@ fn exit_status(task: &Value, deciding: &[&Value]) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::response::example;
 
     #[test]
     fn the_code_is_that_of_the_container_that_ended_the_task() {
@@ -179,7 +190,7 @@ mod tests {
         ] {
             let task = json!({"stopCode": "EssentialContainerExited", "containers": [{"name": "a", "exitCode": codes[0]}, {"name": "b", "exitCode": codes[1]}, {"name": "side", "exitCode": 9}]});
             assert_eq!(
-                exit_status(&task, &[&json!("a"), &json!("b")])
+                exit_status(&example(task.clone()), &["a", "b"])
                     .map_or_else(|failure| failure.code, |()| 0),
                 expected,
                 "{codes}"
@@ -191,7 +202,7 @@ mod tests {
     fn a_stopped_job_fails_even_if_its_sidecar_exits_cleanly() {
         let task = json!({"stopCode": "UserInitiated", "containers": [{"name": "a", "exitCode": 143}, {"name": "b", "exitCode": 0}]});
         assert!(
-            exit_status(&task, &[&json!("a"), &json!("b")])
+            exit_status(&example(task), &["a", "b"])
                 .is_err_and(|failure| failure.code == 143)
         );
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_client::{Client, DESCRIBED_AT_ONCE, TaskStatus, client_token};
+use quorate_responses::{WithJson, admin, ecs};
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
@@ -17,7 +18,8 @@ use super::ClientArgs;
 use crate::failure::Failure;
 use crate::id_prefix::Kind;
 use crate::outline::outline;
-use crate::render::{Format, list, print, show, text};
+use crate::render::{Format, show, show_text};
+use crate::response::{Typed, list_all};
 
 /// What can be done with tasks.
 #[derive(Debug, Subcommand)]
@@ -142,7 +144,7 @@ pub(crate) async fn run(mut command: TaskCommand, client_args: &ClientArgs) -> R
         TaskCommand::Ls(args) => show(
             client_args.output,
             &found(&args, &client).await?,
-            tasks_table,
+            |found: &ecs::DescribeTasksResponse| tasks_table(&found.tasks),
         ),
         TaskCommand::Describe(args) => describe(&args, &client, client_args.output).await,
         TaskCommand::Stop(args) => stop(&args, &client, client_args.output).await,
@@ -170,8 +172,15 @@ async fn start(args: &RunArgs, client: &Client, output: Format) -> Result<(), Fa
         body["overrides"] = json!({"containerOverrides": [overrides]});
     }
     let deadline = Instant::now() + Duration::from_secs(args.wait.timeout);
-    let mut answer = client.call_until("RunTask", body, deadline).await?;
-    if let Some(task) = answer["tasks"].get(0).filter(|_| args.attach) {
+    let WithJson { mut json, value } = client
+        .call_until("RunTask", body, deadline)
+        .await?
+        .with_json()?;
+    let ecs::DescribeTasksResponse {
+        mut tasks,
+        failures,
+    } = value;
+    if let Some(task) = tasks.first().filter(|_| args.attach) {
         return attach::attach(
             client,
             task,
@@ -181,18 +190,19 @@ async fn start(args: &RunArgs, client: &Client, output: Format) -> Result<(), Fa
         )
         .await;
     }
-    if args.wait.wait && !list(&answer, "/tasks").is_empty() {
-        answer["tasks"] = wait(
+    if args.wait.wait && !tasks.is_empty() {
+        tasks = wait(
             client,
             &args.cluster,
-            &arns(&answer),
+            &tasks,
             TaskStatus::Running,
             &args.wait,
         )
         .await?;
+        json["tasks"] = json!(tasks);
     }
-    show(output, &answer, tasks_table)?;
-    refused(&answer).map_or(Ok(()), Err)
+    show_text(output, &json, &tasks_table(&tasks))?;
+    refused(&failures).map_or(Ok(()), Err)
 }
 
 async fn found(args: &LsArgs, client: &Client) -> Result<Value, Failure> {
@@ -215,13 +225,7 @@ async fn found(args: &LsArgs, client: &Client) -> Result<Value, Failure> {
     let mut arns = Vec::new();
     for status in statuses {
         body.insert("desiredStatus".to_owned(), json!(status));
-        let page = client
-            .paginate("ListTasks", Value::Object(body.clone()), "taskArns")
-            .await?;
-        arns.extend(
-            page.iter()
-                .filter_map(|arn| arn.as_str().map(str::to_owned)),
-        );
+        arns.extend(list_all(client, "ListTasks", Value::Object(body.clone()), "taskArns").await?);
     }
     Ok(client
         .describe(
@@ -234,62 +238,66 @@ async fn found(args: &LsArgs, client: &Client) -> Result<Value, Failure> {
 }
 
 async fn describe(args: &TasksArgs, client: &Client, output: Format) -> Result<(), Failure> {
-    let mut answer = client
-        .describe(
-            "DescribeTasks",
-            json!({"cluster": args.cluster}),
-            "tasks",
-            &args.tasks,
-        )
-        .await?;
-    add_output(args, client, &mut answer).await?;
-    match output {
-        // A whole task has no useful row, so its members are shown as JSON without the punctuation.
-        Format::Table => print(
-            &list(&answer, "/tasks")
-                .iter()
-                .map(outline)
-                .collect::<Vec<_>>()
-                .join("\n"),
-        )?,
-        Format::Json => print(&format!("{answer:#}\n"))?,
-    }
-    refused(&answer).map_or(Ok(()), Err)
+    let body = json!({"cluster": args.cluster});
+    let WithJson { mut json, value } = client
+        .describe("DescribeTasks", body, "tasks", &args.tasks)
+        .await?
+        .with_json()?;
+    let ecs::DescribeTasksResponse {
+        mut tasks,
+        failures,
+    } = value;
+    add_output(args, client, &mut tasks).await?;
+    json["tasks"] = json!(tasks);
+    // A whole task has no useful row, so its members are shown as JSON without the punctuation.
+    let texts: Vec<String> = tasks.iter().map(|task| outline(&task.json)).collect();
+    show_text(output, &json, &texts.join("\n"))?;
+    refused(&failures).map_or(Ok(()), Err)
 }
 
 /// Adds what DescribeTasks has no member for: what failed containers printed last, and what of the definition is not applied.
-async fn add_output(args: &TasksArgs, client: &Client, answer: &mut Value) -> Result<(), Failure> {
-    let arns = arns(answer);
-    let tasks = answer["tasks"]
-        .as_array_mut()
-        .map_or(&mut [][..], Vec::as_mut_slice);
-    for some in arns.chunks(DESCRIBED_AT_ONCE) {
-        let body = json!({"cluster": args.cluster, "tasks": some});
-        let told = client.call_quorate("DescribeTaskOutput", body).await?;
-        for extra in list(&told, "/tasks") {
-            let same = tasks
+async fn add_output(
+    args: &TasksArgs,
+    client: &Client,
+    tasks: &mut [WithJson<ecs::Task>],
+) -> Result<(), Failure> {
+    for some in tasks.chunks_mut(DESCRIBED_AT_ONCE) {
+        let body = json!({"cluster": args.cluster, "tasks": arns(some)});
+        let outputs: admin::TaskOutputList = client
+            .call_quorate("DescribeTaskOutput", body)
+            .await?
+            .typed()?;
+        for output in &outputs.tasks {
+            let same = some
                 .iter_mut()
-                .filter(|task| task["taskArn"] == extra["taskArn"]);
-            same.for_each(|task| merge_output(task, extra));
+                .filter(|task| task.task_arn == output.task_arn);
+            same.for_each(|task| merge_output(task, output));
         }
     }
     Ok(())
 }
 
-fn merge_output(task: &mut Value, extra: &Value) {
-    if !list(extra, "/notApplied").is_empty() {
-        task["notApplied"] = extra["notApplied"].clone();
+fn merge_output(
+    WithJson { json, value: task }: &mut WithJson<ecs::Task>,
+    output: &admin::TaskOutput,
+) {
+    if !output.not_applied.is_empty() {
+        json["notApplied"] = json!(output.not_applied);
     }
-    let has_failed = |one: &Value| one["exitCode"].as_i64().is_some_and(|code| code != 0);
-    if !list(task, "/containers").iter().any(has_failed) {
+    if task
+        .containers
+        .iter()
+        .all(|one| one.exit_code.unwrap_or(0) == 0)
+    {
         return;
     }
-    for container in task["containers"].as_array_mut().into_iter().flatten() {
-        if let Some(told) = list(extra, "/containers")
+    for (place, container) in task.containers.iter().enumerate() {
+        if let Some(printed) = output
+            .containers
             .iter()
-            .find(|one| one["name"] == container["name"])
+            .find(|one| one.name == container.name)
         {
-            container["lastOutput"] = told["lastOutput"].clone();
+            json["containers"][place]["lastOutput"] = json!(printed.last_output);
         }
     }
 }
@@ -302,39 +310,38 @@ async fn stop(args: &StopArgs, client: &Client, output: Format) -> Result<(), Fa
         if let Some(reason) = &args.reason {
             body["reason"] = json!(reason);
         }
-        stopped.push(client.call("StopTask", body).await?["task"].take());
+        stopped.push(
+            client
+                .call("StopTask", body)
+                .await?
+                .typed::<ecs::StopTaskResponse>()?
+                .task,
+        );
     }
-    let mut answer = json!({"tasks": stopped});
     if args.wait.wait {
-        answer["tasks"] = wait(
-            client,
-            cluster,
-            &arns(&answer),
-            TaskStatus::Stopped,
-            &args.wait,
-        )
-        .await?;
+        stopped = wait(client, cluster, &stopped, TaskStatus::Stopped, &args.wait).await?;
     }
-    show(output, &answer, tasks_table)
+    show_text(output, &json!({"tasks": stopped}), &tasks_table(&stopped))
 }
 
 async fn wait(
     client: &Client,
     cluster: &str,
-    tasks: &[String],
+    tasks: &[WithJson<ecs::Task>],
     wanted: TaskStatus,
     args: &WaitArgs,
-) -> Result<Value, Failure> {
-    Ok(Value::Array(
-        client
-            .wait_tasks(cluster, tasks, wanted, Duration::from_secs(args.timeout))
-            .await?,
-    ))
+) -> Result<Vec<WithJson<ecs::Task>>, Failure> {
+    let tasks = client
+        .wait_tasks(
+            cluster,
+            &arns(tasks),
+            wanted,
+            Duration::from_secs(args.timeout),
+        )
+        .await?;
+    Ok(Value::from(tasks).typed()?)
 }
 
-fn arns(answer: &Value) -> Vec<String> {
-    list(answer, "/tasks")
-        .iter()
-        .map(|task| text(task, "/taskArn"))
-        .collect()
+fn arns(tasks: &[WithJson<ecs::Task>]) -> Vec<String> {
+    tasks.iter().map(|task| task.task_arn.clone()).collect()
 }

@@ -2,11 +2,12 @@
 
 use clap::Args;
 use quorate_client::Client;
+use quorate_responses::ecs;
 use serde_json::{Map, Value, json};
 
 use crate::commands::pair;
 use crate::failure::{Exit, Failure};
-use crate::render::{list, text};
+use crate::response::Typed;
 
 #[derive(Args, Debug)]
 pub(crate) struct Overrides {
@@ -53,18 +54,19 @@ impl Overrides {
 }
 
 async fn only_container(definition: &str, client: &Client) -> Result<String, Failure> {
-    let answer = client
+    let answer: ecs::DescribeTaskDefinitionResponse = client
         .call(
             "DescribeTaskDefinition",
             json!({"taskDefinition": definition}),
         )
-        .await?;
-    match list(&answer, "/taskDefinition/containerDefinitions") {
-        [one] => Ok(text(one, "/name")),
+        .await?
+        .typed()?;
+    match &answer.task_definition.container_definitions[..] {
+        [one] => Ok(one.name.clone()),
         many => {
             let names: Vec<String> = many
                 .iter()
-                .map(|container| text(container, "/name"))
+                .map(|container| container.name.clone())
                 .collect();
             let what = format!("{definition} has {} containers", many.len());
             Err(Failure::new(Exit::Failed, what)

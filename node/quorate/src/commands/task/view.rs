@@ -1,19 +1,14 @@
 //! How tasks look: as rows, and as reasons why there are none.
 
-use serde_json::Value;
+use quorate_responses::{WithJson, ecs};
 
 use crate::failure::{Exit, Failure};
-use crate::render::{list, short, table, text};
+use crate::render::{row, short, table};
 
 /// The failures of an answer as one failure of the command.
-pub(super) fn refused(answer: &Value) -> Option<Failure> {
-    let failures = list(answer, "/failures");
-    let one = |failure: &Value| {
-        let parts = [
-            short(&text(failure, "/arn")).to_owned(),
-            text(failure, "/reason"),
-            text(failure, "/detail"),
-        ];
+pub(super) fn refused(failures: &[ecs::Failure]) -> Option<Failure> {
+    let one = |failure: &ecs::Failure| {
+        let parts = [short(&failure.arn), &failure.reason, &failure.detail];
         parts
             .into_iter()
             .filter(|part| !part.is_empty())
@@ -23,7 +18,7 @@ pub(super) fn refused(answer: &Value) -> Option<Failure> {
     let all = failures.iter().map(one).collect::<Vec<_>>().join("; ");
     match failures {
         [] => None,
-        missing if missing.iter().all(|failure| failure["reason"] == "MISSING") => Some(
+        missing if missing.iter().all(|failure| failure.reason == "MISSING") => Some(
             Failure::new(Exit::NotFound, all)
                 .next("`quorate task ls --status all` shows the tasks there are"),
         ),
@@ -33,22 +28,19 @@ pub(super) fn refused(answer: &Value) -> Option<Failure> {
     }
 }
 
-/// The tasks of an answer as rows.
-pub(super) fn tasks_table(answer: &Value) -> String {
-    let row = |task: &Value| {
-        vec![
-            short(&text(task, "/taskArn")).to_owned(),
-            short(&text(task, "/taskDefinitionArn")).to_owned(),
-            text(task, "/lastStatus"),
-            text(task, "/desiredStatus"),
-            short(&text(task, "/containerInstanceArn")).to_owned(),
+/// Tasks as rows.
+pub(super) fn tasks_table(tasks: &[WithJson<ecs::Task>]) -> String {
+    let row = |task: &WithJson<ecs::Task>| {
+        row![
+            short(&task.task_arn),
+            short(&task.task_definition_arn),
+            task.last_status,
+            task.desired_status,
+            short(&task.container_instance_arn),
             ports(task),
-            match list(task, "/attributes")
-                .iter()
-                .any(|one| one["name"] == "quorate.lost")
-            {
-                true => "lost: its instance does not report".to_owned(),
-                false => text(task, "/stoppedReason"),
+            match task.attributes.iter().any(|one| one.name == "quorate.lost") {
+                true => "lost: its instance does not report",
+                false => &task.stopped_reason,
             },
         ]
     };
@@ -61,24 +53,19 @@ pub(super) fn tasks_table(answer: &Value) -> String {
         "PORTS",
         "REASON",
     ];
-    table(&heads, list(answer, "/tasks").iter().map(row))
+    table(&heads, tasks.iter().map(row))
 }
 
 /// `host->container` of every published port, after the task's own address.
-fn ports(task: &Value) -> String {
-    let bindings = list(task, "/containers")
+fn ports(task: &ecs::Task) -> String {
+    let bindings = task
+        .containers
         .iter()
-        .flat_map(|container| list(container, "/networkBindings"));
-    let one = |binding: &Value| {
-        format!(
-            "{}->{}",
-            text(binding, "/hostPort"),
-            text(binding, "/containerPort")
-        )
+        .flat_map(|container| &container.network_bindings);
+    let one = |binding: &ecs::NetworkBinding| {
+        format!("{}->{}", binding.host_port, binding.container_port)
     };
-    let address = task
-        .pointer("/containers/0/networkInterfaces/0/privateIpv4Address")
-        .map(|address| text(address, ""));
+    let address = task.address().map(str::to_owned);
     address
         .into_iter()
         .chain(bindings.map(one))
@@ -90,9 +77,10 @@ fn ports(task: &Value) -> String {
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::response::example;
 
     fn task() -> Value {
         json!({
@@ -109,19 +97,22 @@ mod tests {
 TASK  DEFINITION  LAST     DESIRED  INSTANCE  PORTS        REASON
 0123  web:3       RUNNING  RUNNING  -         49153->8080  -
 ";
-        assert_eq!(tasks_table(&json!({"tasks": [task()]})), expected);
+        assert_eq!(tasks_table(&[example(task())]), expected);
     }
 
     #[test]
     fn failures_decide_the_exit_code() {
         let code =
-            |failures: Value| refused(&json!({ "failures": failures })).map(|failure| failure.code);
+            |failures: Value| refused(&example::<Vec<_>>(failures)).map(|failure| failure.code);
         assert_eq!(code(json!([])), None);
         assert_eq!(
             code(json!([{"arn": "x/0123", "reason": "MISSING"}])),
             Some(3)
         );
-        let failure = refused(&json!({"failures": [{"arn": "c/mi-1", "reason": "RESOURCE:CPU"}, {"reason": "AGENT"}]})).unwrap();
+        let failure = refused(&example::<Vec<_>>(
+            json!([{"arn": "c/mi-1", "reason": "RESOURCE:CPU"}, {"reason": "AGENT"}]),
+        ))
+        .unwrap();
         assert!(
             failure.code == 1 && failure.to_string().starts_with("mi-1 RESOURCE:CPU; AGENT"),
             "{failure}"

@@ -2,17 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::network::Network;
 use super::{Applier, Endpoint, Result};
-use crate::commands::lb::{all, provision};
+use crate::commands::lb::{self, provision};
 use crate::failure::{Exit, Failure};
-use crate::render::text;
+use crate::response::Typed;
 use quorate_compose::{Port, Service};
+use quorate_responses::{WithJson, elbv2};
 
 /// The ARNs of target groups, by published port.
-pub(super) type Groups = BTreeMap<u16, Value>;
+pub(super) type Groups = BTreeMap<u16, String>;
 
 /// A UDP port is checked at a TCP port of its service.
 fn checked_port(service: &Service, port: &Port) -> String {
@@ -54,27 +55,24 @@ impl<'a> Applier<'a> {
     }
 
     /// The project's balancer and its listeners. Refuses a port that another balancer has, since the older listener would keep it.
-    async fn balancer(&self) -> Result<(Value, Vec<Value>)> {
+    async fn balancer(
+        &self,
+    ) -> Result<(Option<elbv2::LoadBalancer>, Vec<WithJson<elbv2::Listener>>)> {
         let (mut own, published) = (
-            (Value::Null, Vec::new()),
+            (None, Vec::new()),
             Vec::from_iter(self.published().iter().map(|(_, port)| port.published)),
         );
-        for balancer in all(self.client, "LoadBalancers", json!({})).await? {
-            let listeners = all(
-                self.client,
-                "Listeners",
-                json!({"LoadBalancerArn": balancer["LoadBalancerArn"]}),
-            )
-            .await?;
-            if balancer["LoadBalancerName"] == self.balancer_name() {
-                own = (balancer, listeners);
+        for balancer in lb::balancers(self.client).await? {
+            let listeners = lb::listeners(self.client, &balancer).await?;
+            if balancer.load_balancer_name == self.balancer_name() {
+                own = (Some(balancer.value), listeners);
             } else if let Some(port) = published
                 .iter()
-                .find(|port| listeners.iter().any(|one| one["Port"] == **port))
+                .find(|port| listeners.iter().any(|one| one.port == i64::from(**port)))
             {
                 let what = format!(
                     "port {port} is taken by the load balancer {}",
-                    text(&balancer, "/LoadBalancerName")
+                    balancer.load_balancer_name
                 );
                 return Err(Failure::new(Exit::PortTaken, what).next("publish another port"));
             }
@@ -82,9 +80,9 @@ impl<'a> Applier<'a> {
         Ok(own)
     }
 
-    async fn groups(&self, network: &Network) -> Result<Vec<Value>> {
-        let mut groups = all(self.client, "TargetGroups", json!({})).await?;
-        groups.retain(|one| !network.vpc.is_null() && one["VpcId"] == network.vpc);
+    async fn groups(&self, network: &Network) -> Result<Vec<WithJson<elbv2::TargetGroup>>> {
+        let mut groups = lb::target_groups(self.client, json!({})).await?;
+        groups.retain(|one| !network.vpc.is_empty() && one.vpc_id == network.vpc);
         Ok(groups)
     }
 
@@ -94,7 +92,7 @@ impl<'a> Applier<'a> {
             self.groups(network).await?,
             Groups::new(),
         );
-        if balancer.is_null() && !self.published().is_empty() {
+        if balancer.is_none() && !self.published().is_empty() {
             let (name, target) = (
                 self.balancer_name(),
                 "elasticloadbalancing:CreateLoadBalancer",
@@ -105,21 +103,26 @@ impl<'a> Applier<'a> {
                     target,
                     json!({"Name": name, "Type": "network", "Subnets": [network.subnet]}),
                 )
-                .await?["LoadBalancers"][0]
-                .clone();
+                .await?
+                .typed::<elbv2::DescribeLoadBalancersOutput>()?
+                .load_balancers
+                .pop()
+                .map(|created| created.value);
         }
+        let balancer = balancer.unwrap_or_default();
         for (service, port) in self.published() {
             let (name, protocol) = (group_name(service, port), port.protocol.to_uppercase());
-            let group = match existing.iter().find(|one| one["TargetGroupName"] == name) {
-                Some(found) => found["TargetGroupArn"].clone(),
+            let group = match existing.iter().find(|one| one.target_group_name == name) {
+                Some(found) => found.target_group_arn.clone(),
                 None => {
                     let body = json!({
                         "HealthCheckPort": checked_port(service, port), "Name": name, "Protocol": protocol, "Port": port.published, "TargetType": "ip", "VpcId": network.vpc,
                         "HealthCheckIntervalSeconds": 10, "HealthyThresholdCount": 2, "UnhealthyThresholdCount": 3,
                     });
-                    self.write("elasticloadbalancing:CreateTargetGroup", body)
-                        .await?["TargetGroups"][0]["TargetGroupArn"]
-                        .clone()
+                    provision::only_group(
+                        self.write("elasticloadbalancing:CreateTargetGroup", body)
+                            .await?,
+                    )?
                 }
             };
             let label = format!(
@@ -127,10 +130,17 @@ impl<'a> Applier<'a> {
                 port.published, port.protocol, service.name, port.target
             );
             let mut body = json!({"Port": port.published, "Protocol": protocol, "DefaultActions": [{"Type": "forward", "TargetGroupArn": group}]});
-            match listeners.iter().find(|one| one["Port"] == port.published) {
-                Some(listener) if listener["DefaultActions"][0]["TargetGroupArn"] == group => {}
+            match listeners
+                .iter()
+                .find(|one| one.port == i64::from(port.published))
+            {
+                Some(listener)
+                    if listener
+                        .default_actions
+                        .first()
+                        .is_some_and(|it| it.target_group_arn == group) => {}
                 Some(listener) => {
-                    body["ListenerArn"] = listener["ListenerArn"].clone();
+                    body["ListenerArn"] = json!(listener.listener_arn);
                     self.change(
                         ("update", "port", &label),
                         "elasticloadbalancing:ModifyListener",
@@ -139,7 +149,7 @@ impl<'a> Applier<'a> {
                     .await?;
                 }
                 None => {
-                    body["LoadBalancerArn"] = balancer["LoadBalancerArn"].clone();
+                    body["LoadBalancerArn"] = json!(balancer.load_balancer_arn);
                     self.change(
                         ("create", "port", &label),
                         "elasticloadbalancing:CreateListener",
@@ -149,8 +159,8 @@ impl<'a> Applier<'a> {
                 }
             }
             groups.insert(port.published, group);
-            let address = balancer["DNSName"]
-                .as_str()
+            let address = Some(&balancer.dns_name)
+                .filter(|name| !name.is_empty())
                 .map(|name| format!("{name}:{}", port.published));
             self.endpoints.extend(address.map(|address| Endpoint {
                 service: service.name.clone(),
@@ -169,17 +179,17 @@ impl<'a> Applier<'a> {
         for listener in listeners.iter().filter(|one| {
             published
                 .iter()
-                .all(|(_, port)| one["Port"] != port.published)
+                .all(|(_, port)| one.port != i64::from(port.published))
         }) {
             self.change(
-                ("remove", "port", &text(listener, "/Port")),
+                ("remove", "port", &listener.port.to_string()),
                 "elasticloadbalancing:DeleteListener",
-                json!({"ListenerArn": listener["ListenerArn"]}),
+                json!({"ListenerArn": listener.listener_arn}),
             )
             .await?;
         }
-        if published.is_empty() && !balancer.is_null() {
-            let body = json!({"LoadBalancerArn": balancer["LoadBalancerArn"]});
+        if let Some(balancer) = balancer.filter(|_| published.is_empty()) {
+            let body = json!({"LoadBalancerArn": balancer.load_balancer_arn});
             self.change(
                 ("remove", "load balancer", &self.balancer_name()),
                 "elasticloadbalancing:DeleteLoadBalancer",
@@ -193,11 +203,11 @@ impl<'a> Applier<'a> {
         for group in self.groups(network).await?.iter().filter(|one| {
             published
                 .iter()
-                .all(|(service, port)| one["TargetGroupName"] != group_name(service, port))
+                .all(|(service, port)| one.target_group_name != group_name(service, port))
         }) {
             self.write(
                 "elasticloadbalancing:DeleteTargetGroup",
-                json!({"TargetGroupArn": group["TargetGroupArn"]}),
+                json!({"TargetGroupArn": group.target_group_arn}),
             )
             .await?;
         }

@@ -5,8 +5,10 @@ use serde_json::{Value, json};
 
 use super::{Applier, Change, Result};
 use crate::failure::{Exit, Failure};
-use crate::render::{list, short, text};
+use crate::render::short;
+use crate::response::{Typed, list_all};
 use quorate_compose::Service;
+use quorate_responses::ecs;
 
 /// On the revision of a task that has succeeded.
 pub(super) const DONE_TAG: &str = "quorate:compose-completed";
@@ -14,16 +16,15 @@ const STARTED_BY: &str = "quorate-up";
 
 impl Applier<'_> {
     /// The task of an interrupted `up`, if it still runs or has succeeded.
-    async fn earlier_run(&self, service: &Service, definition: &Value) -> Result<Option<Value>> {
-        if definition.is_null() {
+    async fn earlier_run(&self, service: &Service, definition: &str) -> Result<Option<ecs::Task>> {
+        if definition.is_empty() {
             return Ok(None);
         }
         for status in ["RUNNING", "STOPPED"] {
             let body =
                 json!({"cluster": self.cluster, "family": service.family, "desiredStatus": status});
-            let arns = self.client.paginate("ListTasks", body, "taskArns").await?;
-            let arns = Vec::from_iter(arns.iter().map(|arn| text(arn, "")));
-            let described = self
+            let arns = list_all(self.client, "ListTasks", body, "taskArns").await?;
+            let described: ecs::DescribeTasksResponse = self
                 .client
                 .describe(
                     "DescribeTasks",
@@ -31,32 +32,43 @@ impl Applier<'_> {
                     "tasks",
                     &arns,
                 )
-                .await?;
-            let found = list(&described, "/tasks").iter().find(|task| {
-                task["taskDefinitionArn"] == *definition
-                    && task["startedBy"] == STARTED_BY
-                    && (task["lastStatus"] != "STOPPED" || task["containers"][0]["exitCode"] == 0)
+                .await?
+                .typed()?;
+            let found = described.tasks.into_iter().find(|task| {
+                task.task_definition_arn == definition
+                    && task.started_by == STARTED_BY
+                    && (task.last_status != "STOPPED" || exit_code(task) == Some(0))
             });
-            if found.is_some() {
-                return Ok(found.cloned());
+            if let Some(task) = found {
+                return Ok(Some(task.value));
             }
         }
         Ok(None)
     }
 
-    pub(super) async fn run_once(&mut self, service: &Service, mut body: Value) -> Result<()> {
-        let definition = body["taskDefinition"].clone();
-        let started = if let Some(task) = self.earlier_run(service, &definition).await? {
+    pub(super) async fn run_once(
+        &mut self,
+        service: &Service,
+        definition: &str,
+        mut body: Value,
+    ) -> Result<()> {
+        let started = if let Some(task) = self.earlier_run(service, definition).await? {
             self.changes.push(Change {
                 action: "await",
                 kind: "task",
                 name: service.family.clone(),
             });
-            json!({"tasks": [task]})
+            Ok(task.task_arn)
         } else {
             (body["clientToken"], body["startedBy"]) = (client_token().into(), STARTED_BY.into());
-            self.change(("run", "task", &service.family), "ecs:RunTask", body)
+            let mut ran: ecs::DescribeTasksResponse = self
+                .change(("run", "task", &service.family), "ecs:RunTask", body)
                 .await?
+                .typed()?;
+            ran.tasks
+                .pop()
+                .map(|task| task.value.task_arn)
+                .ok_or_else(|| ran.failures.pop().unwrap_or_default().reason)
         };
         if self.is_plan {
             return Ok(());
@@ -67,10 +79,8 @@ impl Applier<'_> {
                 format!("{} has not completed: {why}", service.name),
             )
         };
-        let arn = started["tasks"][0]["taskArn"]
-            .as_str()
-            .ok_or_else(|| failed(text(&started, "/failures/0/reason")))?;
-        let task = self
+        let arn = &started.map_err(failed)?;
+        let task: ecs::Task = self
             .client
             .wait_tasks(
                 &self.cluster,
@@ -80,14 +90,15 @@ impl Applier<'_> {
             )
             .await?
             .pop()
-            .unwrap_or_default();
-        match task["containers"][0]["exitCode"].as_i64() {
+            .unwrap_or_default()
+            .typed()?;
+        match exit_code(&task) {
             Some(0) => self.say(&format!("{} has completed", service.family))?,
             Some(code) => {
                 return Err(failed(format!("it exited with {code}"))
                     .next(format!("quorate logs {}", short(arn))));
             }
-            None => return Err(failed(text(&task, "/stoppedReason"))),
+            None => return Err(failed(task.stopped_reason)),
         }
         self.call(
             "ecs:TagResource",
@@ -96,4 +107,8 @@ impl Applier<'_> {
         .await
         .map(drop)
     }
+}
+
+fn exit_code(task: &ecs::Task) -> Option<i64> {
+    task.containers.first()?.exit_code
 }

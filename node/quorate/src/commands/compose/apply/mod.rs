@@ -8,6 +8,7 @@ mod network;
 mod secrets;
 mod services;
 
+use serde::de::DeserializeOwned;
 use std::time::Duration;
 
 use quorate_client::Client;
@@ -15,8 +16,10 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::failure::{Exit, Failure};
-use crate::render::{list, print, text};
+use crate::render::print;
+use crate::response::Typed;
 use quorate_compose::Project;
+use quorate_responses::ecs;
 
 const PROJECT_TAG: &str = "quorate:compose-project";
 const CLUSTER_TAG: &str = "quorate:compose-cluster";
@@ -42,7 +45,7 @@ pub(super) struct Applier<'a> {
     project: &'a Project,
     cluster: String,
     timeout: Duration,
-    /// Changes are only listed. What they would create is null, and what lies within it counts as missing.
+    /// Changes are only listed. What they would create has an empty id, and what lies within it counts as missing.
     is_plan: bool,
     pub(super) is_verbose: bool,
     pub(super) changes: Vec<Change>,
@@ -67,7 +70,7 @@ impl<'a> Applier<'a> {
             changes: Vec::new(),
             endpoints: Vec::new(),
         };
-        match tag(&applier.vpc().await?["Tags"], CLUSTER_TAG) {
+        match applier.recorded_cluster().await? {
             Some(own) if cluster.is_some_and(|given| given != own) => {
                 return Err(Failure::new(
                     Exit::Usage,
@@ -101,11 +104,8 @@ impl<'a> Applier<'a> {
             }
         }
         // A rollback needs the old secrets, ports and target groups, so the next run removes them.
-        let may_roll_back = !self.is_plan
-            && !waits
-            && deployed
-                .iter()
-                .any(|answer| list(answer, "/service/deployments").len() > 1);
+        let may_roll_back =
+            !self.is_plan && !waits && deployed.iter().any(|answer| answer.deployments.len() > 1);
         self.prune_balancer(&network, may_roll_back).await?;
         if !may_roll_back {
             self.close_ports(&network).await?;
@@ -125,19 +125,23 @@ impl<'a> Applier<'a> {
     }
 
     /// All pages of a list outside ECS.
-    async fn list(
+    async fn list<R: DeserializeOwned + Default, T>(
         &self,
         target: &'static str,
         mut body: Value,
-        member: &str,
-    ) -> Result<Vec<Value>> {
+        items_of: fn(R) -> Vec<T>,
+    ) -> Result<Vec<T>> {
         let mut all = Vec::new();
         loop {
-            let mut page = self.call(target, body.clone()).await?;
-            all.extend_from_slice(list(&page, member));
-            body["NextToken"] = page["NextToken"].take();
-            if body["NextToken"].is_null() {
-                return Ok(all);
+            let page = self.call(target, body.clone()).await?;
+            let next = page
+                .get("NextToken")
+                .filter(|token| !token.is_null())
+                .cloned();
+            all.extend(items_of(page.typed()?));
+            match next {
+                Some(token) => body["NextToken"] = token,
+                None => return Ok(all),
             }
         }
     }
@@ -177,10 +181,9 @@ impl<'a> Applier<'a> {
     }
 }
 
-/// ECS writes a tag's members in lower case, and other services capitalize them.
-fn tag(tags: &Value, key: &str) -> Option<String> {
-    let found = list(tags, "")
-        .iter()
-        .find(|one| one["key"] == key || one["Key"] == key)?;
-    Some(text(found, "/value") + &text(found, "/Value"))
+/// The value of one of the tags of an ECS resource.
+fn tag<'a>(tags: &'a [ecs::Tag], key: &str) -> Option<&'a str> {
+    tags.iter()
+        .find(|one| one.key == key)
+        .map(|one| one.value.as_str())
 }

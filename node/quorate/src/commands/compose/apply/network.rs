@@ -1,40 +1,57 @@
 //! A project's VPC with its subnet and default security group, and the names of its services.
 
+use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_responses::{cloudmap, ec2};
 use serde_json::{Value, json};
 
 use super::{Applier, CLUSTER_TAG, PROJECT_TAG, Result};
-use crate::render::{list, text};
+use crate::response::Typed;
 
 /// Only a record: tasks get their addresses from the task network.
 const CIDR: &str = "10.255.0.0/16";
 const ANYWHERE: &str = "0.0.0.0/0";
 const NAME_TTL_S: u64 = 1;
 
-/// Ids; null for what does not exist.
+/// Ids; empty for what does not exist.
 #[derive(Default)]
 pub(super) struct Network {
-    pub(super) vpc: Value,
-    pub(super) subnet: Value,
-    pub(super) group: Value,
+    pub(super) vpc: String,
+    pub(super) subnet: String,
+    pub(super) group: String,
     /// The group's rules for ports that are no longer published.
     unused_rules: Vec<Value>,
-    namespace: Value,
+    namespace: String,
     /// Cloud Map's services, by name.
-    pub(super) names: BTreeMap<String, Value>,
+    pub(super) names: BTreeMap<String, cloudmap::Service>,
 }
 
 impl Applier<'_> {
-    async fn first(&self, target: &'static str, filters: Value, member: &str) -> Result<Value> {
-        Ok(self.call(target, json!({"Filters": filters})).await?[member][0].clone())
+    async fn first<R: DeserializeOwned + Default, T: Default>(
+        &self,
+        target: &'static str,
+        filters: Value,
+        items_of: fn(R) -> Vec<T>,
+    ) -> Result<T> {
+        let found = self
+            .call(target, json!({"Filters": filters}))
+            .await?
+            .typed()?;
+        Ok(items_of(found).into_iter().next().unwrap_or_default())
     }
 
-    pub(super) async fn vpc(&self) -> Result<Value> {
+    /// The cluster that the project's VPC names.
+    pub(super) async fn recorded_cluster(&self) -> Result<Option<String>> {
+        let mut tags = self.vpc().await?.tags.into_iter();
+        Ok(tags.find(|tag| tag.key == CLUSTER_TAG).map(|tag| tag.value))
+    }
+
+    async fn vpc(&self) -> Result<ec2::Vpc> {
         self.first(
             "ec2:DescribeVpcs",
             json!([{"Name": format!("tag:{PROJECT_TAG}"), "Values": [self.project.name]}]),
-            "Vpcs",
+            |found: ec2::DescribeVpcsResult| found.vpcs,
         )
         .await
     }
@@ -43,12 +60,12 @@ impl Applier<'_> {
         let (project, mut network) = (
             self.project,
             Network {
-                vpc: self.vpc().await?["VpcId"].clone(),
+                vpc: self.vpc().await?.vpc_id,
                 ..Network::default()
             },
         );
         let is_wanted = !project.services.is_empty();
-        if network.vpc.is_null() && is_wanted {
+        if network.vpc.is_empty() && is_wanted {
             let tags = [
                 ("Name", &project.name),
                 (PROJECT_TAG, &project.name),
@@ -58,32 +75,40 @@ impl Applier<'_> {
             let body = json!({"CidrBlock": CIDR, "TagSpecifications": [{"ResourceType": "vpc", "Tags": tags}]});
             network.vpc = self
                 .change(("create", "network", &project.name), "ec2:CreateVpc", body)
-                .await?["Vpc"]["VpcId"]
-                .clone();
+                .await?
+                .typed::<ec2::CreateVpcResult>()?
+                .vpc
+                .vpc_id;
         }
-        let mut group = Value::Null;
-        if !network.vpc.is_null() {
+        let mut group = ec2::SecurityGroup::default();
+        if !network.vpc.is_empty() {
             let in_vpc = json!({"Name": "vpc-id", "Values": [network.vpc]});
             group = self
                 .first(
                     "ec2:DescribeSecurityGroups",
                     json!([in_vpc, {"Name": "group-name", "Values": ["default"]}]),
-                    "SecurityGroups",
+                    |found: ec2::DescribeSecurityGroupsResult| found.security_groups,
                 )
                 .await?;
-            network.group = group["GroupId"].clone();
+            network.group = group.group_id.clone();
             network.subnet = self
-                .first("ec2:DescribeSubnets", json!([in_vpc]), "Subnets")
-                .await?["SubnetId"]
-                .clone();
-            if network.subnet.is_null() && is_wanted {
+                .first(
+                    "ec2:DescribeSubnets",
+                    json!([in_vpc]),
+                    |found: ec2::DescribeSubnetsResult| found.subnets,
+                )
+                .await?
+                .subnet_id;
+            if network.subnet.is_empty() && is_wanted {
                 network.subnet = self
                     .write(
                         "ec2:CreateSubnet",
                         json!({"VpcId": network.vpc, "CidrBlock": CIDR}),
                     )
-                    .await?["Subnet"]["SubnetId"]
-                    .clone();
+                    .await?
+                    .typed::<ec2::CreateSubnetResult>()?
+                    .subnet
+                    .subnet_id;
             }
         }
         network.unused_rules = self.open_ports(&group).await?;
@@ -92,7 +117,7 @@ impl Applier<'_> {
     }
 
     /// The default group admits the project's own tasks. The balancer needs the published ports too. Returns the rules for other ports.
-    async fn open_ports(&self, group: &Value) -> Result<Vec<Value>> {
+    async fn open_ports(&self, group: &ec2::SecurityGroup) -> Result<Vec<Value>> {
         let wanted = BTreeSet::from_iter(
             self.project
                 .services
@@ -100,25 +125,20 @@ impl Applier<'_> {
                 .flat_map(|one| &one.ports)
                 .flat_map(|port| {
                     port.protocols()
-                        .map(|protocol| (protocol.to_owned(), u64::from(port.target)))
+                        .map(|protocol| (protocol.to_owned(), i64::from(port.target)))
                 }),
         );
-        let open = list(group, "/IpPermissions").iter().filter(|rule| {
-            list(rule, "/IpRanges")
+        let open = group.ip_permissions.iter().filter(|rule| {
+            rule.ip_ranges
                 .iter()
-                .any(|range| range["Description"] == PROJECT_TAG)
+                .any(|range| range.description == PROJECT_TAG)
         });
-        let open = BTreeSet::from_iter(open.map(|rule| {
-            (
-                text(rule, "/IpProtocol"),
-                rule["FromPort"].as_u64().unwrap_or(0),
-            )
-        }));
-        let rule = |(protocol, port): &(String, u64)| json!({"IpProtocol": protocol, "FromPort": port, "ToPort": port, "IpRanges": [{"CidrIp": ANYWHERE, "Description": PROJECT_TAG}]});
+        let open = BTreeSet::from_iter(open.map(|rule| (rule.ip_protocol.clone(), rule.from_port)));
+        let rule = |(protocol, port): &(String, i64)| json!({"IpProtocol": protocol, "FromPort": port, "ToPort": port, "IpRanges": [{"CidrIp": ANYWHERE, "Description": PROJECT_TAG}]});
         for missing in wanted.difference(&open) {
             self.write(
                 "ec2:AuthorizeSecurityGroupIngress",
-                json!({"GroupId": group["GroupId"], "IpPermissions": [rule(missing)]}),
+                json!({"GroupId": group.group_id, "IpPermissions": [rule(missing)]}),
             )
             .await?;
         }
@@ -136,18 +156,22 @@ impl Applier<'_> {
         Ok(())
     }
 
-    async fn namespace(&self) -> Result<Value> {
+    async fn namespace(&self) -> Result<String> {
         let (all, domain) = (
-            self.list("servicediscovery:ListNamespaces", json!({}), "/Namespaces")
-                .await?,
+            self.list(
+                "servicediscovery:ListNamespaces",
+                json!({}),
+                |page: cloudmap::ListNamespacesResponse| page.namespaces,
+            )
+            .await?,
             self.project.domain(),
         );
-        match all.into_iter().find(|one| one["Name"] == domain) {
-            Some(own) if own["Description"] == PROJECT_TAG => Ok(own["Id"].clone()),
+        match all.into_iter().find(|one| one.name == domain) {
+            Some(own) if own.description == PROJECT_TAG => Ok(own.id),
             Some(_) if !self.project.services.is_empty() => {
                 Err(self.taken("Cloud Map namespace", &domain))
             }
-            _ => Ok(Value::Null),
+            _ => Ok(String::new()),
         }
     }
 
@@ -163,7 +187,7 @@ impl Applier<'_> {
     async fn ensure_names(&mut self, network: &mut Network) -> Result<()> {
         let domain = self.project.domain();
         network.namespace = self.namespace().await?;
-        if network.namespace.is_null() && !self.project.services.is_empty() {
+        if network.namespace.is_empty() && !self.project.services.is_empty() {
             self.write(
                 "servicediscovery:CreatePrivateDnsNamespace",
                 json!({"Name": domain, "Vpc": network.vpc, "Description": PROJECT_TAG}),
@@ -171,17 +195,25 @@ impl Applier<'_> {
             .await?;
             network.namespace = self.namespace().await?;
         }
-        if !network.namespace.is_null() {
+        if !network.namespace.is_empty() {
             let all = self
                 .list(
                     "servicediscovery:ListServices",
                     json!({"Filters": [{"Name": "NAMESPACE_ID", "Values": [network.namespace]}]}),
-                    "/Services",
+                    |page: cloudmap::ListServicesResponse| page.services,
                 )
                 .await?;
             network.names = all
                 .into_iter()
-                .map(|one| (text(&one, "/Name"), one))
+                .map(|one| {
+                    (
+                        one.name,
+                        cloudmap::Service {
+                            id: one.id,
+                            arn: one.arn,
+                        },
+                    )
+                })
                 .collect();
         }
         for name in Vec::from_iter(
@@ -197,7 +229,10 @@ impl Applier<'_> {
                     body,
                 )
                 .await?;
-            network.names.insert(name, created["Service"].clone());
+            network.names.insert(
+                name,
+                created.typed::<cloudmap::CreateServiceResponse>()?.service,
+            );
         }
         Ok(())
     }
@@ -212,18 +247,18 @@ impl Applier<'_> {
             self.change(
                 ("remove", "name", &format!("{name}.{}", project.domain())),
                 "servicediscovery:DeleteService",
-                json!({"Id": service["Id"]}),
+                json!({"Id": service.id}),
             )
             .await?;
         }
-        if !project.services.is_empty() || network.vpc.is_null() {
+        if !project.services.is_empty() || network.vpc.is_empty() {
             return Ok(());
         }
         for (target, member, id) in [
             ("servicediscovery:DeleteNamespace", "Id", &network.namespace),
             ("ec2:DeleteSubnet", "SubnetId", &network.subnet),
         ] {
-            if !id.is_null() {
+            if !id.is_empty() {
                 self.write(target, json!({member: id})).await?;
             }
         }

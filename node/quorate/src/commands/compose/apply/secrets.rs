@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use quorate_client::client_token;
+use quorate_responses::secrets;
 use serde_json::json;
 
 use super::{Applier, PROJECT_TAG, Result};
-use crate::render::text;
+use crate::response::Typed;
 
 /// By name, the `valueFrom` of the current version. A new value therefore changes the definition, and a rollback gets the old value.
 pub(super) type References = BTreeMap<String, String>;
@@ -18,13 +19,17 @@ impl Applier<'_> {
             .list(
                 "secretsmanager:ListSecrets",
                 json!({"Filters": [{"Key": "name", "Values": [prefix]}]}),
-                "/SecretList",
+                |page: secrets::ListSecretsResponse| page.secret_list,
             )
             .await?;
         Ok(all
             .iter()
-            .filter(|one| self.is_own(&one["Tags"]))
-            .map(|one| text(one, "/Name"))
+            .filter(|one| {
+                one.tags
+                    .iter()
+                    .any(|tag| tag.key == PROJECT_TAG && tag.value == self.project.name)
+            })
+            .map(|one| one.name.clone())
             .collect())
     }
 
@@ -34,7 +39,7 @@ impl Applier<'_> {
             let body = |member: &str| json!({member: name, "SecretString": value, "ClientRequestToken": client_token()});
             let mut tagged = body("Name");
             tagged["Tags"] = json!([{"Key": PROJECT_TAG, "Value": self.project.name}]);
-            let mut current = match stored.contains(name) {
+            let mut current: secrets::GetSecretValueResponse = match stored.contains(name) {
                 true => {
                     self.call("secretsmanager:GetSecretValue", json!({"SecretId": name}))
                         .await?
@@ -47,23 +52,21 @@ impl Applier<'_> {
                     )
                     .await?
                 }
-            };
-            if stored.contains(name) && current["SecretString"] != *value {
+            }
+            .typed()?;
+            if stored.contains(name) && current.secret_string != *value {
                 current = self
                     .change(
                         ("update", "secret", name),
                         "secretsmanager:PutSecretValue",
                         body("SecretId"),
                     )
-                    .await?;
+                    .await?
+                    .typed()?;
             }
             references.insert(
                 name.clone(),
-                format!(
-                    "{}:::{}",
-                    text(&current, "/ARN"),
-                    text(&current, "/VersionId")
-                ),
+                format!("{}:::{}", current.arn, current.version_id),
             );
         }
         Ok(references)

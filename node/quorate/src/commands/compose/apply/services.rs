@@ -12,8 +12,10 @@ use super::secrets::References;
 use super::{Applier, PROJECT_TAG, Result, tag};
 use crate::commands::service::stable;
 use crate::failure::{Exit, Failure};
-use crate::render::{list, short, text};
+use crate::render::short;
+use crate::response::{Typed, list_all};
 use quorate_compose::{Condition, Service};
+use quorate_responses::{WithJson, ecs};
 
 /// Of the definition as it was sent, which the API returns with defaults added.
 const HASH_TAG: &str = "quorate:compose-hash";
@@ -33,7 +35,7 @@ impl Applier<'_> {
         .next("choose another --project-name")
     }
 
-    pub(super) fn is_own(&self, tags: &Value) -> bool {
+    pub(super) fn is_own(&self, tags: &[ecs::Tag]) -> bool {
         tag(tags, PROJECT_TAG).is_some_and(|name| name == self.project.name)
     }
 
@@ -42,11 +44,11 @@ impl Applier<'_> {
             .describe(&self.project.disabled)
             .await?
             .iter()
-            .find(|one| self.is_own(&one["tags"]))
+            .find(|one| self.is_own(&one.tags))
         {
             let what = format!(
                 "the service {} exists, and none of its profiles is enabled",
-                text(found, "/serviceName")
+                found.service_name
             );
             return Err(Failure::new(Exit::Usage, what)
                 .next("keep it with --profile, or remove it from the file"));
@@ -69,8 +71,8 @@ impl Applier<'_> {
         Ok(())
     }
 
-    async fn describe(&self, names: &[String]) -> Result<Vec<Value>> {
-        let described = self
+    async fn describe(&self, names: &[String]) -> Result<Vec<WithJson<ecs::Service>>> {
+        let mut described: ecs::DescribeServicesResponse = self
             .client
             .describe(
                 "DescribeServices",
@@ -78,16 +80,14 @@ impl Applier<'_> {
                 "services",
                 names,
             )
-            .await?;
-        Ok(list(&described, "/services")
-            .iter()
-            .filter(|one| one["status"] != "INACTIVE")
-            .cloned()
-            .collect())
+            .await?
+            .typed()?;
+        described.services.retain(|one| one.status != "INACTIVE");
+        Ok(described.services)
     }
 
-    /// The newest revision with its tags, or null.
-    async fn newest(&self, family: &str) -> Result<Value> {
+    /// The newest revision with its tags; empty if there is none.
+    async fn newest(&self, family: &str) -> Result<ecs::DescribeTaskDefinitionResponse> {
         match self
             .client
             .call(
@@ -96,8 +96,8 @@ impl Applier<'_> {
             )
             .await
         {
-            Err(error) if error.code() == Some("ClientException") => Ok(Value::Null),
-            other => Ok(other?),
+            Err(error) if error.code() == Some("ClientException") => Ok(Default::default()),
+            other => Ok(other?.typed()?),
         }
     }
 
@@ -105,7 +105,7 @@ impl Applier<'_> {
         &mut self,
         service: &Service,
         secrets: &References,
-    ) -> Result<Value> {
+    ) -> Result<ecs::DescribeTaskDefinitionResponse> {
         let mut body = service.definition.clone();
         for secret in body
             .pointer_mut("/containerDefinitions/0/secrets")
@@ -113,7 +113,10 @@ impl Applier<'_> {
             .into_iter()
             .flatten()
         {
-            if let Some(reference) = secrets.get(&text(secret, "/valueFrom")) {
+            if let Some(reference) = secret
+                .get("valueFrom")
+                .and_then(|name| secrets.get(name.as_str()?))
+            {
                 secret["valueFrom"] = reference.as_str().into();
             }
         }
@@ -122,24 +125,30 @@ impl Applier<'_> {
             .map(|byte| format!("{byte:02x}"))
             .collect();
         let newest = self.newest(&service.family).await?;
-        if tag(&newest["tags"], HASH_TAG).as_ref() == Some(&hash) {
+        if tag(&newest.tags, HASH_TAG) == Some(&hash) {
             return Ok(newest);
         }
         // `quorate deploy` may have registered revisions without the tags.
-        if tag(&newest["tags"], PROJECT_TAG).is_some_and(|owner| owner != self.project.name) {
+        if tag(&newest.tags, PROJECT_TAG).is_some_and(|owner| owner != self.project.name) {
             return Err(self.taken("task definition", &service.family));
         }
         body["tags"] = json!([{"key": PROJECT_TAG, "value": self.project.name}, {"key": HASH_TAG, "value": hash}]);
-        self.change(
-            (
-                if newest.is_null() { "create" } else { "update" },
-                "task definition",
-                &service.family,
-            ),
-            "ecs:RegisterTaskDefinition",
-            body,
-        )
-        .await
+        let registered = self
+            .change(
+                (
+                    if newest.task_definition.family.is_empty() {
+                        "create"
+                    } else {
+                        "update"
+                    },
+                    "task definition",
+                    &service.family,
+                ),
+                "ecs:RegisterTaskDefinition",
+                body,
+            )
+            .await?;
+        Ok(registered.typed()?)
     }
 
     /// Returns the services that have not been waited for yet.
@@ -148,22 +157,28 @@ impl Applier<'_> {
         network: &Network,
         secrets: &References,
         groups: &Groups,
-    ) -> Result<Vec<Value>> {
+    ) -> Result<Vec<ecs::Service>> {
         let mut deployed = Vec::new();
         for service in &self.project.services {
             let definition = self.ensure_definition(service, secrets).await?;
-            let mut body = json!({"cluster": self.cluster, "taskDefinition": definition["taskDefinition"]["taskDefinitionArn"]});
+            let mut body = json!({"cluster": self.cluster, "taskDefinition": definition.task_definition.task_definition_arn});
             if service.has_own_address() {
                 body["networkConfiguration"] = json!({"awsvpcConfiguration": {"subnets": [network.subnet], "securityGroups": [network.group]}});
             }
             if service.is_job() {
-                if tag(&definition["tags"], DONE_TAG).is_none() {
-                    self.run_once(service, body).await?;
+                if tag(&definition.tags, DONE_TAG).is_none() {
+                    self.run_once(
+                        service,
+                        &definition.task_definition.task_definition_arn,
+                        body,
+                    )
+                    .await?;
                 }
                 continue;
             }
-            let container = &service.definition["containerDefinitions"][0];
-            let balancers = service.ports.iter().map(|port| json!({"targetGroupArn": groups[&port.published], "containerName": container["name"], "containerPort": port.target}));
+            let own: ecs::TaskDefinition = service.definition.clone().typed()?;
+            let container = &own.container_definitions[0];
+            let balancers = service.ports.iter().map(|port| json!({"targetGroupArn": groups[&port.published], "containerName": container.name, "containerPort": port.target}));
             let registry = network
                 .names
                 .get(&service.name.to_lowercase())
@@ -171,7 +186,7 @@ impl Applier<'_> {
             (body["loadBalancers"], body["serviceRegistries"]) = (
                 balancers.collect(),
                 registry
-                    .map(|one| json!({"registryArn": one["Arn"]}))
+                    .map(|one| json!({"registryArn": one.arn}))
                     .into_iter()
                     .collect(),
             );
@@ -179,13 +194,16 @@ impl Applier<'_> {
             match service.awaited.filter(|_| !self.is_plan) {
                 // A name resolves only once the task's checks pass.
                 Some(Condition::Started)
-                    if container["healthCheck"].is_null() && service.ports.is_empty() =>
+                    if container.health_check.is_none() && service.ports.is_empty() =>
                 {
-                    let runs = |found: &[Value]| {
+                    let runs = |found: &[WithJson<ecs::Service>]| {
                         found.iter().all(|one| {
-                            one["runningCount"] != 0
-                                || one["desiredCount"] == 0
-                                || one["deployments"][0]["rolloutState"] == "FAILED"
+                            one.running_count != 0
+                                || one.desired_count == 0
+                                || one
+                                    .deployments
+                                    .first()
+                                    .is_some_and(|it| it.rollout_state == "FAILED")
                         })
                     };
                     self.wait_for(&service.family, "running", runs).await?;
@@ -198,7 +216,7 @@ impl Applier<'_> {
         Ok(deployed)
     }
 
-    async fn ensure_service(&mut self, service: &Service, mut body: Value) -> Result<Value> {
+    async fn ensure_service(&mut self, service: &Service, mut body: Value) -> Result<ecs::Service> {
         let (name, strategy) = (
             &service.family,
             if service.replicas.is_some() {
@@ -211,10 +229,8 @@ impl Applier<'_> {
             body["desiredCount"] = count.into();
         }
         match self.describe(std::slice::from_ref(name)).await?.pop() {
-            Some(found) if !self.is_own(&found["tags"]) => return Err(self.taken("service", name)),
-            Some(found)
-                if found["status"] == "ACTIVE" && found["schedulingStrategy"] == strategy =>
-            {
+            Some(found) if !self.is_own(&found.tags) => return Err(self.taken("service", name)),
+            Some(found) if found.status == "ACTIVE" && found.scheduling_strategy == strategy => {
                 if [
                     "taskDefinition",
                     "desiredCount",
@@ -224,14 +240,15 @@ impl Applier<'_> {
                 .iter()
                 .all(|member| {
                     body.get(member)
-                        .is_none_or(|wanted| found[member] == *wanted)
+                        .is_none_or(|wanted| found.json[member] == *wanted)
                 }) {
-                    return Ok(json!({"service": found}));
+                    return Ok(found.value);
                 }
                 body["service"] = name.as_str().into();
-                return self
+                let updated = self
                     .change(("update", "service", name), "ecs:UpdateService", body)
-                    .await;
+                    .await?;
+                return Ok(updated.typed::<ecs::UpdateServiceResponse>()?.service.value);
             }
             Some(_) => self.remove(std::slice::from_ref(name)).await?,
             None => {}
@@ -247,16 +264,17 @@ impl Applier<'_> {
         );
         body["deploymentConfiguration"] =
             json!({"deploymentCircuitBreaker": {"enable": true, "rollback": true}});
-        self.change(("create", "service", name), "ecs:CreateService", body)
-            .await
+        let created = self
+            .change(("create", "service", name), "ecs:CreateService", body)
+            .await?;
+        Ok(created.typed::<ecs::UpdateServiceResponse>()?.service.value)
     }
 
-    pub(super) async fn wait_until_stable(&self, answer: &Value) -> Result<()> {
-        let service = &stable::wait(self.client, answer, self.timeout).await?["service"];
+    pub(super) async fn wait_until_stable(&self, changed: &ecs::Service) -> Result<()> {
+        let service = stable::wait(self.client, changed, self.timeout).await?;
         self.say(&format!(
             "{} is stable, with {} running",
-            text(service, "/serviceName"),
-            service["runningCount"]
+            service.service_name, service.running_count
         ))
     }
 
@@ -264,7 +282,7 @@ impl Applier<'_> {
         &self,
         name: &str,
         what: &str,
-        holds: impl Fn(&[Value]) -> bool,
+        holds: impl Fn(&[WithJson<ecs::Service>]) -> bool,
     ) -> Result<()> {
         let deadline = Instant::now() + self.timeout;
         while !self.is_plan && !holds(&self.describe(&[name.to_owned()]).await?) {
@@ -292,7 +310,7 @@ impl Applier<'_> {
             .await?;
         }
         for name in names {
-            self.wait_for(name, "removed", <[Value]>::is_empty).await?;
+            self.wait_for(name, "removed", <[_]>::is_empty).await?;
         }
         Ok(())
     }
@@ -300,17 +318,16 @@ impl Applier<'_> {
     /// Removes the project's services and definitions that the file no longer has.
     pub(super) async fn remove_services(&mut self) -> Result<()> {
         let (services, prefix) = (&self.project.services, format!("{}-", self.project.name));
-        let arns = self
-            .client
-            .paginate(
-                "ListServices",
-                json!({"cluster": self.cluster}),
-                "serviceArns",
-            )
-            .await?;
+        let arns = list_all(
+            self.client,
+            "ListServices",
+            json!({"cluster": self.cluster}),
+            "serviceArns",
+        )
+        .await?;
         let names = arns
             .iter()
-            .map(|arn| short(&text(arn, "")).to_owned())
+            .map(|arn| short(arn).to_owned())
             .filter(|name| name.starts_with(&prefix));
         let extra = Vec::from_iter(names.filter(|name| {
             services
@@ -321,37 +338,31 @@ impl Applier<'_> {
             .describe(&extra)
             .await?
             .into_iter()
-            .filter(|one| self.is_own(&one["tags"]));
-        self.remove(&Vec::from_iter(own.map(|one| text(&one, "/serviceName"))))
+            .filter(|one| self.is_own(&one.tags));
+        self.remove(&Vec::from_iter(own.map(|one| one.value.service_name)))
             .await?;
-        let families = self
-            .client
-            .paginate(
-                "ListTaskDefinitionFamilies",
-                json!({"familyPrefix": prefix, "status": "ACTIVE"}),
-                "families",
-            )
-            .await?;
+        let families = list_all(
+            self.client,
+            "ListTaskDefinitionFamilies",
+            json!({"familyPrefix": prefix, "status": "ACTIVE"}),
+            "families",
+        )
+        .await?;
         for family in families
-            .iter()
-            .map(|one| text(one, ""))
+            .into_iter()
             .filter(|family| services.iter().all(|one| one.family != *family))
         {
             let mut is_listed = false;
-            for arn in self
-                .client
-                .paginate(
-                    "ListTaskDefinitions",
-                    json!({"familyPrefix": family}),
-                    "taskDefinitionArns",
-                )
-                .await?
+            for arn in list_all(
+                self.client,
+                "ListTaskDefinitions",
+                json!({"familyPrefix": family}),
+                "taskDefinitionArns",
+            )
+            .await?
             {
-                let (found, body) = (
-                    self.newest(&text(&arn, "")).await?,
-                    json!({"taskDefinition": arn}),
-                );
-                if !self.is_own(&found["tags"]) || found["taskDefinition"]["family"] != family {
+                let (found, body) = (self.newest(&arn).await?, json!({"taskDefinition": arn}));
+                if !self.is_own(&found.tags) || found.task_definition.family != family {
                     continue;
                 }
                 match std::mem::replace(&mut is_listed, true) {

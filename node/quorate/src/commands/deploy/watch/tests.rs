@@ -1,8 +1,9 @@
 //! Polls of a deployment, and the views derived from them.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::*;
+use crate::response::example;
 
 fn watch(has_health_check: bool) -> Watch {
     Watch::new(Target {
@@ -22,19 +23,23 @@ fn deployment(id: &str, running: u64, failed: u64) -> Value {
 
 fn seen(status: &str, deployments: &[Value]) -> Seen {
     Seen {
-        service: json!({"runningCount": 2, "pendingCount": 0, "deployments": deployments, "events": [
-            {"id": "e3", "createdAt": 102.0, "message": "third"},
-            {"id": "e2", "createdAt": 101.0, "message": "second"},
-            {"id": "e1", "createdAt": 99.0, "message": "before"},
-        ]}),
-        rollout: json!({"status": status, "createdAt": 100.5}),
+        service: example(
+            json!({"runningCount": 2, "pendingCount": 0, "deployments": deployments, "events": [
+                {"id": "e3", "createdAt": 102.0, "message": "third"},
+                {"id": "e2", "createdAt": 101.0, "message": "second"},
+                {"id": "e1", "createdAt": 99.0, "message": "before"},
+            ]}),
+        ),
+        rollout: example(json!({"status": status, "createdAt": 100.5})),
         tasks: Some(Vec::new()),
         ended: Vec::new(),
     }
 }
 
-fn running(id: &str, deployment: &str, health: &str) -> Value {
-    json!({"taskArn": id, "startedBy": deployment, "lastStatus": "RUNNING", "healthStatus": health})
+fn running(id: &str, deployment: &str, health: &str) -> ecs::Task {
+    example(
+        json!({"taskArn": id, "startedBy": deployment, "lastStatus": "RUNNING", "healthStatus": health}),
+    )
 }
 
 const fn s(seconds: u64) -> Duration {
@@ -95,7 +100,7 @@ fn with_checks_a_task_is_healthy_when_they_say_so() {
 fn the_end_is_what_the_service_deployment_says() {
     let end = |status: &str| {
         let mut look = seen(status, &[deployment("ecs-svc/2", 2, 0)]);
-        look.rollout["statusReason"] = json!("why");
+        look.rollout.status_reason = "why".to_owned();
         watch(false).see(&look, s(1)).verdict
     };
     let failed = |how: &str| Some(Verdict::Failed(how.to_owned()));
@@ -119,7 +124,7 @@ fn the_end_is_what_the_service_deployment_says() {
         assert_eq!(end(status), None, "{status}");
     }
     let mut gone = seen("IN_PROGRESS", &[]);
-    gone.rollout = Value::Null;
+    gone.rollout = Default::default();
     assert!(matches!(
         watch(false).see(&gone, s(1)).verdict,
         Some(Verdict::Failed(_))
@@ -134,8 +139,10 @@ fn the_first_failure_is_polled_for_and_reported_once() {
     let mut look = seen("IN_PROGRESS", &[deployment("ecs-svc/2", 1, 1)]);
     assert!(watch.wants_ended(&look.service, &look.rollout));
     let failed = |id: &str, deployment: &str, at: f64| {
-        json!({"taskArn": format!("task/{id}"), "startedBy": deployment, "stoppedAt": at, "stopCode": "EssentialContainerExited",
-            "containerInstanceArn": "i/mi-1", "stoppedReason": "it broke", "containers": [{"name": "app", "exitCode": 3}]})
+        example(
+            json!({"taskArn": format!("task/{id}"), "startedBy": deployment, "stoppedAt": at, "stopCode": "EssentialContainerExited",
+            "containerInstanceArn": "i/mi-1", "stoppedReason": "it broke", "containers": [{"name": "app", "exitCode": 3}]}),
+        )
     };
     look.ended = vec![
         failed("old", "ecs-svc/1", 1.0),
@@ -155,8 +162,8 @@ fn the_first_failure_is_polled_for_and_reported_once() {
 fn an_unplaced_task_has_a_reason() {
     let mut watch = watch(false);
     let mut look = seen("IN_PROGRESS", &[deployment("ecs-svc/2", 0, 0)]);
-    look.service["events"][0]["message"] =
-        json!("(service web) was unable to place a task because of this.");
+    look.service.events[0].message =
+        "(service web) was unable to place a task because of this.".to_owned();
     assert_eq!(
         watch.see(&look, s(1)).cause,
         None,
@@ -191,10 +198,10 @@ fn during_a_rollback_the_counts_are_of_what_comes_back() {
 
 #[test]
 fn tasks_are_looked_at_one_by_one_while_there_are_few() {
-    let rollout = json!({"status": "IN_PROGRESS"});
+    let rollout = example(json!({"status": "IN_PROGRESS"}));
     let wants = |running: u64| {
         Watch::wants_tasks(
-            &json!({"runningCount": running, "pendingCount": 1}),
+            &example(json!({"runningCount": running, "pendingCount": 1})),
             &rollout,
         )
     };
@@ -205,7 +212,9 @@ fn tasks_are_looked_at_one_by_one_while_there_are_few() {
 #[test]
 fn a_hook_that_is_waited_at_is_shown() {
     let mut look = seen("IN_PROGRESS", &[deployment("ecs-svc/2", 2, 0)]);
-    look.rollout["lifecycleHookDetails"] = json!([{"hookId": "h-1", "status": "SUCCEEDED"}, {"hookId": "h-2", "status": "AWAITING_ACTION"}]);
+    look.rollout.lifecycle_hook_details = example(
+        json!([{"hookId": "h-1", "status": "SUCCEEDED"}, {"hookId": "h-2", "status": "AWAITING_ACTION"}]),
+    );
     assert_eq!(
         watch(false).see(&look, s(1)).progress.hook.as_deref(),
         Some("h-2")

@@ -1,0 +1,131 @@
+//! Access keys, join tokens, security settings, the audit log and quotas.
+
+use crate::WithJson;
+
+responses! {
+    /// DescribeAccess.
+    pub struct AccessVerdict {
+        pub allowed: bool,
+        pub reason: Option<String>,
+    }
+
+    /// CreateAccessKey, UpdateAccessKey, ExpireAccessKey and DeleteAccessKey.
+    pub struct OneAccessKey {
+        pub access_key: AccessKey,
+    }
+
+    /// ListAccessKeys.
+    pub struct AccessKeyList {
+        pub access_keys: Vec<AccessKey>,
+    }
+
+    pub struct AccessKey {
+        pub access_key_id: String,
+        pub user_name: String,
+        pub status: String,
+        pub create_date: f64,
+        #[serde(skip_serializing_if = "String::is_empty")]
+        pub created_by: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub changed_date: Option<f64>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub changed_by: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub secret_access_key: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub expiry_date: Option<f64>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub last_used_date: Option<f64>,
+    }
+
+    /// CreateConsoleLink.
+    pub struct ConsoleLink {
+        pub path: String,
+        pub expires_at: f64,
+    }
+
+    /// ListJoinTokens.
+    pub struct JoinTokenList {
+        pub tokens: Vec<JoinToken>,
+    }
+
+    /// CreateJoinToken, which alone has `token`, and RevokeJoinToken.
+    pub struct JoinToken {
+        pub token_id: String,
+        pub role: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub cluster: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub replaces: Option<u64>,
+        pub ingress: bool,
+        pub status: String,
+        pub uses: u32,
+        pub used: u32,
+        pub expires_at: f64,
+        pub created_by: String,
+        #[serde(skip_serializing_if = "String::is_empty")]
+        pub token: String,
+    }
+
+    /// DescribeSecurity.
+    pub struct Security {
+        pub revision: u64,
+        pub is_closed: bool,
+        pub key_file: KeyFile,
+        pub requires_roles: bool,
+        pub certificate_authority: CertificateAuthority,
+        pub instances_without_token: Vec<InstanceWithoutToken>,
+    }
+
+    pub struct KeyFile {
+        pub fingerprint: String,
+        pub rotations: usize,
+    }
+
+    pub struct CertificateAuthority {
+        pub fingerprint: String,
+        pub bundle: String,
+        pub is_rotating: bool,
+    }
+
+    pub struct InstanceWithoutToken {
+        pub container_instance_arn: String,
+        pub hostname: String,
+        pub agent_connected: bool,
+    }
+
+    /// SecureCluster, RotateCertificateAuthority and UseKey.
+    pub struct SecurityRevision {
+        pub revision: u64,
+    }
+
+    /// ReadAuditLog.
+    pub struct AuditPage {
+        pub lines: Vec<WithJson<AuditLine>>,
+        pub has_older: bool,
+        pub missing_nodes: Vec<u64>,
+    }
+
+    pub struct AuditLine {
+        pub time: String,
+        pub node: u64,
+        pub decision: String,
+        pub principal: String,
+        pub source: String,
+        pub action: String,
+        pub resources: Vec<String>,
+    }
+
+    /// DescribeQuotas and SetQuota.
+    pub struct QuotaList {
+        pub quotas: Vec<Quota>,
+    }
+
+    pub struct Quota {
+        pub name: String,
+        pub value: usize,
+        pub default: usize,
+        pub used: Option<u64>,
+        pub counts: String,
+    }
+}

@@ -1,0 +1,122 @@
+//! What needs attention, summaries, usage and changes.
+
+use serde_json::Value;
+
+responses! {
+    /// DescribeAttention.
+    pub struct Attention {
+        pub items: Vec<AttentionItem>,
+        pub total: usize,
+    }
+
+    pub struct AttentionItem {
+        pub kind: String,
+        pub cluster: Option<String>,
+        pub name: String,
+        pub status: String,
+        pub detail: String,
+    }
+
+    pub struct Health {
+        pub status: String,
+        pub detail: String,
+        pub needs_attention: bool,
+    }
+
+    /// ListServiceSummaries.
+    pub struct ServiceSummaryList {
+        pub services: Vec<ServiceSummary>,
+    }
+
+    pub struct ServiceSummary {
+        pub service_name: String,
+        pub status: String,
+        pub desired_count: u64,
+        pub running_count: u64,
+        pub pending_count: u64,
+        pub healthy_count: Option<u64>,
+        pub task_definition: Option<String>,
+        pub rollout_state: Option<String>,
+        pub rollout_state_reason: Option<String>,
+        pub failed_tasks: Option<u64>,
+        pub deployed_at: Option<f64>,
+        pub is_paused: bool,
+        pub blocked: Vec<String>,
+        pub health: Health,
+    }
+
+    /// ListInstanceSummaries.
+    pub struct InstanceSummaryList {
+        pub instances: Vec<InstanceSummary>,
+    }
+
+    pub struct InstanceSummary {
+        pub instance_id: String,
+        pub hostname: String,
+        pub zone: Option<String>,
+        pub status: String,
+        pub agent_connected: bool,
+        pub runtime_error: Option<String>,
+        pub task_count: u64,
+        pub health: Health,
+        pub cpu: u64,
+        pub cpu_reserved: u64,
+        pub memory: u64,
+        pub memory_reserved: u64,
+    }
+
+    /// DescribeUsage.
+    pub struct Usage {
+        pub instances: Vec<InstanceCapacity>,
+        pub tasks: Vec<TaskUsage>,
+    }
+
+    pub struct InstanceCapacity {
+        pub instance_id: String,
+        pub hostname: String,
+        pub registered_cpu: u64,
+        pub registered_memory: u64,
+    }
+
+    pub struct TaskUsage {
+        pub task_id: String,
+        pub instance_id: String,
+        pub service_name: String,
+        pub cpu_units: f64,
+        pub memory_bytes: u64,
+        pub cpu_utilization: f64,
+        pub memory_utilization: f64,
+        pub received_bytes_per_second: f64,
+        pub sent_bytes_per_second: f64,
+    }
+
+    /// DescribeChanges.
+    pub struct Changes {
+        pub changes: Vec<Change>,
+        pub left_out_count: usize,
+    }
+
+    /// What became of one object. Its causes are the newest first.
+    pub struct Change {
+        pub resource_arn: String,
+        pub change: String,
+        pub members: Vec<ChangedMember>,
+        pub causes: Vec<ChangeCause>,
+    }
+
+    pub struct ChangedMember {
+        pub member: String,
+        pub from: Value,
+        pub to: Value,
+    }
+
+    /// A node of the first release sends no `name`.
+    pub struct ChangeCause {
+        pub name: String,
+        pub command: String,
+        pub principal: Option<String>,
+        pub request_id: Option<String>,
+        pub index: u64,
+        pub at: f64,
+    }
+}

@@ -1,0 +1,28 @@
+//! The responses of Quorate's own operations. Times are seconds since 1970. Nothing derives `Debug`, because some members are secret.
+
+/// Structs whose members are in camel case, and have defaults.
+macro_rules! responses {
+    ($($item:item)*) => {
+        $(
+            #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+            #[serde(default, rename_all = "camelCase")]
+            $item
+        )*
+    };
+}
+
+mod access;
+mod fleet;
+mod health;
+mod network;
+mod nodes;
+mod placement;
+mod tasks;
+
+pub use self::access::*;
+pub use self::fleet::*;
+pub use self::health::*;
+pub use self::network::*;
+pub use self::nodes::*;
+pub use self::placement::*;
+pub use self::tasks::*;

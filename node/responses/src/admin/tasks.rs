@@ -1,0 +1,141 @@
+//! Tasks: their search, output, logs, volumes and schedules.
+
+use quorate_resources::events::Target;
+use serde_json::Value;
+
+responses! {
+    /// SearchTasks.
+    pub struct TaskSearch {
+        pub task_arns: Vec<String>,
+        pub total: usize,
+    }
+
+    /// DescribeTaskOutput.
+    pub struct TaskOutputList {
+        pub tasks: Vec<TaskOutput>,
+        pub failures: Vec<Value>,
+    }
+
+    pub struct TaskOutput {
+        pub task_arn: String,
+        pub containers: Vec<ContainerOutput>,
+        /// Members of the task's definition that it runs without.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub not_applied: Vec<String>,
+    }
+
+    pub struct ContainerOutput {
+        pub name: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub exit_code: Option<i32>,
+        pub last_output: String,
+    }
+
+    /// ReadTaskLogs.
+    pub struct LogPage {
+        pub events: Vec<LogEvent>,
+        pub ended: Vec<EndedLog>,
+        pub warnings: Vec<String>,
+        pub has_more: bool,
+        pub next_token: String,
+    }
+
+    pub struct LogEvent {
+        pub timestamp: i64,
+        pub task_id: String,
+        pub container: String,
+        pub is_stderr: bool,
+        pub message: String,
+    }
+
+    pub struct EndedLog {
+        pub task_id: String,
+        pub container: String,
+    }
+
+    /// ValidateTaskDefinition.
+    pub struct Validation {
+        pub sticky_volumes: Vec<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub unknown_member: Option<UnknownMember>,
+    }
+
+    pub struct UnknownMember {
+        pub path: String,
+        pub known: Vec<String>,
+    }
+
+    /// ListVolumes. Nodes of older releases have no `copies`.
+    pub struct VolumeList {
+        pub volumes: Vec<Volume>,
+        pub copies: Option<Vec<VolumeCopy>>,
+    }
+
+    pub struct VolumeLocation {
+        pub name: String,
+        pub generation: Option<u64>,
+        pub container_instance_arn: String,
+        pub hostname: String,
+        pub instance_status: String,
+        pub agent_connected: bool,
+    }
+
+    pub struct Volume {
+        #[serde(flatten)]
+        pub location: VolumeLocation,
+        pub tied_at: f64,
+        pub task_arns: Vec<String>,
+    }
+
+    pub struct VolumeCopy {
+        #[serde(flatten)]
+        pub location: VolumeLocation,
+        pub status: String,
+        pub docker_volume: Option<String>,
+        pub size_bytes: Option<u64>,
+        pub last_used_at: Option<f64>,
+    }
+
+    /// ReleaseVolume, UseVolumeCopy and DeleteVolumeCopy.
+    pub struct VolumeHolder {
+        pub container_instance_arn: Option<String>,
+        pub instance_status: Option<String>,
+        pub agent_connected: Option<bool>,
+    }
+
+    /// DescribeSchedules.
+    pub struct ScheduleList {
+        pub schedules: Vec<Schedule>,
+        pub next_token: Option<String>,
+    }
+
+    /// A schedule or a rule. Its runs are the newest first.
+    pub struct Schedule {
+        pub source: String,
+        pub state: String,
+        pub expression: Option<String>,
+        pub time_zone: Option<String>,
+        pub event_pattern: Option<String>,
+        pub targets: Vec<Target>,
+        pub next: Vec<f64>,
+        pub runs: Vec<Run>,
+    }
+
+    pub struct Run {
+        pub number: u64,
+        pub status: String,
+        pub reason: String,
+        pub exit_code: Option<i32>,
+        pub attempts: u64,
+        pub target_id: String,
+        pub tasks: Vec<String>,
+        pub scheduled_at: f64,
+        pub started_at: Option<f64>,
+        pub ended_at: Option<f64>,
+    }
+
+    /// RunSchedule.
+    pub struct QueuedRuns {
+        pub runs: Vec<u64>,
+    }
+}

@@ -1,0 +1,100 @@
+//! The API's responses as Rust types, for the CLI and the console.
+//!
+//! Those of AWS's operations are generated from the services' models, with the members that `members.toml` lists. Those of Quorate's own operations,
+//! in [`admin`], are also what their handlers return. A member that a response lacks has its default, so older nodes' responses can be read too.
+
+#![expect(missing_docs, reason = "the API's reference documents the members")]
+
+pub mod admin;
+mod aws;
+
+use std::ops::Deref;
+
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::Value;
+
+pub use self::aws::*;
+
+/// Reads a response. `null`, for it or for a member, counts as absent.
+///
+/// # Errors
+/// If a member has another type.
+pub fn read<T: DeserializeOwned + Default>(mut json: Value) -> serde_json::Result<T> {
+    if json.is_null() {
+        return Ok(T::default());
+    }
+    quorate_resources::drop_nulls(&mut json);
+    serde_json::from_value(json)
+}
+
+impl ecs::Task {
+    /// Its address in the task network.
+    pub fn address(&self) -> Option<&str> {
+        Some(
+            &self
+                .containers
+                .first()?
+                .network_interfaces
+                .first()?
+                .private_ipv4_address,
+        )
+    }
+}
+
+/// A value with the JSON that it was read from, which may have more members. It is serialized as that JSON.
+#[derive(Clone, Default)]
+pub struct WithJson<T> {
+    pub json: Value,
+    pub value: T,
+}
+
+impl<T: DeserializeOwned + Default> WithJson<T> {
+    /// # Errors
+    /// As [`read`].
+    pub fn new(json: Value) -> serde_json::Result<Self> {
+        Ok(Self {
+            value: read(json.clone())?,
+            json,
+        })
+    }
+}
+
+impl<T> Deref for WithJson<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.value
+    }
+}
+
+impl<T> Serialize for WithJson<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.json.serialize(serializer)
+    }
+}
+
+impl<'de, T: DeserializeOwned + Default> Deserialize<'de> for WithJson<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::new(Value::deserialize(deserializer)?).map_err(D::Error::custom)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn absent_and_unknown_members_are_tolerated_and_another_type_is_not() {
+        let json = json!({"taskArn": "a", "group": null, "newer": 1});
+        let task = WithJson::<ecs::Task>::new(json.clone()).unwrap();
+        assert_eq!(
+            (&*task.task_arn, &*task.group, task.stopped_at),
+            ("a", "", None)
+        );
+        assert_eq!(json!(task), json);
+        assert!(read::<ecs::Task>(json!({"taskArn": 1})).is_err());
+    }
+}
