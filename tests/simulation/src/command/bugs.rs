@@ -5,11 +5,11 @@ use quorate_bugs::Bug;
 
 use super::report::each;
 use super::{Arguments, child};
-use crate::plan::{Application, Plan, Schedules, Upkeep};
+use crate::plan::Plan;
 use crate::run::Verdict;
 
 /// Seeds within which each has to be found.
-const SEEDS_MAX: u64 = 1_000;
+const SEEDS_MAX: u64 = 200;
 /// Bugs tried in one turn of the rotation.
 const TURN: usize = 3;
 
@@ -67,46 +67,26 @@ fn find(arguments: &Arguments, bug: Bug) -> Result<Option<Verdict>> {
     while next < last {
         let seeds = next..(next + group).min(last);
         next = seeds.end;
-        let plans: Vec<Plan> = seeds.map(|seed| world(arguments, bug, seed)).collect();
+        let plans: Vec<Plan> = seeds
+            .map(|seed| Plan::to_find(bug, arguments.draw_without_application(seed)))
+            .collect();
         let verdicts = each(arguments.jobs(), &plans, |plan| {
             child::run(plan, Some(bug.name()), None)
         })?;
-        if let Some(verdict) = verdicts
-            .into_iter()
-            .find(|verdict| verdict.broken.is_some())
-        {
+        let mut runs = plans.iter().zip(verdicts);
+        if let Some((plan, verdict)) = runs.find(|(_, verdict)| verdict.broken.is_some()) {
+            if let Some(breach) = child::run(plan, None, None)?.broken {
+                bail!(
+                    "seed {} of {} fails without the bug too: {}",
+                    plan.seed,
+                    bug.name(),
+                    breach.what
+                );
+            }
             return Ok(Some(verdict));
         }
     }
     Ok(None)
-}
-
-/// Mistakes of the service scheduler are looked for where there are services.
-fn world(arguments: &Arguments, bug: Bug, seed: u64) -> Plan {
-    let plan = arguments.draw_without_application(seed);
-    match bug {
-        Bug::LossesOverlooked
-        | Bug::StepsNotCounted
-        | Bug::HealthyFromStart
-        | Bug::DrainedTakesTasks => plan.with_services(),
-        Bug::NeverStepsDown => plan.with_permanent_faults(),
-        Bug::MassSilenceIgnored => Plan::of_application(seed, Application::Outages),
-        Bug::ReleaseUnchecked => Plan::of_application(seed, Application::Volumes),
-        Bug::BusyMachineDestroyed
-        | Bug::ScalingRepeated
-        | Bug::AlarmOnMissingData
-        | Bug::OrderRepeatedAtOnce => Plan::of_upkeep(seed, Upkeep::Scaling),
-        Bug::RollTooWide => Plan::of_upkeep(seed, Upkeep::Rolls),
-        Bug::StopsBeforeDrain => plan.with_balancers(),
-        Bug::OccurrenceMissed | Bug::OccurrenceTwice => Plan::of_schedules(
-            seed,
-            Schedules {
-                count: 200,
-                minutes: 1,
-            },
-        ),
-        _ => plan,
-    }
 }
 
 fn first_line(text: &str) -> &str {

@@ -13,7 +13,7 @@ const STREAM_OF_SLOWNESS: u64 = 0x736c_6f77_6e65_7300;
 const PERMANENT_ONE_IN: u32 = 4;
 const SLOW_ONE_IN: u32 = 8;
 /// Longer than any run. The fault is taken back only for the final checks of convergence.
-const FOREVER_MS: u64 = 86_400_000;
+pub(super) const FOREVER_MS: u64 = 86_400_000;
 /// Beside permanent faults all others end by this time, so that the rest of the run shows what the permanent ones do.
 const TRANSIENT_UNTIL_MS: u64 = 20_000;
 /// The slowest fsync and the longest round trip that the default settings must serve.

@@ -5,6 +5,7 @@ mod application;
 mod availability;
 mod draw;
 mod fault;
+mod scenarios;
 mod schedules;
 mod upkeep;
 

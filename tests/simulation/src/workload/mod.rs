@@ -22,4 +22,5 @@ pub use client::client;
 pub use look::last_look;
 pub use mix::Mix;
 pub use schedules::create_schedules;
-pub use service_mix::ServiceMix;
+pub use service_mix::{ServiceKind, ServiceMix};
+pub use wish::Kind;
