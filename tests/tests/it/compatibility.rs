@@ -1,6 +1,6 @@
-//! The data directories and the backup that release a1446a1 wrote open in this program, and it gives the answers that the release gave.
+//! The data directories and the backup that each release wrote open in this program, and it gives the answers that the release gave.
 //!
-//! The archive has three nodes (both log engines, a snapshot and later entries), their settings, a backup, keys that open nothing else, and
+//! The archive of a1446a1 has three nodes (both log engines, a snapshot and later entries), their settings, a backup, keys that open nothing else, and
 //! the release's answers in `expected.json`. Its nodes use fixed ports, which are free in the test's own network namespace.
 
 use std::fs;
@@ -57,6 +57,23 @@ async fn data_directories_and_a_backup_of_the_first_release_open_whole() {
     assert!(restored.status.success(), "{restored:?}");
     let _node = start(folder, "restored");
     assert_same_answers(folder, "restored").await;
+}
+
+/// A node, its agent and an encrypted backup, with rows of every service.
+#[test]
+fn what_16aaf3d_stored_opens_whole() {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/open_16aaf3d.py");
+    let mut command = std::process::Command::new("python3");
+    let output = command
+        .arg(script)
+        .arg(quorate_binary())
+        .output()
+        .expect("python3 runs");
+    let printed = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.success() && printed.contains(" 0 differences"),
+        "{printed}"
+    );
 }
 
 fn start(folder: &Path, name: &str) -> Child {

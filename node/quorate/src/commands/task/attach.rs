@@ -201,9 +201,6 @@ mod tests {
     #[test]
     fn a_stopped_job_fails_even_if_its_sidecar_exits_cleanly() {
         let task = json!({"stopCode": "UserInitiated", "containers": [{"name": "a", "exitCode": 143}, {"name": "b", "exitCode": 0}]});
-        assert!(
-            exit_status(&example(task), &["a", "b"])
-                .is_err_and(|failure| failure.code == 143)
-        );
+        assert!(exit_status(&example(task), &["a", "b"]).is_err_and(|failure| failure.code == 143));
     }
 }
