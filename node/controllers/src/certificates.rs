@@ -120,6 +120,7 @@ impl Certificates {
 }
 
 /// An ACME server.
+#[derive(Clone)]
 pub struct AcmeDirectory {
     /// The URL of its directory.
     pub url: String,
@@ -128,6 +129,7 @@ pub struct AcmeDirectory {
 }
 
 /// A certificate that is pending, has passed two thirds of its life, or is of a CA that was rotated.
+#[derive(Clone)]
 pub struct Order {
     /// The id of its row.
     pub id: String,

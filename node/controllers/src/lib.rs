@@ -83,7 +83,7 @@ pub struct Observations {
     pub series: Vec<NodeReply>,
     /// If they were asked for. The error is the oldest cursor that this node can serve.
     pub events: Option<Result<EventBatch, Point>>,
-    /// The calls that have ended since the last pass.
+    /// The calls that have ended since the last pass. If its commands are not committed, the next pass gets them again.
     pub finished: Vec<Finished>,
 }
 
@@ -168,6 +168,7 @@ impl Call {
 
 /// The result of a [`Call`]. An error is a reason for the operator.
 #[expect(clippy::large_enum_variant, reason = "few exist at a time")]
+#[derive(Clone)]
 pub enum Finished {
     /// The id of the run, and the status of the response.
     Http(String, Result<u16, String>),

@@ -20,6 +20,16 @@ pub struct PrivateKey {
     pub(crate) pair: KeyPair,
 }
 
+impl Clone for PrivateKey {
+    fn clone(&self) -> Self {
+        let der = PrivatePkcs8KeyDer::from(self.pair.serialized_der());
+        let pair = KeyPair::from_pkcs8_der_and_sign_algo(&der, self.pair.algorithm());
+        Self {
+            pair: pair.expect("it was read from these bytes"),
+        }
+    }
+}
+
 impl PrivateKey {
     /// The same seed always gives the same key.
     #[must_use]

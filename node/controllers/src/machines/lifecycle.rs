@@ -28,6 +28,7 @@ const BACKOFF_MAX_MS: u64 = 300_000;
 const DRAIN_MAX_MS: u64 = 3_600_000;
 
 /// A call to the operator's program or URL.
+#[derive(Clone)]
 pub struct ProviderCall {
     /// The machine's row. A leader makes one call at a time for each.
     pub key: String,

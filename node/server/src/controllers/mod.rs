@@ -1,6 +1,7 @@
 //! Runs the controllers while this node leads: `runner` is their one loop, and [`Outside`] is what they reach beyond the cluster's state.
 
 mod acme;
+mod calls;
 mod clock_trust;
 mod http;
 mod proposals;

@@ -1,6 +1,5 @@
 //! The loop of one controller: leadership, the clock check, observations, proposals, outside calls, backoff, wake-ups and metrics.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,18 +13,16 @@ use quorate_controllers::rolls::Rolls;
 use quorate_controllers::rules::Rules;
 use quorate_controllers::schedules::Schedules;
 use quorate_controllers::services::Services;
-use quorate_controllers::{
-    Call, ClockTrust, Controller, EventBatch, Finished, Observations, Query, Step, Wake,
-};
+use quorate_controllers::{ClockTrust, Controller, EventBatch, Observations, Query, Step, Wake};
 use quorate_core::{Change, Millis, State};
 use quorate_raft::{ChangeSet, Consensus};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
-use tokio::task::{Id, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::Outside;
+use super::calls::Calls;
 use super::clock_trust::ClockCheck;
 use super::proposals::propose_with;
 use crate::entropy;
@@ -42,45 +39,6 @@ pub(crate) struct Runner {
     pub(crate) consensus: Consensus,
     pub(crate) executor: Executor,
     pub(crate) outside: Arc<dyn Outside>,
-}
-
-/// Outside calls in flight. Dropping it ends them.
-#[derive(Default)]
-struct Calls {
-    tasks: JoinSet<Finished>,
-    keys: HashMap<Id, String>,
-    finished: Vec<Finished>,
-}
-
-impl Calls {
-    fn start(&mut self, outside: &Arc<dyn Outside>, call: Call, max: usize) {
-        if self.keys.len() < max && self.keys.values().all(|key| key != call.key()) {
-            let (outside, key) = (Arc::clone(outside), call.key().to_owned());
-            self.keys.insert(
-                self.tasks
-                    .spawn(async move { outside.call(call).await })
-                    .id(),
-                key,
-            );
-        }
-    }
-
-    /// Until one ends. Takes all that have ended.
-    async fn collect(&mut self) {
-        let Some(first) = self.tasks.join_next_with_id().await else {
-            return std::future::pending().await;
-        };
-        for ended in
-            std::iter::once(first).chain(std::iter::from_fn(|| self.tasks.try_join_next_with_id()))
-        {
-            self.keys.remove(
-                &ended
-                    .as_ref()
-                    .map_or_else(|error| error.id(), |(id, _)| *id),
-            );
-            self.finished.extend(ended.map(|(_, finished)| finished));
-        }
-    }
 }
 
 impl Runner {
@@ -125,7 +83,7 @@ impl Runner {
                 .with_context(&state, |cx| controller.query(cx, uptime_ms));
             let observed = Observations {
                 uptime_ms,
-                finished: std::mem::take(&mut calls.finished),
+                finished: calls.results(term),
                 ..self.observe(query, trust).await
             };
             let step = self
@@ -153,12 +111,13 @@ impl Runner {
                 continue;
             }
             backoff = BACKOFF.0;
+            calls.forget_results();
             attempts
                 .iter()
                 .for_each(|attempt| self.outside.audit(attempt));
             wanted
                 .into_iter()
-                .for_each(|call| calls.start(&self.outside, call, C::CALLS_MAX));
+                .for_each(|call| calls.start(&self.outside, call, term, C::CALLS_MAX));
             tokio::select! {
                 biased;
                 () = calls.collect() => {}
