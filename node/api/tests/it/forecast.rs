@@ -125,6 +125,23 @@ fn a_loss_of_a_zone_is_told_of_with_its_time() {
     assert_eq!(exception.kind(), Refused::InvalidParameter);
 }
 
+/// The scheduler itself would keep the tasks, because most instances are silent.
+#[test]
+fn a_loss_of_every_instance_does_not_fit() {
+    let mut api = with_service();
+    for number in 1..=3 {
+        let attribute = json!({"name": "site", "value": "a", "targetId": arn(&api, number)});
+        api.ok("PutAttributes", json!({"attributes": [attribute]}));
+    }
+    let lose = json!({"lose": {"attribute": "site", "value": "a"}});
+    let plan = api.own("DescribePlan", lose).unwrap();
+    assert_eq!(
+        (count(&plan, "LOSE"), &plan["fits"]),
+        (6, &json!(false)),
+        "{plan}"
+    );
+}
+
 #[test]
 fn a_deployment_is_told_of_without_registering_anything() {
     let mut api = with_service();

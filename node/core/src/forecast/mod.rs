@@ -122,6 +122,13 @@ pub fn forecast(
         moves: Vec::new(),
         restless: state.tasks().map(|task| task.id).collect(),
         agents_at: None,
+        gone: change
+            .iter()
+            .filter_map(|command| match command {
+                Command::Disconnect { instance, .. } => Some(*instance),
+                _ => None,
+            })
+            .collect(),
     };
     for command in change {
         run.work_in(command)?;
@@ -151,6 +158,8 @@ struct Run<'a> {
     restless: BTreeSet<TaskId>,
     /// When agents have done what they have to do.
     agents_at: Option<Millis>,
+    /// The instances that the change disconnects, until their time is up.
+    gone: Vec<InstanceId>,
 }
 
 impl Run<'_> {
@@ -180,7 +189,10 @@ impl Run<'_> {
     fn lead(&mut self) -> bool {
         for _ in 0..ROUNDS_MAX {
             let heard = self.heard();
-            let due_commands = reconcile(&self.state, &heard, self.policy, self.now, self.mint);
+            let mut due_commands = reconcile(&self.state, &heard, self.policy, self.now, self.mint);
+            if due_commands.is_empty() {
+                due_commands = self.give_up();
+            }
             if due_commands.is_empty() {
                 return true;
             }
@@ -191,6 +203,22 @@ impl Run<'_> {
             }
         }
         false
+    }
+
+    /// Reconciliation keeps the tasks when most instances fall silent. These are lost by assumption, so they are given up, as an operator would.
+    fn give_up(&mut self) -> Vec<Command> {
+        if self.now.since_ms(self.began_at) < self.policy.lost_after_ms {
+            return Vec::new();
+        }
+        let (gone, state) = (std::mem::take(&mut self.gone), &self.state);
+        gone.iter()
+            .filter(|id| state.live_tasks_on(id).any(|task| task.lost_at.is_none()))
+            .filter_map(|id| state.instance(id))
+            .map(|one| Command::LoseInstance {
+                instance: one.id,
+                session: one.session,
+            })
+            .collect()
     }
 
     /// Connected instances count as heard; the others have been silent since they disconnected.
