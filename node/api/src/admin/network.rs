@@ -150,7 +150,7 @@ fn render_instance(cx: &Context<'_>, instance: &Instance) -> admin::NetworkInsta
         agent_connected: instance.connected,
         subnet: network.map(|one| one.subnet.to_string()),
         free_addresses: network.map(|one| one.free_count() as u64),
-        problem: instance.attribute(PROBLEM_ATTRIBUTE).map(str::to_owned),
+        problem: instance.attributes.get(PROBLEM_ATTRIBUTE).cloned(),
         check,
     }
 }

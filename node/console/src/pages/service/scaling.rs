@@ -78,12 +78,16 @@ pub(super) async fn tab(cx: &Context, name: &str) -> Result<Markup> {
         .with("Metric", Kind::Text, |it| {
             tracked(it).map(|(metric, _)| metric)
         })
-        .with("Target", Kind::Number, |it| {
+        .with("Target", Kind::Text, |it| {
             tracked(it).map(|(_, target)| target)
         });
     let actions = Columns::of(&scheduled)
         .with("Action", Kind::Text, |it| &it.scheduled_action_name)
-        .with("When", Kind::Code, |it| &it.schedule)
+        .with("When", Kind::Code, |it| {
+            format!("{} {}", it.schedule, it.timezone)
+                .trim_end()
+                .to_owned()
+        })
         .with("Minimum", Kind::Number, |it| {
             it.scalable_target_action.min_capacity
         })

@@ -39,11 +39,20 @@ pub(super) fn replace(
     definition: &mut Map<String, Value>,
     images: &[NewImage],
 ) -> Result<(), Failure> {
-    let names = typed(definition)
-        .container_definitions
-        .into_iter()
-        .map(|one| one.name);
-    let names: Vec<String> = names.collect();
+    // Not `typed`: another member may have the wrong type.
+    let containers = definition
+        .get("containerDefinitions")
+        .and_then(Value::as_array);
+    let name = |one: &Value| {
+        Some(
+            one.as_object()?
+                .get("name")
+                .and_then(Value::as_str)
+                .unwrap_or_default()
+                .to_owned(),
+        )
+    };
+    let names: Vec<String> = containers.into_iter().flatten().map_while(name).collect();
     for new in images {
         let place = place(&names, new)?;
         definition["containerDefinitions"][place]["image"] = json!(new.image);
@@ -144,6 +153,14 @@ mod tests {
             "containerDefinitions": [{"name": "app", "image": "web:2", "environment": [{"name": "A", "value": "B"}]}],
         });
         assert_eq!(Value::Object(definition), expected);
+    }
+
+    #[test]
+    fn a_member_of_the_wrong_type_is_left_for_the_api_to_refuse() {
+        let mut definition = registrable(described());
+        definition["containerDefinitions"][0]["essential"] = json!("true");
+        replace(&mut definition, &["app=web:2".parse().unwrap()]).unwrap();
+        assert_eq!(definition["containerDefinitions"][0]["image"], "web:2");
     }
 
     #[test]

@@ -108,7 +108,7 @@ async fn all<R: DeserializeOwned + Default, T>(
     let mut found = Vec::new();
     loop {
         let page = elb(client, operation, body.clone()).await?;
-        let next = page.get("NextMarker").cloned();
+        let next = page.get("NextMarker").filter(|it| !it.is_null()).cloned();
         found.extend(items_of(page.typed()?));
         match next {
             Some(marker) => body["Marker"] = marker,
