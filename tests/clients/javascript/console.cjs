@@ -37,6 +37,10 @@ const visit = (page, path) => page.goto(`${origins[0]}/console/${path}`);
 const follow = (page, name) => page.locator("main").getByRole("link", { name, exact: true }).first().click();
 const press = (page, name) => page.getByRole("button", { name, exact: true }).click();
 const see = (page, text, within = "main") => page.locator(within).getByText(text).first().waitFor();
+// The disk of the machine that runs the test may really be filling, and pages then say that first.
+const DISK_WARNING = /less than 10% of its|A node stops when that is full/;
+const diskWarnings = () => json("status").attention.items.filter((item) => DISK_WARNING.test(item.detail));
+const instanceBadge = (usual) => (diskWarnings().some((item) => item.kind === "instance") ? "Degraded" : usual);
 
 const findings = [];
 
@@ -131,11 +135,11 @@ async function drain(page) {
   await see(page, task);
   await inspect(page, "drain");
   await press(page, "Drain");
-  await see(page, "Draining", ".heading");
+  await see(page, instanceBadge("Draining"), ".heading");
   await see(page, "It has no such tasks.");
   await follow(page, "Activate");
   await press(page, "Activate");
-  await see(page, "Active", ".heading");
+  await see(page, instanceBadge("Active"), ".heading");
 }
 
 async function otherPages(page) {
@@ -159,7 +163,8 @@ async function otherPages(page) {
   await visit(page, "balancers");
   const balancer = await page.locator("tbody a").first().textContent();
   const expected = {
-    "": "Nothing needs attention", "services": "web:1", "services/web": "Requests", "services/web/deployments": "Rollback successful", "services/web/tasks": "service:web",
+    "": diskWarnings().length ? DISK_WARNING : "Nothing needs attention",
+    "services": "web:1", "services/web": "Requests", "services/web/deployments": "Rollback successful", "services/web/tasks": "service:web",
     "services/web/events": "has started", "services/web/targets": "Healthy", "services/web/scaling": "2 to 4", "services/web/placement": "2 of 2 instances fit",
     "tasks?status=stopped": MARKUP, "instances": "By zone", "definitions": "missing:1", "definitions/web": image, "definitions/web/1": "containerDefinitions",
     "diff?from=web:1&to=web:2": /\+ +"image": "127/, "balancers": balancer, [`balancers/${balancer}`]: "forward to", "schedules": "nightly", "secrets": "db-password",
@@ -365,7 +370,7 @@ async function main() {
     // Chromium itself logs each request that the lost node did not answer.
     assert.deepEqual(errors.filter((text) => !text.startsWith("Failed to load resource")), []);
   } catch (error) {
-    console.error(findings, page?.url(), await page?.locator("body").innerText());
+    console.error(error.message, findings, page?.url(), await page?.locator("body").innerText());
     throw error;
   } finally {
     await browser?.close();

@@ -247,11 +247,19 @@ async fn tasks_of_a_lost_instance_stay_until_it_is_given_up_and_stop_when_it_ret
         2,
         "it is the same instance again"
     );
-    assert!(
-        operator
-            .ok(&["status", "--check"])
-            .starts_with("Nothing needs attention.")
-    );
+    // The disk of the machine that runs the test may really be filling.
+    eventually("no other item needs attention", TASK_LIMIT, || async {
+        let (code, printed, _) = operator.run(&["status", "--check", "--output", "json"]);
+        let status: Value = serde_json::from_str(&printed).expect("status prints JSON");
+        let items = status["attention"]["items"].as_array()?;
+        println!("{items:?}");
+        assert_eq!(code, i32::from(!items.is_empty()));
+        items
+            .iter()
+            .all(|item| item["status"] == "Disk filling")
+            .then_some(())
+    })
+    .await;
     let anew = any.run(&definition, 2).await;
     any.running(&anew).await;
     assert!(

@@ -88,8 +88,10 @@ impl Fleet {
 
     /// What moves until nothing does any more.
     fn live_through(&mut self, change: Vec<Command>) -> Result<Moves, TestCaseError> {
+        let (mut gone, began_at) = (Vec::new(), self.now);
         for command in change {
             if let Command::Disconnect { instance, .. } = &command {
+                gone.push(*instance);
                 self.silent.insert(*instance, self.now);
             }
             self.must(command);
@@ -98,6 +100,10 @@ impl Fleet {
         for step in 1_u64.. {
             let before = self.state.clone();
             self.lead()?;
+            if self.now.since_ms(began_at) >= Policy::default().lost_after_ms && !gone.is_empty() {
+                self.give_up(&std::mem::take(&mut gone));
+                self.lead()?;
+            }
             if note(&before, &self.state, &mut moves) {
                 moved_at = self.now;
             }
@@ -110,6 +116,20 @@ impl Fleet {
             }
         }
         Ok(moves)
+    }
+
+    /// The operator's part, which a forecast assumes: the scheduler keeps the tasks while most instances are silent.
+    fn give_up(&mut self, gone: &[InstanceId]) {
+        for &instance in gone {
+            if self
+                .state
+                .live_tasks_on(&instance)
+                .any(|task| task.lost_at.is_none())
+            {
+                let session = self.state.instance(&instance).unwrap().session;
+                self.must(Command::LoseInstance { instance, session });
+            }
+        }
     }
 
     /// As many tasks run of each service.
