@@ -85,6 +85,13 @@ impl<T: DeserializeOwned> Record<T> {
         Self::of(state.table().get(key)?)
     }
 
+    /// For a request that succeeds if the row is absent, and must not if it is unreadable.
+    pub(crate) fn try_at(state: &State, key: &RowKey) -> Result<Option<Self>, Exception> {
+        let row = state.table().get(key);
+        row.map(|row| Self::of(row).ok_or_else(|| unreadable(key)))
+            .transpose()
+    }
+
     /// The same row with other data.
     pub fn replaced(self, data: T) -> Self {
         Self { data, ..self }
@@ -145,6 +152,13 @@ pub(crate) fn is_unreadable<T: DeserializeOwned>(state: &State, key: &RowKey) ->
         .table()
         .get(key)
         .is_some_and(|row| row.read::<T>().is_none())
+}
+
+/// The error of a request that names such a row.
+pub(crate) fn unreadable(key: &RowKey) -> Exception {
+    Exception::client(format!(
+        "The record {key} exists, but this version cannot read it. See: quorate status"
+    ))
 }
 
 /// What one request changes. It is applied only if no record that it writes or deletes has changed since it was read.

@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::context::{Context, Intent, Outcome, json_body};
-use crate::records::{Changes, object};
+use crate::records::{Changes, object, unreadable};
 use crate::request::{error, refuse_unread};
 
 /// EC2 reports the success of a dry run as an error.
@@ -120,9 +120,7 @@ pub(crate) fn write<Q: DeserializeOwned, R: Serialize>(
         .created()
         .find(|key| cx.state.table().get(key).is_some())
     {
-        return Err(Exception::client(format!(
-            "The record {key} exists, but this version cannot read it. See: quorate status"
-        )));
+        return Err(unreadable(key));
     }
     let transaction = changes.into_transaction(Document::of(&response));
     Ok(Intent::Change(Command::Transact(Box::new(transaction))))

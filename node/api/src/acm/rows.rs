@@ -54,6 +54,7 @@ pub(super) struct Requested {
 pub(super) struct Options {
     certificate_transparency_logging_preference: Option<String>,
     pub(super) export: Option<String>,
+    validation_method: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]

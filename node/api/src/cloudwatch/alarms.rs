@@ -20,7 +20,7 @@ use super::types::*;
 use crate::access::{Need, each_named, texts};
 use crate::context::Context;
 use crate::operation::Operation;
-use crate::records::{Changes, Record};
+use crate::records::{Changes, Record, Resource as _};
 use crate::request::{Given as _, error, validation};
 use crate::tags::pairs;
 
@@ -239,10 +239,10 @@ pub(super) fn set_state(
 }
 
 /// Those that exist.
-fn named(cx: &Context<'_>, names: &[String]) -> Vec<Record<Alarm>> {
+fn named(cx: &Context<'_>, names: &[String]) -> Result<Vec<Record<Alarm>>, Exception> {
     BTreeSet::from_iter(names)
         .into_iter()
-        .filter_map(|name| find(cx, name))
+        .filter_map(|name| Record::try_at(cx.state, &RowKey::new(Alarm::KIND, name)).transpose())
         .collect()
 }
 
@@ -251,7 +251,7 @@ pub(super) fn delete(
     request: DeleteAlarmsInput,
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
-    named(cx, &request.alarm_names)
+    named(cx, &request.alarm_names)?
         .iter()
         .for_each(|alarm| changes.delete(alarm));
     Ok(Empty {})
@@ -262,7 +262,7 @@ pub(super) fn switch_actions(
     request: DeleteAlarmsInput,
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
-    for mut alarm in named(cx, &request.alarm_names) {
+    for mut alarm in named(cx, &request.alarm_names)? {
         alarm.data.actions_enabled = cx.operation == "EnableAlarmActions";
         changes.put(&alarm);
     }
@@ -283,7 +283,7 @@ pub(super) fn describe(
         request.alarm_name_prefix.or_empty(),
     ) {
         ([], prefix) => Box::new(Record::list(cx.state, prefix)),
-        (names, "") => Box::new(named(cx, names).into_iter()),
+        (names, "") => Box::new(named(cx, names)?.into_iter()),
         _ => {
             return Err(validation(
                 "AlarmNames and AlarmNamePrefix cannot be used together.",

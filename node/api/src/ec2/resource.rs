@@ -127,7 +127,7 @@ impl Kind {
     }
 
     pub(super) fn get(self, cx: &Context<'_>, id: &str) -> Result<Record<Unparsed>, Exception> {
-        Record::at(cx.state, &RowKey::new(self.kind, id)).ok_or_else(|| self.missing(id))
+        Record::try_at(cx.state, &RowKey::new(self.kind, id))?.ok_or_else(|| self.missing(id))
     }
 
     fn missing(self, id: &str) -> Exception {
@@ -157,7 +157,7 @@ impl<T: Resource> Ec2Type<T> {
     }
 
     pub(super) fn get(&self, cx: &Context<'_>, id: &str) -> Result<Record<T>, Exception> {
-        Record::get(cx.state, id).ok_or_else(|| self.of.missing(id))
+        Record::try_at(cx.state, &RowKey::new(T::KIND, id))?.ok_or_else(|| self.of.missing(id))
     }
 
     /// The one that a member of the request names.

@@ -55,7 +55,7 @@ pub(super) fn find_as<T: DeserializeOwned>(
             kind.rsplit(':').next().unwrap_or_default()
         )));
     };
-    Record::at(cx.state, &key)
+    Record::try_at(cx.state, &key)?
         .filter(|_| arn_of(cx, &key) == arn)
         .ok_or_else(|| not_found(kind, arn))
 }

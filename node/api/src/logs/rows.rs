@@ -16,7 +16,7 @@ use sha2::{Digest as _, Sha256};
 use crate::access::{Need, texts};
 use crate::context::Context;
 use crate::operation::Operation;
-use crate::records::{Record, Resource};
+use crate::records::{Record, Resource, is_unreadable};
 use crate::request::Given;
 
 pub(super) const DAY_MS: i64 = 86_400_000;
@@ -180,20 +180,20 @@ impl<'a> Retention<'a> {
     /// The time of the source's oldest retained event; `None` if its group or its stream was deleted.
     #[must_use]
     pub fn oldest_ms(&self, source: &Source) -> Option<i64> {
+        let key = RowKey::new(LOG_GROUP, &source.group);
         let look_up = || {
             Record::<Group>::get(self.state, &source.group)
                 .filter(|group| group.data.id == source.group_id)
                 .map(|group| group.data.oldest_ms(self.now))
+                // Its retention is unknown, so nothing may be deleted.
+                .or_else(|| is_unreadable::<Group>(self.state, &key).then_some(0))
         };
         let oldest_ms = (*self
             .groups
             .borrow_mut()
             .entry(source.group_id)
             .or_insert_with(look_up))?;
-        let stream = Record::<Stream>::at(
-            self.state,
-            &RowKey::new(LOG_GROUP, &source.group).part(&source.stream),
-        );
+        let stream = Record::<Stream>::at(self.state, &key.part(&source.stream));
         stream
             .is_none_or(|stream| source.generation >= stream.data.generation)
             .then_some(oldest_ms)

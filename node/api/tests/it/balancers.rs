@@ -313,12 +313,14 @@ fn the_cluster_s_ca_issues_at_once_renews_in_time_and_never_for_a_node_s_name() 
         .call_service(
             "acm",
             "RequestCertificate",
-            json!({"DomainName": "*.shop.test"}),
+            json!({"DomainName": "*.shop.test", "Options": {"ValidationMethod": "DNS"}}),
         )
         .unwrap();
+    let described = api.call_service("acm", "DescribeCertificate", arn).unwrap();
+    assert_eq!(described["Certificate"]["Status"], "ISSUED");
     assert_eq!(
-        api.call_service("acm", "DescribeCertificate", arn).unwrap()["Certificate"]["Status"],
-        "ISSUED"
+        described["Certificate"]["Options"]["ValidationMethod"],
+        "DNS"
     );
     let day = |days: u64| Millis(days * 86_400_000);
     assert!(quorate_controllers::certificates::Order::due(&api.state, day(240)).is_empty());

@@ -185,6 +185,18 @@ fn unknown_ids_keep_published_ports_and_are_reported() {
 }
 
 #[test]
+fn a_task_whose_default_group_cannot_be_read_gets_one_without_rules() {
+    for kind in ["ec2:subnet", "ec2:security-group"] {
+        let (mut api, _, subnet) = with_vpc();
+        api.host(1, true);
+        api.damage(kind, "VpcId");
+        api.run_in(&subnet, &[], 1);
+        let network = api.state.tasks().next().unwrap().network.as_ref().unwrap();
+        assert_eq!(network.groups, ["sg-unreadable"], "{kind}");
+    }
+}
+
+#[test]
 fn a_group_is_not_enforced_only_in_a_cluster_that_never_had_the_network() {
     let (mut api, vpc, subnet) = with_vpc();
     let group = api.group(&vpc, "a");

@@ -1,7 +1,9 @@
 //! A row that is not of its kind's type is reported, stays as it is, and gives no access.
 
+use quorate_api::logs::Retention;
 use quorate_core::documents::Document;
 use quorate_core::table::{RowKey, RowValue, Transaction};
+use quorate_proto::monitoring::Source;
 
 use super::authorization::document;
 use super::schedules::{created, job};
@@ -9,7 +11,7 @@ use super::*;
 
 impl TestApi {
     /// Gives a member of the first row of a kind a value that no type has.
-    fn damage(&mut self, kind: &str, member: &str) -> (RowKey, Document) {
+    pub(super) fn damage(&mut self, kind: &str, member: &str) -> (RowKey, Document) {
         let row = self.state.table().resources(kind, "").next().unwrap();
         let mut body = row.value.body.object();
         body.insert(member.to_owned(), json!([[true]]));
@@ -61,9 +63,27 @@ fn an_unreadable_alarm_is_listed_in_status_and_is_not_overwritten() {
             .contains("cloudwatch:alarm a exists, but this version cannot read it"),
         "{refusal:?}"
     );
-    api.call_service("cloudwatch", "DeleteAlarms", json!({"AlarmNames": ["a"]}))
-        .unwrap();
+    for operation in ["DeleteAlarms", "DisableAlarmActions"] {
+        let refused = api.call_service("cloudwatch", operation, json!({"AlarmNames": ["a"]}));
+        assert_eq!(refused.unwrap_err().message(), refusal.message());
+    }
     assert_eq!(api.state.table().get(&key).unwrap().value.body, body);
+}
+
+#[test]
+fn the_events_of_an_unreadable_log_group_are_retained() {
+    let mut api = TestApi::today();
+    api.call_service("logs", "CreateLogGroup", json!({"logGroupName": "g"}))
+        .unwrap();
+    api.damage("logs:log-group", "retention_days");
+    let oldest_ms = |group: &str| {
+        let source = Source {
+            group: group.to_owned(),
+            ..Source::default()
+        };
+        Retention::new(&api.state, api.now()).oldest_ms(&source)
+    };
+    assert_eq!([oldest_ms("g"), oldest_ms("deleted")], [Some(0), None]);
 }
 
 #[test]

@@ -73,11 +73,7 @@ impl NetworkNeed {
             .collect();
         let mut asked = request.security_groups.clone();
         if asked.is_empty() {
-            asked.extend(
-                known
-                    .first()
-                    .and_then(|(_, subnet)| rows::default_group(state, &subnet.vpc_id)),
-            );
+            asked.extend(rows::default_group(state, &request.subnets));
         }
         // Once a cluster has the network, a task with groups waits for it and never runs unprotected.
         let has_network = state.has_task_network(cluster);

@@ -26,6 +26,9 @@ pub const INSTANCE: &str = cloudmap::Instance::KIND;
 /// The kind of the row that starts a round of `quorate network check`.
 pub const CHECK: &str = NetworkCheck::KIND;
 
+/// A group without rules. It stands in for a default group that an unreadable row hides, so that the task does not run unfiltered.
+const DENY_ALL_GROUP: &str = "sg-unreadable";
+
 /// The rows of one kind that belong to a VPC.
 pub(super) fn in_vpc<'a, T: Resource>(
     state: &'a State,
@@ -49,17 +52,29 @@ pub fn vpc_of_group(state: &State, id: &str) -> Option<String> {
     Some(state.table().read::<SecurityGroup>(id)?.vpc_id)
 }
 
-pub(super) fn default_group(state: &State, vpc: &str) -> Option<String> {
-    let mut groups = in_vpc::<SecurityGroup>(state, vpc);
-    Some(
-        groups
-            .find(|group| group.group_name == ec2::DEFAULT_GROUP)?
-            .group_id,
-    )
+/// The group of a task that names none: the default one of the VPC of its first known subnet.
+pub(super) fn default_group(state: &State, subnets: &[String]) -> Option<String> {
+    let table = state.table();
+    let row = subnets
+        .iter()
+        .find_map(|id| table.get(&RowKey::new(SUBNET, id)))?;
+    let Some(subnet) = row.read::<Subnet>() else {
+        return Some(DENY_ALL_GROUP.to_owned());
+    };
+    let mut fallback = None;
+    for row in table.referrers_of_kind(&RowKey::new(VPC, &subnet.vpc_id), GROUP) {
+        match row.read::<SecurityGroup>() {
+            Some(group) if group.group_name == ec2::DEFAULT_GROUP => return Some(group.group_id),
+            Some(_) => {}
+            None => fallback = Some(DENY_ALL_GROUP.to_owned()),
+        }
+    }
+    fallback
 }
 
 pub(super) fn is_enforced(state: &State, group: &str) -> bool {
-    [GROUP, DELETED_GROUP]
-        .iter()
-        .any(|kind| state.table().get(&RowKey::new(kind, group)).is_some())
+    group == DENY_ALL_GROUP
+        || [GROUP, DELETED_GROUP]
+            .iter()
+            .any(|kind| state.table().get(&RowKey::new(kind, group)).is_some())
 }

@@ -7,8 +7,10 @@ use super::plan::Plan;
 use super::view::{Member, ServiceView, TaskRole};
 use crate::documents::Controller;
 use crate::ids::{DeploymentId, TaskId};
+use crate::monitoring::ALARM;
 use crate::placement::{Refusal, Refused, RuleError};
 use crate::state::{Deployment, Membership, StopCode, Task};
+use crate::table::RowKey;
 
 /// Ends messages about placement, as in ECS.
 const MORE: &str =
@@ -184,9 +186,13 @@ pub(super) fn alarm_missing(
     id: DeploymentId,
     alarm: &str,
 ) -> String {
+    let cause = match service_view.state.table().get(&RowKey::new(ALARM, alarm)) {
+        Some(_) => "this version cannot read",
+        None => "does not exist",
+    };
     of(
         service_view,
-        format!("(deployment {id}) was not monitored by the alarm {alarm}, which does not exist."),
+        format!("(deployment {id}) was not monitored by the alarm {alarm}, which {cause}."),
     )
 }
 
