@@ -110,12 +110,21 @@ impl Certificates {
     ) -> bool {
         let is_ok = result.is_ok();
         step.commands.extend(result.or_else(|why| {
-            let pause_ms = self.failed.get(&order.id).map_or(RETRY_FIRST_MS, |(_, pause_ms)| RETRY_MAX_MS.min(pause_ms * 4));
+            let pause_ms = next_pause_ms(self.failed.get(&order.id).copied(), uptime_ms);
             tracing::warn!(names = ?order.names, why, retry_in_s = pause_ms / 1000, "a certificate was not issued");
             self.failed.insert(order.id.clone(), (uptime_ms + pause_ms, pause_ms));
             order.fail(cx.state, &why)
         }));
         is_ok
+    }
+}
+
+/// A failure within a pause is the same one, delivered again because its command was not committed.
+fn next_pause_ms(last: Option<(u64, u64)>, uptime_ms: u64) -> u64 {
+    match last {
+        None => RETRY_FIRST_MS,
+        Some((retry_at_ms, pause_ms)) if uptime_ms < retry_at_ms => pause_ms,
+        Some((_, pause_ms)) => RETRY_MAX_MS.min(pause_ms * 4),
     }
 }
 
@@ -230,5 +239,18 @@ impl Order {
         Ok(Command::Transact(Box::new(
             changes.into_transaction(Document::default()),
         )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pause_grows_once_for_each_failed_order() {
+        assert_eq!(next_pause_ms(None, 0), 15_000);
+        assert_eq!(next_pause_ms(Some((15_000, 15_000)), 2_000), 15_000);
+        assert_eq!(next_pause_ms(Some((15_000, 15_000)), 15_000), 60_000);
+        assert_eq!(next_pause_ms(Some((0, RETRY_MAX_MS)), 1), RETRY_MAX_MS);
     }
 }

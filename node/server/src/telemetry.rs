@@ -106,7 +106,11 @@ const GAUGES: [(&str, &str); 21] = [
         "When a scheduled backup last succeeded, in Unix time.",
     ),
 ];
-const COUNTERS: [(&str, &str); 19] = [
+const COUNTERS: [(&str, &str); 20] = [
+    (
+        "quorate_controller_panics_total",
+        "Restarts of a controller after a panic.",
+    ),
     (
         "quorate_controller_retries_total",
         "Passes of a controller whose commands were not all committed.",

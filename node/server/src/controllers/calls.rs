@@ -8,7 +8,7 @@ use tokio::task::{Id, JoinSet};
 
 use super::Outside;
 
-/// Passes that get a result whose commands are not committed: about a minute's. It must not block the controller for good.
+/// Passes that get a result whose commands are not committed: at least a minute's. It must not block the controller for good.
 const PASSES_MAX: u32 = 120;
 
 /// Dropping it ends the calls in flight.
@@ -34,7 +34,7 @@ impl Calls {
         }
     }
 
-    /// Waits until one ends, and takes all that have ended.
+    /// Waits until one ends, and takes all that have ended. The panic of a call becomes that of its controller.
     pub(super) async fn collect(&mut self) {
         let Some(first) = self.tasks.join_next_with_id().await else {
             return std::future::pending().await;
@@ -42,12 +42,15 @@ impl Calls {
         for ended in
             std::iter::once(first).chain(std::iter::from_fn(|| self.tasks.try_join_next_with_id()))
         {
-            self.keys.remove(
-                &ended
-                    .as_ref()
-                    .map_or_else(|error| error.id(), |(id, _)| *id),
-            );
-            self.finished.extend(ended.map(|(_, finished)| finished));
+            let id = match ended {
+                Ok((id, finished)) => {
+                    self.finished.push(finished);
+                    id
+                }
+                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                Err(error) => error.id(),
+            };
+            self.keys.remove(&id);
         }
     }
 

@@ -1,9 +1,10 @@
 //! The loop of one controller: leadership, the clock check, observations, proposals, outside calls, backoff, wake-ups and metrics.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, FutureExt as _, join_all};
 use metrics::{counter, histogram};
 use quorate_controllers::alarms::Alarms;
 use quorate_controllers::autoscaling::Autoscaling;
@@ -30,8 +31,11 @@ use crate::executor::Executor;
 
 /// A sleeping controller's clock and leadership are checked this often.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// After a proposal that failed, the pause doubles from the first to the second. A conflict with a request is gone at the next attempt.
+/// After a proposal that failed, the pause doubles from the first to the second. It is at least the controller's `GATHER_MS`, which reflects
+/// the cost of a pass.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
+/// The same state probably causes the same panic.
+const PAUSE_AFTER_PANIC: Duration = Duration::from_secs(15);
 
 /// What all controllers of a node share.
 #[derive(Clone)]
@@ -44,17 +48,24 @@ pub(crate) struct Runner {
 impl Runner {
     /// Runs every controller, each as a task, until it is dropped.
     pub(crate) async fn run_all(self) {
-        let loops: [BoxFuture<'static, ()>; 8] = [
-            Box::pin(self.clone().run(Services::default())),
-            Box::pin(self.clone().run(Schedules)),
-            Box::pin(self.clone().run(Rules::default())),
-            Box::pin(self.clone().run(Alarms::default())),
-            Box::pin(self.clone().run(Autoscaling::default())),
-            Box::pin(self.clone().run(Rolls)),
-            Box::pin(self.clone().run(Machines(self.outside.scaling_groups()))),
-            Box::pin(self.run(Certificates::default())),
-        ];
-        join_all(loops.map(|one| AbortOnDropHandle::new(tokio::spawn(one)))).await;
+        let groups = self.outside.scaling_groups();
+        join_all([
+            self.spawn(Services::default),
+            self.spawn(|| Schedules),
+            self.spawn(Rules::default),
+            self.spawn(Alarms::default),
+            self.spawn(Autoscaling::default),
+            self.spawn(|| Rolls),
+            self.spawn(move || Machines(groups.clone())),
+            self.spawn(Certificates::default),
+        ])
+        .await;
+    }
+
+    fn spawn<C: Controller>(&self, new: impl Fn() -> C + Send + 'static) -> AbortOnDropHandle<()> {
+        let runner = self.clone();
+        let start = move || runner.clone().run(new()).boxed();
+        AbortOnDropHandle::new(tokio::spawn(restart_after_panic(C::NAME, start)))
     }
 
     pub(crate) async fn run<C: Controller>(self, mut controller: C) {
@@ -106,7 +117,7 @@ impl Runner {
             drop(state);
             if !propose_with(&self.consensus, commands, &mut mint).await {
                 counter!("quorate_controller_retries_total", "controller" => C::NAME).increment(1);
-                sleep(backoff).await;
+                sleep(backoff.max(Duration::from_millis(C::GATHER_MS))).await;
                 backoff = BACKOFF.1.min(backoff * 2);
                 continue;
             }
@@ -215,6 +226,21 @@ impl Runner {
     }
 }
 
+/// Without this, a node would keep leading with a controller that does nothing.
+async fn restart_after_panic(
+    name: &'static str,
+    mut start: impl FnMut() -> BoxFuture<'static, ()>,
+) {
+    while AssertUnwindSafe(start()).catch_unwind().await.is_err() {
+        tracing::error!(
+            controller = name,
+            "a controller panicked, and is restarted in {PAUSE_AFTER_PANIC:?}"
+        );
+        counter!("quorate_controller_panics_total", "controller" => name).increment(1);
+        sleep(PAUSE_AFTER_PANIC).await;
+    }
+}
+
 /// The state that a pass has decided on.
 #[derive(Clone, Copy)]
 struct Seen {
@@ -248,5 +274,21 @@ async fn service_changed(changes: &mut Receiver<Arc<ChangeSet>>) {
             Err(RecvError::Lagged(_)) => return,
             Err(RecvError::Closed) => std::future::pending().await,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_controller_that_panics_is_restarted_after_a_pause() {
+        let (began, mut starts) = (Instant::now(), 0);
+        restart_after_panic("test", || {
+            starts += 1;
+            async move { assert_eq!(starts, 3) }.boxed()
+        })
+        .await;
+        assert_eq!((starts, began.elapsed()), (3, PAUSE_AFTER_PANIC * 2));
     }
 }
