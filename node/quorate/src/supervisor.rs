@@ -41,7 +41,7 @@ pub(crate) struct Watchdog {
 impl Watchdog {
     fn new() -> Self {
         Self {
-            every: sd_notify::watchdog_enabled().map(|patience| patience / 2),
+            every: sd_notify::watchdog_enabled().map(|time_limit| time_limit / 2),
             told: None,
         }
     }

@@ -136,13 +136,13 @@ pub(crate) fn proposer(
     clock: Clock,
     stop: CancellationToken,
 ) -> (Proposer, impl Future<Output = ()>) {
-    let ((callers, called), (cluster, owed)) = (Admission::open(), Admission::open());
+    let ((callers, called), (cluster, internal)) = (Admission::open(), Admission::open());
     let proposal_queue = ProposalQueue {
         raft,
         clock,
         waiting: Queues {
             first: called,
-            second: owed,
+            second: internal,
         },
         next: None,
     };

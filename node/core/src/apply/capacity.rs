@@ -12,12 +12,12 @@ impl Applier<'_> {
             return Err(Rejection::ProviderExists(new.name.clone()));
         }
         let group = new.spec.group.as_ref();
-        let is_twin = |one: &&CapacityProvider| {
+        let is_duplicate = |one: &&CapacityProvider| {
             let is_active = one.status == ProviderStatus::Active;
             is_active && group.is_some() && one.spec.group.as_ref() == group
         };
-        if let Some(twin) = self.state.providers().find(is_twin) {
-            return Err(Rejection::GroupTaken(twin.name.clone()));
+        if let Some(duplicate) = self.state.providers().find(is_duplicate) {
+            return Err(Rejection::GroupTaken(duplicate.name.clone()));
         }
         Ok(self.put_provider(CapacityProvider {
             name: new.name.clone(),

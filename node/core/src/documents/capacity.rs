@@ -72,8 +72,8 @@ pub fn check_strategy(strategy: &[StrategyItem]) -> Result<(), StrategyError> {
         return Err(StrategyError::TooMany);
     }
     for (place, item) in strategy.iter().enumerate() {
-        let is_twin = |other: &StrategyItem| other.provider == item.provider;
-        if strategy[..place].iter().any(is_twin) {
+        let is_duplicate = |other: &StrategyItem| other.provider == item.provider;
+        if strategy[..place].iter().any(is_duplicate) {
             return Err(StrategyError::Twice(item.provider.clone()));
         }
     }
@@ -117,8 +117,8 @@ mod tests {
         assert_eq!(check_strategy(&many), Err(StrategyError::TooMany));
         assert_eq!(check_strategy(&many[1..]), Ok(()));
         let twice = [item("a", 0, 1), item("a", 0, 1)];
-        let twin = StrategyError::Twice("a".parse().unwrap());
-        assert_eq!(check_strategy(&twice), Err(twin));
+        let duplicate = StrategyError::Twice("a".parse().unwrap());
+        assert_eq!(check_strategy(&twice), Err(duplicate));
         let bases = [item("a", 1, 1), item("b", 1, 1)];
         assert_eq!(check_strategy(&bases), Err(StrategyError::Bases));
         let weightless = [item("a", 1, 0), item("b", 0, 0)];

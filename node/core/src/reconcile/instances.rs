@@ -87,7 +87,7 @@ pub(super) fn due_commands(
     };
     let is_mass_silence =
         std::cell::LazyCell::new(|| MassSilence::among(state, policy, now, is_silent).is_some());
-    let owed_to = |instance: &Instance| {
+    let command_for = |instance: &Instance| {
         let silence_ms = heard.silence_ms(&instance.id);
         let is_overdue = silence_ms >= policy.lost_after_ms && has_tasks_to_lose(state, instance);
         if is_overdue && !*is_mass_silence {
@@ -104,7 +104,7 @@ pub(super) fn due_commands(
         let is_due = instance.connected && now.since_ms(since) >= policy.lost_after_ms;
         (is_due && has_tasks_to_lose(state, instance)).then(|| loss(state, instance, Some(since)))
     };
-    registered(state).filter_map(owed_to).collect()
+    registered(state).filter_map(command_for).collect()
 }
 
 /// A cluster that still has an older node can only give the tasks up.

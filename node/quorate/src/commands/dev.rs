@@ -12,7 +12,7 @@ use quorate_server::Keychain;
 use tempfile::TempDir;
 use tokio::time::timeout;
 
-use crate::dev::child::{Group, Kept};
+use crate::dev::child::{Group, RunningMember};
 use crate::dev::layout::{KEY_FILE, Layout};
 use crate::dev::report::Report;
 use crate::dev::runtime::{self, Chosen};
@@ -146,8 +146,8 @@ struct RunningCluster<'a> {
     args: &'a DevArgs,
     layout: &'a Layout,
     client: &'a Client,
-    nodes: Vec<Kept>,
-    agents: Vec<Kept>,
+    nodes: Vec<RunningMember>,
+    agents: Vec<RunningMember>,
     chosen: &'a Chosen,
     data: String,
     program: String,

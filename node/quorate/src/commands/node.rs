@@ -1,4 +1,4 @@
-//! `quorate node`: the members of the control plane. Who comes and goes is said here; the leader carries it out, and these commands wait for it.
+//! `quorate node`: the members of the control plane. Each command requests a membership change and waits until the leader has made it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! `quorate recover`: the last disk of a cluster goes on alone. Without --confirm it only says what that would save, and what not.
+//! `quorate recover`: forces a one-node cluster from a surviving disk. Without --confirm it only reports what would be kept and lost.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};

@@ -36,19 +36,19 @@ const LOG_LINES_SHOWN: usize = 5;
 
 /// Processes that end together.
 pub(crate) struct Group {
-    members: Vec<Kept>,
+    members: Vec<RunningMember>,
     stop: CancellationToken,
     keepers: JoinSet<Result<(), Failure>>,
 }
 
 /// A member and the process it is now.
 #[derive(Clone)]
-pub(crate) struct Kept {
+pub(crate) struct RunningMember {
     pub(crate) member: Member,
     pid: watch::Receiver<Option<u32>>,
 }
 
-impl Kept {
+impl RunningMember {
     /// The process, if one is running.
     pub(crate) fn pid(&self) -> Option<u32> {
         *self.pid.borrow()
@@ -72,13 +72,13 @@ impl Group {
                 stop: group.stop.clone(),
             };
             group.keepers.spawn(keeper.run());
-            group.members.push(Kept { member, pid });
+            group.members.push(RunningMember { member, pid });
         }
         group
     }
 
     /// Each member, in the order they were given.
-    pub(crate) fn members(&self) -> Vec<Kept> {
+    pub(crate) fn members(&self) -> Vec<RunningMember> {
         self.members.clone()
     }
 

@@ -4,7 +4,7 @@ use quorate_responses::admin;
 
 use std::path::Path;
 
-use super::child::Kept;
+use super::child::RunningMember;
 use super::defaults;
 use super::layout::Layout;
 use super::runtime::Chosen;
@@ -13,8 +13,8 @@ use crate::render::table;
 /// Everything there is to say.
 pub(crate) struct Report<'a> {
     pub(crate) layout: &'a Layout,
-    pub(crate) nodes: &'a [Kept],
-    pub(crate) agents: &'a [Kept],
+    pub(crate) nodes: &'a [RunningMember],
+    pub(crate) agents: &'a [RunningMember],
     /// The answer of ListNodes.
     pub(crate) members: &'a admin::NodeList,
     pub(crate) chosen: &'a Chosen,

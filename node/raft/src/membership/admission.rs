@@ -50,7 +50,7 @@ pub(crate) enum Found {
     /// No node that answered is initialized.
     New,
     /// The cluster is there, and will bring this node up.
-    Begun,
+    Initialized,
 }
 
 /// What a starting node reports about itself.
@@ -148,7 +148,7 @@ impl<'a> AdmissionCheck<'a> {
             if self.answers.len() >= needed {
                 let is_initialized = self.answers.values().any(|reply| reply.initialized);
                 return Ok(if is_initialized {
-                    Found::Begun
+                    Found::Initialized
                 } else {
                     Found::New
                 });

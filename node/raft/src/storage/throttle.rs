@@ -24,7 +24,7 @@ impl Pace {
         Self { rest }
     }
 
-    /// `out`, which holds whoever writes to it to this pace.
+    /// Wraps `out`, and limits writes to it to this rate.
     pub(crate) fn hold(self, out: impl Write) -> impl Write {
         Stretches {
             out,

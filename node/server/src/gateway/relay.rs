@@ -157,7 +157,7 @@ fn no_room() -> SubmitReply {
 /// The call as operations see it. A node that sends no context predates IAM, and every key is an administrator there.
 fn request(submitted: SubmitRequest) -> Request {
     let account = submitted.principal.split(':').nth(4).unwrap_or_default();
-    let patience = Duration::from_millis(submitted.deadline_ms).min(TIMEOUT_MAX);
+    let time_limit = Duration::from_millis(submitted.deadline_ms).min(TIMEOUT_MAX);
     Request {
         id: route::request_id(&submitted.request_id),
         body: submitted.body,
@@ -173,6 +173,6 @@ fn request(submitted: SubmitRequest) -> Request {
             access_key_id: submitted.access_key_id,
         },
         at: None,
-        deadline: Instant::now() + patience,
+        deadline: Instant::now() + time_limit,
     }
 }

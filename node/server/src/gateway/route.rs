@@ -82,7 +82,7 @@ impl Route {
     }
 
     async fn forward(&self, leader: &Member, term: u64, call: &Call) -> Attempt {
-        let patience = call
+        let time_limit = call
             .deadline
             .saturating_duration_since(Instant::now())
             .saturating_sub(HOP_MARGIN);
@@ -93,7 +93,7 @@ impl Route {
             request_id: call.request_id.clone(),
             principal: call.principal.arn.clone(),
             access_key_id: call.principal.access_key_id.clone(),
-            deadline_ms: u64::try_from(patience.as_millis()).unwrap_or(u64::MAX),
+            deadline_ms: u64::try_from(time_limit.as_millis()).unwrap_or(u64::MAX),
             leader_term: term,
             user_id: call.principal.user_id.clone(),
             context: serde_json::to_string(&call.principal.context)
@@ -106,14 +106,19 @@ impl Route {
             Passed::Answered(reply) => settled(reply),
             Passed::Unsent => Attempt::NotThere,
             Passed::Lost => Attempt::Unknown,
-            Passed::ByItself(message) => self.submit(leader, message, patience).await,
+            Passed::ByItself(message) => self.submit(leader, message, time_limit).await,
         }
     }
 
     /// The hop to a leader whose program takes calls one by one.
-    async fn submit(&self, leader: &Member, message: SubmitRequest, patience: Duration) -> Attempt {
+    async fn submit(
+        &self,
+        leader: &Member,
+        message: SubmitRequest,
+        time_limit: Duration,
+    ) -> Attempt {
         let mut message = tonic::Request::new(message);
-        message.set_timeout(patience);
+        message.set_timeout(time_limit);
         let mut client = RelayClient::new(self.consensus.channel(leader));
         match client.submit(message).await {
             Ok(reply) => settled(reply.into_inner()),

@@ -1,4 +1,4 @@
-//! `GET /backup`: the whole state as a backup file, streamed. What breaks off is no backup, and the file itself says so.
+//! `GET /backup`: streams the whole state as a backup file. A truncated file is detected when it is read.
 
 use std::sync::Arc;
 

@@ -73,7 +73,7 @@ pub(super) struct Service {
     /// Tells the listeners apart in metrics.
     pub(super) name: &'static str,
     pub(super) responder: Responder,
-    pub(super) patience: Timeouts,
+    pub(super) timeouts: Timeouts,
     /// With it, clients may also use TLS.
     pub(super) security: Option<Arc<Security>>,
 }
@@ -130,7 +130,7 @@ async fn serve(stream: TcpStream, service: Service, stop: CancellationToken, pla
     let activity = Arc::new(Activity::default());
     let opened = stop
         .run_until_cancelled(timeout(
-            service.patience.head,
+            service.timeouts.head,
             Box::pin(handshake(stream, &service)),
         ))
         .await;
@@ -170,7 +170,7 @@ async fn serve(stream: TcpStream, service: Service, stop: CancellationToken, pla
                 is_closing = true;
                 connection.as_mut().graceful_shutdown();
             }
-            () = sleep(service.patience.look) => match activity.verdict(service.patience) {
+            () = sleep(service.timeouts.look) => match activity.verdict(service.timeouts) {
                 Verdict::Fine => {}
                 Verdict::Idle if !is_closing => {
                     is_closing = true;
@@ -325,10 +325,10 @@ impl Activity {
         }
     }
 
-    fn verdict(&self, patience: Timeouts) -> Verdict {
+    fn verdict(&self, timeouts: Timeouts) -> Verdict {
         match *self.phase.lock() {
-            Phase::Head { since } if since.elapsed() > patience.head => Verdict::Stuck,
-            Phase::Idle { since, .. } if since.elapsed() > patience.idle => Verdict::Idle,
+            Phase::Head { since } if since.elapsed() > timeouts.head => Verdict::Stuck,
+            Phase::Idle { since, .. } if since.elapsed() > timeouts.idle => Verdict::Idle,
             Phase::Head { .. } | Phase::Busy { .. } | Phase::Idle { .. } => Verdict::Fine,
         }
     }

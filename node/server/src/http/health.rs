@@ -59,7 +59,7 @@ pub async fn serve(
         security: None,
         name: "health",
         responder,
-        patience: Timeouts::default(),
+        timeouts: Timeouts::default(),
     };
     let upkeep = async {
         let mut beat = interval(UPKEEP);

@@ -93,7 +93,7 @@ pub async fn serve(
     connection::accept(listener, service(api_service, Timeouts::default()), stop).await;
 }
 
-fn service(api_service: ApiService, patience: Timeouts) -> Service {
+fn service(api_service: ApiService, timeouts: Timeouts) -> Service {
     let security = api_service.security.clone();
     let api_service = Arc::new(api_service);
     let responder = Arc::new(move |request| {
@@ -103,7 +103,7 @@ fn service(api_service: ApiService, patience: Timeouts) -> Service {
     Service {
         name: "api",
         responder,
-        patience,
+        timeouts,
         security,
     }
 }

@@ -1,4 +1,4 @@
-//! `--wait`: until a service stands as it was told to, or cannot any more.
+//! `--wait`: waits until a service is stable, or can no longer become so.
 
 use std::time::Duration;
 

@@ -29,7 +29,7 @@ async fn turn<'a, M, T>(
     Some((room, waiting.recv().await?))
 }
 
-/// `first`, and what waits behind it, as far as one message carries it. Whoever is about to have something is let go first: it travels along.
+/// `first` and the requests queued after it, up to the size of one message. It yields first, so that runnable tasks can add theirs.
 async fn gather<T>(first: T, waiting: &mut mpsc::Receiver<T>, bytes: fn(&T) -> usize) -> Vec<T> {
     yield_now().await;
     let mut total = bytes(&first);

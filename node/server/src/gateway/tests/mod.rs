@@ -203,10 +203,10 @@ async fn without_a_majority_every_call_is_answered_by_its_deadline() {
     cluster.end(leader).await;
     cluster.end(followers[0]).await;
     let alone = cluster.on(followers[1]);
-    let patience = Duration::from_secs(3);
+    let time_limit = Duration::from_secs(3);
     for operation in ["CreateCluster", "DescribeClusters"] {
         let mut call = call(operation, &json!({}));
-        call.deadline = Instant::now() + patience;
+        call.deadline = Instant::now() + time_limit;
         let initialized = Instant::now();
         let answer = alone.call(call).await;
         assert_eq!(
@@ -215,7 +215,7 @@ async fn without_a_majority_every_call_is_answered_by_its_deadline() {
             "{operation}"
         );
         assert!(
-            is_in_time(initialized.elapsed(), patience * 4),
+            is_in_time(initialized.elapsed(), time_limit * 4),
             "{operation} took {:?}",
             initialized.elapsed()
         );

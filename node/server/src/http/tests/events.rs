@@ -91,12 +91,12 @@ async fn an_invalid_event_request_is_refused() {
 
 #[tokio::test]
 async fn a_stream_outlives_idle_connections_and_ends_with_the_listener() {
-    let patience = Timeouts {
+    let timeouts = Timeouts {
         head: Duration::from_millis(50),
         idle: Duration::from_millis(50),
         look: Duration::from_millis(10),
     };
-    let server = Server::start_with(patience, CALL_TIME).await;
+    let server = Server::start_with(timeouts, CALL_TIME).await;
     let mut stream = server.connect().await;
     stream.write_all(&wire(&get("/events"))).await.unwrap();
     let mut bytes = vec![0; 4096];

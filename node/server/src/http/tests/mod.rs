@@ -42,7 +42,7 @@ impl Server {
         Self::start_with(Timeouts::default(), CALL_TIME).await
     }
 
-    async fn start_with(patience: Timeouts, call_time: Duration) -> Self {
+    async fn start_with(timeouts: Timeouts, call_time: Duration) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (calls, stop) = (Arc::new(Mutex::new(Vec::new())), CancellationToken::new());
@@ -69,7 +69,7 @@ impl Server {
         let streams = (events, Backups::new(saver, stop.clone()));
         let service = service(
             ApiService::new(config, Arc::new(|_, _| None), handler, streams, call_time),
-            patience,
+            timeouts,
         );
         let task = tokio::spawn(connection::accept(listener, service, stop.clone()));
         Self {
