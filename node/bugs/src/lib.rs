@@ -97,6 +97,8 @@ bugs! {
     AlarmOnMissingData = "alarm-on-missing-data",
     /// A certificate whose order failed is ordered again without a pause.
     OrderRepeatedAtOnce = "order-repeated-at-once",
+    /// The runs of event rules are queued without the cursor.
+    CursorNotSaved = "cursor-not-saved",
 }
 
 #[cfg(feature = "seeded")]

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_bugs::{Bug, is_seeded};
 use quorate_core::documents::Document;
 use quorate_core::events::{Event, Point};
 use quorate_core::{Command, IdGenerator, State};
@@ -205,11 +206,13 @@ impl Matcher {
             }
             done = until;
         }
-        changes.put(&self.cursor.clone().replaced(Cursor {
-            index: done.index,
-            place: done.place,
-            queued,
-        }));
+        if !is_seeded(Bug::CursorNotSaved) {
+            changes.put(&self.cursor.clone().replaced(Cursor {
+                index: done.index,
+                place: done.place,
+                queued,
+            }));
+        }
         has_matched.then(|| changes.into_command())
     }
 }

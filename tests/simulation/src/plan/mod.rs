@@ -18,7 +18,7 @@ use crate::world::network::Weather;
 
 pub use application::Application;
 pub use fault::{Damage, Fault, Order, Target, What};
-pub use schedules::{SCHEDULES_BEGIN_MS, Schedules};
+pub use schedules::{NO_SNAPSHOTS, SCHEDULES_BEGIN_MS, Schedules, WATCHED_BY_RULE};
 pub use upkeep::Upkeep;
 
 /// Everything about a run. Two runs of equal plans are equal.

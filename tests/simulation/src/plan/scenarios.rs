@@ -26,13 +26,15 @@ impl Plan {
             | Bug::AlarmOnMissingData
             | Bug::OrderRepeatedAtOnce => Self::of_upkeep(seed, Upkeep::Scaling),
             Bug::RollTooWide => Self::of_upkeep(seed, Upkeep::Rolls),
-            Bug::OccurrenceMissed | Bug::OccurrenceTwice => Self::of_schedules(
-                seed,
-                Schedules {
-                    count: 200,
-                    minutes: 1,
-                },
-            ),
+            Bug::OccurrenceMissed | Bug::OccurrenceTwice | Bug::CursorNotSaved => {
+                Self::of_schedules(
+                    seed,
+                    Schedules {
+                        count: 200,
+                        minutes: 1,
+                    },
+                )
+            }
             // Followers wait long for a confirmation, and meanwhile the leader commits more.
             Bug::BarrierReused => Self::quiet(seed, 20_000, 100).every(
                 6_000,

@@ -11,6 +11,14 @@ use crate::world::network::Weather;
 const STREAM: u64 = 0x7363_6865_6475_6c65;
 /// From the start of a run to the first occurrence. No fault is earlier, so that every schedule gets created.
 pub const SCHEDULES_BEGIN_MS: u64 = 30_000;
+/// A `snapshot_every` that no run reaches.
+pub const NO_SNAPSHOTS: u64 = 1_000_000;
+/// An event rule starts a task for each stopped task whose `startedBy` has one of these prefixes.
+pub const WATCHED_BY_RULE: [&str; 3] = [
+    "chronos-schedule/s2",
+    "chronos-schedule/s3",
+    "chronos-schedule/s4",
+];
 
 /// Schedules that fire once a minute, spread evenly over it.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -50,13 +58,20 @@ impl Plan {
             });
             at_ms += for_ms + rng.random_range(2_000..6_000);
         }
+        let usual = Self::draw_usual(seed).without_services();
         Self {
+            // A node that starts from a snapshot lacks the earlier events, so rules may miss some.
+            snapshot_every: if seed.is_multiple_of(2) {
+                NO_SNAPSHOTS
+            } else {
+                usual.snapshot_every
+            },
             clients: 0,
             safety_ms: end_ms + 15_000,
             weather: Weather::fair(),
             faults,
             schedules,
-            ..Self::draw_usual(seed).without_services()
+            ..usual
         }
     }
 }

@@ -26,6 +26,7 @@ mod replicas;
 mod reports;
 mod resources;
 mod restore;
+mod rules;
 mod status;
 mod supply;
 mod table;

@@ -32,6 +32,8 @@ pub struct Settings {
     pub seed: u64,
     /// How long the nodes wait before they give up the tasks of a silent instance.
     pub lost_after: Duration,
+    /// Whether nodes compact their logs.
+    pub has_snapshots: bool,
     /// Of all schedules together.
     pub occurrences: u64,
     /// Only the control plane fails, and nobody asks for a stop.
@@ -223,6 +225,11 @@ rows! {
     "An alarm goes off only while its metric breaches",
     "CloudWatch, evaluating an alarm",
     "How samples reach the nodes";
+
+    "I27 rules", |settings| super::rules::Rules::new(settings.has_snapshots),
+    "Each event that a rule matches starts exactly one task",
+    "docs/schedules.md",
+    "Missed events in worlds with snapshots";
 }
 
 #[cfg(test)]
@@ -239,7 +246,7 @@ mod tests {
             .collect();
         let wanted = [
             "I1", "I2", "I3", "I4", "I5", "I6", "I7", "I8", "I9", "I10", "I11", "I12", "I13",
-            "I15", "I16", "I17", "I18", "I20", "I21", "I22", "I23", "I24", "I25",
+            "I15", "I16", "I17", "I18", "I20", "I21", "I22", "I23", "I24", "I25", "I27",
         ];
         assert_eq!(numbers, BTreeSet::from(wanted));
         let names: BTreeSet<&str> = TABLE.iter().map(|row| row.name).collect();

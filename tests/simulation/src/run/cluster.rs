@@ -67,6 +67,7 @@ impl Cluster {
         let settings = Settings {
             seed: plan.seed,
             lost_after: Duration::from_millis(plan.lost_after_ms),
+            has_snapshots: plan.snapshot_every != crate::plan::NO_SNAPSHOTS,
             occurrences: plan.schedules.count * plan.schedules.minutes,
             upkeep: plan.upkeep,
             has_only_outages: plan.application == Some(crate::plan::Application::Outages),

@@ -1,10 +1,10 @@
-//! Creates the schedules of a plan. Each task has the time of its occurrence in its overrides.
+//! Creates the schedules of a plan, and an event rule. Each scheduled task has the time of its occurrence in its overrides.
 
 use serde_json::json;
 
 use super::setup::call;
 use crate::api::Api;
-use crate::plan::{SCHEDULES_BEGIN_MS, Schedules};
+use crate::plan::{SCHEDULES_BEGIN_MS, Schedules, WATCHED_BY_RULE};
 use crate::world::clocks::BEGINNING_MS;
 
 const ARN: &str = "arn:aws:ecs:us-east-1:000000000000";
@@ -17,7 +17,7 @@ pub async fn create_schedules(api: &dyn Api, schedules: Schedules) -> Result<(),
     if schedules.count == 0 {
         return Ok(());
     }
-    let trust = json!({"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "scheduler.amazonaws.com"}}]});
+    let trust = json!({"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": ["scheduler.amazonaws.com", "events.amazonaws.com"]}}]});
     call(
         api,
         "iam",
@@ -42,5 +42,32 @@ pub async fn create_schedules(api: &dyn Api, schedules: Schedules) -> Result<(),
         });
         call(api, "scheduler", "CreateSchedule", schedule).await?;
     }
+    create_rule(api).await
+}
+
+/// Each of its tasks has the ARN of the stopped task in its overrides.
+async fn create_rule(api: &dyn Api) -> Result<(), String> {
+    let started_by = WATCHED_BY_RULE.map(|prefix| json!({"prefix": prefix}));
+    let pattern = json!({"detail": {"lastStatus": ["STOPPED"], "startedBy": started_by}});
+    call(
+        api,
+        "events",
+        "PutRule",
+        json!({"Name": "stopped", "EventPattern": pattern.to_string()}),
+    )
+    .await?;
+    let input = json!({"containerOverrides": [{"name": "m0", "environment": [{"name": "TASK", "value": "<task>"}]}]});
+    let target = json!({
+        "Id": "job", "Arn": format!("{ARN}:cluster/default"), "RoleArn": "arn:aws:iam::000000000000:role/timers",
+        "InputTransformer": {"InputPathsMap": {"task": "$.detail.taskArn"}, "InputTemplate": input.to_string()},
+        "EcsParameters": {"TaskDefinitionArn": format!("{ARN}:task-definition/job"), "Tags": [{"Key": "quorate:time-limit", "Value": "1s"}]},
+    });
+    call(
+        api,
+        "events",
+        "PutTargets",
+        json!({"Rule": "stopped", "Targets": [target]}),
+    )
+    .await?;
     Ok(())
 }

@@ -47,6 +47,7 @@ impl Stage {
         let settings = Settings {
             seed: 7,
             lost_after: Duration::from_secs(60),
+            has_snapshots: true,
             occurrences: 0,
             has_only_outages: true,
             upkeep: None,
