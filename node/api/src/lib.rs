@@ -33,7 +33,7 @@ mod machines;
 mod operation;
 pub mod records;
 mod registry;
-#[cfg(not(test))]
+#[cfg(all(feature = "released-controllers", not(test)))]
 mod released;
 pub mod request;
 pub mod scheduler;
@@ -45,9 +45,9 @@ mod task_secrets;
 mod typed;
 
 // The sources that `released` includes name both.
-#[cfg(not(test))]
+#[cfg(all(feature = "released-controllers", not(test)))]
 extern crate self as quorate_api;
-#[cfg(not(test))]
+#[cfg(all(feature = "released-controllers", not(test)))]
 use self::released::controllers::*;
 
 pub use self::context::{Caller, Context, Failure, Intent, Outcome, json_body};

@@ -5,7 +5,7 @@ pub mod issuance;
 pub mod rows;
 mod types;
 
-#[cfg(not(test))]
+#[cfg(all(feature = "released-controllers", not(test)))]
 #[doc(hidden)]
 pub use crate::released::acm::*;
 

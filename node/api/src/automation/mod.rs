@@ -5,6 +5,6 @@ pub mod runs;
 pub mod target;
 pub mod timer;
 
-#[cfg(not(test))]
+#[cfg(all(feature = "released-controllers", not(test)))]
 #[doc(hidden)]
 pub use crate::released::automation::*;

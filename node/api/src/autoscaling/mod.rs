@@ -10,7 +10,7 @@ pub mod queries;
 pub mod targets;
 mod types;
 
-#[cfg(not(test))]
+#[cfg(all(feature = "released-controllers", not(test)))]
 #[doc(hidden)]
 pub use crate::released::autoscaling::*;
 

@@ -8,7 +8,7 @@ mod series;
 mod types;
 pub(crate) mod usage;
 
-#[cfg(not(test))]
+#[cfg(all(feature = "released-controllers", not(test)))]
 #[doc(hidden)]
 pub use crate::released::cloudwatch::*;
 

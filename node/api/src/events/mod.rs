@@ -9,7 +9,7 @@ pub mod rules;
 mod targets;
 mod types;
 
-#[cfg(not(test))]
+#[cfg(all(feature = "released-controllers", not(test)))]
 #[doc(hidden)]
 pub use crate::released::events::*;
 

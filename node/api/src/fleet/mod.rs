@@ -5,6 +5,6 @@ pub mod roll;
 pub(crate) mod roll_operations;
 pub mod scaling;
 
-#[cfg(not(test))]
+#[cfg(all(feature = "released-controllers", not(test)))]
 #[doc(hidden)]
 pub use crate::released::fleet::*;
