@@ -6,9 +6,8 @@ fail() {
     exit 1
 }
 
-cache="${XDG_CACHE_HOME:-$HOME/.cache}/quorate"
-export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$cache/target}"
-mkdir -p "$cache"
+# shellcheck source=tests/cargo-env.sh
+. tests/cargo-env.sh
 scratch=$(mktemp -d)
 engine=""
 

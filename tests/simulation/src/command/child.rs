@@ -12,9 +12,10 @@ use super::{Arguments, bugs};
 use crate::plan::Plan;
 use crate::run::{self, Breach, Verdict};
 
-/// A run that takes longer than this has lost itself; a usual one takes about a second.
-const PATIENCE: Duration = Duration::from_secs(120);
-const ASKED_AGAIN: Duration = Duration::from_millis(5);
+/// A run that computes for this long is in a loop, and one that computes nothing for this long is deadlocked. A usual one takes a second.
+/// Elapsed time alone would not tell, because runs may have the lowest priority on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Runs the plan on standard input and prints the verdict, the last line of standard output.
 pub(super) fn live(arguments: &Arguments) -> Result<()> {
@@ -59,18 +60,19 @@ pub(super) fn run(plan: &Plan, bug: Option<&str>, trace: Option<&Path>) -> Resul
         .write_all(serde_json::to_string(plan)?.as_bytes())
         .context("hand over the plan")?;
     drop(input);
-    let began = Instant::now();
+    let (mut checked_at, mut used) = (Instant::now(), Duration::ZERO);
     while child.try_wait().context("wait for a run")?.is_none() {
-        if began.elapsed() > PATIENCE {
-            child.kill().context("end a run")?;
-            child.wait().context("end a run")?;
-            return Ok(failed(
-                plan,
-                "ends",
-                format!("the run took more than {PATIENCE:?}"),
-            ));
+        if checked_at.elapsed() > TIMEOUT {
+            let before = used;
+            (checked_at, used) = (Instant::now(), cpu_time(child.id())?);
+            if used >= TIMEOUT || used == before {
+                child.kill().context("end a run")?;
+                child.wait().context("end a run")?;
+                let what = format!("the run does not end; it has used {used:?} of CPU time");
+                return Ok(failed(plan, "ends", what));
+            }
         }
-        std::thread::sleep(ASKED_AGAIN);
+        std::thread::sleep(POLL_INTERVAL);
     }
     let output = child.wait_with_output().context("read a verdict")?;
     let text = String::from_utf8_lossy(&output.stdout);
@@ -89,6 +91,17 @@ pub(super) fn run(plan: &Plan, bug: Option<&str>, trace: Option<&Path>) -> Resul
     }
 }
 
+/// The sum of `utime` and `stime` in proc_pid_stat(5).
+fn cpu_time(pid: u32) -> Result<Duration> {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).context("read a run's CPU time")?;
+    let after_name = stat.rsplit(')').next().unwrap_or_default();
+    let fields = after_name.split_whitespace().skip(11).take(2);
+    let ticks = fields.map(str::parse::<u64>).sum::<Result<u64, _>>()?;
+    Ok(Duration::from_millis(
+        ticks * 1000 / rustix::param::clock_ticks_per_second(),
+    ))
+}
+
 fn failed(plan: &Plan, promise: &str, what: String) -> Verdict {
     Verdict {
         seed: plan.seed,
@@ -101,5 +114,23 @@ fn failed(plan: &Plan, promise: &str, what: String) -> Verdict {
         cpu_ms: 0,
         applied: 0,
         calls: 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::time::{ClockId, clock_gettime};
+
+    use super::*;
+
+    #[test]
+    fn cpu_time_agrees_with_the_process_clock() {
+        let clock = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap();
+        while clock() < Duration::from_millis(100) {}
+        let used = cpu_time(std::process::id()).unwrap();
+        assert!(
+            (Duration::from_millis(50)..=clock()).contains(&used),
+            "{used:?}"
+        );
     }
 }

@@ -1,0 +1,14 @@
+# shellcheck shell=bash
+# Cargo's settings for the gate and the test scripts, so that each reuses what the others compiled. Source it in the checkout's root.
+
+cache="${XDG_CACHE_HOME:-$HOME/.cache}/quorate"
+mkdir -p "$cache/checkout"
+# Outside the checkout, so that it outlives a clone.
+export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$cache/target}"
+# A panic names its line without debug information too.
+export CARGO_PROFILE_DEV_DEBUG="${CARGO_PROFILE_DEV_DEBUG:-false}"
+
+if [ -z "${RUSTC_WRAPPER:-}" ] && unshare --mount mount --bind . "$cache/checkout" 2>/dev/null; then
+    QUORATE_CHECKOUT=$(pwd -P)
+    export QUORATE_CHECKOUT QUORATE_BUILD_PATH="$cache/checkout" RUSTC_WRAPPER="$QUORATE_CHECKOUT/tests/rustc-wrapper"
+fi
