@@ -129,7 +129,8 @@ async fn slow_floating_addresses_move_when_their_holders_die_and_stay_without_qu
         (vec![first.clone()], vec![second])
     );
     unplug(&mut cluster, &first);
-    is_back(format!("-i {address}"), "HTTP/1.1").await;
+    // Two of the three targets are dead, and a request waits 2.5 s for each. That is not the time of the address.
+    is_back(format!("--max-time 0.5 -i {address}"), "HTTP/1.1").await;
     until_curl(&address, "1").await;
 }
 
