@@ -107,7 +107,7 @@ fn of_call(
             tasks: seen,
             asked: None,
         };
-        work_in(&mut state, start)?;
+        apply_locally(&mut state, start)?;
     }
     let of_plan = earlier.iter().filter(|one| one.provider == new.provider);
     alone(&state, &Lone::new(new), asked, &drawn(of_plan))
@@ -126,7 +126,7 @@ fn of_queue(mut state: State, step: &QueueStep, task: &TaskId) -> Option<Explain
             tasks: earlier.to_vec(),
             ..step.clone()
         };
-        work_in(&mut state, Command::PlaceTasks(half))?;
+        apply_locally(&mut state, Command::PlaceTasks(half))?;
     }
     let asked = asked_by(&own, step.seen_steps);
     alone(&state, &Lone::new(new), Some(&asked), &of_plan)
@@ -173,7 +173,7 @@ fn of_step(mut state: State, step: &ServiceStep, task: &TaskId) -> Option<Explai
             events: Vec::new(),
             ..step.clone()
         };
-        work_in(&mut state, Command::StepService(Box::new(half)))?;
+        apply_locally(&mut state, Command::StepService(Box::new(half)))?;
     }
     why_next(&state, &step.key, Some(deployment), &earlier_in_plan)
 }
@@ -197,7 +197,7 @@ pub fn again(state: &State, task: &Task) -> Option<Explained> {
     let mut state = state.clone();
     if task.holds_resources() {
         let end = ended(&state, task)?;
-        work_in(&mut state, end)?;
+        apply_locally(&mut state, end)?;
     }
     let member = task.service_key().zip(task.service.as_ref());
     let of_service = member.and_then(|member| like(&state, member, task.provider.as_ref()));
@@ -337,7 +337,7 @@ fn alone(
 }
 
 /// Carries a command out on a copy; `None` if it is refused there.
-fn work_in(state: &mut State, command: Command) -> Option<()> {
+fn apply_locally(state: &mut State, command: Command) -> Option<()> {
     let entry = Entry {
         at: state.now(),
         items: vec![Item {

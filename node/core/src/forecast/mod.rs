@@ -131,9 +131,9 @@ pub fn forecast(
             .collect(),
     };
     for command in change {
-        run.work_in(command)?;
+        run.apply_locally(command)?;
     }
-    let is_at_rest = run.goes_on();
+    let is_at_rest = run.run_until_stable();
     let (moves, state) = (run.moves, run.state);
     Ok(Forecast {
         short: outcome::short(&state, cluster),
@@ -164,7 +164,7 @@ struct Run<'a> {
 
 impl Run<'_> {
     /// Until nothing moves any more; false if that takes too long.
-    fn goes_on(&mut self) -> bool {
+    fn run_until_stable(&mut self) -> bool {
         for _ in 0..LOOKS_MAX {
             if !self.lead() || self.moves.len() >= MOVES_MAX {
                 return false;
@@ -177,7 +177,7 @@ impl Run<'_> {
             if self.agents_at.is_some_and(|due| due <= at) {
                 self.agents_at = None;
                 for report in agents::reports(&self.state, &self.restless) {
-                    self.work_in(&report)
+                    self.apply_locally(&report)
                         .expect("made from the instance's own session");
                 }
             }
@@ -199,7 +199,7 @@ impl Run<'_> {
             for command in due_commands {
                 self.record(&command);
                 // A step that others outran is refused, and found again in the next round.
-                let _ = self.work_in(&command);
+                let _ = self.apply_locally(&command);
             }
         }
         false
@@ -268,7 +268,7 @@ impl Run<'_> {
         next.map(|at| at.max(self.now.plus_ms(1)))
     }
 
-    fn work_in(&mut self, command: &Command) -> Result<(), Rejection> {
+    fn apply_locally(&mut self, command: &Command) -> Result<(), Rejection> {
         let entry = Entry {
             at: self.now,
             items: vec![Item {

@@ -2,7 +2,7 @@
 //!
 //! A task that does not fit blocks only tasks of its own kind: one for another provider, or with smaller needs, may be placed first.
 
-use super::services::work_in;
+use super::services::apply_locally;
 use crate::apply::foresee;
 use crate::command::{Command, NewTask, QueueStep, TaskDemand};
 use crate::documents::{Launch, Overrides};
@@ -29,7 +29,7 @@ pub(super) fn append_due(
     }
     let mut view = state.clone();
     for command in due_commands.iter() {
-        work_in(&mut view, command, now, mint);
+        apply_locally(&mut view, command, now, mint);
     }
     let due = view.queues().filter(|queue| queue.look_at <= now);
     let steps = due.map(|queue| look(&view, queue, now, mint));

@@ -57,7 +57,7 @@ pub(super) fn append_due(
     let lost = lost(state, due_commands);
     let mut view = state.clone();
     for command in due_commands.iter() {
-        work_in(&mut view, command, now, mint);
+        apply_locally(&mut view, command, now, mint);
     }
     let mut due: Vec<&Service> = view.services_due(now).take(STEPS_PER_PASS).collect();
     // ECS starts daemons before all others, which would take their room.
@@ -74,7 +74,7 @@ pub(super) fn append_due(
             };
             step.lost = lost.get(&key).cloned().unwrap_or_default();
             let command = Command::StepService(Box::new(step));
-            work_in(&mut view, &command, now, mint);
+            apply_locally(&mut view, &command, now, mint);
             due_commands.push(command);
         }
     }
@@ -157,7 +157,12 @@ fn decide(
 }
 
 /// The view after `command`.
-pub(super) fn work_in(view: &mut State, command: &Command, now: Millis, mint: &mut IdGenerator) {
+pub(super) fn apply_locally(
+    view: &mut State,
+    command: &Command,
+    now: Millis,
+    mint: &mut IdGenerator,
+) {
     let index = view.applied_index() + 1;
     let entry = Entry {
         at: now,
