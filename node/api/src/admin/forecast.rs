@@ -175,7 +175,7 @@ fn deploys(cx: &Context<'_>, cluster: &Cluster, deploy: Deploy) -> Result<Though
     let input = checked("RegisterTaskDefinition", &deploy.task_definition)?;
     let register = command(definitions::register(cx, input)?)?;
     let mut state = cx.state.clone();
-    let reply = work_in(cx, &mut state, register)?;
+    let reply = apply_locally(cx, &mut state, register)?;
     let Reply::Definition(id) = reply else {
         return Err(Exception::server(
             "Registering the task definition gave an unexpected reply.",
@@ -216,7 +216,7 @@ fn command(intent: Intent) -> Result<Command, Exception> {
     }
 }
 
-fn work_in(cx: &Context<'_>, state: &mut State, command: Command) -> Result<Reply, Exception> {
+fn apply_locally(cx: &Context<'_>, state: &mut State, command: Command) -> Result<Reply, Exception> {
     let index = state.applied_index() + 1;
     let entry = Entry {
         at: cx.now,

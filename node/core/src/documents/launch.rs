@@ -27,7 +27,7 @@ impl Launch {
             let mut container = container.clone();
             let mine = |o: &&ContainerOverride| o.name.as_deref() == Some(container.name.as_str());
             if let Some(change) = overrides.container_overrides.iter().find(mine) {
-                apply_locally(&mut container, change);
+                apply_override(&mut container, change);
             }
             if definition.network_mode == NetworkMode::Awsvpc {
                 // ECS wants it to repeat the container's port; it asks for none of the host's.
@@ -77,7 +77,7 @@ fn sum(numbers: impl Iterator<Item = u64>) -> u64 {
     numbers.fold(0, u64::saturating_add)
 }
 
-fn apply_locally(container: &mut LaunchContainer, change: &ContainerOverride) {
+fn apply_override(container: &mut LaunchContainer, change: &ContainerOverride) {
     if let Some(command) = &change.command {
         container.command.clone_from(command);
     }

@@ -129,7 +129,7 @@ impl PlanQueue {
         }
         let mut view = real.clone();
         for plan in &self.in_flight {
-            work_in(&mut view, plan);
+            apply_locally(&mut view, plan);
         }
         view
     }
@@ -168,7 +168,7 @@ impl PlanQueue {
             at: self.consensus.clock().wall(),
             items: vec![item.clone()],
         };
-        work_in(view, &plan);
+        apply_locally(view, &plan);
         self.in_flight.push(plan);
         Some(OnItsWay {
             item,
@@ -234,7 +234,7 @@ fn answer(queued: QueuedRequest, planned: Planned) -> Option<OnItsWay> {
     None
 }
 
-fn work_in(view: &mut State, plan: &Entry) {
+fn apply_locally(view: &mut State, plan: &Entry) {
     let index = view.applied_index() + 1;
     apply(view, index, plan);
 }
