@@ -123,7 +123,7 @@ impl StoreError {
 }
 
 /// What to do where the system did not do as asked. Nothing is lost by that: what was not written was not promised.
-fn mend(kind: io::ErrorKind) -> &'static str {
+pub(crate) fn mend(kind: io::ErrorKind) -> &'static str {
     use io::ErrorKind::{PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
     match kind {
         StorageFull | QuotaExceeded => {

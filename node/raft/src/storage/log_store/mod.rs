@@ -33,6 +33,7 @@ use crate::membership::Member;
 use crate::types::{Entry, LogId, NodeId, Types, Vote};
 
 pub use error::StoreError;
+pub(crate) use error::mend;
 use latency::Pace;
 pub use open::identity;
 pub(crate) use open::{LOG_DIR, StoreConfig, hold, lock, open};

@@ -73,7 +73,7 @@ impl Snapshots {
             file.set_len(offset)?;
             Ok((*turn, path, file))
         });
-        let (turn, path, file) = begun.await??;
+        let (turn, path, file) = begun.await?.map_err(with_advice)?;
         Ok(Arrival {
             snapshots: self.clone(),
             file: file.into(),
@@ -131,7 +131,7 @@ impl Arrival {
             is_its_turn(turn, *newest)?;
             file.write_all_at(&data, at)
         });
-        added.await?
+        added.await?.map_err(with_advice)
     }
 
     /// All of it is here: it gets a name that no other transfer will touch.
@@ -150,7 +150,17 @@ impl Arrival {
             let files = Arc::clone(&snapshots.disk().files);
             Ok(Incoming { files, path })
         });
-        finished.await?
+        finished.await?.map_err(with_advice)
+    }
+}
+
+fn with_advice(error: io::Error) -> io::Error {
+    match error.kind() {
+        kind @ (io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => io::Error::new(
+            kind,
+            format!("a snapshot cannot be received; free some space: {error}"),
+        ),
+        _ => error,
     }
 }
 

@@ -48,7 +48,7 @@ const DAMAGED: &str = "damaged-";
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SnapshotError {
     /// The file system refused.
-    #[error("{doing} {path}")]
+    #[error("cannot {doing} {path}; {}", super::log_store::mend(source.kind()))]
     Io {
         /// The operation that failed.
         doing: &'static str,
