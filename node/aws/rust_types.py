@@ -9,6 +9,7 @@ types.toml has these keys:
   also_outputs = [SHAPE]      generated for responses, although only a type of [outputs] holds them
   strict = [SHAPE]            nested input that gets the field `others`, so that its handler can refuse what was left out
   own_paging = [SHAPE]        requests that keep their paging members, because their handler reads them
+  own_tagging = [OPERATION]   tagging operations that have a handler of their own
   [types] SHAPE = "PATH"      a Rust type that stands for the shape, such as that of a row
   [outputs] SHAPE = "PATH"    the same, only in responses
   [omit] SHAPE = [MEMBER]     left out. A request that sets one at its top level is refused
@@ -48,7 +49,8 @@ class Generator:
         options = folder / "types.toml"
         self.options: Table = tomllib.loads(options.read_text()) if options.exists() else {}
         self.shapes: Table = model["shapes"]
-        self.operations = [one for name, one in model["operations"].items() if name not in TAGGING]
+        shared = TAGGING - set(self.options.get("own_tagging", []))
+        self.operations = [one for name, one in model["operations"].items() if name not in shared]
         self.inputs = {one["input"] for one in self.operations}
 
     def external(self, name: str, side: str) -> str | None:

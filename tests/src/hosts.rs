@@ -178,6 +178,42 @@ impl Hosts {
         .await
     }
 
+    /// Creates `NAME.shop.local` with a stable address, and returns the `serviceRegistries` for it.
+    ///
+    /// # Panics
+    /// If a call fails.
+    pub async fn stable_name(&self, name: &str) -> Value {
+        let ecs = self.ecs();
+        let call = async |operation, body| {
+            ecs.client()
+                .call_service("servicediscovery", operation, body)
+                .await
+                .expect("Cloud Map takes it")
+        };
+        let namespaces = call(
+            "ListNamespaces",
+            json!({"Filters": [{"Name": "NAME", "Values": ["shop.local"]}]}),
+        )
+        .await;
+        let service = json!({
+            "Name": name, "NamespaceId": namespaces["Namespaces"][0]["Id"], "DnsConfig": {"DnsRecords": [{"Type": "A", "TTL": 1}]},
+            "Tags": [{"Key": "quorate:stable-address", "Value": "true"}],
+        });
+        json!([{"registryArn": call("CreateService", service).await["Service"]["Arn"]}])
+    }
+
+    /// The addresses that the first agent's DNS server gives for a name, once it gives any.
+    pub async fn resolve(&self, name: &str) -> String {
+        let query = format!(
+            "dig +short @{} {name} | grep '^[0-9]'",
+            self.gateway("a1").await
+        );
+        eventually("the name resolves", TASK_LIMIT, || async {
+            self.on("a1", &query)
+        })
+        .await
+    }
+
     /// The address of an agent's engine, for `docker --host`.
     #[must_use]
     pub fn docker_host(&self, agent: &str) -> String {

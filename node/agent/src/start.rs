@@ -320,6 +320,7 @@ fn here<R: Runtime>(
         "quorate.capability.proxy",
         "quorate.capability.runtime-health",
         "quorate.capability.secrets",
+        "quorate.capability.stable-addresses",
         "quorate.capability.steady-reports",
     ];
     let s3 = config

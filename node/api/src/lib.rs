@@ -39,6 +39,7 @@ pub mod request;
 pub mod scheduler;
 mod secrets;
 mod ssm;
+mod stable_addresses;
 mod tags;
 mod task_interface;
 mod task_secrets;

@@ -21,6 +21,8 @@ pub struct Service {
     /// `None` for one task on every instance.
     pub replicas: Option<u32>,
     pub ports: Vec<Port>,
+    /// Otherwise its name gives the addresses of its tasks.
+    pub has_stable_address: bool,
     pub depends_on: Vec<(String, Condition)>,
     /// The strongest condition that another service waits for.
     pub awaited: Option<Condition>,
@@ -83,6 +85,15 @@ impl Reader {
             None | Some("replicated") => Some(count),
             Some(other) => return Err(deploy.error(format!("the mode {other} is not supported"))),
         };
+        let has_stable_address = match deploy.take("endpoint_mode").text()?.as_deref() {
+            None | Some("vip") => true,
+            Some("dnsrr") => false,
+            Some(other) => {
+                return Err(deploy.error(format!(
+                    "the endpoint_mode {other} is neither vip nor dnsrr"
+                )));
+            }
+        };
         if replicas.is_none_or(|count| count > 1)
             && definition["volumes"].to_string().contains(STICKY_LABEL)
         {
@@ -128,6 +139,7 @@ impl Reader {
             definition,
             replicas,
             ports,
+            has_stable_address,
             depends_on: Vec::new(),
             awaited: None,
             optional_dependencies: BTreeSet::new(),

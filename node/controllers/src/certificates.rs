@@ -1,6 +1,6 @@
 //! Issues and renews the certificates of load balancers, from the cluster's CA or an ACME directory.
 //!
-//! Only the backoff is in memory. An order that is lost with a leader is placed again by the next.
+//! Only the backoff is in memory; a pause that the directory asks for is stored. An order that is lost with a leader is placed again by the next.
 
 use std::collections::BTreeMap;
 
@@ -16,14 +16,20 @@ use quorate_bugs::{Bug, is_seeded};
 use quorate_core::documents::Document;
 use quorate_core::{Command, IdGenerator, Millis, State};
 use quorate_pki::PrivateKey;
+use quorate_resources::elbv2::Listener;
 
 use crate::{Call, ClockTrust, Controller, Finished, Observations, Step, Wake};
 
 /// Certificates age while the table stays the same.
 const RESCAN_MS: u64 = 600_000;
-/// The pause after a failure grows fourfold up to an hour, which stays within Let's Encrypt's limit on failed validations.
+/// The pause after a failure grows fourfold up to an hour, which stays within Let's Encrypt's limit on failed validations. It then grows by
+/// an eighth up to a day, because Let's Encrypt blocks a name after about a thousand failures in a row.
 const RETRY_FIRST_MS: u64 = 15_000;
-const RETRY_MAX_MS: u64 = 3_600_000;
+const HOUR_MS: u64 = 3_600_000;
+const RETRY_MAX_MS: u64 = 24 * HOUR_MS;
+/// The longest of Let's Encrypt's rate limits.
+const RATE_LIMIT_MAX_MS: u64 = 7 * RETRY_MAX_MS;
+const CHALLENGE_PORT: u16 = 80;
 const FAILURE_MAX_CHARS: usize = 500;
 
 /// The controller.
@@ -31,41 +37,67 @@ const FAILURE_MAX_CHARS: usize = 500;
 pub struct Certificates {
     /// By certificate: the uptime at which to try again, and the pause before that.
     failed: BTreeMap<String, (u64, u64)>,
+    /// The directory and its roots at the last pass, and whether a listener could answer challenges. A change resets the backoff.
+    setup: (Option<String>, Option<String>, bool),
+}
+
+/// The result of a call for a certificate.
+#[derive(Clone)]
+pub enum Progress {
+    /// The directory has taken the order.
+    Placed {
+        /// Of the order.
+        url: String,
+        /// Of the account's key.
+        thumbprint: String,
+        /// Of its http-01 challenges.
+        tokens: Vec<String>,
+    },
+    /// The chain in PEM, and its key.
+    Issued(String, PrivateKey),
+    /// A key for the cluster's CA to certify.
+    Key(PrivateKey),
+    /// Why, and the pause in milliseconds that the directory asked for.
+    Failed(String, Option<u64>),
 }
 
 impl Controller for Certificates {
     const NAME: &'static str = "certificates";
     const CLOCK: ClockTrust = ClockTrust::New;
     const GATHER_MS: u64 = 2000;
-    const CALLS_MAX: usize = 1;
+    /// An order that the CA leaves pending must not hold up the others.
+    const CALLS_MAX: usize = 4;
 
     fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut IdGenerator) -> Step {
         let (mut step, uptime_ms) = (Step::periodic(Vec::new(), 0), observed.uptime_ms);
-        let message = |error: Exception| error.message().to_owned();
-        match observed.finished.into_iter().next() {
-            Some(Finished::AcmeAccount(order, result)) => {
-                let begun = result
-                    .and_then(|thumbprint| order.begin(cx.state, &thumbprint).map_err(message));
-                if self.record(cx, &order, begun, uptime_ms, &mut step) {
-                    step.calls.push(Call::AcmeOrder(order));
+        if !observed.finished.is_empty() {
+            for finished in observed.finished {
+                if let Finished::Certificate(order, progress) = finished {
+                    self.advance(cx, &order, progress, uptime_ms, &mut step);
                 }
-                return step;
             }
-            Some(Finished::AcmeOrder(order, result)) => {
-                let stored = result.and_then(|(chain, key)| {
-                    order
-                        .complete(cx.state, cx.keychain, &chain, &key)
-                        .map_err(message)
-                });
-                self.record(cx, &order, stored, uptime_ms, &mut step);
-                return step;
-            }
-            _ => {}
+            return step;
         }
         let orders = Order::due(cx.state, cx.now);
         self.failed
             .retain(|id, _| orders.iter().any(|order| order.id == *id));
+        if !orders.is_empty() {
+            let settings = Settings::of(cx.state);
+            let can_answer =
+                Record::<Listener>::list(cx.state, "").any(|one| one.data.port == CHALLENGE_PORT);
+            let setup = (settings.acme_directory, settings.acme_roots, can_answer);
+            if std::mem::replace(&mut self.setup, setup) != self.setup {
+                for (at, pause_ms) in self.failed.values_mut() {
+                    (*at, *pause_ms) = ((*at).min(uptime_ms + RETRY_FIRST_MS), RETRY_FIRST_MS);
+                }
+            }
+        }
+        let mut rescan_ms = RESCAN_MS;
         for order in orders {
+            if let Some(until) = order.not_before.filter(|until| *until > cx.now) {
+                rescan_ms = rescan_ms.min(until.since_ms(cx.now));
+                continue;
+            }
             if self
                 .failed
                 .get(&order.id)
@@ -75,15 +107,13 @@ impl Controller for Certificates {
                 continue;
             }
             if order.directory.is_some() {
-                step.calls.push(Call::AcmeAccount(order));
+                step.calls.push(Call::PlaceOrder(order));
+            } else if order.key_algorithm.is_some() {
+                step.calls.push(Call::GenerateKey(order));
             } else {
-                self.record(
-                    cx,
-                    &order,
-                    order.renew(cx.state, cx.keychain, cx.now).map_err(message),
-                    uptime_ms,
-                    &mut step,
-                );
+                let renewed = order.renew(cx.state, cx.keychain, cx.now);
+                step.commands
+                    .extend(self.or_failure(cx, &order, renewed, uptime_ms));
             }
         }
         let retries = self
@@ -91,7 +121,7 @@ impl Controller for Certificates {
             .values()
             .filter_map(|(at, _)| at.checked_sub(uptime_ms + 1));
         Step {
-            again_after_ms: Some(retries.fold(RESCAN_MS, u64::min) + 1),
+            again_after_ms: Some(retries.fold(rescan_ms, u64::min) + 1),
             wake: Wake::Table,
             ..step
         }
@@ -99,23 +129,70 @@ impl Controller for Certificates {
 }
 
 impl Certificates {
-    /// Adds the command, or the one that records its failure. Returns whether it succeeded.
-    fn record(
+    fn advance(
         &mut self,
         cx: &Context<'_>,
         order: &Order,
-        result: Result<Command, String>,
+        progress: Progress,
         uptime_ms: u64,
         step: &mut Step,
-    ) -> bool {
-        let is_ok = result.is_ok();
-        step.commands.extend(result.or_else(|why| {
-            let pause_ms = next_pause_ms(self.failed.get(&order.id).copied(), uptime_ms);
-            tracing::warn!(names = ?order.names, why, retry_in_s = pause_ms / 1000, "a certificate was not issued");
-            self.failed.insert(order.id.clone(), (uptime_ms + pause_ms, pause_ms));
-            order.fail(cx.state, &why)
-        }));
-        is_ok
+    ) {
+        let result = match progress {
+            Progress::Placed {
+                url,
+                thumbprint,
+                tokens,
+            } => {
+                let published = order.change(cx.state, |record| {
+                    (record.data.thumbprint, record.data.tokens) = (thumbprint, tokens);
+                    Ok(())
+                });
+                published.inspect(|_| step.calls.push(Call::FinishOrder(order.clone(), url)))
+            }
+            Progress::Issued(chain, key) => order.complete(cx.state, cx.keychain, &chain, &key),
+            Progress::Key(key) => order.change(cx.state, |record| {
+                issue_from_ca(record, cx.state, cx.keychain, cx.now, Some(key))
+            }),
+            Progress::Failed(why, asked_ms) => {
+                return step
+                    .commands
+                    .extend(self.back_off(cx, order, (&why, asked_ms), uptime_ms));
+            }
+        };
+        step.commands
+            .extend(self.or_failure(cx, order, result, uptime_ms));
+    }
+
+    /// The command, or the one that records its failure.
+    fn or_failure(
+        &mut self,
+        cx: &Context<'_>,
+        order: &Order,
+        result: Result<Command, Exception>,
+        uptime_ms: u64,
+    ) -> Option<Command> {
+        result.map_or_else(
+            |error| self.back_off(cx, order, (error.message(), None), uptime_ms),
+            Some,
+        )
+    }
+
+    fn back_off(
+        &mut self,
+        cx: &Context<'_>,
+        order: &Order,
+        (why, asked_ms): (&str, Option<u64>),
+        uptime_ms: u64,
+    ) -> Option<Command> {
+        let pause_ms = next_pause_ms(self.failed.get(&order.id).copied(), uptime_ms);
+        let asked_ms = asked_ms.map(|ms| ms.min(RATE_LIMIT_MAX_MS));
+        let wait_ms = pause_ms.max(asked_ms.unwrap_or(0));
+        tracing::warn!(names = ?order.names, why, retry_in_s = wait_ms / 1000, "a certificate was not issued");
+        self.failed
+            .insert(order.id.clone(), (uptime_ms + wait_ms, pause_ms));
+        order
+            .fail_until(cx.state, why, asked_ms.map(|ms| cx.now.plus_ms(ms)))
+            .ok()
     }
 }
 
@@ -124,7 +201,10 @@ fn next_pause_ms(last: Option<(u64, u64)>, uptime_ms: u64) -> u64 {
     match last {
         None => RETRY_FIRST_MS,
         Some((retry_at_ms, pause_ms)) if uptime_ms < retry_at_ms => pause_ms,
-        Some((_, pause_ms)) => RETRY_MAX_MS.min(pause_ms * 4),
+        Some((_, pause_ms)) => HOUR_MS
+            .min(pause_ms * 4)
+            .max(pause_ms + pause_ms / 8)
+            .min(RETRY_MAX_MS),
     }
 }
 
@@ -146,6 +226,10 @@ pub struct Order {
     pub names: Vec<String>,
     /// `None`: the cluster's CA issues it.
     pub directory: Option<AcmeDirectory>,
+    /// As ACM names it; `None`: P-256.
+    pub key_algorithm: Option<String>,
+    /// The directory takes no order for it before this time.
+    pub not_before: Option<Millis>,
 }
 
 impl Order {
@@ -157,6 +241,8 @@ impl Order {
                 source,
                 names,
                 issued,
+                key_algorithm,
+                rate_limit,
                 ..
             } = record.data;
             let is_current = issued.is_some_and(|one| {
@@ -181,13 +267,18 @@ impl Order {
             Some(Self {
                 id: record.key.id,
                 names,
+                key_algorithm,
+                not_before: rate_limit
+                    .filter(|(url, _)| directory.as_ref().is_some_and(|it| it.url == *url))
+                    .map(|(_, until)| until),
                 directory,
             })
         };
         Record::list(state, "").filter_map(order).collect()
     }
 
-    /// Makes proxies answer the challenges for its names.
+    /// Records the account's thumbprint. Kept for programs written against 16aaf3d.
+    #[doc(hidden)]
     pub fn begin(&self, state: &State, thumbprint: &str) -> Result<Command, Exception> {
         self.change(state, |record| {
             thumbprint.clone_into(&mut record.data.thumbprint);
@@ -215,12 +306,25 @@ impl Order {
         keychain: &Keychain,
         now: Millis,
     ) -> Result<Command, Exception> {
-        self.change(state, |record| issue_from_ca(record, state, keychain, now))
+        self.change(state, |record| {
+            issue_from_ca(record, state, keychain, now, None)
+        })
     }
 
     /// Records why it was not issued.
     pub fn fail(&self, state: &State, why: &str) -> Result<Command, Exception> {
+        self.fail_until(state, why, None)
+    }
+
+    fn fail_until(
+        &self,
+        state: &State,
+        why: &str,
+        until: Option<Millis>,
+    ) -> Result<Command, Exception> {
         self.change(state, |record| {
+            record.data.tokens.clear();
+            record.data.rate_limit = self.directory.as_ref().map(|it| it.url.clone()).zip(until);
             record.data.failure = Some(why.chars().take(FAILURE_MAX_CHARS).collect());
             Ok(())
         })
@@ -251,6 +355,8 @@ mod tests {
         assert_eq!(next_pause_ms(None, 0), 15_000);
         assert_eq!(next_pause_ms(Some((15_000, 15_000)), 2_000), 15_000);
         assert_eq!(next_pause_ms(Some((15_000, 15_000)), 15_000), 60_000);
+        assert_eq!(next_pause_ms(Some((0, 960_000)), 1), HOUR_MS);
+        assert_eq!(next_pause_ms(Some((0, HOUR_MS)), 1), 4_050_000);
         assert_eq!(next_pause_ms(Some((0, RETRY_MAX_MS)), 1), RETRY_MAX_MS);
     }
 }

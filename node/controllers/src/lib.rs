@@ -148,10 +148,12 @@ pub enum Call {
     Http(schedules::HttpCall),
     /// To the operator's program or URL.
     Provider(machines::ProviderCall),
-    /// Finds or creates the cluster's account at an ACME directory.
-    AcmeAccount(certificates::Order),
-    /// Orders a certificate from it.
-    AcmeOrder(certificates::Order),
+    /// Places an order at an ACME directory.
+    PlaceOrder(certificates::Order),
+    /// Has its challenges validated, and fetches the certificate. The text is the order's URL.
+    FinishOrder(certificates::Order, String),
+    /// Generates a key for a certificate of the cluster's CA, off the controllers' thread.
+    GenerateKey(certificates::Order),
 }
 
 impl Call {
@@ -161,7 +163,9 @@ impl Call {
         match self {
             Self::Http(call) => &call.run,
             Self::Provider(call) => &call.key,
-            Self::AcmeAccount(order) | Self::AcmeOrder(order) => &order.id,
+            Self::PlaceOrder(order) | Self::FinishOrder(order, _) | Self::GenerateKey(order) => {
+                &order.id
+            }
         }
     }
 }
@@ -174,11 +178,6 @@ pub enum Finished {
     Http(String, Result<u16, String>),
     /// Success means that the provider has accepted the request.
     Provider(machines::ProviderCall, Result<(), String>),
-    /// The thumbprint of the account's key.
-    AcmeAccount(certificates::Order, Result<String, String>),
-    /// The chain in PEM, and its key.
-    AcmeOrder(
-        certificates::Order,
-        Result<(String, quorate_pki::PrivateKey), String>,
-    ),
+    /// Of any of the calls for a certificate.
+    Certificate(certificates::Order, certificates::Progress),
 }

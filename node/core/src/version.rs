@@ -36,8 +36,10 @@ impl StateVersion {
     pub const FLEET: Self = Self(8);
     /// Adds lost tasks that stay until they are replaced, agents' reports of steady tasks, the copies of sticky volumes and impaired instances.
     pub const RESILIENCE: Self = Self(9);
+    /// Adds stable addresses, the names and gateway ports of balancers, and the key algorithms of requested certificates.
+    pub const ADDRESSES: Self = Self(10);
     /// The newest that this program knows.
-    pub const NEWEST: Self = Self(Self::RESILIENCE.0 + cfg!(feature = "next-version") as u32);
+    pub const NEWEST: Self = Self(Self::ADDRESSES.0 + cfg!(feature = "next-version") as u32);
 }
 
 impl Default for StateVersion {

@@ -13,7 +13,9 @@ mod handover;
 mod journal;
 mod process;
 mod proxy;
+mod random;
 mod security;
+mod stable;
 mod status;
 mod table;
 mod traffic;
@@ -22,8 +24,12 @@ pub use dns::{Names, name_servers};
 pub use floating::FloatingAddress;
 pub use journal::JournalWriter;
 pub use process::{DNS_PORT, pid_file, run};
-pub use proxy::{CONNECT_PORT, ListenerPort, PROXY_MARK, VIRTUAL_RANGE, listener_ports};
+pub use proxy::{
+    CONNECT_PORT, ListenerPort, PROXY_MARK, VIRTUAL_RANGE, fetch, listener_ports, matches,
+};
+pub use quorate_resources::STABLE_RANGE;
 pub use security::real_range;
+pub use stable::{Destination, StableAddresses, Translation};
 pub use status::read_status;
 pub use table::{Change, LOCAL_KEY, OwnNetwork, Table, gateway};
 pub use traffic::take_traffic;

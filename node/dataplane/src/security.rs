@@ -25,6 +25,16 @@ pub(crate) struct Party {
     pub(crate) is_instance: bool,
 }
 
+/// Where a client's address is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Distance {
+    /// It is a task or an instance.
+    Cluster,
+    /// Any other private address, or one of 100.64.0.0/10.
+    Lan,
+    Internet,
+}
+
 /// The real addresses that a rule admits. A VPC may use the task network's range; its subnets then mean their tasks, not whoever has such an
 /// address.
 #[must_use]
@@ -110,8 +120,24 @@ impl Policy {
         self.hosts.get(instance).map(|(_, gateway)| *gateway)
     }
 
+    /// Whether two instances are agents of one machine.
+    pub(crate) fn share_machine(&self, one: &str, other: &str) -> bool {
+        let host = |instance| self.hosts.get(instance).map(|(host, _)| host);
+        one == other || host(one).is_some() && host(one) == host(other)
+    }
+
     pub(crate) fn is_task(&self, address: Ipv4Addr) -> bool {
         self.tasks.contains_key(&address)
+    }
+
+    pub(crate) fn distance(&self, address: Ipv4Addr) -> Distance {
+        if self.is_task(address) || self.party(address).is_instance {
+            Distance::Cluster
+        } else if address.is_private() || matches!(address.octets(), [100, 64..128, ..]) {
+            Distance::Lan
+        } else {
+            Distance::Internet
+        }
     }
 
     pub(crate) fn party(&self, address: Ipv4Addr) -> Party {
@@ -136,9 +162,13 @@ impl Policy {
     /// Whether `from` may open a connection to a target. Only a task with an address of its own has groups to refer to, so only it is filtered.
     pub(crate) fn reaches(&self, from: &Party, target: Ipv4Addr, protocol: u32, port: u16) -> bool {
         self.tasks.get(&target).is_none_or(|to| {
-            self.has_rule(from, true, to, (protocol, port.into()))
-                && self.admits(from, to, protocol, port)
+            self.lets_out(from, to, protocol, port) && self.admits(from, to, protocol, port)
         })
+    }
+
+    /// Whether the groups of `from` let it out.
+    pub(crate) fn lets_out(&self, from: &Party, to: &Party, protocol: u32, port: u16) -> bool {
+        self.has_rule(from, true, to, (protocol, port.into()))
     }
 
     fn has_rule(

@@ -62,7 +62,7 @@ impl PrivateKey {
     /// Its public half.
     #[must_use]
     pub fn public(&self) -> PublicKey {
-        PublicKey(self.pair.der_bytes().to_vec())
+        PublicKey(self.pair.der_bytes().to_vec(), self.pair.algorithm())
     }
 
     /// A certificate that only shows the key, for a machine that has no other yet.
@@ -73,9 +73,9 @@ impl PrivateKey {
     }
 }
 
-/// A P-256 public key.
+/// A public key. Those of nodes and agents are P-256.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PublicKey(Vec<u8>);
+pub struct PublicKey(Vec<u8>, &'static SignatureAlgorithm);
 
 impl PublicKey {
     /// The key of a certificate, which is not verified. `None` if it is malformed or has another kind of key.
@@ -84,7 +84,10 @@ impl PublicKey {
         let info = webpki::EndEntityCert::try_from(certificate)
             .ok()?
             .subject_public_key_info();
-        let key = Self(info.last_chunk::<POINT_BYTES>()?.to_vec());
+        let key = Self(
+            info.last_chunk::<POINT_BYTES>()?.to_vec(),
+            &PKCS_ECDSA_P256_SHA256,
+        );
         (key.subject_public_key_info() == *info).then_some(key)
     }
 
@@ -101,6 +104,6 @@ impl PublicKeyData for PublicKey {
     }
 
     fn algorithm(&self) -> &'static SignatureAlgorithm {
-        &PKCS_ECDSA_P256_SHA256
+        self.1
     }
 }

@@ -1,6 +1,8 @@
 //! Certificates that load balancers present: checked on import, and requested for new keys.
 
-use rcgen::{CertificateParams, DistinguishedName};
+use rcgen::{CertificateParams, DistinguishedName, KeyPair};
+use rsa::pkcs8::EncodePrivateKey as _;
+use rsa::rand_core::{TryCryptoRng, TryRng, utils::next_word_via_fill};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -142,7 +144,49 @@ pub fn is_reserved_name(name: &str) -> bool {
     name.rsplit('.').next() == NODE_NAME.rsplit('.').next()
 }
 
+/// The TLS library's generator, as the RSA library takes one.
+struct SystemRandom;
+
+impl TryRng for SystemRandom {
+    type Error = rustls::Error;
+
+    fn try_next_u32(&mut self) -> Result<u32, Self::Error> {
+        next_word_via_fill(self)
+    }
+
+    fn try_next_u64(&mut self) -> Result<u64, Self::Error> {
+        next_word_via_fill(self)
+    }
+
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Self::Error> {
+        Ok(provider().secure_random.fill(bytes)?)
+    }
+}
+
+impl TryCryptoRng for SystemRandom {}
+
 impl PrivateKey {
+    /// The kinds of key that [`Self::generate`] makes, as ACM names them. The first is the default.
+    pub const ALGORITHMS: [&str; 3] = ["EC_prime256v1", "EC_secp384r1", "RSA_2048"];
+
+    /// A new key for a load balancer. One for RSA can take seconds.
+    #[must_use]
+    pub fn generate(algorithm: &str) -> Option<Self> {
+        let pair = match algorithm {
+            "EC_prime256v1" => KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256),
+            "EC_secp384r1" => KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384),
+            "RSA_2048" => KeyPair::try_from(
+                rsa::PrivateKey::new(&mut SystemRandom, 2048)
+                    .ok()?
+                    .to_pkcs8_der()
+                    .ok()?
+                    .as_bytes(),
+            ),
+            _ => return None,
+        };
+        pair.ok().map(|pair| Self { pair })
+    }
+
     /// PKCS#8 in PEM.
     #[must_use]
     pub fn pem(&self) -> String {

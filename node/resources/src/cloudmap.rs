@@ -11,6 +11,8 @@ kinds! {
 
 named_enum!(NamespaceType { DnsPrivate = "DNS_PRIVATE", Http = "HTTP" });
 
+/// With the value `true`, a service's A record is an address that outlives its instances.
+pub const STABLE_ADDRESS_TAG: &str = "quorate:stable-address";
 pub const IPV4_ATTRIBUTE: &str = "AWS_INSTANCE_IPV4";
 pub const PORT_ATTRIBUTE: &str = "AWS_INSTANCE_PORT";
 
@@ -58,6 +60,8 @@ pascal_case! {
         pub r#type: String,
         pub dns_config: Option<DnsConfig>,
         pub health_check_custom_config: Option<CustomHealthCheck>,
+        /// Set while it has [`STABLE_ADDRESS_TAG`].
+        pub stable_address: Option<std::net::Ipv4Addr>,
     }
 
     pub struct DnsConfig {

@@ -38,6 +38,11 @@ pascal_case! {
         pub enforce_security_group_inbound_rules_on_private_link_traffic: Option<String>,
         /// A copy of the tag, which proxies do not get.
         pub floating_address: Option<Ipv4Addr>,
+        /// A copy of the tag [`HOSTNAMES_TAG`](crate::shared_ports::HOSTNAMES_TAG).
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub hostnames: Vec<String>,
+        /// Where tasks reach an internal balancer.
+        pub stable_address: Option<Ipv4Addr>,
         pub attributes: Attributes,
     }
 
@@ -62,8 +67,13 @@ pascal_case! {
         pub ssl_policy: Option<String>,
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub alpn_policy: Vec<String>,
-        /// The log index at which it got its port. Of two listeners that want one port, the older has it.
+        /// The log index at which it got its port. See [`precedence`](crate::shared_ports::precedence).
         pub created_at: u64,
+        /// The port of each ingress instance's gateway to which its balancer's stable address is translated.
+        pub gateway_port: Option<u16>,
+        /// Another balancer had its port on the ingress instances, so it does not listen there.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub is_private: bool,
         pub attributes: Attributes,
     }
 
@@ -259,4 +269,24 @@ pub fn forwarded(actions: &[Action]) -> &[WeightedGroup] {
         Some(ActionKind::Forward { forward_config, .. }) => &forward_config.target_groups,
         _ => &[],
     }
+}
+
+/// The cipher suites that listeners offer: IANA's number, and OpenSSL's name, which AWS uses.
+pub const TLS13_CIPHERS: [(u16, &str); 3] = [
+    (0x1302, "TLS_AES_256_GCM_SHA384"),
+    (0x1301, "TLS_AES_128_GCM_SHA256"),
+    (0x1303, "TLS_CHACHA20_POLY1305_SHA256"),
+];
+pub const TLS12_CIPHERS: [(u16, &str); 6] = [
+    (0xc02c, "ECDHE-ECDSA-AES256-GCM-SHA384"),
+    (0xc02b, "ECDHE-ECDSA-AES128-GCM-SHA256"),
+    (0xcca9, "ECDHE-ECDSA-CHACHA20-POLY1305"),
+    (0xc030, "ECDHE-RSA-AES256-GCM-SHA384"),
+    (0xc02f, "ECDHE-RSA-AES128-GCM-SHA256"),
+    (0xcca8, "ECDHE-RSA-CHACHA20-POLY1305"),
+];
+
+/// Every other policy gets TLS 1.2 and 1.3.
+pub fn is_tls13_only(policy: &str) -> bool {
+    policy.contains("TLS13-1-3")
 }

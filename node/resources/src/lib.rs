@@ -70,6 +70,7 @@ pub mod elbv2;
 #[expect(missing_docs, reason = "AWS documents the members")]
 pub mod events;
 pub mod ids;
+pub mod shared_ports;
 pub mod time;
 
 use serde::de::DeserializeOwned;
@@ -97,3 +98,7 @@ pub struct NetworkCheck {
 }
 
 kinds!(NetworkCheck = "quorate:network-check");
+
+/// The stable addresses of services and internal balancers. No network routes them: each instance translates them for its own clients.
+pub const STABLE_RANGE: ipnet::Ipv4Net =
+    ipnet::Ipv4Net::new_assert(std::net::Ipv4Addr::new(248, 0, 0, 0), 12);

@@ -20,6 +20,7 @@ pub mod ecs {
     pub struct AwsVpcConfiguration {
         #[serde(rename = "securityGroups")]
         pub security_groups: Vec<String>,
+        pub subnets: Vec<String>,
     }
 
     #[derive(Clone, Default, serde::Deserialize)]
@@ -756,6 +757,8 @@ pub mod elbv2 {
     #[derive(Clone, Default, serde::Deserialize)]
     #[serde(default)]
     pub struct Rule {
+        #[serde(rename = "RuleArn")]
+        pub rule_arn: String,
         #[serde(rename = "Priority")]
         pub priority: String,
         #[serde(rename = "IsDefault")]
@@ -919,6 +922,8 @@ pub mod ec2 {
     pub struct Subnet {
         #[serde(rename = "SubnetId")]
         pub subnet_id: String,
+        #[serde(rename = "VpcId")]
+        pub vpc_id: String,
     }
 
     #[derive(Clone, Default, serde::Deserialize)]
@@ -1132,6 +1137,13 @@ pub mod cloudmap {
 
     #[derive(Clone, Default, serde::Deserialize)]
     #[serde(default)]
+    pub struct ListTagsForResourceResponse {
+        #[serde(rename = "Tags")]
+        pub tags: Vec<Tag>,
+    }
+
+    #[derive(Clone, Default, serde::Deserialize)]
+    #[serde(default)]
     pub struct NamespaceSummary {
         #[serde(rename = "Id")]
         pub id: String,
@@ -1159,6 +1171,15 @@ pub mod cloudmap {
         pub arn: String,
         #[serde(rename = "Name")]
         pub name: String,
+    }
+
+    #[derive(Clone, Default, serde::Deserialize)]
+    #[serde(default)]
+    pub struct Tag {
+        #[serde(rename = "Key")]
+        pub key: String,
+        #[serde(rename = "Value")]
+        pub value: String,
     }
 }
 

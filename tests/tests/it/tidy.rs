@@ -221,6 +221,7 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     (
         "rtnetlink",
         &[
+            "node/agent/src/network/conntrack.rs",
             "node/agent/src/network/netlink.rs",
             "node/dataplane/src/floating.rs",
         ],
@@ -277,7 +278,11 @@ const SIMULATED: &[(&str, &[&str])] = &[
     ),
     ("tokio::fs", &[]),
     ("SystemTime", &["raft/src/clock.rs"]),
-    ("task::spawn_blocking", &["raft/src/threads.rs"]),
+    // The simulation answers the calls of controllers itself.
+    (
+        "task::spawn_blocking",
+        &["raft/src/threads.rs", "server/src/controllers/acme.rs"],
+    ),
     (
         "std::thread",
         &[

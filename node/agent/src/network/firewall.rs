@@ -8,13 +8,16 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 use quorate_dataplane::{
-    CONNECT_PORT, Change, DNS_PORT, OwnNetwork, PROXY_MARK, VIRTUAL_RANGE, gateway, real_range,
+    CONNECT_PORT, Change, DNS_PORT, OwnNetwork, PROXY_MARK, STABLE_RANGE, StableAddresses,
+    VIRTUAL_RANGE, gateway, real_range,
 };
 use quorate_proto::agent::table_entry::Value;
 use quorate_proto::agent::{Interface, Rule};
 
+use super::drains::Drains;
 use super::names::{VETH_PREFIX, VXLAN, table_name};
 use super::probe::probe_address;
+use super::translations::{self, Translations};
 
 const ICMP: u32 = 1;
 const TCP: u32 = 6;
@@ -41,6 +44,10 @@ pub(super) struct Firewall {
     pub(super) hosts: BTreeMap<String, Peer>,
     /// What the kernel has of the groups: the sets, and the rules.
     installed: (BTreeSet<String>, Vec<String>),
+    stable: StableAddresses,
+    /// What the kernel has of those.
+    pub(super) translations: Translations,
+    pub(super) drains: Drains,
 }
 
 impl Firewall {
@@ -53,6 +60,9 @@ impl Firewall {
             local: BTreeMap::new(),
             hosts: BTreeMap::new(),
             installed: Default::default(),
+            stable: StableAddresses::default(),
+            translations: Translations::new(),
+            drains: Drains::default(),
         }
     }
 
@@ -119,7 +129,21 @@ impl Firewall {
             self.rules.retain(|_, rules| !rules.is_empty());
             lines.extend(self.update_rules());
         }
+        let translated = self.update_translations(changes);
+        self.drains.apply(changes, !translated.is_empty());
+        lines.extend(translated);
         self.script(&lines)
+    }
+
+    fn update_translations(&mut self, changes: &[Change]) -> Vec<String> {
+        if !self.stable.apply(changes) {
+            return Vec::new();
+        }
+        let old = std::mem::replace(
+            &mut self.translations,
+            self.stable.translations(gateway(self.own.subnet)),
+        );
+        translations::update(&old, &self.translations, self.own.subnet)
     }
 
     /// The script that replaces the whole table, in one transaction.
@@ -127,6 +151,11 @@ impl Firewall {
         self.installed = Default::default();
         let mut lines = vec!["add table @T".to_owned(), "delete table @T".to_owned()];
         lines.extend(self.fixed());
+        lines.extend(translations::update(
+            &Translations::new(),
+            &self.translations,
+            self.own.subnet,
+        ));
         lines.extend(self.host_elements());
         lines.extend(self.update_rules());
         self.script(&lines)
@@ -134,7 +163,10 @@ impl Firewall {
 
     /// How many objects the kernel's table has if nobody changed it: itself, and its sets, chains and rules.
     pub(super) fn object_count(&self) -> usize {
-        self.fixed().len() + self.installed.0.len() + self.installed.1.len()
+        self.fixed().len()
+            + self.installed.0.len()
+            + self.installed.1.len()
+            + translations::object_count(&self.translations)
     }
 
     /// Returns whether the task is local.
@@ -220,6 +252,7 @@ impl Firewall {
                     self.metadata_port
                 ),
                 format!("ip daddr {VIRTUAL_RANGE} accept"),
+                format!("ip daddr {STABLE_RANGE} accept"),
                 format!("ip saddr {} accept", probe_address(subnet)),
                 format!("ip saddr {subnet} jump egress"),
                 format!("ip saddr {subnet} drop"),
@@ -281,6 +314,7 @@ impl Firewall {
                     .map(|side| format!("udp {side} {vxlan_port} ip daddr @hosts drop")),
             );
         }
+        lines.extend(translations::fixed(subnet));
         lines
     }
 

@@ -6,7 +6,7 @@ use std::io;
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
-use quorate_dataplane::{OwnNetwork, gateway};
+use quorate_dataplane::{OwnNetwork, STABLE_RANGE, VIRTUAL_RANGE, gateway};
 use quorate_proto::agent::Interface;
 
 use super::firewall::Peer;
@@ -46,11 +46,19 @@ impl Links<'_> {
             self.vxlan().await?
         };
         self.set_gateway(&device).await?;
-        let mut wanted = BTreeSet::from([Route {
-            destination: self.own.range,
-            link: None,
-            via: None,
-        }]);
+        let mut wanted = BTreeSet::from([
+            Route {
+                destination: self.own.range,
+                link: None,
+                via: None,
+            },
+            // It gives the machine's own connections the gateway as their source, which tasks on other machines can answer.
+            Route {
+                destination: STABLE_RANGE,
+                link: Some(device.index),
+                via: None,
+            },
+        ]);
         if device.name == VXLAN {
             let entries = |key: fn(&Peer) -> Ipv4Addr| {
                 self.remote(hosts)
@@ -154,7 +162,9 @@ impl Links<'_> {
             Some(link)
                 if link.alias == task.task_id && inside.link(inner_name).await?.is_some() =>
             {
-                return Ok(());
+                return self
+                    .route_virtual_ranges(&inside, inner_name, address)
+                    .await;
             }
             Some(link) => self.netlink.delete_link(&link).await?,
             None => {}
@@ -172,7 +182,37 @@ impl Links<'_> {
             mtu: self.mtu,
         };
         let outer = add_veth(self.netlink, namespace, &veth).await?;
+        if !is_exclusive {
+            self.route_virtual_ranges(&inside, inner_name, address)
+                .await?;
+        }
         self.netlink.set_alias(outer.index, &task.task_id).await
+    }
+
+    /// A task whose default route is Docker's bridge has to reach aliases and stable addresses from its own address.
+    async fn route_virtual_ranges(
+        &self,
+        inside: &Netlink,
+        link: &str,
+        address: Ipv4Addr,
+    ) -> io::Result<()> {
+        let (link, via) = (
+            Some(existing(inside, link).await?.index),
+            Some(gateway(self.own.subnet)),
+        );
+        for destination in [VIRTUAL_RANGE.parse().expect("it is a range"), STABLE_RANGE] {
+            inside
+                .add_route(
+                    Route {
+                        destination,
+                        link,
+                        via,
+                    },
+                    address,
+                )
+                .await?;
+        }
+        Ok(())
     }
 
     /// Deletes the links that belong to no task, repairs the others, and returns the addresses that have none.

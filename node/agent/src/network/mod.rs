@@ -2,7 +2,9 @@
 //!
 //! Nothing here is needed for traffic to flow: the kernel forwards and filters, and the data plane resolves, while no agent runs.
 
+mod conntrack;
 pub(crate) mod dataplane;
+mod drains;
 mod firewall;
 #[cfg(test)]
 mod firewall_tests;
@@ -16,7 +18,9 @@ pub(crate) mod probe;
 mod proxy_only;
 mod subnet;
 mod support;
+mod translations;
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io;
 use std::net::Ipv4Addr;
@@ -45,6 +49,8 @@ use crate::runtime::{Docker, TaskId};
 /// The outer IP, UDP and vxlan headers, and the inner Ethernet header.
 const VXLAN_OVERHEAD: u32 = 50;
 const REPAIR_EVERY: Duration = Duration::from_secs(5);
+/// How often the connections to a draining task of a stable address are counted.
+const REVIEW_EVERY: Duration = Duration::from_millis(500);
 /// Every so many repairs replace the firewall's table, which also restores elements that were deleted from its sets.
 const THOROUGH_EVERY: u32 = 60;
 /// How long a start waits for the network. The table usually arrives before the assignment.
@@ -61,6 +67,8 @@ pub(crate) struct TaskNetwork {
     /// Sent after every change of `installed`.
     status: watch::Sender<Status>,
     checks: Checks,
+    /// The table's `drain` entry as the kernel has followed it, and the tasks that still have connections through a stable address.
+    drained: parking_lot::Mutex<(u64, BTreeSet<String>)>,
     /// Tasks that the last repair found without a link.
     detached: watch::Sender<Vec<TaskId>>,
 }
@@ -113,6 +121,7 @@ impl TaskNetwork {
             .into(),
             status: watch::Sender::default(),
             checks: Checks::default(),
+            drained: parking_lot::Mutex::default(),
             detached: watch::Sender::default(),
         })
     }
@@ -139,6 +148,7 @@ impl TaskNetwork {
                 .await
                 .err()
                 .map(|error| error.to_string());
+            let is_draining = self.review_drains(&mut installed).await;
             let resolver = installed
                 .subnet
                 .as_ref()
@@ -164,8 +174,32 @@ impl TaskNetwork {
             tokio::select! {
                 () = self.dataplane.inbox_changed.notified() => {}
                 () = sleep_until(repair_at) => {}
+                () = tokio::time::sleep(REVIEW_EVERY), if is_draining => {}
             }
         }
+    }
+
+    /// Returns whether it has to run again soon.
+    async fn review_drains(&self, installed: &mut Installed) -> bool {
+        let (busy, is_due) = match &mut installed.subnet {
+            None => Default::default(),
+            // The kernel may still send new connections to a draining task.
+            Some(subnet) if !subnet.is_filtering && !subnet.firewall.translations.is_empty() => {
+                return false;
+            }
+            Some(subnet) => match subnet.review_flows().await {
+                Ok(()) => (
+                    subnet.firewall.drains.busy.clone(),
+                    subnet.firewall.drains.is_due,
+                ),
+                Err(error) => {
+                    warn!(%error, "tasks may stop before this machine's connections to them have closed");
+                    Default::default()
+                }
+            },
+        };
+        *self.drained.lock() = (installed.table.drain(), busy);
+        is_due
     }
 
     /// `repair` is set if everything is to be compared, and says whether thoroughly.
@@ -314,7 +348,10 @@ impl NetworkMember for TaskNetwork {
     }
 
     fn proxy_status(&self) -> Option<ProxyStatus> {
-        self.dataplane.status()
+        let (mut status, (through, busy)) = (self.dataplane.status()?, self.drained.lock().clone());
+        status.drained_through = status.drained_through.min(through);
+        status.busy.extend(busy);
+        Some(status)
     }
 
     fn check(&self) -> Option<NetworkCheck> {

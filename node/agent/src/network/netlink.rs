@@ -1,4 +1,4 @@
-//! Links, addresses, routes and neighbours of one network namespace, by netlink. The only file that names the netlink libraries.
+//! Links, addresses, routes and neighbours of one network namespace, by netlink.
 
 use std::collections::BTreeMap;
 use std::fs::File;

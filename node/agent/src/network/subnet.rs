@@ -9,8 +9,10 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use ipnet::Ipv4Net;
 use quorate_dataplane::{Change, OwnNetwork, Table, gateway};
 use quorate_proto::agent::table_entry::Value;
+use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
+use super::conntrack::Conntrack;
 use super::dataplane::Dataplane;
 use super::firewall::Firewall;
 use super::links::{self, Links};
@@ -79,6 +81,31 @@ impl Subnet {
             self.links(netlink).sync_host(&self.firewall.hosts).await?;
         }
         Ok(())
+    }
+
+    /// Moves the flows of stable addresses off the destinations that have left, and finds the tasks that still have some.
+    pub(super) async fn review_flows(&mut self) -> io::Result<()> {
+        let Firewall {
+            drains,
+            translations,
+            ..
+        } = &mut self.firewall;
+        if !drains.is_due {
+            return Ok(());
+        }
+        let failed =
+            |error| io::Error::other(format!("read the connections to stable addresses: {error}"));
+        let flows = spawn_blocking(|| Conntrack::open()?.flows())
+            .await?
+            .map_err(failed)?;
+        let stale = drains.review(flows, translations, tokio::time::Instant::now());
+        spawn_blocking(|| {
+            let conntrack = Conntrack::open()?;
+            stale
+                .into_iter()
+                .try_for_each(|tuple| conntrack.delete(tuple))
+        })
+        .await?
     }
 
     async fn replace_rules(&mut self) -> io::Result<()> {

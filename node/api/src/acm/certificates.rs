@@ -6,6 +6,7 @@ use quorate_aws::arn;
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::{Order, Paging};
 use quorate_core::balancing::rows::CERTIFICATE;
+use quorate_pki::PrivateKey;
 use quorate_resources::Empty;
 use quorate_resources::elbv2::Listener;
 use serde::Serialize;
@@ -147,7 +148,7 @@ pub(super) fn request(
     if let Some(other) = request
         .key_algorithm
         .given()
-        .filter(|given| *given != "EC_prime256v1")
+        .filter(|given| !PrivateKey::ALGORITHMS.contains(given))
     {
         return Err(Exception::unsupported(&format!(
             "The key algorithm {other} for a requested certificate"
@@ -159,6 +160,12 @@ pub(super) fn request(
         .is_some_and(|it| it.export.or_empty() == "ENABLED")
     {
         return Err(Exception::unsupported("Options.Export"));
+    }
+    record.data.key_algorithm = request
+        .key_algorithm
+        .filter(|given| given != PrivateKey::ALGORITHMS[0]);
+    if record.data.key_algorithm.is_some() {
+        crate::stable_addresses::check_version(cx.state)?;
     }
     record.data.requested = members!(request => Requested { validation_method, certificate_authority_arn, options, idempotency_token });
     let is_same = |other: &Record<Certificate>| {
@@ -176,8 +183,9 @@ pub(super) fn request(
             certificate_arn: same.data.arn,
         });
     }
-    if !is_acme {
-        issue_from_ca(&mut record, cx.state, cx.keychain, cx.now)?;
+    // Another kind of key is left to the controller, because it can take seconds to generate.
+    if !is_acme && record.data.key_algorithm.is_none() {
+        issue_from_ca(&mut record, cx.state, cx.keychain, cx.now, None)?;
     }
     changes.put(&record);
     Ok(ImportCertificateResponse {
@@ -234,7 +242,9 @@ fn render(cx: &Context<'_>, record: Record<Certificate>) -> CertificateDetail {
         not_before: issued.map(|one| one.not_before_s as f64),
         not_after: issued.map(|one| one.not_after_s as f64),
         key_algorithm: issued
-            .map_or("EC_prime256v1", |one| &one.key_algorithm)
+            .map(|one| one.key_algorithm.as_str())
+            .or(one.key_algorithm.as_deref())
+            .unwrap_or(PrivateKey::ALGORITHMS[0])
             .to_owned(),
         renewal_summary: issued.and(one.failure).map(|_| RenewalSummary {
             renewal_status: "FAILED".to_owned(),

@@ -11,16 +11,17 @@ use crate::keychain::Keychain;
 use crate::records::Record;
 use crate::security;
 
-/// Gives the record a new key and chain.
+/// Gives the record a new chain, for `key` or else for a new P-256 key.
 pub fn issue_from_ca(
     record: &mut Record<Certificate>,
     state: &State,
     keychain: &Keychain,
     now: Millis,
+    key: Option<PrivateKey>,
 ) -> Result<(), Exception> {
     let (settings, key) = (
         security::Settings::of(state),
-        PrivateKey::from_seed(&crate::entropy::bytes()),
+        key.unwrap_or_else(|| PrivateKey::from_seed(&crate::entropy::bytes())),
     );
     let chain = settings.authorities(keychain)?.issue(
         &key.public(),

@@ -35,6 +35,13 @@ pub struct Certificate {
     pub issued: Option<Issued>,
     /// Of the ACME account's key, once an order has begun.
     pub thumbprint: String,
+    /// Those of the challenges of the order in progress.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tokens: Vec<String>,
+    /// The URL of the directory that asked for a pause, and its end.
+    pub rate_limit: Option<(String, quorate_core::Millis)>,
+    /// The one that was requested, unless that is the default.
+    pub key_algorithm: Option<String>,
     /// Why the last order failed.
     pub failure: Option<String>,
 }
@@ -148,7 +155,8 @@ pub fn install(
         not_after_s,
         ca_generation,
     });
-    record.data.failure = None;
+    (record.data.failure, record.data.rate_limit) = (None, None);
+    record.data.tokens.clear();
     Ok(())
 }
 
@@ -188,6 +196,10 @@ pub struct ProxyCertificate {
     pub key_pem: String,
     /// Set if proxies answer ACME challenges for its names.
     pub acme_thumbprint: String,
+    /// The tokens of those challenges.
+    pub acme_tokens: Vec<String>,
+    /// In epoch seconds; 0 until it is issued.
+    pub not_after_s: i64,
 }
 
 impl ProxyCertificate {
@@ -199,6 +211,7 @@ impl ProxyCertificate {
             names,
             issued,
             thumbprint,
+            tokens,
             ..
         }) = row.read()
         else {
@@ -211,9 +224,15 @@ impl ProxyCertificate {
         Self {
             arn,
             names,
+            not_after_s: issued.as_ref().map_or(0, |one| one.not_after_s),
             chain_pem: issued.map(|one| one.chain.concat()).unwrap_or_default(),
             key_pem: key.unwrap_or_default(),
-            acme_thumbprint: thumbprint,
+            acme_thumbprint: if tokens.is_empty() {
+                String::new()
+            } else {
+                thumbprint
+            },
+            acme_tokens: tokens,
         }
     }
 }

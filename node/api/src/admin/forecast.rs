@@ -216,7 +216,11 @@ fn command(intent: Intent) -> Result<Command, Exception> {
     }
 }
 
-fn apply_locally(cx: &Context<'_>, state: &mut State, command: Command) -> Result<Reply, Exception> {
+fn apply_locally(
+    cx: &Context<'_>,
+    state: &mut State,
+    command: Command,
+) -> Result<Reply, Exception> {
     let index = state.applied_index() + 1;
     let entry = Entry {
         at: cx.now,

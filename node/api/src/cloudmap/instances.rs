@@ -348,6 +348,10 @@ pub(super) fn discover(
             .filter(|one| has(one, &request.query_parameters)),
     );
     match request.health_status.given().unwrap_or("HEALTHY") {
+        // Cloud Map ignores the filter for a service without a health check. Here a task's own checks still count, while any passes.
+        "HEALTHY" if service.data.health_check_custom_config.is_none() => {
+            prefer(&mut found, |one| one.is_healthy);
+        }
         "ALL" => {}
         "HEALTHY_OR_ELSE_ALL" => prefer(&mut found, |one| one.is_healthy),
         wanted => found.retain(|one| status(one) == wanted),

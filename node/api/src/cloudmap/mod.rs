@@ -6,6 +6,7 @@ mod needs;
 mod operations;
 mod rows;
 mod services;
+mod tags;
 mod types;
 
 use quorate_aws::codec::Protocol;
@@ -49,7 +50,7 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, read, "GetOperation", "namespace/{OperationId}", operations::get),
         operation!(NAME, list, "ListOperations", "*", operations::list),
         operation!(NAME, list_tags, "ListTagsForResource", "{ResourceARN}", rows::find_tagged),
-        operation!(NAME, tag, "TagResource", "{ResourceARN}", rows::find_tagged),
-        operation!(NAME, untag, "UntagResource", "{ResourceARN}", rows::find_tagged),
+        operation!(NAME, write, "TagResource", "{ResourceARN}", tags::add),
+        operation!(NAME, write, "UntagResource", "{ResourceARN}", tags::remove),
     ],
 };

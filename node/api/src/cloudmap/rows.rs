@@ -190,8 +190,15 @@ pub(super) fn find_tagged(
     input: &Map<String, Value>,
 ) -> Result<RowKey, Exception> {
     let given = texts(input, "ResourceARN").next().unwrap_or_default();
-    let row = cx.state.table().get(&key_of(cx, kind_of(given), given));
-    row.map(|row| row.key.clone()).ok_or_else(|| {
+    Ok(tagged(cx, given)?.key)
+}
+
+/// The namespace or service with this ARN.
+pub(super) fn tagged(
+    cx: &Context<'_>,
+    given: &str,
+) -> Result<Record<crate::records::Unparsed>, Exception> {
+    Record::at(cx.state, &key_of(cx, kind_of(given), given)).ok_or_else(|| {
         Exception::new(
             Kind::ResourceNotFound,
             format!("The resource {given} does not exist."),

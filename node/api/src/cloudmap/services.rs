@@ -73,6 +73,7 @@ pub(super) fn create(
         }
         .to_owned(),
         dns_config,
+        stable_address: None,
         // Cloud Map has fixed the threshold at 1.
         health_check_custom_config: request
             .health_check_custom_config
@@ -97,6 +98,7 @@ pub(super) fn create(
             ));
         }
         None => {
+            super::tags::apply(cx, &mut service, changes)?;
             // Writing the namespace orders concurrent calls, which could use one name.
             changes.put(&namespace);
             changes.put(&service);

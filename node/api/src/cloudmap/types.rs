@@ -321,6 +321,26 @@ pub(super) struct ServiceFilter {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
+pub(super) struct TagResourceRequest {
+    #[serde(rename = "ResourceARN")]
+    #[serde(default)]
+    pub(super) resource_arn: String,
+    #[serde(default)]
+    pub(super) tags: Vec<crate::tags::TagItem>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct UntagResourceRequest {
+    #[serde(rename = "ResourceARN")]
+    #[serde(default)]
+    pub(super) resource_arn: String,
+    #[serde(default)]
+    pub(super) tag_keys: Vec<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
 pub(super) struct UpdateHttpNamespaceRequest {
     #[serde(default)]
     pub(super) id: String,

@@ -3,11 +3,11 @@
 use quorate_aws::exception::Exception;
 use quorate_core::table::RowKey;
 use quorate_resources::elbv2::{
-    Action, ActionKind, FixedResponse, Forward, Protocol, Redirect, Stickiness, TargetGroup,
-    WeightedGroup,
+    Action, ActionKind, FixedResponse, Forward, Listener, Protocol, Redirect, Stickiness,
+    TargetGroup, WeightedGroup,
 };
 
-use super::rows::{find, invalid, misconfigured};
+use super::rows::{arn_of, balancers_of, find, invalid, misconfigured};
 use super::types;
 use crate::context::Context;
 use crate::request::{Given as _, error};
@@ -79,6 +79,72 @@ pub(super) fn check(
             "The action type '{name}' is not valid with the protocol {protocol}"
         ))),
     }
+}
+
+/// The checks that stored actions may fail, because earlier releases did not make them. They apply only when the actions change.
+pub(super) fn check_change(
+    cx: &Context<'_>,
+    (old, new): (&[Action], &[Action]),
+    listener: &Listener,
+) -> Result<(), Exception> {
+    check(cx, new, listener.protocol)?;
+    match new
+        .first()
+        .filter(|_| old != new)
+        .map(|action| &action.kind)
+    {
+        Some(ActionKind::Redirect {
+            redirect_config: to,
+        }) if is_loop(to, listener) => Err(invalid_action(
+            "The redirect configuration is not valid because it creates a loop.",
+        )),
+        Some(ActionKind::Forward {
+            forward_config: forward,
+            ..
+        }) => forward
+            .target_groups
+            .iter()
+            .try_for_each(|one| check_group(cx, &one.target_group_arn, forward, listener)),
+        _ => Ok(()),
+    }
+}
+
+fn is_loop(to: &Redirect, listener: &Listener) -> bool {
+    ["#{protocol}", listener.protocol.as_str()].contains(&to.protocol.as_str())
+        && (to.port == "#{port}" || to.port.parse() == Ok(listener.port))
+        && to.host == "#{host}"
+        && to.path == "/#{path}"
+}
+
+fn check_group(
+    cx: &Context<'_>,
+    arn: &str,
+    forward: &Forward,
+    listener: &Listener,
+) -> Result<(), Exception> {
+    let group = find::<TargetGroup>(cx, arn)?;
+    let users = balancers_of(cx.state, &group.key);
+    if !users.is_empty()
+        && users
+            .iter()
+            .all(|key| arn_of(cx, key) != listener.load_balancer_arn)
+    {
+        return Err(error(
+            "TargetGroupAssociationLimitException",
+            format!(
+                "The following target groups cannot be associated with more than one load balancer: {arn}"
+            ),
+        ));
+    }
+    if forward.target_groups.len() > 1
+        && !forward.target_group_stickiness_config.enabled
+        && group.data.attributes.is_on("stickiness.enabled")
+    {
+        return Err(misconfigured(
+            "You must enable group stickiness on a rule if you enabled target stickiness on one of its target groups",
+        ));
+    }
+    Ok(())
 }
 
 fn invalid_action(message: impl Into<String>) -> Exception {
@@ -186,14 +252,12 @@ fn check_forward(
 
 fn redirect(given: Option<types::RedirectActionConfig>) -> Result<Redirect, Exception> {
     let given = given.ok_or_else(|| invalid("A redirect action needs a RedirectConfig."))?;
-    let mut is_loop = true;
     // `unchanged` is the value that leaves that part of the URL as it is.
-    let mut part =
+    let part =
         |member: &str, given: Option<String>, unchanged: &str, is_valid: fn(&str) -> bool| {
             let Some(value) = given.filter(|value| value != unchanged) else {
                 return Ok(unchanged.to_owned());
             };
-            is_loop &= member == "Query";
             match value.bytes().all(|byte| byte.is_ascii_graphic()) && is_valid(&value) {
                 true => Ok(value),
                 false => Err(invalid(format!(
@@ -201,7 +265,7 @@ fn redirect(given: Option<types::RedirectActionConfig>) -> Result<Redirect, Exce
                 ))),
             }
         };
-    let config = Redirect {
+    Ok(Redirect {
         protocol: part("Protocol", given.protocol, "#{protocol}", |_| true)?,
         host: part("Host", given.host, "#{host}", |_| true)?,
         port: part("Port", given.port, "#{port}", |port| {
@@ -210,13 +274,7 @@ fn redirect(given: Option<types::RedirectActionConfig>) -> Result<Redirect, Exce
         path: part("Path", given.path, "/#{path}", |path| path.starts_with('/'))?,
         query: part("Query", given.query, "#{query}", |_| true)?,
         status_code: given.status_code,
-    };
-    match is_loop {
-        true => Err(invalid_action(
-            "The redirect configuration is not valid because it creates a loop.",
-        )),
-        false => Ok(config),
-    }
+    })
 }
 
 fn fixed_response(given: Option<FixedResponse>) -> Result<FixedResponse, Exception> {

@@ -1,5 +1,6 @@
 //! Load balancers, and their state as the ingress instances report it.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use quorate_aws::exception::Exception;
@@ -11,23 +12,24 @@ use quorate_resources::Empty;
 use quorate_resources::elbv2::{
     Attributes, BalancerType, Listener, LoadBalancer, Rule, Scheme, Zone,
 };
+use quorate_resources::shared_ports::HOSTNAMES_TAG;
 use serde::Serialize;
 
 use super::attributes::HasAttributes as _;
-use super::rows::{self, find, invalid, misconfigured};
+use super::ports::{Ports, Sharing};
+use super::rows::{self, FLOATING_TAG, find, invalid, misconfigured};
 use super::settings::Settings;
 use super::types::*;
 use crate::context::Context;
 use crate::records::{Changes, Record};
 use crate::request::{Given, error};
+use crate::stable_addresses;
 
 const SUBNETS_MAX: usize = 16;
 const GROUPS_MAX: usize = 5;
 const ID_MAX_BYTES: usize = 255;
 /// Of the reasons in a balancer's state.
 const PROBLEMS_SHOWN: usize = 10;
-/// A tag, because Terraform can set no other kind of setting that AWS lacks.
-const FLOATING_TAG: &str = "quorate:floating-address";
 
 type Balancer = Record<LoadBalancer>;
 
@@ -78,6 +80,8 @@ pub(super) fn create(
         security_groups: Vec::new(),
         enforce_security_group_inbound_rules_on_private_link_traffic: None,
         floating_address: None,
+        hostnames: Vec::new(),
+        stable_address: None,
         attributes: Attributes::default(),
     })?;
     balancer.data.initialize_attributes();
@@ -116,13 +120,18 @@ pub(super) fn create(
                 "TooManyLoadBalancersException",
                 "load balancers",
             )?;
-            apply_floating_tag(cx, &mut balancer)?;
+            apply_tags(cx, &mut balancer)?;
+            if balancer.data.scheme == Scheme::Internal
+                && stable_addresses::check_version(cx.state).is_ok()
+            {
+                balancer.data.stable_address = stable_addresses::allocate(cx.state, name, changes);
+            }
             rows::lock_names(cx, changes);
             changes.put(&balancer);
         }
     }
     Ok(CreateLoadBalancerOutput {
-        load_balancers: vec![render(cx, balancer)],
+        load_balancers: vec![render(cx, balancer, &BTreeMap::new())],
     })
 }
 
@@ -208,11 +217,38 @@ fn refer(cx: &Context<'_>, balancer: &mut Balancer, kind: &str, ids: &[String]) 
     );
 }
 
-/// Copies the tag into the row, which is all that proxies get.
-pub(super) fn apply_floating_tag(
-    cx: &Context<'_>,
-    balancer: &mut Balancer,
-) -> Result<(), Exception> {
+/// Copies Quorate's tags into the row, which is all that proxies get.
+pub(super) fn apply_tags(cx: &Context<'_>, balancer: &mut Balancer) -> Result<(), Exception> {
+    let was_floating = balancer.data.floating_address.is_some();
+    apply_floating_tag(cx, balancer)?;
+    if was_floating {
+        let ports = Ports::of(cx);
+        for listener in rows::children::<Listener>(cx, &balancer.key) {
+            ports.check(&balancer.data, &listener.data)?;
+        }
+    }
+    let tag = balancer.tags.iter().filter(|tag| tag.key == HOSTNAMES_TAG);
+    let names = tag
+        .flat_map(|tag| tag.value.split_whitespace())
+        .map(|name| {
+            // A tag's value cannot hold an asterisk.
+            let (wildcard, domain) = name
+                .strip_prefix('.')
+                .map_or(("", name), |domain| ("*.", domain));
+            (crate::cloudmap::is_dns_name(domain)
+                && balancer.data.r#type == BalancerType::Application)
+                .then(|| format!("{wildcard}{domain}"))
+        });
+    balancer.data.hostnames = names.collect::<Option<_>>().ok_or_else(|| invalid(format!(
+        "The tag {HOSTNAMES_TAG} is for application load balancers. It takes DNS names, separated by spaces; .example.com stands for all subdomains."
+    )))?;
+    if !balancer.data.hostnames.is_empty() {
+        stable_addresses::check_version(cx.state)?;
+    }
+    Ok(())
+}
+
+fn apply_floating_tag(cx: &Context<'_>, balancer: &mut Balancer) -> Result<(), Exception> {
     balancer.data.floating_address = None;
     let Some(given) = floating_tag(balancer) else {
         return Ok(());
@@ -243,19 +279,30 @@ pub(super) fn is_routable(address: Ipv4Addr) -> bool {
     !address.is_loopback() && !address.is_link_local() && (1..224).contains(&address.octets()[0])
 }
 
-fn render(cx: &Context<'_>, balancer: Balancer) -> Described {
+fn render(cx: &Context<'_>, balancer: Balancer, sharing: &BTreeMap<String, Sharing>) -> Described {
     Described {
-        state: state(cx, &balancer),
+        state: state(cx, &balancer, sharing),
         balancer: balancer.data,
     }
 }
 
-fn state(cx: &Context<'_>, balancer: &Balancer) -> BalancerState {
+fn state(
+    cx: &Context<'_>,
+    balancer: &Balancer,
+    sharing: &BTreeMap<String, Sharing>,
+) -> BalancerState {
     let ports: Vec<_> = rows::children::<Listener>(cx, &balancer.key)
         .iter()
         .flat_map(|one| ports_of(&one.data))
         .collect();
-    let (mut problems, mut holder) = (Vec::new(), None);
+    let sharing = sharing.get(&balancer.data.load_balancer_arn);
+    let (mut problems, mut holder) = (
+        sharing.map(|it| it.conflicts.clone()).unwrap_or_default(),
+        None,
+    );
+    let notes = sharing
+        .map(|it| it.notes.join(" "))
+        .filter(|notes| !notes.is_empty());
     for (instance, proxy) in cx
         .state
         .ingress_instances()
@@ -291,14 +338,15 @@ fn state(cx: &Context<'_>, balancer: &Balancer) -> BalancerState {
         None => BalancerState::Active(Some(
             "No container instance serves load balancers yet.".to_owned(),
         )),
-        Some(_) if problems.is_empty() => BalancerState::Active(holder),
+        Some(_) if problems.is_empty() => BalancerState::Active(holder.or(notes)),
         Some(_) => BalancerState::ActiveImpaired(problems.join("; ")),
     }
 }
 
 /// The name of each balancer that is `active_impaired`, with the reason.
 pub(crate) fn impaired(cx: &Context<'_>) -> Vec<(String, String)> {
-    let impaired = |one: Balancer| match state(cx, &one) {
+    let sharing = Ports::of(cx).sharing(cx);
+    let impaired = |one: Balancer| match state(cx, &one, &sharing) {
         BalancerState::ActiveImpaired(reason) => Some((one.data.load_balancer_name, reason)),
         BalancerState::Active(_) => None,
     };
@@ -319,8 +367,13 @@ pub(super) fn describe(
         paging,
         found.unwrap_or_else(|| Balancer::list(cx.state, "").collect()),
     )?;
+    let sharing = Ports::of(cx).sharing(cx);
     Ok(DescribeLoadBalancersOutput {
-        load_balancers: page.items.into_iter().map(|one| render(cx, one)).collect(),
+        load_balancers: page
+            .items
+            .into_iter()
+            .map(|one| render(cx, one, &sharing))
+            .collect(),
         next_marker: page.next_token,
     })
 }

@@ -2,16 +2,18 @@
 
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;
-use quorate_core::balancing::rows::{CERTIFICATE, ports_of};
+use quorate_core::balancing::rows::CERTIFICATE;
 use quorate_resources::Empty;
 use quorate_resources::elbv2::{
     Attributes, BalancerType, CertificateArn, Listener, LoadBalancer, Protocol, Rule,
 };
+use quorate_resources::shared_ports::overlap;
 
 use super::attributes::HasAttributes as _;
+use super::ports::Ports;
 use super::rows::{self, find, invalid, misconfigured};
 use super::types::*;
-use super::{actions, balancers};
+use super::{actions, balancers, ssl_policies};
 use crate::context::Context;
 use crate::records::{Changes, Record, Unparsed};
 use crate::request::{Given, error, members};
@@ -81,6 +83,13 @@ impl Change {
             if !self.alpn_policy.is_empty() {
                 data.alpn_policy = self.alpn_policy;
             }
+            if let Some(new) = self
+                .ssl_policy
+                .given()
+                .filter(|new| Some(*new) != data.ssl_policy.as_deref())
+            {
+                ssl_policies::check(new)?;
+            }
             let policy = self.ssl_policy.given().or(data.ssl_policy.as_deref());
             data.ssl_policy = Some(policy.unwrap_or(DEFAULT_POLICY).to_owned());
             check_tls(data)?;
@@ -98,7 +107,9 @@ impl Change {
             )));
         }
         if !self.default_actions.is_empty() || data.default_actions.is_empty() {
-            data.default_actions = actions::parse(self.default_actions)?;
+            let new = actions::parse(self.default_actions)?;
+            actions::check_change(cx, (&data.default_actions, &new), data)?;
+            data.default_actions = new;
         }
         listener.references = actions::check(cx, &data.default_actions, data.protocol)?;
         listener.references.push(balancer.key.clone());
@@ -131,6 +142,8 @@ pub(super) fn create(
         ssl_policy: None,
         alpn_policy: Vec::new(),
         created_at: cx.state.applied_index(),
+        gateway_port: None,
+        is_private: false,
         attributes: Attributes::default(),
     })?;
     change.apply(cx, &balancer, &mut listener)?;
@@ -184,21 +197,22 @@ pub(super) fn modify(
 fn save(
     cx: &Context<'_>,
     balancer: &Record<LoadBalancer>,
-    listener: Record<Listener>,
+    mut listener: Record<Listener>,
     changes: &mut Changes,
 ) -> Result<CreateListenerOutput, Exception> {
-    let ports = ports_of(&listener.data);
     let conflicts = |other: &Record<Listener>| {
-        other.key != listener.key
-            && ports_of(&other.data)
-                .iter()
-                .any(|port| ports.contains(port))
+        other.key != listener.key && overlap(&other.data, &listener.data)
     };
     if rows::children(cx, &balancer.key).iter().any(conflicts) {
         return Err(error(
             "DuplicateListenerException",
             "A listener already exists on this port for this load balancer",
         ));
+    }
+    let socket = |one: &Record<Listener>| (one.data.port, one.data.protocol);
+    if Record::at(cx.state, &listener.key).is_none_or(|old| socket(&old) != socket(&listener)) {
+        Ports::of(cx).place(cx, &balancer.data, &mut listener.data)?;
+        rows::lock_names(cx, changes);
     }
     // Writing the balancer orders concurrent calls, which could use one port.
     changes.put(balancer);
@@ -213,16 +227,6 @@ fn check_tls(listener: &Listener) -> Result<(), Exception> {
         return Err(misconfigured(
             "An HTTPS or TLS listener needs exactly one default certificate. Add others with AddListenerCertificates.",
         ));
-    }
-    let policy = listener.ssl_policy.or_empty();
-    if !policy.starts_with("ELBSecurityPolicy-") || policy.len() > 100 {
-        return Err(error(
-            "SSLPolicyNotFoundException",
-            "The name of an SSL policy begins with ELBSecurityPolicy-.",
-        ));
-    }
-    if policy.contains("FIPS") {
-        return Err(Exception::unsupported("A FIPS policy"));
     }
     match &listener.alpn_policy[..] {
         [] => Ok(()),

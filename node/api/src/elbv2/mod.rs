@@ -6,9 +6,11 @@ mod balancers;
 mod conditions;
 mod groups;
 mod listeners;
+mod ports;
 pub(crate) mod rows;
 mod rules;
 pub mod settings;
+mod ssl_policies;
 mod tags;
 mod targets;
 mod types;
@@ -61,6 +63,7 @@ pub(crate) const SERVICE: ServiceDefinition = ServiceDefinition {
         operation!(NAME, write, "AddListenerCertificates", "{ListenerArn}", listeners::add_certificates).since(SINCE),
         operation!(NAME, write, "RemoveListenerCertificates", "{ListenerArn}", listeners::remove_certificates).since(SINCE),
         operation!(NAME, list, "DescribeListenerCertificates", "*", listeners::describe_certificates).point_in_time(),
+        operation!(NAME, list, "DescribeSSLPolicies", "*", ssl_policies::describe).point_in_time(),
         operation!(NAME, write, "CreateRule", "{ListenerArn}", rules::create).since(SINCE),
         operation!(NAME, list, "DescribeRules", "*", rules::describe).point_in_time(),
         operation!(NAME, write, "ModifyRule", "{RuleArn}", rules::modify).since(SINCE),

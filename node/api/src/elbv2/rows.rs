@@ -15,6 +15,9 @@ use crate::records::{Changes, Record, Resource};
 use crate::request::{Given, derived_id, error};
 use crate::tags::{TagItem, pairs};
 
+/// A tag, because Terraform can set no other kind of setting that AWS lacks.
+pub(super) const FLOATING_TAG: &str = "quorate:floating-address";
+
 pub(super) fn invalid(message: impl Into<String>) -> Exception {
     error("ValidationError", message)
 }
@@ -109,7 +112,7 @@ pub(super) fn create<T: Resource>(
     Ok(record)
 }
 
-/// Keeps concurrent creations from taking one name.
+/// Keeps concurrent creations from taking one name or port.
 pub(super) fn lock_names(cx: &Context<'_>, changes: &mut Changes) {
     changes.serialize_on(cx.state, RowKey::new("elasticloadbalancing:names", "all"));
 }

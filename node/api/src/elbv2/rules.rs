@@ -70,7 +70,9 @@ fn set_actions(
     listener: &Record<Listener>,
     rule: &mut Record<Rule>,
 ) -> Result<(), Exception> {
-    rule.data.actions = actions::parse(given)?;
+    let new = actions::parse(given)?;
+    actions::check_change(cx, (&rule.data.actions, &new), &listener.data)?;
+    rule.data.actions = new;
     rule.references = actions::check(cx, &rule.data.actions, listener.data.protocol)?;
     rule.references.push(listener.key.clone());
     Ok(())

@@ -96,7 +96,10 @@ fn render(cx: &Context<'_>, settings: &Settings) -> admin::LoadBalancing {
         .map(|one| admin::IngressInstance {
             instance_id: one.id.to_string(),
             hostname: one.hostname.to_string(),
-            address: one.attribute(ADDRESS_ATTRIBUTE).map(str::to_owned),
+            address: one
+                .attribute("quorate.ingress-address")
+                .or(one.attribute(ADDRESS_ATTRIBUTE))
+                .map(str::to_owned),
             agent_connected: one.connected,
             checks_targets: one.proxy_role() == ProxyRole::Checker,
         });

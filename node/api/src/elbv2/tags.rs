@@ -7,7 +7,7 @@ use quorate_core::balancing::rows::{BALANCER, GROUP, LISTENER, RULE, key};
 use quorate_resources::Empty;
 use quorate_resources::elbv2::LoadBalancer;
 
-use super::balancers::apply_floating_tag;
+use super::balancers::apply_tags;
 use super::rows;
 use super::types::*;
 use crate::context::Context;
@@ -39,7 +39,7 @@ fn change(
     changes: &mut Changes,
     edit: impl Fn(&mut Record<Unparsed>) -> Result<(), Exception>,
 ) -> Result<Empty, Exception> {
-    let mut floating = BTreeSet::new();
+    let (mut floating, mut moved) = (BTreeSet::new(), 0);
     for (arn, mut record) in arns.iter().zip(requested(cx, arns)?) {
         edit(&mut record)?;
         if record.key.kind != BALANCER {
@@ -48,7 +48,9 @@ fn change(
         }
         let mut balancer = rows::find::<LoadBalancer>(cx, arn)?;
         balancer.tags = record.tags;
-        apply_floating_tag(cx, &mut balancer)?;
+        let before = balancer.data.floating_address;
+        apply_tags(cx, &mut balancer)?;
+        moved += usize::from(before.is_some() && balancer.data.floating_address.is_none());
         if balancer
             .data
             .floating_address
@@ -59,6 +61,16 @@ fn change(
             ));
         }
         changes.put(&balancer);
+    }
+    // Their ports were checked against the stored balancers, not against each other.
+    rows::check_limit(
+        moved,
+        1,
+        "ValidationError",
+        "load balancer that loses its floating address in one call",
+    )?;
+    if moved > 0 {
+        rows::lock_names(cx, changes);
     }
     Ok(Empty {})
 }

@@ -193,6 +193,7 @@ pub(super) fn describe_health(
                 health: one.health,
             }),
     );
+    let is_used = !rows::balancers_of(cx.state, &group.key).is_empty();
     let render = |(id, port): (&str, u16), found: Option<&Described>| TargetHealthDescription {
         target: TargetDescription {
             id: id.to_owned(),
@@ -202,7 +203,7 @@ pub(super) fn describe_health(
             .data
             .health_check_port
             .replace("traffic-port", &port.to_string()),
-        target_health: health(cx, found),
+        target_health: health(cx, found, is_used),
     };
     let asked = requested(&request.targets, &group.data);
     let shown = match asked.is_empty() {
@@ -225,7 +226,7 @@ pub(super) fn describe_health(
     })
 }
 
-fn health(cx: &Context<'_>, target: Option<&Described>) -> types::TargetHealth {
+fn health(cx: &Context<'_>, target: Option<&Described>, is_used: bool) -> types::TargetHealth {
     let failure = target.and_then(|one| one.health.failure());
     let (state, reason, description) = match target.map(|one| (one.is_draining, one.health.status))
     {
@@ -238,6 +239,11 @@ fn health(cx: &Context<'_>, target: Option<&Described>) -> types::TargetHealth {
             "draining",
             "Target.DeregistrationInProgress",
             "Target deregistration is in progress",
+        ),
+        Some(_) if !is_used => (
+            "unused",
+            "Target.NotInUse",
+            "Target group is not configured to receive traffic from the load balancer",
         ),
         Some((_, Health::Healthy)) => ("healthy", "", ""),
         Some((_, Health::Unknown)) if cx.state.ingress_instances().next().is_none() => (

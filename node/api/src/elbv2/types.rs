@@ -45,6 +45,13 @@ pub(super) struct Certificate {
     pub(super) is_default: Option<bool>,
 }
 
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Cipher {
+    pub(super) name: String,
+    pub(super) priority: i64,
+}
+
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct CreateListenerInput {
@@ -264,6 +271,21 @@ pub(super) struct DescribeRulesInput {
 pub(super) struct DescribeRulesOutput {
     pub(super) next_marker: Option<String>,
     pub(super) rules: Vec<quorate_resources::elbv2::Rule>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DescribeSSLPoliciesInput {
+    pub(super) load_balancer_type: Option<String>,
+    #[serde(default)]
+    pub(super) names: Vec<String>,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DescribeSSLPoliciesOutput {
+    pub(super) next_marker: Option<String>,
+    pub(super) ssl_policies: Vec<SslPolicy>,
 }
 
 #[derive(Default, Deserialize)]
@@ -569,6 +591,15 @@ pub(super) struct SetSubnetsOutput {
 pub(super) struct SourceIpConditionConfig {
     #[serde(default)]
     pub(super) values: Vec<String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct SslPolicy {
+    pub(super) ciphers: Vec<Cipher>,
+    pub(super) name: String,
+    pub(super) ssl_protocols: Vec<String>,
+    pub(super) supported_load_balancer_types: Vec<String>,
 }
 
 #[derive(Default, Deserialize)]

@@ -199,7 +199,7 @@ fn what_cannot_work_is_refused_by_name_and_changes_nothing() {
         ),
         (
             attribute("load_balancing.algorithm.anomaly_mitigation", "on"),
-            "not supported",
+            "needs the weighted random",
         ),
         (attribute("no.such", "1"), "no.such is not supported"),
         (
@@ -329,4 +329,77 @@ fn the_cluster_s_ca_issues_at_once_renews_in_time_and_never_for_a_node_s_name() 
         .unwrap();
     api.apply(renewal).unwrap();
     assert!(quorate_controllers::certificates::Order::due(&api.state, day(480)).is_empty());
+}
+
+#[test]
+fn a_listener_is_refused_where_its_clients_would_reach_another_balancer() {
+    let mut api = TestApi::new();
+    let group = api.target_group("web");
+    let first = api.listener(80, &group);
+    let mut add = |balancer: Value, protocol: &str| {
+        let group = api.elb(
+            "CreateTargetGroup",
+            json!({"Name": balancer["Name"], "Protocol": protocol, "Port": 80}),
+        )["TargetGroups"][0]["TargetGroupArn"]
+            .take();
+        let arn =
+            api.elb("CreateLoadBalancer", balancer)["LoadBalancers"][0]["LoadBalancerArn"].take();
+        let input = json!({"LoadBalancerArn": arn, "Protocol": protocol, "Port": 80, "DefaultActions": forward(&group)});
+        api.call_service("elasticloadbalancing", "CreateListener", input)
+            .map(|mut it| it["Listeners"][0].take())
+    };
+    let second = add(json!({"Name": "second"}), "HTTP").unwrap();
+    let refusal = add(json!({"Name": "tcp", "Type": "network"}), "TCP").unwrap_err();
+    assert!(
+        refusal.to_string().contains("quorate:floating-address"),
+        "{refusal}"
+    );
+    add(json!({"Name": "udp", "Type": "network"}), "UDP").unwrap();
+    add(
+        json!({"Name": "inner", "Type": "network", "Scheme": "internal"}),
+        "TCP",
+    )
+    .unwrap();
+    let floating = add(json!({"Name": "floating", "Type": "network", "Tags": [{"Key": "quorate:floating-address", "Value": "192.0.2.9"}]}), "TCP").unwrap();
+    let to_itself = json!([{"Type": "redirect", "RedirectConfig": {"Protocol": "HTTP", "Port": "80", "StatusCode": "HTTP_301"}}]);
+    let attribute = |key: &str, value: &str| json!({"TargetGroupArn": group, "Attributes": [{"Key": key, "Value": value}]});
+    for (operation, input, expected) in [
+        (
+            "RemoveTags",
+            json!({"ResourceArns": [floating["LoadBalancerArn"]], "TagKeys": ["quorate:floating-address"]}),
+            "Port 80 of the ingress",
+        ),
+        (
+            "CreateRule",
+            rule(&second["ListenerArn"], 1, &forward(&group)),
+            "TargetGroupAssociationLimit",
+        ),
+        ("CreateRule", rule(&first, 1, &to_itself), "creates a loop"),
+        (
+            "ModifyTargetGroupAttributes",
+            attribute("slow_start.duration_seconds", "5"),
+            "between 30 and 900",
+        ),
+        (
+            "ModifyTargetGroupAttributes",
+            attribute("stickiness.app_cookie.cookie_name", "AWSALB"),
+            "reserved",
+        ),
+        (
+            "DescribeSSLPolicies",
+            json!({"Names": ["ELBSecurityPolicy-TLS13-13-2021-06"]}),
+            "SSLPolicyNotFound",
+        ),
+    ] {
+        let error = api.elb_error(operation, input);
+        assert!(error.contains(expected), "{operation}: {error}");
+    }
+    let policies = api.elb(
+        "DescribeSSLPolicies",
+        json!({"Names": ["ELBSecurityPolicy-TLS13-1-3-2021-06"]}),
+    );
+    assert_eq!(
+        policies["SslPolicies"][0]["SslProtocols"],
+        json!(["TLSv1.3"])
+    );
 }

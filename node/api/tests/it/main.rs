@@ -136,7 +136,7 @@ impl TestApi {
             },
         };
         let raise = Raise {
-            to: StateVersion::RESILIENCE,
+            to: StateVersion::ADDRESSES,
             members: Vec::new(),
         };
         let create = Command::CreateCluster {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use super::rows::{self, RegisteredTarget};
-use super::{ProxyRole, TargetHealth, TaskTarget};
+use super::{ProxyRole, STABLE_ADDRESS_CAPABILITY, TargetHealth, TaskTarget};
 use crate::ids::InstanceId;
 use crate::network::{Endpoint, Entry, host_address};
 use crate::state::{Health, Instance, InstanceStatus, State, Task};
@@ -77,6 +77,8 @@ pub struct IngressInstance {
     pub failed_balancers: Vec<String>,
     /// The listeners' ports that its tasks hold.
     pub contested_ports: Vec<u16>,
+    /// Its proxy serves the stable addresses of internal balancers.
+    pub has_gateway_ports: bool,
 }
 
 /// A task that resolves the aliases of a namespace.
@@ -108,6 +110,7 @@ pub(crate) fn ingress(instance: &Instance) -> Option<Entry> {
             && !problems.contains_key(""),
         failed_balancers: problems.keys().cloned().collect(),
         contested_ports: instance.contested_ports().map(|one| one.port).collect(),
+        has_gateway_ports: instance.attributes.contains_key(STABLE_ADDRESS_CAPABILITY),
     }))
 }
 

@@ -21,12 +21,14 @@ pub use traffic::{Route, ShiftPlan, ShiftStep, Traffic, WHOLE};
 pub const INGRESS_ATTRIBUTE: &str = "quorate.ingress";
 /// The agent of an instance with this attribute can run the proxy.
 pub const PROXY_CAPABILITY: &str = "quorate.capability.proxy";
+/// The agent of an instance with this attribute translates stable addresses, and its proxy serves those of internal balancers.
+pub const STABLE_ADDRESS_CAPABILITY: &str = "quorate.capability.stable-addresses";
 
 /// How traffic reaches the tasks of one service revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Balancing {
-    /// Of `loadBalancers`, then of Service Connect.
+    /// Of `loadBalancers`, then of Service Connect and of a stable address.
     pub targets: Vec<TargetSpec>,
     /// `serviceConnectConfiguration`, if it is enabled.
     pub connect: Option<Connect>,

@@ -102,9 +102,14 @@ pub fn transports(protocol: elbv2::Protocol) -> impl Iterator<Item = Protocol> {
 /// The host ports that a listener binds.
 #[must_use]
 pub fn ports_of(listener: &Listener) -> Vec<HostPort> {
-    let port = listener.port;
-    transports(listener.protocol)
-        .map(|protocol| HostPort { protocol, port })
+    let ports = (!listener.is_private)
+        .then_some(listener.port)
+        .into_iter()
+        .chain(listener.gateway_port);
+    ports
+        .flat_map(|port| {
+            transports(listener.protocol).map(move |protocol| HostPort { protocol, port })
+        })
         .collect()
 }
 

@@ -26,6 +26,26 @@ pub struct TargetSpec {
     pub route: Option<Route>,
 }
 
+const STABLE_GROUP: &str = "stable-address";
+
+impl TargetSpec {
+    /// Makes a task behind a stable address drain before it stops. It names no port, so no proxy gets a target from it.
+    #[must_use]
+    pub fn of_stable_address() -> Self {
+        Self {
+            group: STABLE_GROUP.to_owned(),
+            container: String::new(),
+            container_port: 0,
+            protocol: Protocol::Tcp,
+            route: None,
+        }
+    }
+
+    pub(crate) fn is_of_stable_address(&self) -> bool {
+        self.group == STABLE_GROUP
+    }
+}
+
 /// One membership of a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskTarget {

@@ -7,7 +7,9 @@ use serde::Deserialize;
 
 use super::ADDRESS_ATTRIBUTE;
 use crate::documents::{Document, NetworkMode, Protocol};
-use crate::state::{DesiredStatus, Health, Instance, State, Task, TaskDefinition, TaskStatus};
+use crate::state::{
+    Confirmation, DesiredStatus, Health, Instance, State, Task, TaskDefinition, TaskStatus,
+};
 use crate::table::Row;
 
 /// See the module.
@@ -19,6 +21,8 @@ pub struct Endpoint {
     pub address: Ipv4Addr,
     /// Its health checks pass, or it has none.
     pub is_healthy: bool,
+    /// It is behind a stable address, and has neither passed a health check nor run for `healthy-after`.
+    pub is_starting: bool,
     /// In the order of the task definition.
     pub ports: Vec<EndpointPort>,
     /// Its ECS service, then its Cloud Map services.
@@ -140,6 +144,12 @@ impl Endpoint {
             address,
             is_healthy: is_counted_on
                 && (!task.has_health_check() || task.health() == Health::Healthy),
+            is_starting: task
+                .targets
+                .iter()
+                .any(|one| one.spec.is_of_stable_address())
+                && (task.confirmation == Some(Confirmation::Awaited)
+                    || task.has_health_check() && task.health() == Health::Unknown),
             services: own
                 .into_iter()
                 .chain(registries.iter().map(|one| one.registration(&ports)))
@@ -163,6 +173,7 @@ impl Endpoint {
             id: id.to_owned(),
             address: attributes.get(cloudmap::IPV4_ATTRIBUTE)?.parse().ok()?,
             is_healthy,
+            is_starting: false,
             ports: Vec::new(),
             services: vec![Registration {
                 service: service.to_owned(),

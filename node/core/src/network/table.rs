@@ -133,6 +133,8 @@ pub struct Name {
     pub answers_max: u32,
     /// It is `SERVICE.CLUSTER.internal`. A Cloud Map service of the same name takes precedence.
     pub is_default: bool,
+    /// Its only A record, which instances translate to its members.
+    pub stable_address: Option<Ipv4Addr>,
 }
 
 /// A rule of a security group.
@@ -300,6 +302,7 @@ fn default_name(service: &Service) -> Option<Entry> {
             srv_ttl_s: Some(DEFAULT_TTL_S),
             answers_max: DEFAULT_ANSWERS,
             is_default: true,
+            stable_address: None,
         })
     })
 }
@@ -339,6 +342,7 @@ fn cloud_map_name(state: &State, service: &cloudmap::Service) -> Option<Name> {
             MULTIVALUE_ANSWERS
         },
         is_default: false,
+        stable_address: service.stable_address,
     })
 }
 

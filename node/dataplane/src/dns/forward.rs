@@ -1,17 +1,31 @@
 //! Relays a query, as it is, to the name servers of the machine. Nothing is cached.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use hickory_proto::op::ResponseCode;
+use parking_lot::Mutex;
 use tokio::net::{TcpStream, UdpSocket};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::respond::Transport;
+use super::tcp::{read_message, write_message};
 
-/// Two servers can be tried within the five seconds that clients wait.
-const SERVER_WAIT: Duration = Duration::from_secs(2);
+/// Just below the five seconds that clients wait.
+const QUERY_LIMIT: Duration = Duration::from_millis(4800);
+/// After this the next server is asked as well. Servers can differ in what they know, so the first gets time for a recursive lookup.
+const SERVER_WAIT: Duration = Duration::from_secs(1);
+/// The same for a server that left its last query unanswered. It is still asked, which shows when it is back.
+const SILENT_SERVER_WAIT: Duration = Duration::from_millis(50);
+/// How often one query gives such a server the whole wait, in case it is only far away.
+const RETRY_EVERY: Duration = Duration::from_secs(10);
+/// Bounds the sockets that wait for an answer which no client needs any more.
+const LINGERING_MAX: usize = 256;
 /// As many as the C library uses.
 const SERVERS_MAX: usize = 3;
 /// The largest message that is taken over UDP.
@@ -35,18 +49,95 @@ pub fn name_servers(resolv_conf: &str) -> Vec<IpAddr> {
     }
 }
 
-/// The first response of any server.
-pub(super) async fn forward(
-    servers: impl Iterator<Item = SocketAddr>,
-    query: &[u8],
-    transport: Transport,
-) -> Option<Vec<u8>> {
-    for server in servers {
-        if let Ok(Ok(response)) = timeout(SERVER_WAIT, exchange(server, query, transport)).await {
-            return Some(response);
+#[derive(Default)]
+pub(super) struct Forwarder {
+    /// The servers that left their last query unanswered, each with the time at which it next gets the whole wait.
+    silent: Arc<Mutex<BTreeMap<SocketAddr, Instant>>>,
+}
+
+impl Forwarder {
+    /// The first response that is not a server's own failure, or else the last that is. The servers are asked in order.
+    pub(super) async fn forward(
+        &self,
+        servers: &[SocketAddr],
+        query: &[u8],
+        transport: Transport,
+    ) -> Option<Vec<u8>> {
+        let (mut left, mut asked, mut failure) =
+            (servers.iter().copied(), FuturesUnordered::new(), None);
+        let deadline = Instant::now() + QUERY_LIMIT;
+        self.silent
+            .lock()
+            .retain(|server, _| servers.contains(server));
+        loop {
+            let next = left.next();
+            asked.extend(next.map(|server| self.ask(server, query.to_vec(), transport, deadline)));
+            match timeout(
+                next.map_or(QUERY_LIMIT, |server| self.wait_for(server)),
+                asked.next(),
+            )
+            .await
+            {
+                Ok(None) => return failure,
+                Ok(Some(Some(response))) => {
+                    if !is_failure(&response) {
+                        // A server that was only slow gets its place back when it answers. Each exchange holds a clone, which counts them.
+                        if !asked.is_empty() && Arc::strong_count(&self.silent) < LINGERING_MAX {
+                            tokio::spawn(asked.count());
+                        }
+                        return Some(response);
+                    }
+                    failure = Some(response);
+                }
+                Err(_) if let Some(server) = next => {
+                    _ = self
+                        .silent
+                        .lock()
+                        .entry(server)
+                        .or_insert(Instant::now() + RETRY_EVERY);
+                }
+                _ => {}
+            }
         }
     }
-    None
+
+    fn ask(
+        &self,
+        server: SocketAddr,
+        query: Vec<u8>,
+        transport: Transport,
+        deadline: Instant,
+    ) -> impl Future<Output = Option<Vec<u8>>> + use<> {
+        let silent = Arc::clone(&self.silent);
+        async move {
+            let response = timeout_at(deadline, exchange(server, &query, transport))
+                .await
+                .ok()?
+                .ok()?;
+            silent.lock().remove(&server);
+            Some(response)
+        }
+    }
+
+    fn wait_for(&self, server: SocketAddr) -> Duration {
+        match self.silent.lock().get_mut(&server) {
+            Some(retry_at) if *retry_at > Instant::now() => return SILENT_SERVER_WAIT,
+            Some(retry_at) => *retry_at = Instant::now() + RETRY_EVERY,
+            None => {}
+        }
+        SERVER_WAIT
+    }
+}
+
+/// The codes at which the C library asks the next server.
+fn is_failure(response: &[u8]) -> bool {
+    let code = response
+        .get(3)
+        .map(|flags| ResponseCode::from_low(flags & 15));
+    matches!(
+        code,
+        None | Some(ResponseCode::ServFail | ResponseCode::NotImp | ResponseCode::Refused)
+    )
 }
 
 async fn exchange(server: SocketAddr, query: &[u8], transport: Transport) -> io::Result<Vec<u8>> {
@@ -72,18 +163,4 @@ async fn exchange(server: SocketAddr, query: &[u8], transport: Transport) -> io:
             return Ok(response);
         }
     }
-}
-
-/// Over TCP a message follows its length.
-pub(super) async fn read_message(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
-    let mut message = vec![0; stream.read_u16().await?.into()];
-    stream.read_exact(&mut message).await?;
-    Ok(message)
-}
-
-pub(super) async fn write_message(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
-    let length = u16::try_from(message.len()).map_err(io::Error::other)?;
-    stream
-        .write_all(&[&length.to_be_bytes(), message].concat())
-        .await
 }

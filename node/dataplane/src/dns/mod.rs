@@ -2,12 +2,13 @@
 
 mod forward;
 mod names;
+pub(crate) mod outside;
 mod respond;
 mod server;
+mod tcp;
 #[cfg(test)]
 mod tests;
 
 pub use forward::name_servers;
 pub use names::Names;
-pub(crate) use respond::answer_outsider;
 pub(crate) use server::Server;

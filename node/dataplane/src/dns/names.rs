@@ -8,7 +8,7 @@ use quorate_proto::agent::table_entry::Value;
 
 use crate::table::Change;
 
-/// The names of services, and their healthy members.
+/// The names of services, and their members.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Names {
     /// By name, then whether it is a default name, then service.
@@ -23,6 +23,7 @@ pub(super) struct Member {
     /// Its own name is this and the name of its service.
     pub(super) label: String,
     pub(super) address: Ipv4Addr,
+    is_healthy: bool,
     pub(super) port: Option<u16>,
     pub(super) named_ports: BTreeMap<String, u32>,
 }
@@ -50,11 +51,12 @@ impl Names {
             match new {
                 Some(Value::Name(name)) => drop(self.names.insert(name_key(name), name.clone())),
                 Some(Value::Zone(zone)) => drop(self.zones.insert(zone.clone())),
-                Some(Value::Endpoint(endpoint)) if endpoint.is_healthy => {
+                Some(Value::Endpoint(endpoint)) => {
                     for one in &endpoint.services {
                         let member = Member {
                             label: endpoint.id.to_lowercase(),
                             address: endpoint.address.into(),
+                            is_healthy: endpoint.is_healthy,
                             port: one.port.try_into().ok().filter(|port| *port > 0),
                             named_ports: endpoint.named_ports.clone(),
                         };
@@ -69,10 +71,11 @@ impl Names {
         }
     }
 
-    /// Every member that DNS would answer with: its service, id and address.
+    /// Every healthy member: its service, id and address.
     pub fn healthy(&self) -> impl Iterator<Item = (&str, &str, Ipv4Addr)> {
         self.members
             .iter()
+            .filter(|(_, member)| member.is_healthy)
             .map(|((service, id, _), member)| (service.as_str(), id.as_str(), member.address))
     }
 
@@ -94,6 +97,22 @@ impl Names {
             .range((service.service.clone(), label.to_owned(), String::new())..);
         from.take_while(|((of, ..), _)| *of == service.service)
             .map(|(_, member)| member)
+    }
+
+    /// A service's healthy members, or all if none is, as Route 53 answers.
+    pub(super) fn listed<'a>(&'a self, service: &'a Name) -> impl Iterator<Item = &'a Member> {
+        let has_healthy = self.members(service, "").any(|one| one.is_healthy);
+        self.members(service, "")
+            .filter(move |one| one.is_healthy || !has_healthy)
+    }
+
+    /// Whether a service's name ends in this one.
+    pub(super) fn has_below(&self, name: &str) -> bool {
+        self.names.values().any(|one| {
+            one.name
+                .strip_suffix(name)
+                .is_some_and(|start| start.ends_with('.'))
+        })
     }
 
     pub(super) fn is_zone(&self, name: &str) -> bool {

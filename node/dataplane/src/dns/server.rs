@@ -13,22 +13,22 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::forward::{self, DATAGRAM_BYTES, read_message, write_message};
+use super::forward::{self, DATAGRAM_BYTES, Forwarder};
 use super::names::Names;
 use super::respond::{Decision, Transport, decide};
+use super::tcp;
 use crate::proxy::ProxiedNames;
 use crate::table::{Change, Table};
 
 /// Queries that wait for the machine's resolver. Beyond that they fail at once, and the cluster's own names are still answered.
 const FORWARDS_MAX: usize = 512;
 const CONNECTIONS_MAX: usize = 128;
-/// A connection is closed if a query takes longer to arrive and be answered.
-const EXCHANGE_LIMIT: Duration = Duration::from_secs(10);
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 const UPSTREAM_PORT: u16 = 53;
 
 pub(crate) struct Server {
     view: RwLock<View>,
+    forwarder: Forwarder,
     proxied: Arc<RwLock<ProxiedNames>>,
 }
 
@@ -50,7 +50,7 @@ impl Serving {
     /// Takes no more queries, and answers those in progress.
     pub(crate) async fn drain(self) {
         self.stop.send_replace(());
-        let _ = timeout(EXCHANGE_LIMIT, self.listeners.join_all()).await;
+        let _ = timeout(tcp::IDLE_LIMIT, self.listeners.join_all()).await;
     }
 }
 
@@ -58,6 +58,7 @@ impl Server {
     pub(crate) fn new(proxied: Arc<RwLock<ProxiedNames>>) -> Self {
         Self {
             view: RwLock::default(),
+            forwarder: Forwarder::default(),
             proxied,
         }
     }
@@ -128,7 +129,9 @@ impl Server {
             .into_iter()
             .filter(|server| Some(*server) != own)
             .map(|server| SocketAddr::new(server, UPSTREAM_PORT));
-        forward::forward(servers, query, transport).await
+        self.forwarder
+            .forward(&Vec::from_iter(servers), query, transport)
+            .await
     }
 
     async fn serve_udp(self: Arc<Self>, socket: Arc<UdpSocket>, mut stop: watch::Receiver<()>) {
@@ -182,7 +185,7 @@ impl Server {
                 biased;
                 Some(_) = connections.join_next() => {}
                 accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
-                    Ok((stream, peer)) if self.is_client(peer) => drop(connections.spawn(Arc::clone(&self).converse(stream))),
+                    Ok((stream, peer)) if self.is_client(peer) => drop(connections.spawn(Arc::clone(&self).converse(stream, peer))),
                     Ok(_) => {}
                     Err(_) => sleep(ACCEPT_RETRY).await,
                 },
@@ -193,20 +196,18 @@ impl Server {
         connections.join_all().await;
     }
 
-    async fn converse(self: Arc<Self>, mut stream: TcpStream) {
-        while let Ok(Ok(())) = timeout(EXCHANGE_LIMIT, self.exchange(&mut stream)).await {}
-    }
-
-    async fn exchange(&self, stream: &mut TcpStream) -> io::Result<()> {
-        let query = read_message(stream).await?;
-        let response = match self.decide(&query, stream.peer_addr()?, Transport::Tcp) {
-            Decision::Drop => return Err(io::ErrorKind::InvalidData.into()),
-            Decision::Respond(response) => response,
-            Decision::Forward(failure) => self
-                .forward(&query, Transport::Tcp)
-                .await
-                .unwrap_or(failure),
-        };
-        write_message(stream, &response).await
+    async fn converse(self: Arc<Self>, stream: TcpStream, peer: SocketAddr) {
+        let server = &*self;
+        tcp::serve(stream, |query| async move {
+            match server.decide(&query, peer, Transport::Tcp) {
+                Decision::Drop => None,
+                Decision::Respond(response) => Some(response),
+                Decision::Forward(failure) => server
+                    .forward(&query, Transport::Tcp)
+                    .await
+                    .or(Some(failure)),
+            }
+        })
+        .await;
     }
 }

@@ -8,7 +8,7 @@ use quorate_proto::agent::table_entry::Value;
 use quorate_proto::agent::{self as wire, TableEntry, TableUpdate};
 
 use super::Names;
-use super::respond::{Decision, Transport, decide};
+use super::respond::{Decision, Transport, answer_outsider, decide};
 use crate::Table;
 
 fn name(service: &str, name: &str, is_default: bool) -> Value {
@@ -22,6 +22,11 @@ fn name(service: &str, name: &str, is_default: bool) -> Value {
         a_ttl_s,
         srv_ttl_s,
         answers_max: 12,
+        stable_address: if service == "srv-stable" {
+            0xf800_0001
+        } else {
+            0
+        },
         is_default,
     })
 }
@@ -31,6 +36,7 @@ fn endpoint(number: u32, service: &str, is_healthy: bool) -> Value {
         id: format!("{number:032}"),
         address: 0x0a00_0000 + number,
         is_healthy,
+        is_starting: false,
         services: vec![wire::Registration {
             service: service.into(),
             port: 80,
@@ -67,6 +73,10 @@ fn shop() -> Names {
         Value::Zone("shop.local".into()),
         endpoint(1, "prod/web", true),
         endpoint(2, "prod/web", false),
+        name("prod/sick", "sick.prod.internal", true),
+        endpoint(3, "prod/sick", false),
+        name("srv-stable", "app.v1.shop.local", false),
+        endpoint(4, "srv-stable", true),
     ])
 }
 
@@ -101,7 +111,7 @@ fn summary(names: &Names, name: &str, kind: RecordType) -> String {
 }
 
 #[test]
-fn only_healthy_members_are_answered_and_other_names_are_forwarded() {
+fn healthy_members_or_else_all_are_answered_and_other_names_are_forwarded() {
     let member = format!("{:032}.web.prod.internal.", 1);
     for (name, kind, expected) in [
         ("WEB.prod.internal.", RecordType::A, "1 10.0.0.1"),
@@ -125,8 +135,13 @@ fn only_healthy_members_are_answered_and_other_names_are_forwarded() {
         (
             &format!("{:032}.web.prod.internal.", 2),
             RecordType::A,
-            "NXDOMAIN",
+            "1 10.0.0.2",
         ),
+        ("sick.prod.internal.", RecordType::A, "1 10.0.0.3"),
+        ("app.v1.shop.local.", RecordType::A, "10 248.0.0.1"),
+        ("tasks.app.v1.shop.local.", RecordType::A, "10 10.0.0.4"),
+        ("v1.shop.local.", RecordType::A, ""),
+        ("_tcp.web.prod.internal.", RecordType::SRV, ""),
         ("idle.prod.internal.", RecordType::A, ""),
         ("shop.local.", RecordType::A, ""),
         ("none.shop.local.", RecordType::A, "NXDOMAIN"),
@@ -183,6 +198,81 @@ fn responses_and_cut_queries_are_dropped() {
         decide((&shop(), &|_| None), &query, Transport::Udp),
         Decision::Drop
     ));
+}
+
+#[test]
+fn a_negative_response_names_its_zone() {
+    let zones = |response: &Message| {
+        Vec::from_iter(
+            response
+                .authorities
+                .iter()
+                .map(|one| format!("{} {}", one.name, one.record_type())),
+        )
+        .concat()
+    };
+    for name in ["none.shop.local.", "app.v1.shop.local."] {
+        assert_eq!(
+            zones(&ask(&shop(), name, RecordType::AAAA, Transport::Udp).unwrap()),
+            "shop.local. SOA"
+        );
+    }
+    for (name, code, zone) in [
+        ("lb.elb.", ResponseCode::NoError, "elb. SOA"),
+        ("gone.elb.", ResponseCode::NXDomain, "elb. SOA"),
+        ("example.", ResponseCode::Refused, ""),
+    ] {
+        let bytes = answer_outsider(
+            &|name| (name == "lb.elb").then(Vec::new),
+            &|name| name == "elb",
+            &packet(name, RecordType::AAAA),
+            Transport::Udp,
+        );
+        let response = Message::from_vec(&bytes.unwrap()).unwrap();
+        assert_eq!(
+            (response.metadata.response_code, &*zones(&response)),
+            (code, zone)
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_silent_and_a_failing_upstream_server_are_passed_over() {
+    let mut servers = Vec::new();
+    for code in [
+        None,
+        Some(ResponseCode::ServFail),
+        Some(ResponseCode::NXDomain),
+    ] {
+        let (socket, mut message) = (
+            tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap(),
+            [0; 12],
+        );
+        servers.push(socket.local_addr().unwrap());
+        tokio::spawn(async move {
+            while let Ok((_, peer)) = socket.recv_from(&mut message).await {
+                let Some(code) = code else { continue };
+                message[3] = code.low();
+                socket.send_to(&message, peer).await.unwrap();
+            }
+        });
+    }
+    let (forwarder, query) = (
+        super::forward::Forwarder::default(),
+        packet("a.", RecordType::A),
+    );
+    for (servers, code) in [
+        (&servers[..], ResponseCode::NXDomain),
+        (&servers[1..2], ResponseCode::ServFail),
+    ] {
+        assert_eq!(
+            forwarder
+                .forward(servers, &query, Transport::Udp)
+                .await
+                .unwrap()[3],
+            code.low()
+        );
+    }
 }
 
 proptest! {

@@ -6,57 +6,136 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use serde_json::json;
-use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
+use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_rustls::LazyConfigAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::dial::{self, ATTEMPTS_MAX, Options, Origin};
 use super::frontend::Frontend;
 use super::group::{Affinity, Group, Lease, Settings, Stickiness};
-use super::watched::Watched;
-use super::{Shared, http};
-use crate::security::Party;
+use super::hosts::VirtualHosts;
+use super::stream::Stream;
+use super::tls::Session;
+use super::{Shared, http, tunnel};
+use crate::security::{Distance, Party, Policy, TCP};
 
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
+/// TCP's first retransmission timeout.
+const RULE_REPLACEMENT: Duration = Duration::from_secs(1);
+
+/// What a listening socket or an alias serves.
+#[derive(Clone)]
+pub(super) struct Served {
+    /// Read again for each request.
+    pub(super) hosts: Arc<ArcSwap<VirtualHosts>>,
+    /// Cancelled when its last listener, or the alias, is deleted.
+    pub(super) closed: CancellationToken,
+}
 
 pub(super) struct Connection {
     pub(super) shared: Arc<Shared>,
-    /// Read again for each request.
-    pub(super) frontend: Arc<ArcSwap<Frontend>>,
-    /// Cancelled when the listener or the alias is deleted.
-    pub(super) closed: CancellationToken,
+    pub(super) served: Served,
     pub(super) peer: SocketAddrV4,
     pub(super) local: SocketAddrV4,
+    /// The token of a listener that lets the client in.
+    pub(super) admitted_by: u64,
+    pub(super) tls: Option<Session>,
     /// The client of an alias.
-    pub(super) party: Option<Party>,
+    party: Option<Party>,
     /// Counts it against the limit of connections.
     pub(super) seat: Arc<OwnedSemaphorePermit>,
 }
 
-impl Connection {
-    /// Each kind runs as a task of its own size, which is most of an idle connection's memory.
-    pub(super) fn spawn(self, stream: TcpStream) {
-        let (_, frontend) = (stream.set_nodelay(true), self.frontend.load());
-        let Some(acceptor) = frontend.tls.clone() else {
-            return self.spawn_plain(stream);
-        };
-        tokio::spawn(async move {
-            if let Ok(Ok(stream)) = timeout(HANDSHAKE_LIMIT, acceptor.accept(stream)).await {
-                self.spawn_plain(Box::new(stream));
-            }
-        });
+/// Takes a connection to `listener`, or else to an alias. `None` if the client is not let in, or wants no alias that it can see.
+pub(super) async fn open(
+    shared: Arc<Shared>,
+    listener: Option<Served>,
+    stream: TcpStream,
+    peer: SocketAddrV4,
+    seat: OwnedSemaphorePermit,
+) -> Option<()> {
+    let (_, socket, client) = (stream.set_nodelay(true), SockRef::from(&stream), *peer.ip());
+    let party = listener
+        .is_none()
+        .then(|| shared.policy.read().party(client));
+    let local = if listener.is_some() {
+        socket.local_addr()
+    } else {
+        socket.original_dst_v4()
+    };
+    let local = local.ok()?.as_socket_ipv4()?;
+    let served = listener.or_else(|| shared.names.read().alias(client.into(), local).cloned())?;
+    let admitted_by = admit(&shared, |policy| {
+        Some(served.hosts.load().admitting(policy, client, TCP)?.token)
+    })
+    .await?;
+    let hosts = served.hosts.load_full();
+    let (stream, tls) = match hosts.first().tls {
+        None => (Stream::Plain(stream), None),
+        Some(_) => Box::pin(timeout(
+            HANDSHAKE_LIMIT,
+            handshake(&hosts, stream, || shared.policy.read().distance(client)),
+        ))
+        .await
+        .ok()??,
+    };
+    let connection = Connection {
+        shared,
+        served,
+        peer,
+        local: hosts.stable_address.unwrap_or(local),
+        admitted_by,
+        tls,
+        party,
+        seat: Arc::new(seat),
+    };
+    // Each kind runs as a task of its own size, which is most of an idle connection's memory.
+    if hosts.first().is_http {
+        tokio::spawn(http::serve(connection, stream));
+    } else {
+        tokio::spawn(connection.relay(Arc::clone(hosts.first()), stream));
     }
+    Some(())
+}
 
-    fn spawn_plain(self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
-        if self.frontend.load().is_http {
-            tokio::spawn(http::serve(self, stream));
-        } else {
-            tokio::spawn(self.relay(stream));
+/// Terraform replaces a rule by removing it and then adding the new one. AWS drops a SYN in between, and the client's next one gets through.
+/// Here the connection exists already, so it waits as long and is checked again.
+pub(super) async fn admit<T>(shared: &Shared, check: impl Fn(&Policy) -> Option<T>) -> Option<T> {
+    {
+        let policy = shared.policy.read();
+        let admitted = check(&policy);
+        if admitted.is_some() || policy.rule_removed_at?.elapsed() >= RULE_REPLACEMENT {
+            return admitted;
         }
     }
+    Box::pin(sleep(RULE_REPLACEMENT)).await;
+    check(&shared.policy.read())
+}
 
+async fn handshake(
+    hosts: &VirtualHosts,
+    stream: TcpStream,
+    distance: impl FnOnce() -> Distance,
+) -> Option<(Stream, Option<Session>)> {
+    let start = LazyConfigAcceptor::new(Default::default(), stream)
+        .await
+        .ok()?;
+    let named = start
+        .client_hello()
+        .server_name()
+        .and_then(|name| hosts.named(name, distance));
+    let stream = start
+        .into_stream(named.unwrap_or(hosts.first()).tls.clone()?)
+        .await
+        .ok()?;
+    let session = Session::of(stream.get_ref().1, named.map(|one| one.token));
+    Some((Stream::Tls(Box::new(stream.into())), Some(session)))
+}
+
+impl Connection {
     pub(super) fn origin<'a>(&'a self, frontend: &'a Frontend) -> Origin<'a> {
         Origin {
             party: frontend
@@ -68,8 +147,8 @@ impl Connection {
         }
     }
 
-    async fn relay(self, stream: impl AsyncRead + AsyncWrite + Unpin) {
-        let (frontend, began) = (self.frontend.load_full(), Instant::now());
+    async fn relay(self, frontend: Arc<Frontend>, stream: Stream) {
+        let began = Instant::now();
         let group = frontend
             .forward()
             .and_then(|forward| forward.choose_for((*self.peer.ip()).into()));
@@ -78,8 +157,11 @@ impl Connection {
             None => None,
         };
         let target = connected.as_ref().map(|(lease, _)| lease.address);
-        if let Some((lease, upstream)) = connected {
-            tunnel(stream, upstream, frontend.idle_limit, &lease).await;
+        match connected {
+            Some((lease, upstream)) => {
+                tunnel::run(stream, upstream, frontend.idle_limit, &lease).await;
+            }
+            None => stream.reset(),
         }
         if frontend
             .ingress
@@ -90,7 +172,7 @@ impl Connection {
         }
     }
 
-    async fn connect(&self, frontend: &Frontend, group: &Group) -> Option<(Lease, dial::Stream)> {
+    async fn connect(&self, frontend: &Frontend, group: &Group) -> Option<(Lease, Stream)> {
         let (settings, mut tried) = (group.settings.load_full(), Vec::new());
         while tried.len() < ATTEMPTS_MAX {
             let lease = group.pick(&settings, affinity(&settings, self.peer), &tried)?;
@@ -98,7 +180,7 @@ impl Connection {
                 &self.shared,
                 lease.address,
                 &self.origin(frontend),
-                Options::of(&settings),
+                Options::of(&settings).hurried_if(group.has_other(&lease, &tried)),
             ))
             .await
             {
@@ -122,20 +204,5 @@ pub(super) fn affinity(settings: &Settings, client: SocketAddrV4) -> Affinity {
         Affinity::Client((*client.ip()).into())
     } else {
         Affinity::None
-    }
-}
-
-/// Copies both ways until both have closed, nothing moves for `idle_limit`, or the target's deregistration delay is over.
-pub(super) async fn tunnel(
-    client: impl AsyncRead + AsyncWrite + Unpin,
-    mut target: impl AsyncRead + AsyncWrite + Unpin,
-    idle_limit: Duration,
-    lease: &Lease,
-) {
-    let (mut client, activity) = Watched::new(client, false);
-    tokio::select! {
-        _ = copy_bidirectional(&mut client, &mut target) => {}
-        () = activity.idle(|| idle_limit) => {}
-        () = lease.expired.cancelled() => {}
     }
 }

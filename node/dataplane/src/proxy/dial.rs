@@ -5,24 +5,24 @@ use std::net::{SocketAddr, SocketAddrV4};
 use std::time::Duration;
 
 use rustls::pki_types::ServerName;
-use socket2::{Domain, Socket, Type};
+use socket2::{Domain, SockRef, Socket, Type};
 use tokio::io::AsyncWriteExt;
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::TcpSocket;
 use tokio::time::timeout;
-use tokio_util::either::Either;
 
 use super::group::Settings;
+use super::stream::Stream;
 use super::{PROXY_MARK, Shared, tls};
 use crate::security::{Party, TCP, UDP};
 
-/// Allows for one lost SYN.
-const CONNECT_LIMIT: Duration = Duration::from_millis(2500);
+/// ALB's, once for the connection and once for the TLS handshake.
+const CONNECT_LIMIT: Duration = Duration::from_secs(10);
+/// For the connection while another target can be tried. It allows for one lost SYN.
+const HURRIED_LIMIT: Duration = Duration::from_millis(2500);
 /// How long a machine may leave data unacknowledged before it counts as dead.
 const ACKNOWLEDGEMENT_LIMIT: Duration = Duration::from_secs(3);
 /// How many targets one request or connection tries. A machine that died may have had several.
 pub(super) const ATTEMPTS_MAX: usize = 16;
-
-pub(super) type Stream = Either<TcpStream, Box<tokio_rustls::client::TlsStream<TcpStream>>>;
 
 /// On whose behalf a connection is opened.
 pub(super) struct Origin<'a> {
@@ -39,6 +39,8 @@ pub(super) struct Options {
     pub(super) sends_proxy_header: bool,
     /// The kernel's limit also ends a connection whose target is alive but does not read, so it suits only requests that fit a window.
     pub(super) detects_dead_machine: bool,
+    pub(super) connect_limit: Duration,
+    pub(super) handshake_limit: Duration,
 }
 
 impl Options {
@@ -48,6 +50,19 @@ impl Options {
             is_http2: settings.is_http2,
             sends_proxy_header: settings.sends_proxy_header,
             detects_dead_machine: false,
+            connect_limit: CONNECT_LIMIT,
+            handshake_limit: CONNECT_LIMIT,
+        }
+    }
+
+    pub(super) fn hurried_if(self, has_other_target: bool) -> Self {
+        Self {
+            connect_limit: if has_other_target {
+                HURRIED_LIMIT
+            } else {
+                self.connect_limit
+            },
+            ..self
         }
     }
 }
@@ -100,28 +115,29 @@ pub(super) async fn connect(
 ) -> io::Result<Stream> {
     let socket = socket(shared, target, origin, Type::STREAM)?;
     socket.set_tcp_nodelay(true)?;
-    socket.set_tcp_user_timeout(how.detects_dead_machine.then_some(ACKNOWLEDGEMENT_LIMIT))?;
-    let connected = async {
-        let mut stream = TcpSocket::from_std_stream(socket.into())
-            .connect(SocketAddr::V4(target))
+    let connecting = TcpSocket::from_std_stream(socket.into()).connect(SocketAddr::V4(target));
+    let mut stream = timeout(how.connect_limit, connecting).await??;
+    if how.detects_dead_machine {
+        SockRef::from(&stream).set_tcp_user_timeout(Some(ACKNOWLEDGEMENT_LIMIT))?;
+    }
+    if how.sends_proxy_header {
+        stream
+            .write_all(&proxy_header(origin.client, Type::STREAM))
             .await?;
-        if how.sends_proxy_header {
-            stream
-                .write_all(&proxy_header(origin.client, Type::STREAM))
-                .await?;
-        }
-        if !how.is_tls {
-            return Ok(Either::Left(stream));
-        }
-        Ok(Either::Right(Box::new(
-            tls::connector(how.is_http2)
-                .connect(ServerName::from(*target.ip()), stream)
-                .await?,
-        )))
-    };
-    timeout(CONNECT_LIMIT, connected)
+    }
+    if !how.is_tls {
+        return Ok(Stream::Plain(stream));
+    }
+    let handshake = tls::connector(how.is_http2).connect(ServerName::from(*target.ip()), stream);
+    let result = timeout(how.handshake_limit, handshake)
         .await
-        .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the connection timed out"))?
+        .unwrap_or_else(|elapsed| Err(elapsed.into()));
+    let stream = result.map_err(|error| {
+        io::Error::other(format!(
+            "TLS 1.2 or 1.3 with ECDHE and an AEAD cipher is needed: {error}"
+        ))
+    })?;
+    Ok(Stream::Tls(Box::new(stream.into())))
 }
 
 /// Version 2 of the PROXY protocol. Without a client it is the LOCAL command.

@@ -1,61 +1,46 @@
-//! Sends one request to a target and streams its response back.
+//! Sends one request to a target group and streams its response back.
 
-use std::io::ErrorKind;
+use std::future::pending;
 use std::net::SocketAddrV4;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use http::header::TRANSFER_ENCODING;
 use http::request::Parts;
-use http::{HeaderValue, Request, Response, StatusCode, Version};
-use http_body::{Body, Frame, SizeHint};
+use http::{HeaderValue, Response, StatusCode, Version};
+use http_body::{Body, SizeHint};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use socket2::Type;
+use jiff::Timestamp;
+use tokio::io::copy_bidirectional;
 use tokio::time::{Instant, sleep};
 
-use super::connection::tunnel;
-use super::dial::{self, ATTEMPTS_MAX, Options};
-use super::frontend::{Action, Forward, Frontend};
-use super::group::{Affinity, Group, Lease, Settings, Stickiness};
+use super::attempts::{Attempts, Exchange, can_be_declined};
+use super::body::{BodyError, Payload, Polled, Upload};
+use super::cookies::{GroupCookie, TargetCookie};
+use super::dial::Options;
+use super::frontend::{Forward, Frontend};
+use super::group::{Affinity, Lease, Settings};
 use super::headers;
-use super::http::{Client, own, route};
-use super::pool::{Payload, Sender};
+use super::http::{Client, own};
+use super::watched::Activity;
 
-const TARGET_COOKIE: &str = "AWSALB";
-const GROUP_COOKIE: &str = "AWSALBTG";
 /// A request body of this size fits any receive window.
 const SMALL_BODY_BYTES: u64 = 16 << 10;
-/// A request that crashes its targets is sent to no more than this many.
-const SENDS_MAX: usize = 3;
 
-/// A target and a connection to it, for one request.
-struct Exchange {
-    lease: Lease,
-    sender: Option<Sender>,
-    detects_dead_machine: bool,
-    has_request_body: bool,
-}
+/// An HTTP/2 stream's activity, and its idle timeout. An HTTP/1 request has those of its connection.
+type StreamTimer = Option<(Arc<Activity>, Duration)>;
 
-impl Exchange {
-    /// Keeps the connection for the next request.
-    fn finish(&mut self) {
-        let (Some(mut sender), detects) = (self.sender.take(), self.detects_dead_machine) else {
-            return;
-        };
-        if !self.has_request_body {
-            return self.lease.pool.put(sender, detects, Instant::now());
-        }
-        // The target may have answered before the client has sent everything.
-        let backend = Arc::clone(&self.lease);
-        tokio::spawn(async move {
-            if sender.is_ready().await {
-                backend.pool.put(sender, detects, Instant::now());
-            }
-        });
+async fn idle(timer: &StreamTimer) {
+    match timer {
+        Some((activity, limit)) => Box::pin(activity.idle_for(*limit)).await,
+        None => pending().await,
     }
 }
 
@@ -63,6 +48,9 @@ impl Exchange {
 pub(super) struct Reply {
     body: Payload,
     exchange: Option<Exchange>,
+    timer: StreamTimer,
+    /// The idle timeout and the end of the target's drain, once the body has had to wait.
+    deadline: Option<BoxFuture<'static, ()>>,
 }
 
 impl From<Payload> for Reply {
@@ -70,6 +58,8 @@ impl From<Payload> for Reply {
         Self {
             body,
             exchange: None,
+            timer: None,
+            deadline: None,
         }
     }
 }
@@ -79,6 +69,19 @@ impl Reply {
         self.exchange
             .as_ref()
             .map(|exchange| exchange.lease.address)
+    }
+
+    fn poll_deadline(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(exchange) = &self.exchange else {
+            return Poll::Pending;
+        };
+        let deadline = self.deadline.get_or_insert_with(|| {
+            let (backend, timer) = (Arc::clone(&exchange.lease), self.timer.clone());
+            Box::pin(async move {
+                backend.expired.run_until_cancelled(idle(&timer)).await;
+            })
+        });
+        deadline.as_mut().poll(cx).map(|()| self.deadline = None)
     }
 }
 
@@ -92,13 +95,15 @@ impl Drop for Reply {
 
 impl Body for Reply {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = BodyError;
 
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
+        let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx) else {
+            return self
+                .poll_deadline(cx)
+                .map(|()| Some(Err("the response timed out".into())));
+        };
+        self.timer.iter().for_each(|(activity, _)| activity.touch());
         if frame.is_none() {
             self.body = Payload::default();
         }
@@ -114,69 +119,133 @@ impl Body for Reply {
     }
 }
 
-/// The first target of a request.
-struct Choice<'a> {
-    group: &'a Group,
-    settings: Arc<Settings>,
-    lease: Lease,
+pub(super) struct Received {
+    pub(super) head: Parts,
+    pub(super) body: Incoming,
+    pub(super) began: Instant,
+    pub(super) now: Timestamp,
 }
 
-impl<'a> Choice<'a> {
-    fn of(action: &'a Forward, head: &Parts) -> Option<Self> {
-        let cookie = |name| headers::cookie(&head.headers, name);
-        let group = action.choose(action.stickiness_s.and_then(|_| cookie(GROUP_COOKIE)))?;
-        let settings = group.settings.load_full();
-        let affinity = match settings.stickiness {
-            Stickiness::Cookie(..) => cookie(TARGET_COOKIE).map_or(Affinity::None, Affinity::Token),
-            Stickiness::None | Stickiness::SourceAddress => Affinity::None,
-        };
-        let lease = group.pick(&settings, affinity, &[])?;
-        Some(Self {
-            group,
-            settings,
-            lease,
-        })
-    }
-}
-
+/// Gives the request back if the action has no target for it.
 pub(super) async fn forward(
     client: &Client,
     frontend: &Frontend,
     action: &Forward,
-    (mut head, body): (Parts, Incoming),
-    began: Instant,
-) -> Response<Reply> {
-    let newest;
-    let chosen = match Choice::of(action, &head) {
-        // The group may have lost its traffic and its targets since the request was routed.
-        None => {
-            newest = client.connection.frontend.load_full();
-            match route(&newest, &head, client) {
-                Some(Action::Forward(action)) if !std::ptr::eq(frontend, &raw const *newest) => {
-                    Choice::of(action, &head)
-                }
-                _ => None,
-            }
-        }
-        chosen => chosen,
+    request: Received,
+) -> Result<Response<Reply>, Received> {
+    let Some((group, group_cookie)) =
+        GroupCookie::choose(action, &request.head.headers, request.now)
+    else {
+        return Err(request);
     };
-    let Some(Choice {
+    let settings = &*group.settings.load_full();
+    let target_cookie = TargetCookie::read(
+        &settings.stickiness,
+        group.token,
+        &request.head.headers,
+        request.now,
+    );
+    let Some(lease) = group.pick(
+        settings,
+        target_cookie
+            .as_ref()
+            .map_or(Affinity::None, TargetCookie::affinity),
+        &[],
+    ) else {
+        return Err(request);
+    };
+    let Received {
+        mut head,
+        body,
+        began,
+        ..
+    } = request;
+    let activity = (head.version == Version::HTTP_2).then(|| Activity::of_stream(&client.activity));
+    let (upgrade, how) = prepare(client, frontend, settings, &mut head, &body);
+    let (upload, body) = (!body.is_end_stream())
+        .then(|| Upload::new(body, can_be_declined(frontend, settings), activity.clone()))
+        .unzip();
+    let (timer, upload) = (
+        activity.map(|activity| (activity, frontend.idle_limit)),
+        upload.as_ref(),
+    );
+    let mut attempts = Attempts {
+        connection: &client.connection,
+        frontend,
         group,
         settings,
+        how,
+        upload,
         lease,
-    }) = chosen
-    else {
-        return own(frontend, StatusCode::SERVICE_UNAVAILABLE);
+        tried: Vec::new(),
     };
-    let upgrade = std::mem::take(&mut head.extensions)
+    let answered = tokio::select! {
+        biased;
+        answered = attempts.send(head, body.unwrap_or_default()) => Some(answered),
+        () = client.timed_out.notified() => None,
+        () = idle(&timer) => None,
+        () = request_timeout(upload, frontend.request_limit), if !frontend.request_limit.is_zero() => None,
+    };
+    let (mut response, exchange) = match answered {
+        Some(Ok((response, sender))) => (response, attempts.into_exchange(sender)),
+        Some(Err(status)) => return Ok(own(frontend, status)),
+        // An HTTP/2 target may be meant to answer while the request is open.
+        None if !settings.is_http2 && upload.is_some_and(|it| it.is_waiting_for_client()) => {
+            return Ok(own(frontend, StatusCode::REQUEST_TIMEOUT));
+        }
+        None => {
+            attempts.record(true);
+            return Ok(own(frontend, StatusCode::GATEWAY_TIMEOUT));
+        }
+    };
+    let took = began.elapsed();
+    group.metrics.count_response(response.status(), took);
+    if let Some(tally) = &frontend.tally {
+        tally.count(&group.name, response.status().as_u16(), took);
+    }
+    *response.version_mut() = Version::HTTP_11;
+    let headers = response.headers_mut();
+    headers::remove_hop_by_hop(headers);
+    target_cookie
+        .inspect(|cookie| cookie.write(headers, exchange.lease.token, frontend.tls.is_some()));
+    group_cookie.inspect(|cookie| cookie.write(headers, group.token));
+    Ok(match (response.status(), upgrade) {
+        (StatusCode::SWITCHING_PROTOCOLS, Some(upgrade)) => switch(
+            client,
+            frontend.idle_limit,
+            upgrade,
+            response,
+            exchange.lease,
+        ),
+        (StatusCode::SWITCHING_PROTOCOLS, None) => own(frontend, StatusCode::BAD_GATEWAY),
+        _ => response.map(|body| Reply {
+            body: Payload::Streamed(body),
+            exchange: Some(exchange),
+            timer,
+            deadline: None,
+        }),
+    })
+}
+
+/// Turns the head into the target's. Returns the client's side of a WebSocket, and the kind of connection that the request needs.
+fn prepare(
+    client: &Client,
+    frontend: &Frontend,
+    settings: &Settings,
+    head: &mut Parts,
+    body: &Incoming,
+) -> (Option<OnUpgrade>, Options) {
+    let upgrade = head
+        .extensions
         .remove::<OnUpgrade>()
         .filter(|_| !settings.is_http2 && headers::is_websocket(&head.headers));
     headers::prepare(
-        &mut head,
+        head,
         frontend,
         (&client.address, client.connection.peer.port()),
+        client.connection.tls,
     );
-    headers::translate(&mut head, settings.is_http2, settings.is_tls);
+    headers::translate(head, settings.is_http2, settings.is_tls);
     if upgrade.is_some() {
         headers::set_websocket(&mut head.headers);
     }
@@ -190,221 +259,48 @@ pub(super) async fn forward(
             .size_hint()
             .upper()
             .is_some_and(|bytes| bytes <= SMALL_BODY_BYTES);
-    let how = Options {
-        detects_dead_machine: is_small || settings.is_http2,
-        ..Options::of(&settings)
-    };
-    let request = Request::from_parts(
-        head,
-        if body.is_end_stream() {
-            Payload::default()
-        } else {
-            Payload::Streamed(body)
+    (
+        upgrade,
+        Options {
+            detects_dead_machine: is_small || settings.is_http2,
+            ..Options::of(settings)
         },
-    );
-    let attempts = Attempts {
-        client,
-        frontend,
-        group,
-        settings: &settings,
-        how,
-    };
-    let answered = tokio::select! {
-        biased;
-        answered = attempts.send(request, lease) => answered,
-        () = client.timed_out.notified() => Err(StatusCode::GATEWAY_TIMEOUT),
-        () = async { Box::pin(sleep(frontend.request_limit)).await }, if !frontend.request_limit.is_zero() => Err(StatusCode::GATEWAY_TIMEOUT),
-    };
-    let (mut response, exchange) = match answered {
-        Ok(answered) => answered,
-        Err(status) => return own(frontend, status),
-    };
-    let took = began.elapsed();
-    group.metrics.count_response(response.status(), took);
-    if let Some(tally) = &frontend.tally {
-        tally.count(&group.name, response.status().as_u16(), took);
+    )
+}
+
+/// As in ECS, it runs from the end of the request, so that a long upload is not cut.
+async fn request_timeout(upload: Option<&Arc<Upload>>, limit: Duration) {
+    if let Some(upload) = upload {
+        upload.ended.notified().await;
     }
-    *response.version_mut() = Version::HTTP_11;
-    let headers = response.headers_mut();
-    headers::remove_hop_by_hop(headers);
-    if let Some(seconds) = action.stickiness_s {
-        headers::set_cookie(headers, GROUP_COOKIE, group.token, seconds);
-    }
-    if let Stickiness::Cookie(seconds, of_application) = &settings.stickiness
-        && of_application
-            .as_ref()
-            .is_none_or(|name| headers::sets_cookie(headers, name))
-    {
-        headers::set_cookie(headers, TARGET_COOKIE, exchange.lease.token, *seconds);
-    }
-    match (response.status(), upgrade) {
-        (StatusCode::SWITCHING_PROTOCOLS, Some(upgrade)) => {
-            switch(client, frontend, upgrade, response, exchange.lease)
-        }
-        (StatusCode::SWITCHING_PROTOCOLS, None) => own(frontend, StatusCode::BAD_GATEWAY),
-        _ => response.map(|body| Reply {
-            body: Payload::Streamed(body),
-            exchange: Some(exchange),
-        }),
-    }
+    Box::pin(sleep(limit)).await;
 }
 
 /// Joins the two connections once the client has the response.
 fn switch(
     client: &Client,
-    frontend: &Frontend,
+    idle_limit: Duration,
     downstream: OnUpgrade,
     mut response: Response<Incoming>,
     lease: Lease,
 ) -> Response<Reply> {
-    let (upstream, idle_limit, seat) = (
+    let (upstream, activity, seat) = (
         hyper::upgrade::on(&mut response),
-        frontend.idle_limit,
+        Arc::clone(&client.activity),
         Arc::clone(&client.connection.seat),
     );
+    activity.is_upgraded.store(true, Ordering::Relaxed);
     tokio::spawn(async move {
         if let (Ok(downstream), Ok(upstream)) = tokio::join!(downstream, upstream) {
-            tunnel(
-                TokioIo::new(downstream),
-                TokioIo::new(upstream),
-                idle_limit,
-                &lease,
-            )
-            .await;
+            let (mut downstream, mut upstream) = (TokioIo::new(downstream), TokioIo::new(upstream));
+            tokio::select! {
+                _ = copy_bidirectional(&mut downstream, &mut upstream) => {}
+                () = activity.idle_for(idle_limit) => {}
+                () = lease.expired.cancelled() => {}
+            }
         }
-        drop(seat);
+        drop((seat, lease));
     });
     headers::set_websocket(response.headers_mut());
     response.map(|_| Reply::from(Payload::default()))
-}
-
-struct Attempts<'a> {
-    client: &'a Client,
-    frontend: &'a Frontend,
-    group: &'a Group,
-    settings: &'a Settings,
-    how: Options,
-}
-
-impl Attempts<'_> {
-    /// Tries another target if nothing was sent, or if the request is safe, has no body and got no response.
-    async fn send(
-        &self,
-        mut request: Request<Payload>,
-        first: Lease,
-    ) -> Result<(Response<Incoming>, Exchange), StatusCode> {
-        let (has_request_body, mut tried, mut status) = (
-            !request.body().is_end_stream(),
-            Vec::new(),
-            StatusCode::SERVICE_UNAVAILABLE,
-        );
-        let (mut first, mut sends) = (Some(first), 0);
-        for _ in 0..ATTEMPTS_MAX {
-            let next = || self.group.pick(self.settings, Affinity::None, &tried);
-            let lease = first.take().or_else(next).ok_or(status)?;
-            let (mut sender, is_reused) = match self.connection_to(&lease).await {
-                Ok(connected) => connected,
-                Err(failure) => {
-                    self.group.metrics.errors.increment(1);
-                    tried.push(lease.token);
-                    status = failure;
-                    continue;
-                }
-            };
-            let spare = (!has_request_body && request.method().is_safe()).then(|| {
-                (
-                    request.method().clone(),
-                    request.uri().clone(),
-                    request.version(),
-                    request.headers().clone(),
-                )
-            });
-            let mut error = match sender.send(request).await {
-                Ok(response) => {
-                    return Ok((
-                        response,
-                        Exchange {
-                            lease,
-                            sender: Some(sender),
-                            detects_dead_machine: self.how.detects_dead_machine,
-                            has_request_body,
-                        },
-                    ));
-                }
-                Err(error) => error,
-            };
-            self.group.metrics.errors.increment(1);
-            status = StatusCode::BAD_GATEWAY;
-            let cause = std::error::Error::source(error.error())
-                .and_then(|cause| cause.downcast_ref::<std::io::Error>());
-            if cause.is_some_and(|cause| {
-                matches!(
-                    cause.kind(),
-                    ErrorKind::TimedOut
-                        | ErrorKind::HostUnreachable
-                        | ErrorKind::NetworkUnreachable
-                )
-            }) {
-                lease.eject(ErrorKind::TimedOut);
-            }
-            // A connection that the target closed while it was idle says nothing against the target.
-            if is_reused {
-                lease.pool.clear();
-            } else {
-                tried.push(lease.token);
-            }
-            sends += usize::from(!is_reused);
-            let again = spare
-                .filter(|_| sends < SENDS_MAX && !error.error().is_parse())
-                .map(|(method, uri, version, headers)| {
-                    let mut again = Request::new(Payload::default());
-                    (
-                        *again.method_mut(),
-                        *again.uri_mut(),
-                        *again.version_mut(),
-                        *again.headers_mut(),
-                    ) = (method, uri, version, headers);
-                    again
-                });
-            request = error.take_message().or(again).ok_or(status)?;
-        }
-        Err(status)
-    }
-
-    /// A connection, and whether it has been used before.
-    async fn connection_to(&self, lease: &Lease) -> Result<(Sender, bool), StatusCode> {
-        let (shared, origin) = (
-            &self.client.connection.shared,
-            self.client.connection.origin(self.frontend),
-        );
-        // Service Connect's clients share connections, and differ in their security groups.
-        if self.frontend.ingress.is_none() {
-            dial::check_groups(shared, lease.address, &origin, Type::STREAM)
-                .map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
-        }
-        while let Some(mut sender) = lease.pool.take(self.how.detects_dead_machine) {
-            if sender.is_ready().await {
-                return Ok((sender, true));
-            }
-        }
-        let opened = Box::pin(async {
-            let stream = dial::connect(shared, lease.address, &origin, self.how)
-                .await
-                .map_err(|error| error.kind())?;
-            Sender::handshake(stream, self.how.is_http2)
-                .await
-                .map_err(|_| ErrorKind::Other)
-        });
-        let sender = opened.await.map_err(|kind| {
-            lease.eject(kind);
-            if kind == ErrorKind::TimedOut {
-                StatusCode::GATEWAY_TIMEOUT
-            } else {
-                StatusCode::BAD_GATEWAY
-            }
-        })?;
-        self.group.metrics.connections.increment(1);
-        lease.pool.share(&sender);
-        Ok((sender, false))
-    }
 }

@@ -7,17 +7,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderValue, StatusCode};
+use http::{HeaderName, HeaderValue, StatusCode};
 use quorate_proto::agent as wire;
 use quorate_resources::elbv2::{self, ActionKind, Scheme};
-use tokio_rustls::TlsAcceptor;
+use rustls::ServerConfig;
 
 use super::group::{Group, evenly, hash};
 use super::records::{Balancer, Listener, Records, Redirect};
 use super::rules::{Condition, Router};
 use super::targets::Targets;
-use super::tls::{self, HTTP1, HTTP2};
-use crate::security::{Party, Policy};
+use super::tls::{self, Certificate, HTTP1, HTTP2};
+use crate::security::{Distance, Party, Policy};
 use crate::traffic::{Tallies, Tally};
 
 pub(super) enum Action {
@@ -28,8 +28,7 @@ pub(super) enum Action {
 
 #[derive(Default)]
 pub(super) struct Forward {
-    /// Without those of weight 0.
-    groups: Vec<(Arc<Group>, u32)>,
+    pub(super) groups: Vec<(Arc<Group>, u32)>,
     /// How many seconds a client stays with a group.
     pub(super) stickiness_s: Option<u32>,
     turn: AtomicU64,
@@ -38,28 +37,24 @@ pub(super) struct Forward {
 impl Forward {
     fn new(groups: impl Iterator<Item = (Arc<Group>, u32)>, stickiness_s: Option<u32>) -> Self {
         Self {
-            groups: groups.filter(|(_, weight)| *weight > 0).collect(),
+            groups: groups.collect(),
             stickiness_s,
             turn: 0.into(),
         }
     }
 
-    /// The group with the token, or else one by weight.
-    pub(super) fn choose(&self, token: Option<u64>) -> Option<&Arc<Group>> {
-        match self
-            .groups
-            .iter()
-            .find(|(group, _)| self.groups.len() == 1 || Some(group.token) == token)
-        {
-            Some((group, _)) => Some(group),
-            None => self.at(evenly(self.turn.fetch_add(1, Ordering::Relaxed))),
+    /// A group by weight.
+    pub(super) fn choose(&self) -> Option<&Arc<Group>> {
+        match &self.groups[..] {
+            [(only, 1..)] => Some(only),
+            _ => self.at(evenly(self.turn.fetch_add(1, Ordering::Relaxed))),
         }
     }
 
     /// For a protocol without cookies.
     pub(super) fn choose_for(&self, client: IpAddr) -> Option<&Arc<Group>> {
         self.stickiness_s.map_or_else(
-            || self.choose(None),
+            || self.choose(),
             |_| self.at(evenly(hash(&client.to_string()))),
         )
     }
@@ -90,19 +85,27 @@ pub(super) struct Ingress {
     pub(super) drops_invalid_headers: bool,
     pub(super) logs: bool,
     pub(super) port: HeaderValue,
-    /// The thumbprint of the ACME account, by the names that it orders certificates for.
-    pub(super) challenges: Arc<BTreeMap<String, String>>,
+    /// Set on every response.
+    pub(super) response_headers: Vec<(HeaderName, HeaderValue)>,
+    /// The names of the request headers for the TLS version and the cipher suite, if they are enabled.
+    pub(super) tls_headers: Option<[HeaderName; 2]>,
+    /// The certificates with an ACME order in progress.
+    pub(super) challenges: Arc<[Certificate]>,
 }
 
 pub(super) struct Frontend {
     /// Of the balancer or the alias.
     pub(super) name: String,
+    /// Of the balancer, and its hash. Empty and 0 for an alias.
+    pub(super) arn: String,
+    pub(super) token: u64,
     /// Absent for Service Connect.
     pub(super) tally: Option<Arc<Tally>>,
     pub(super) port: u16,
     pub(super) is_http: bool,
     pub(super) has_http2: bool,
-    pub(super) tls: Option<TlsAcceptor>,
+    pub(super) tls: Option<Arc<ServerConfig>>,
+    pub(super) is_tls13_only: bool,
     /// Zero is none, for all three.
     pub(super) idle_limit: Duration,
     pub(super) request_limit: Duration,
@@ -118,7 +121,7 @@ pub(super) struct Compiler<'a> {
     pub(super) targets: &'a mut Targets,
     /// Where this instance's connections to targets come from.
     pub(super) source: Ipv4Addr,
-    pub(super) challenges: Arc<BTreeMap<String, String>>,
+    pub(super) challenges: Arc<[Certificate]>,
     /// A balancer of each group that a compiled listener forwards to.
     pub(super) users: BTreeMap<String, Party>,
 }
@@ -159,18 +162,11 @@ impl Compiler<'_> {
             rules.collect(),
             self.action(&listener.default_actions, &party),
         );
-        let arns = listener
-            .certificates
-            .iter()
-            .chain(&listener.more_certificates);
-        let certificates: Vec<_> = arns
-            .filter_map(|one| {
-                records
-                    .certificates
-                    .get(one.certificate_arn.rsplit('/').next()?)
-                    .cloned()
-            })
-            .collect();
+        let certificates = Vec::from_iter(records.certificates_of(listener).cloned());
+        let is_tls13_only = listener
+            .ssl_policy
+            .as_deref()
+            .is_some_and(elbv2::is_tls13_only);
         let problem = certificates.iter().find_map(|one| {
             Some(format!(
                 "the certificate {} {}",
@@ -193,17 +189,15 @@ impl Compiler<'_> {
             .or(listener.attributes.get("tcp.idle_timeout.seconds"));
         let frontend = Frontend {
             name: balancer.load_balancer_name.clone(),
+            arn: balancer.load_balancer_arn.clone(),
+            token: hash(&balancer.load_balancer_arn),
+            is_tls13_only,
             tally: Some(self.tallies.of(&balancer.load_balancer_arn)),
             port: listener.port,
             is_http,
             has_http2,
-            tls: (!listener.certificates.is_empty()).then(|| {
-                tls::acceptor(
-                    certificates,
-                    listener.ssl_policy.as_deref().unwrap_or_default(),
-                    alpn,
-                )
-            }),
+            tls: (!listener.certificates.is_empty())
+                .then(|| tls::server_config(certificates, is_tls13_only, alpn)),
             idle_limit: Duration::from_secs(idle_s.unwrap_or(60)),
             request_limit: Duration::ZERO,
             age_limit: Duration::from_secs(
@@ -224,6 +218,10 @@ impl Compiler<'_> {
                     .is_on("routing.http.drop_invalid_header_fields.enabled"),
                 logs: attributes.is_on("access_logs.s3.enabled"),
                 port: listener.port.into(),
+                response_headers: response_headers(listener),
+                tls_headers: attributes
+                    .is_on("routing.http.x_amzn_tls_version_and_cipher_suite.enabled")
+                    .then(|| tls_headers(listener)),
                 challenges: Arc::clone(&self.challenges),
             }),
         };
@@ -279,6 +277,37 @@ impl Compiler<'_> {
     }
 }
 
+fn response_headers(listener: &Listener) -> Vec<(HeaderName, HeaderValue)> {
+    let set = listener
+        .attributes
+        .0
+        .iter()
+        .filter(|(_, value)| !value.is_empty());
+    set.filter_map(|(key, value)| {
+        let name = key
+            .strip_prefix("routing.http.response.")?
+            .strip_suffix(".header_value")?;
+        Some((
+            name.replace('_', "-").parse().ok()?,
+            value.trim().parse().ok()?,
+        ))
+    })
+    .collect()
+}
+
+fn tls_headers(listener: &Listener) -> [HeaderName; 2] {
+    ["x-amzn-tls-version", "x-amzn-tls-cipher-suite"].map(|name| {
+        let key = format!(
+            "routing.http.request.{}.header_name",
+            name.replace('-', "_")
+        );
+        listener
+            .attributes
+            .get(&key)
+            .unwrap_or(HeaderName::from_static(name))
+    })
+}
+
 impl Frontend {
     pub(super) fn of_alias(alias: &wire::Alias, targets: &mut Targets) -> Self {
         // A group alone has the alias to itself, whatever its deployment's share.
@@ -290,6 +319,9 @@ impl Frontend {
         });
         Self {
             name: alias.name.clone(),
+            arn: String::new(),
+            token: 0,
+            is_tls13_only: false,
             tally: None,
             port: alias.port as u16,
             is_http: alias.protocol() != wire::alias::Protocol::Tcp,
@@ -314,11 +346,14 @@ impl Frontend {
         if !is_internal && party.groups.is_empty() {
             return true;
         }
-        let from = policy.party(client);
-        let is_shared_range = client.octets()[0] == 100 && client.octets()[1] & 0xc0 == 64;
-        let is_inside =
-            client.is_private() || is_shared_range || from.is_instance || policy.is_task(client);
-        (is_inside || !is_internal) && policy.admits(&from, party, protocol, self.port)
+        (!is_internal || policy.distance(client) != Distance::Internet)
+            && policy.admits(&policy.party(client), party, protocol, self.port)
+    }
+
+    pub(super) fn is_internal(&self) -> bool {
+        self.ingress
+            .as_ref()
+            .is_some_and(|ingress| ingress.is_internal)
     }
 
     /// The action of a listener without rules.

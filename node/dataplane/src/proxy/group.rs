@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use rand::seq::IteratorRandom as _;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -22,6 +24,11 @@ use quorate_resources::elbv2::ProtocolVersion;
 const EJECTION: Duration = Duration::from_secs(5);
 /// The same after a timeout, since each new try delays a request. A health check that passes ends either.
 const LONG_EJECTION: Duration = Duration::from_secs(60);
+/// Service Connect's outlier detection: so many failed requests in a row within the span eject a target for that span, times the number of
+/// its ejections since it last answered.
+const OUTLIER_FAILURES: u32 = 5;
+const OUTLIER_SPAN: Duration = Duration::from_secs(30);
+const OUTLIER_SPANS_MAX: u32 = 10;
 /// The deregistration delay of a Service Connect group.
 const CONNECT_DRAIN_S: u64 = 30;
 
@@ -36,7 +43,7 @@ pub(super) fn hash(text: &str) -> u64 {
 pub(super) enum Stickiness {
     #[default]
     None,
-    /// The proxy's cookie lasts this many seconds. With a name, it is set only together with that cookie of the application.
+    /// A client stays for this many seconds after its last request. With a name, only while it has that cookie of the application.
     Cookie(u32, Option<String>),
     SourceAddress,
 }
@@ -51,7 +58,15 @@ pub(super) struct Settings {
     pub(super) is_http2: bool,
     pub(super) sends_proxy_header: bool,
     pub(super) stickiness: Stickiness,
+    pub(super) ejects_outliers: bool,
+    /// What is still open at the end of the deregistration delay is cut.
+    pub(super) ends_drains: bool,
+    /// The connections to a target that turns unhealthy are reset.
+    resets_unhealthy: bool,
+    /// With a smaller number or percentage of healthy targets, all get traffic.
+    healthy_min: (usize, usize),
     is_least_outstanding: bool,
+    is_random: bool,
     slow_start: Duration,
 }
 
@@ -63,8 +78,22 @@ impl Settings {
                 .get(&format!("stickiness.{kind}.duration_seconds"))
                 .unwrap_or(0)
         };
+        let minimum = |unit: &str| {
+            attributes
+                .get(&format!(
+                    "target_group_health.unhealthy_state_routing.minimum_healthy_targets.{unit}"
+                ))
+                .unwrap_or(0)
+        };
         Self {
             balancer,
+            ejects_outliers: attributes.text("load_balancing.algorithm.anomaly_mitigation") == "on",
+            ends_drains: record.protocol.is_http()
+                || attributes.is_on("deregistration_delay.connection_termination.enabled"),
+            resets_unhealthy: attributes
+                .is_on("target_health_state.unhealthy.connection_termination.enabled"),
+            healthy_min: (minimum("count"), minimum("percentage")),
+            is_random: attributes.text("load_balancing.algorithm.type") == "weighted_random",
             is_tls: record.protocol.has_tls(),
             is_http2: record
                 .protocol_version
@@ -95,8 +124,28 @@ impl Settings {
     pub(super) fn of_alias(is_http2: bool) -> Self {
         Self {
             is_http2,
+            ejects_outliers: true,
             ..Self::default()
         }
+    }
+
+    fn fails_open(&self, backends: &[Arc<Backend>]) -> bool {
+        let (count, percentage) = self.healthy_min;
+        // Targets that are still starting do not make a group unhealthy.
+        let checked = if count > 1 || percentage > 0 {
+            backends
+                .iter()
+                .filter(|one| one.is_routable() || one.has_failed())
+                .count()
+        } else {
+            0
+        };
+        let needed = count.max((percentage * checked).div_ceil(100)).min(checked);
+        backends
+            .iter()
+            .filter(|one| one.is_routable())
+            .nth(needed.saturating_sub(1))
+            .is_none()
     }
 
     pub(super) fn drain_limit(&self) -> Duration {
@@ -119,8 +168,10 @@ pub(super) struct Backend {
     pub(super) pool: Pool,
     /// Cancelled when it leaves its group.
     pub(super) removed: CancellationToken,
-    /// Cancelled when its deregistration delay is over.
+    /// Cancelled when its deregistration delay is over, if its group ends drains.
     pub(super) expired: CancellationToken,
+    /// Notified while it is unhealthy, if its group resets such connections.
+    pub(super) failed: Notify,
     is_routable: AtomicBool,
     leases: AtomicUsize,
     times: Mutex<Times>,
@@ -130,6 +181,10 @@ pub(super) struct Backend {
 struct Times {
     healthy_since: Option<Instant>,
     ejected_until: Option<Instant>,
+    /// The failed requests in a row, and the time of the first.
+    failures: Option<(u32, Instant)>,
+    /// The ejections as an outlier in a row, and the end of the last. No health check ends it.
+    outlier: Option<(u32, Instant)>,
 }
 
 impl Backend {
@@ -142,6 +197,7 @@ impl Backend {
             pool: Pool::default(),
             removed: CancellationToken::new(),
             expired: CancellationToken::new(),
+            failed: Notify::new(),
             is_routable: is_healthy.into(),
             leases: 0.into(),
             times: Mutex::default(),
@@ -160,7 +216,7 @@ impl Backend {
             (false, true) => {
                 *self.times.lock() = Times {
                     healthy_since: Some(Instant::now()),
-                    ejected_until: None,
+                    ..Times::default()
                 }
             }
             (true, false) => self.pool.clear(),
@@ -177,6 +233,30 @@ impl Backend {
         self.pool.clear();
     }
 
+    /// Counts the result of a request for outlier detection.
+    pub(super) fn record(&self, has_failed: bool) {
+        let (mut times, now) = (self.times.lock(), Instant::now());
+        if times.outlier.is_some_and(|(_, until)| until > now) {
+            return;
+        }
+        let recent = times
+            .failures
+            .take()
+            .filter(|(_, since)| now - *since < OUTLIER_SPAN);
+        match recent.unwrap_or((0, now)) {
+            _ if !has_failed => times.outlier = None,
+            (count, since) if count + 1 < OUTLIER_FAILURES => {
+                times.failures = Some((count + 1, since));
+            }
+            _ => {
+                let spans = times
+                    .outlier
+                    .map_or(1, |(spans, _)| OUTLIER_SPANS_MAX.min(spans + 1));
+                times.outlier = Some((spans, now + OUTLIER_SPAN * spans));
+            }
+        }
+    }
+
     pub(super) fn end_ejection(&self) {
         self.times.lock().ejected_until = None;
     }
@@ -185,15 +265,20 @@ impl Backend {
         self.is_routable.load(Ordering::Relaxed)
     }
 
+    fn has_failed(&self) -> bool {
+        matches!(self.checks.lock().verdict, Some(Err(_)))
+    }
+
     /// Its requests and connections in progress.
     pub(super) fn load(&self) -> usize {
         self.leases.load(Ordering::SeqCst)
     }
 
     fn is_ejected(&self) -> bool {
-        self.times
-            .lock()
+        let times = self.times.lock();
+        times
             .ejected_until
+            .max(times.outlier.map(|(_, until)| until))
             .is_some_and(|until| until > Instant::now())
     }
 
@@ -282,7 +367,36 @@ impl Group {
         self.members.lock().backends.clone()
     }
 
-    /// A healthy target that is not among those `tried`, by their tokens.
+    /// Whether a target that is believed to work is left after `current` and those `tried`.
+    pub(super) fn has_other(&self, current: &Backend, tried: &[u64]) -> bool {
+        self.members.lock().backends.iter().any(|one| {
+            one.token != current.token
+                && !tried.contains(&one.token)
+                && one.is_routable() == current.is_routable()
+                && !one.is_ejected()
+        })
+    }
+
+    pub(super) fn has_healthy(&self) -> bool {
+        self.members
+            .lock()
+            .backends
+            .iter()
+            .any(|one| one.is_routable())
+    }
+
+    /// Ends the connections to unhealthy targets, unless the group fails open.
+    pub(super) fn reset_unhealthy(&self, backends: &[Arc<Backend>]) {
+        let settings = self.settings.load();
+        if settings.resets_unhealthy && !settings.fails_open(backends) {
+            backends
+                .iter()
+                .filter(|one| one.has_failed())
+                .for_each(|one| one.failed.notify_waiters());
+        }
+    }
+
+    /// A target that is not among those `tried`, by their tokens. It is healthy, unless too few are.
     pub(super) fn pick(
         &self,
         settings: &Settings,
@@ -297,9 +411,10 @@ impl Group {
             turn,
         } = &mut *members;
         let (first, draw) = (*next % backends.len().max(1), evenly(*turn));
-        let healthy = (first..backends.len())
-            .chain(0..first)
-            .filter(|at| backends[*at].is_routable() && !tried.contains(&backends[*at].token));
+        let fails_open = settings.fails_open(backends);
+        let healthy = (first..backends.len()).chain(0..first).filter(|at| {
+            (fails_open || backends[*at].is_routable()) && !tried.contains(&backends[*at].token)
+        });
         let reachable = healthy.clone().filter(|at| !backends[*at].is_ejected());
         let preferred = match affinity {
             Affinity::None => None,
@@ -317,6 +432,8 @@ impl Group {
                 .filter(|at| backends[*at].takes_turn(settings.slow_start, draw));
             let found = if settings.is_least_outstanding {
                 ready.min_by_key(|at| backends[*at].load())
+            } else if settings.is_random {
+                crate::random::draw(|generator| ready.choose(generator))
             } else {
                 ready.next()
             };
@@ -381,6 +498,46 @@ mod tests {
         assert_eq!(shares(&group, &settings), [0, 150, 150]);
         group.backends()[0].end_ejection();
         assert_eq!(shares(&group, &settings), [100; 3]);
+    }
+
+    #[tokio::test]
+    async fn all_targets_get_traffic_when_too_few_are_healthy() {
+        let settings = |healthy_min| Settings {
+            healthy_min,
+            ..Settings::default()
+        };
+        let with = |healthy, healthy_min| {
+            let group = group(healthy);
+            for one in group.backends().iter().filter(|one| !one.is_routable()) {
+                one.update(|checks| checks.verdict = Some(Err(Default::default())));
+            }
+            shares(&group, &settings(healthy_min))
+        };
+        assert_eq!(
+            shares(&group([true, false, false]), &settings((2, 60))),
+            [300, 0, 0],
+            "two are starting"
+        );
+        assert_eq!(with([false; 3], (1, 0)), [100; 3]);
+        assert_eq!(with([true, false, false], (1, 33)), [300, 0, 0]);
+        assert_eq!(with([true, false, false], (1, 34)), [100; 3]);
+        assert_eq!(with([true, true, false], (3, 0)), [100; 3]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn five_failures_in_a_row_eject_a_target_for_longer_each_time() {
+        let backend = &group([true; 3]).backends()[0];
+        let after = |results: &str| {
+            results.chars().for_each(|one| backend.record(one == '-'));
+            backend.is_ejected()
+        };
+        assert_eq!([after("----+----"), after("-")], [false, true]);
+        tokio::time::advance(OUTLIER_SPAN).await;
+        assert_eq!([after(""), after("-----")], [false, true]);
+        for is_ejected in [true, false] {
+            tokio::time::advance(OUTLIER_SPAN).await;
+            assert_eq!(after(""), is_ejected);
+        }
     }
 
     #[tokio::test]

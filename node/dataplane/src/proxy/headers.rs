@@ -4,8 +4,7 @@ use std::borrow::Cow;
 use std::net::SocketAddrV4;
 
 use http::header::{
-    CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, Entry, HOST, SET_COOKIE, TE, TRANSFER_ENCODING,
-    UPGRADE,
+    CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, Entry, HOST, TE, TRANSFER_ENCODING, UPGRADE,
 };
 use http::request::Parts;
 use http::uri::{Authority, Scheme};
@@ -13,12 +12,17 @@ use http::{HeaderMap, HeaderName, HeaderValue, Uri, Version};
 
 use super::frontend::{ForwardedFor, Frontend};
 use super::records::Redirect;
+use super::tls::Session;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
+pub(super) const TRACE_ID: HeaderName = HeaderName::from_static("x-amzn-trace-id");
+/// ALB's limits: a longer trace is replaced, and more addresses in `X-Forwarded-For` are refused.
+const TRACE_MAX_BYTES: usize = 7 << 10;
+const HOPS_MAX: usize = 30;
 
 /// Leaves exactly one `Host`, the one that rules see; false if the request has none or several, or it is no host.
 pub(super) fn settle_host(head: &mut Parts, local: SocketAddrV4) -> bool {
@@ -58,6 +62,13 @@ pub(super) fn host_name(headers: &HeaderMap) -> Cow<'_, str> {
     } else {
         name.into()
     }
+}
+
+pub(super) fn host_port(headers: &HeaderMap, is_tls: bool) -> u16 {
+    let stated = headers
+        .get(HOST)
+        .and_then(|host| host.to_str().ok()?.rsplit_once(':')?.1.parse().ok());
+    stated.unwrap_or(if is_tls { 443 } else { 80 })
 }
 
 /// Removes the headers that concern one connection only.
@@ -100,7 +111,12 @@ pub(super) fn set_websocket(headers: &mut HeaderMap) {
 }
 
 /// Turns a client's head into the one for a target. `client` is its address as a header value.
-pub(super) fn prepare(head: &mut Parts, frontend: &Frontend, (client, port): (&HeaderValue, u16)) {
+pub(super) fn prepare(
+    head: &mut Parts,
+    frontend: &Frontend,
+    (client, port): (&HeaderValue, u16),
+    tls: Option<Session>,
+) {
     let headers = &mut head.headers;
     remove_hop_by_hop(headers);
     headers.remove(EXPECT);
@@ -148,6 +164,14 @@ pub(super) fn prepare(head: &mut Parts, frontend: &Frontend, (client, port): (&H
         }),
     );
     headers.insert(FORWARDED_PORT, ingress.port.clone());
+    if let Some(names) = &ingress.tls_headers {
+        let values = tls.map(|tls| {
+            [if tls.is_tls13 { "TLSv1.3" } else { "TLSv1.2" }, tls.cipher]
+                .map(HeaderValue::from_static)
+        });
+        names.iter().for_each(|name| drop(headers.remove(name)));
+        headers.extend(names.iter().cloned().zip(values.into_iter().flatten()));
+    }
 }
 
 /// Puts the host and the cookies where the target's version of HTTP has them.
@@ -187,40 +211,49 @@ fn join(headers: &mut HeaderMap, name: HeaderName, separator: &[u8]) {
     }
 }
 
-/// The token in one of the proxy's own cookies.
-pub(super) fn cookie(headers: &HeaderMap, name: &str) -> Option<u64> {
-    let mut pairs = headers
-        .get_all(COOKIE)
+/// Starts a trace, or adds this hop to the client's.
+pub(super) fn trace(headers: &mut HeaderMap, now_s: i64, random: [u8; 12]) {
+    let given = headers
+        .get(TRACE_ID)
+        .filter(|value| value.len() <= TRACE_MAX_BYTES)
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default();
+    let fields = given
+        .split(';')
+        .map(str::trim)
+        .filter(|field| field.contains('=') && !field.starts_with("Self="));
+    let mut text = Vec::with_capacity(40 + given.len());
+    text.extend(if fields.clone().any(|field| field.starts_with("Root=")) {
+        b"Self=1"
+    } else {
+        b"Root=1"
+    });
+    for number in [&(now_s as u32).to_be_bytes()[..], &random] {
+        text.push(b'-');
+        text.extend(
+            number
+                .iter()
+                .flat_map(|byte| [byte >> 4, byte & 15])
+                .map(|digit| b"0123456789abcdef"[usize::from(digit)]),
+        );
+    }
+    for field in fields {
+        text.push(b';');
+        text.extend(field.as_bytes());
+    }
+    if let Ok(value) = HeaderValue::from_maybe_shared(bytes::Bytes::from(text)) {
+        headers.insert(TRACE_ID, value);
+    }
+}
+
+/// Whether the request has passed so many proxies that it is probably in a loop.
+pub(super) fn has_too_many_hops(headers: &HeaderMap) -> bool {
+    headers
+        .get_all(FORWARDED_FOR)
         .iter()
-        .flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
-    pairs.find_map(|pair| {
-        u64::from_str_radix(
-            str::from_utf8(pair)
-                .ok()?
-                .trim()
-                .strip_prefix(name)?
-                .strip_prefix('=')?,
-            16,
-        )
-        .ok()
-    })
-}
-
-pub(super) fn set_cookie(headers: &mut HeaderMap, name: &str, token: u64, seconds: u32) {
-    headers.extend(
-        format!("{name}={token:016x}; Max-Age={seconds}; Path=/; HttpOnly")
-            .parse()
-            .map(|value| (SET_COOKIE, value)),
-    );
-}
-
-pub(super) fn sets_cookie(headers: &HeaderMap, name: &str) -> bool {
-    headers.get_all(SET_COOKIE).iter().any(|value| {
-        value
-            .as_bytes()
-            .strip_prefix(name.as_bytes())
-            .is_some_and(|rest| rest.starts_with(b"="))
-    })
+        .flat_map(|value| value.as_bytes().split(|byte| *byte == b','))
+        .count()
+        > HOPS_MAX
 }
 
 /// `None` if the result is no header value. What a placeholder inserts is not expanded again.
@@ -273,4 +306,28 @@ pub(super) fn location(
     )
     .parse()
     .ok()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn a_trace_keeps_its_root_and_fields_and_gets_this_hop() {
+        let (id, long) = (
+            "1-000000ff-1a1a1a1a1a1a1a1a1a1a1a1a",
+            format!("Root={}", "a".repeat(8000)),
+        );
+        for (given, expected) in [
+            ("", "Root=ID"),
+            ("Root=r;App=a", "Self=ID;Root=r;App=a"),
+            ("Self=s;Root=r", "Self=ID;Root=r"),
+            (&long, "Root=ID"),
+        ] {
+            let mut headers = HeaderMap::from_iter([(TRACE_ID, given.parse().unwrap())]);
+            trace(&mut headers, 255, [0x1a; 12]);
+            assert_eq!(headers[TRACE_ID], expected.replace("ID", id));
+        }
+    }
 }

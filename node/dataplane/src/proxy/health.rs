@@ -10,9 +10,10 @@ use http_body_util::BodyExt;
 use tokio::time::{Instant, timeout};
 
 use super::Shared;
+use super::body::Payload;
 use super::dial::{self, Origin};
 use super::group::{Backend, Settings};
-use super::pool::{Payload, Sender};
+use super::pool::Sender;
 use super::records::TargetGroup;
 use quorate_resources::elbv2::Protocol;
 
@@ -136,6 +137,9 @@ async fn probe(
     };
     let how = dial::Options {
         is_tls: group.health_check_protocol == Protocol::Https,
+        // The check's own timeout covers both.
+        connect_limit: Duration::MAX,
+        handshake_limit: Duration::MAX,
         ..dial::Options::of(settings)
     };
     let origin = Origin {

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use http::header::{CONNECTION, CONTENT_TYPE, LOCATION, TRANSFER_ENCODING, USER_AGENT};
@@ -12,27 +12,41 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use jiff::Timestamp;
 use percent_encoding::percent_decode_str;
+use rand::Rng as _;
 use serde_json::json;
-use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::connection::Connection;
-use super::forward::{Reply, forward};
+use super::body::Payload;
+use super::connection::{Connection, admit};
+use super::forward::{Received, Reply, forward};
 use super::frontend::{Action, Frontend};
-use super::pool::{BUFFER_BYTES, Payload};
+use super::pool::{BUFFER_BYTES, HEADER_LIST_BYTES, HEADERS_MAX, STREAM_WINDOW_BYTES};
+use super::records::Redirect;
 use super::rules::{Facts, normalized};
+use super::stream::Stream;
 use super::watched::{Activity, Watched};
 use super::{headers, telemetry};
+use crate::security::TCP;
 
 /// The first bytes of the connection preface.
 const HTTP2_START: &[u8] = b"PRI ";
+/// ALB's, and that of Service Connect's proxy.
 const STREAMS_MAX: u32 = 128;
+const ALIAS_STREAMS_MAX: u32 = 1024;
+/// So many uploads of a connection can wait for their targets before they hold up the others.
+const STALLED_UPLOADS_MAX: u32 = 16;
 /// How long after the idle timeout the connection stays open, for the 504 of a request that was waiting.
 const LAST_RESPONSE_LIMIT: Duration = Duration::from_secs(1);
+const HEAD_TIMED_OUT: &[u8] =
+    b"HTTP/1.1 408 Request Timeout\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
 const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
+/// ALB's status for too many addresses in `X-Forwarded-For`.
+const TOO_MANY_HOPS: u16 = 463;
 
 pub(super) struct Client {
     pub(super) connection: Connection,
@@ -40,32 +54,26 @@ pub(super) struct Client {
     pub(super) address: HeaderValue,
     /// Tells waiting requests of the idle timeout.
     pub(super) timed_out: Notify,
-    activity: Arc<Activity>,
+    pub(super) activity: Arc<Activity>,
+    /// The token of the last listener that let it in, whose timeouts apply.
+    listener: AtomicU64,
     is_http2: AtomicBool,
     opened_at: Instant,
 }
 
-pub(super) async fn serve(
-    connection: Connection,
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-) {
-    let (stream, activity) = Watched::new(stream, true);
+pub(super) async fn serve(connection: Connection, stream: Stream) {
     let mut stream = BufReader::with_capacity(HTTP2_START.len(), stream);
-    let (idle_limit, has_http2) = {
-        let frontend = connection.frontend.load();
-        (frontend.idle_limit, frontend.has_http2)
-    };
-    let address = connection
-        .peer
-        .ip()
-        .to_string()
-        .parse()
-        .expect("an address is a header value");
     let client = Arc::new(Client {
+        address: connection
+            .peer
+            .ip()
+            .to_string()
+            .parse()
+            .expect("an address is a header value"),
+        listener: connection.admitted_by.into(),
         connection,
-        address,
         timed_out: Notify::new(),
-        activity,
+        activity: Arc::default(),
         is_http2: false.into(),
         opened_at: Instant::now(),
     });
@@ -73,45 +81,78 @@ pub(super) async fn serve(
         start = stream.fill_buf() => start.is_ok_and(|start| start == HTTP2_START),
         _ = client.until_ending() => return,
     };
-    let (stream, served) = (TokioIo::new(stream), Arc::clone(&client));
+    client.is_http2.store(is_http2, Ordering::Relaxed);
+    let (stream, served) = (
+        TokioIo::new(Watched::new(stream, &client.activity, is_http2)),
+        Arc::clone(&client),
+    );
     let service = service_fn(move |request: Request<Incoming>| {
         let client = Arc::clone(&served);
         // Boxed, so that an idle connection does not hold the memory of a request.
-        Box::pin(async move { Ok::<_, Infallible>(respond(&client, request, has_http2).await) })
+        Box::pin(async move { Ok::<_, Infallible>(respond(&client, request).await) })
     });
     // Not hyper-util's automatic choice, with which every HTTP/1 connection is as large as one of HTTP/2.
     if is_http2 {
-        let serving = http2::Builder::new(TokioExecutor::new())
-            .max_concurrent_streams(STREAMS_MAX)
-            .max_header_list_size(BUFFER_BYTES as u32)
-            .serve_connection(stream, service);
-        tokio::spawn(drive(
-            client,
-            Box::pin(serving),
-            http2::Connection::graceful_shutdown,
-        ));
+        let is_alias = client.frontend().ingress.is_none();
+        let mut serving = Box::new(
+            http2::Builder::new(TokioExecutor::new())
+                .max_concurrent_streams(if is_alias {
+                    ALIAS_STREAMS_MAX
+                } else {
+                    STREAMS_MAX
+                })
+                .initial_stream_window_size(2 * STREAM_WINDOW_BYTES)
+                .initial_connection_window_size(2 * STREAM_WINDOW_BYTES * STALLED_UPLOADS_MAX)
+                .max_header_list_size(HEADER_LIST_BYTES)
+                .serve_connection(stream, service),
+        );
+        tokio::spawn(async move {
+            drive(
+                client,
+                Pin::new(&mut *serving),
+                http2::Connection::graceful_shutdown,
+            )
+            .await
+        });
     } else {
-        let serving = http1::Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(Some(idle_limit).filter(|limit| !limit.is_zero()))
-            .max_buf_size(BUFFER_BYTES)
-            .writev(false)
-            .serve_connection(stream, service)
-            .with_upgrades();
-        tokio::spawn(drive(
-            client,
-            Box::pin(serving),
-            http1::UpgradeableConnection::graceful_shutdown,
-        ));
+        let mut serving = Box::new(
+            http1::Builder::new()
+                .header_read_timeout(None)
+                .max_buf_size(BUFFER_BYTES)
+                .max_headers(HEADERS_MAX)
+                .preserve_header_case(true)
+                .title_case_headers(true)
+                .writev(false)
+                .serve_connection(stream, service)
+                .with_upgrades(),
+        );
+        tokio::spawn(async move {
+            if drive(
+                client,
+                Pin::new(&mut *serving),
+                http1::UpgradeableConnection::graceful_shutdown,
+            )
+            .await
+                && let Some(mut stream) = serving
+                    .into_parts()
+                    .map(|parts| Box::new(parts.io.into_inner()))
+            {
+                let _ = Box::pin(timeout(
+                    LAST_RESPONSE_LIMIT,
+                    stream.write_all(HEAD_TIMED_OUT),
+                ))
+                .await;
+            }
+        });
     }
 }
 
-/// Runs a connection until it ends, and shuts it down at its limits.
+/// Runs a connection until it ends, and shuts it down at its limits. Returns whether it timed out within a request's head.
 async fn drive<C: Future>(
     client: Arc<Client>,
-    mut serving: Pin<Box<C>>,
+    mut serving: Pin<&mut C>,
     shut_down: fn(Pin<&mut C>),
-) {
+) -> bool {
     // A task of its own, so that a request does not poll the timers.
     let watching = Arc::clone(&client);
     let mut ending = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(async move {
@@ -119,9 +160,12 @@ async fn drive<C: Future>(
     }));
     let is_idle = tokio::select! {
         biased;
-        _ = serving.as_mut() => return,
+        _ = serving.as_mut() => return false,
         is_idle = &mut ending => is_idle.unwrap_or(true),
     };
+    if is_idle && client.activity.is_in_head.load(Ordering::Relaxed) {
+        return true;
+    }
     shut_down(serving.as_mut());
     let expired = async {
         if !is_idle {
@@ -134,18 +178,73 @@ async fn drive<C: Future>(
         _ = serving => {}
         () = Box::pin(expired) => {}
     }
+    false
 }
 
 impl Client {
+    fn frontend(&self) -> Arc<Frontend> {
+        let hosts = self.connection.served.hosts.load();
+        Arc::clone(
+            hosts
+                .with_token(self.listener.load(Ordering::Relaxed))
+                .unwrap_or(hosts.first()),
+        )
+    }
+
     async fn idle(&self) {
+        let shortest = || {
+            self.connection
+                .served
+                .hosts
+                .load()
+                .frontends
+                .iter()
+                .map(|one| one.idle_limit)
+                .min()
+        };
         self.activity
-            .idle(|| self.connection.frontend.load().idle_limit)
+            .idle(|| (self.frontend().idle_limit, shortest().unwrap_or_default()))
             .await;
+    }
+
+    /// The listener that a request is meant for, unless the connection's TLS is too old for it.
+    fn listener_for(&self, head: &Parts) -> Option<Arc<Frontend>> {
+        let (hosts, tls) = (self.connection.served.hosts.load(), self.connection.tls);
+        let chosen = hosts.choose(&head.headers, tls.and_then(|tls| tls.named), || {
+            self.connection
+                .shared
+                .policy
+                .read()
+                .distance(*self.connection.peer.ip())
+        });
+        chosen
+            .filter(|one| {
+                hosts.frontends.len() == 1
+                    || !one.is_tls13_only
+                    || tls.is_some_and(|tls| tls.is_tls13)
+            })
+            .cloned()
+    }
+
+    /// On a shared port, the connection may have been let in by another balancer.
+    async fn is_admitted_by(&self, frontend: &Frontend) -> bool {
+        if self.listener.load(Ordering::Relaxed) == frontend.token {
+            return true;
+        }
+        let admitted = admit(&self.connection.shared, |policy| {
+            frontend
+                .admits(policy, *self.connection.peer.ip(), TCP)
+                .then_some(frontend.token)
+        });
+        admitted
+            .await
+            .inspect(|token| self.listener.store(*token, Ordering::Relaxed))
+            .is_some()
     }
 
     /// Returns true at the idle timeout, and false when the connection is to close after its requests.
     async fn until_ending(&self) -> bool {
-        let age_limit = self.connection.frontend.load().age_limit;
+        let age_limit = self.frontend().age_limit;
         let is_replaced = async {
             tokio::select! {
                 () = self.connection.shared.retired.cancelled() => {}
@@ -158,7 +257,7 @@ impl Client {
         };
         tokio::select! {
             () = self.idle() => true,
-            () = self.connection.closed.cancelled() => false,
+            () = self.connection.served.closed.cancelled() => false,
             () = is_replaced => false,
         }
     }
@@ -190,56 +289,67 @@ fn fixed(
     response
 }
 
-async fn respond(client: &Client, request: Request<Incoming>, has_http2: bool) -> Response<Reply> {
-    let (connection, began, (mut head, body)) =
-        (&client.connection, Instant::now(), request.into_parts());
-    let (frontend, is_http2) = (
-        connection.frontend.load_full(),
+async fn respond(client: &Client, request: Request<Incoming>) -> Response<Reply> {
+    let (connection, (mut head, body)) = (&client.connection, request.into_parts());
+    let (began, now, is_http2) = (
+        Instant::now(),
+        Timestamp::now(),
         head.version == Version::HTTP_2,
     );
-    client.is_http2.store(is_http2, Ordering::Relaxed);
+    client.activity.touch();
     let is_valid = is_well_formed(&head, &client.activity)
         && headers::settle_host(&mut head, connection.local);
-    let logged = frontend.ingress.as_ref().filter(|ingress| ingress.logs).map(|_| json!({
-        "balancer": frontend.name, "port": frontend.port, "client": connection.peer, "method": head.method.as_str(), "host": headers::host_name(&head.headers),
-        "path": head.uri.path_and_query().map(|path| path.as_str()), "userAgent": head.headers.get(USER_AGENT).map(|value| String::from_utf8_lossy(value.as_bytes())),
-    }));
-    let mut response = match route(&frontend, &head, client) {
-        _ if !is_valid => own(&frontend, StatusCode::BAD_REQUEST),
-        None => own(&frontend, StatusCode::BAD_REQUEST),
-        _ if is_http2 && !has_http2 => own(&frontend, StatusCode::HTTP_VERSION_NOT_SUPPORTED),
-        _ if let Some(answer) = challenge(&frontend, &head) => fixed(
+    let chosen = client.listener_for(&head);
+    let (is_misdirected, frontend) = (
+        chosen.is_none(),
+        chosen.unwrap_or_else(|| client.frontend()),
+    );
+    if frontend.ingress.is_some() {
+        headers::trace(
+            &mut head.headers,
+            now.as_second(),
+            crate::random::draw(|generator| generator.random()),
+        );
+    }
+    let logged = frontend
+        .ingress
+        .as_ref()
+        .filter(|ingress| ingress.logs)
+        .map(|_| log_entry(connection, &frontend, &head));
+    let mut response = if !is_valid {
+        own(&frontend, StatusCode::BAD_REQUEST)
+    } else if let Some(answer) = challenge(&frontend, &head) {
+        fixed(
             &frontend,
             StatusCode::OK,
             HeaderValue::from_static("application/octet-stream"),
             Payload::fixed(answer),
-        ),
-        Some(Action::Forward(action)) => {
-            forward(client, &frontend, action, (head, body), began).await
-        }
-        Some(Action::Fixed(status, content_type, text)) => fixed(
-            &frontend,
-            *status,
-            content_type.clone(),
-            Payload::fixed(text.clone()),
-        ),
-        Some(Action::Redirect(redirect)) => headers::location(redirect, &head, &frontend)
-            .map_or_else(
-                || own(&frontend, StatusCode::BAD_REQUEST),
-                |location| {
-                    let mut response = own(
-                        &frontend,
-                        if redirect.status_code == "HTTP_301" {
-                            StatusCode::MOVED_PERMANENTLY
-                        } else {
-                            StatusCode::FOUND
-                        },
-                    );
-                    response.headers_mut().insert(LOCATION, location);
-                    response
-                },
-            ),
+        )
+    } else if is_misdirected {
+        own(&frontend, StatusCode::MISDIRECTED_REQUEST)
+    } else if !client.is_admitted_by(&frontend).await {
+        own(&frontend, StatusCode::FORBIDDEN)
+    } else if let Some(status) = refusal(connection, &frontend, &head) {
+        own(&frontend, status)
+    } else {
+        act(
+            client,
+            Arc::clone(&frontend),
+            Received {
+                head,
+                body,
+                began,
+                now,
+            },
+        )
+        .await
     };
+    client.activity.touch();
+    if let Some(ingress) = frontend.ingress.as_ref().filter(|_| !is_misdirected) {
+        for (name, value) in &ingress.response_headers {
+            response.headers_mut().insert(name, value.clone());
+        }
+    }
     let is_last = !is_valid
         || connection.shared.is_retired.load(Ordering::Relaxed)
         || !frontend.age_limit.is_zero() && began - client.opened_at >= frontend.age_limit;
@@ -259,13 +369,95 @@ async fn respond(client: &Client, request: Request<Incoming>, has_http2: bool) -
     response
 }
 
+fn log_entry(connection: &Connection, frontend: &Frontend, head: &Parts) -> serde_json::Value {
+    let text = |name| {
+        head.headers
+            .get(name)
+            .map(|value| String::from_utf8_lossy(value.as_bytes()))
+    };
+    json!({
+        "balancer": frontend.name, "port": frontend.port, "client": connection.peer, "method": head.method.as_str(), "host": headers::host_name(&head.headers),
+        "path": head.uri.path_and_query().map(|path| path.as_str()), "userAgent": text(USER_AGENT), "traceId": text(headers::TRACE_ID),
+    })
+}
+
+/// The status of a request that a balancer does not route.
+fn refusal(connection: &Connection, frontend: &Frontend, head: &Parts) -> Option<StatusCode> {
+    frontend.ingress.as_ref()?;
+    // With TLS, the handshake has offered HTTP/2.
+    if head.version == Version::HTTP_2 && !frontend.has_http2 && connection.tls.is_none() {
+        Some(StatusCode::HTTP_VERSION_NOT_SUPPORTED)
+    } else if head.method == Method::TRACE {
+        Some(StatusCode::METHOD_NOT_ALLOWED)
+    } else {
+        StatusCode::from_u16(TOO_MANY_HOPS)
+            .ok()
+            .filter(|_| headers::has_too_many_hops(&head.headers))
+    }
+}
+
+/// Takes the action of the rule that matches.
+async fn act(
+    client: &Client,
+    mut frontend: Arc<Frontend>,
+    mut request: Received,
+) -> Response<Reply> {
+    loop {
+        request = match route(&frontend, &request.head, client) {
+            None => return own(&frontend, StatusCode::BAD_REQUEST),
+            Some(Action::Fixed(status, content_type, text)) => {
+                return fixed(
+                    &frontend,
+                    *status,
+                    content_type.clone(),
+                    Payload::fixed(text.clone()),
+                );
+            }
+            Some(Action::Redirect(to)) => return redirect(&frontend, to, &request.head),
+            Some(Action::Forward(action)) => {
+                match forward(client, &frontend, action, request).await {
+                    Ok(response) => return response,
+                    Err(request) => request,
+                }
+            }
+        };
+        // The group may have lost its traffic and its targets since the request was routed.
+        match client
+            .connection
+            .served
+            .hosts
+            .load()
+            .with_token(frontend.token)
+        {
+            Some(newest) if !Arc::ptr_eq(newest, &frontend) => frontend = Arc::clone(newest),
+            _ => return own(&frontend, StatusCode::SERVICE_UNAVAILABLE),
+        }
+    }
+}
+
+fn redirect(frontend: &Frontend, to: &Redirect, head: &Parts) -> Response<Reply> {
+    let Some(location) = headers::location(to, head, frontend) else {
+        return own(frontend, StatusCode::BAD_REQUEST);
+    };
+    let mut response = own(
+        frontend,
+        if to.status_code == "HTTP_301" {
+            StatusCode::MOVED_PERMANENTLY
+        } else {
+            StatusCode::FOUND
+        },
+    );
+    response.headers_mut().insert(LOCATION, location);
+    response
+}
+
 /// The only transfer coding is a single `chunked`, without a length beside it.
 fn is_well_formed(head: &Parts, activity: &Activity) -> bool {
     let mut codings = head.headers.get_all(TRANSFER_ENCODING).iter();
     let is_framed = codings.next().is_none_or(|coding| {
         coding.as_bytes().eq_ignore_ascii_case(b"chunked")
             && codings.next().is_none()
-            && !activity.is_ambiguous()
+            && !activity.is_ambiguous.load(Ordering::Relaxed)
     });
     is_framed
         && head.method != Method::CONNECT
@@ -273,11 +465,7 @@ fn is_well_formed(head: &Parts, activity: &Activity) -> bool {
 }
 
 /// `None` if `..` leads the path out of a rule. Targets differ in whether they resolve it, so either rule could be bypassed.
-pub(super) fn route<'a>(
-    frontend: &'a Frontend,
-    head: &Parts,
-    client: &Client,
-) -> Option<&'a Action> {
+fn route<'a>(frontend: &'a Frontend, head: &Parts, client: &Client) -> Option<&'a Action> {
     let (router, path) = (&frontend.router, head.uri.path());
     if !router.has_rules() {
         return Some(&router.default);
@@ -302,7 +490,7 @@ pub(super) fn route<'a>(
     Some(action)
 }
 
-/// The answer to an HTTP-01 challenge. It follows from the token and the account, so no challenge has to be replicated.
+/// The answer to an HTTP-01 challenge of the cluster's own orders. Any other is the application's.
 fn challenge(frontend: &Frontend, head: &Parts) -> Option<String> {
     let token = head
         .uri
@@ -313,12 +501,12 @@ fn challenge(frontend: &Frontend, head: &Parts) -> Option<String> {
                 .bytes()
                 .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
         })?;
-    Some(format!(
-        "{token}.{}",
-        frontend
-            .ingress
-            .as_ref()?
-            .challenges
-            .get(&*headers::host_name(&head.headers))?
-    ))
+    let host = headers::host_name(&head.headers);
+    let ordered = frontend
+        .ingress
+        .as_ref()?
+        .challenges
+        .iter()
+        .find(|one| one.has_challenge(&host, token))?;
+    Some(format!("{token}.{}", ordered.acme_thumbprint))
 }

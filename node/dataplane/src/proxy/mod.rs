@@ -1,26 +1,36 @@
 //! The proxy: load balancers' listeners and Service Connect's aliases, served from the endpoint table.
 //!
 //! ```text
-//! table --> records --> frontend (rules, TLS) <-- connection --> http --> forward --> pool --> dial --> target
+//! table --> records --> ports --> hosts --> frontend (rules, TLS) <-- connection --> http --> forward --> attempts --> pool --> dial --> target
 //!       --> targets --> group (choice, leases) <-- health
 //! ```
 
+mod attempts;
+mod bind;
+mod body;
 mod connection;
+mod cookies;
 mod dial;
+mod fetch;
 mod forward;
+mod framing;
 mod frontend;
 mod group;
 mod headers;
 mod health;
+mod hosts;
 mod http;
 mod names;
 mod pool;
+mod ports;
 mod records;
 mod rules;
 mod sockets;
+mod stream;
 mod targets;
 mod telemetry;
 mod tls;
+mod tunnel;
 mod udp;
 mod watched;
 
@@ -43,11 +53,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+pub use self::fetch::fetch;
 use self::frontend::Compiler;
 use self::group::Settings;
 pub(crate) use self::names::ProxiedNames;
-use self::records::{Balancer, Records};
+use self::ports::{Addresses, Compiled};
+pub(crate) use self::records::Records;
 pub use self::records::{ListenerPort, listener_ports};
+pub use self::rules::matches;
 use self::sockets::{Port, Purpose, Sockets};
 use self::targets::Targets;
 use self::telemetry::AccessLog;
@@ -72,6 +85,8 @@ struct Shared {
     names: Arc<RwLock<ProxiedNames>>,
     access_log: AccessLog,
     seats: Arc<Semaphore>,
+    /// Each UDP flow holds a clone, which counts them over all listeners.
+    flows: Arc<()>,
     /// Cancelled when a successor has taken over.
     retired: CancellationToken,
     /// The same, without a lock.
@@ -105,6 +120,7 @@ impl Proxy {
             names: Arc::default(),
             access_log: AccessLog::new(directory),
             seats: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            flows: Arc::default(),
             retired: CancellationToken::new(),
             is_retired: false.into(),
         };
@@ -146,13 +162,23 @@ impl Proxy {
             match (new.as_ref().or(old.as_ref()), new.is_some()) {
                 (Some(Value::Targets(targets)), true) => self.targets.set(key, Some(targets)),
                 (Some(Value::Targets(_)), false) => removed.push(key),
-                (Some(Value::Client(client)), true) if own == Some(&client.instance_id) => drop(
-                    self.shared
-                        .names
-                        .write()
-                        .clients
-                        .insert(key.clone(), client.clone()),
-                ),
+                // The agents of one machine share Docker's bridge, and any of their proxies may get its connections.
+                (Some(Value::Client(client)), true)
+                    if own.is_some_and(|own| {
+                        self.shared
+                            .policy
+                            .read()
+                            .share_machine(own, &client.instance_id)
+                    }) =>
+                {
+                    drop(
+                        self.shared
+                            .names
+                            .write()
+                            .clients
+                            .insert(key.clone(), client.clone()),
+                    );
+                }
                 (Some(Value::Client(_)), _) => drop(self.shared.names.write().clients.remove(key)),
                 (Some(Value::Ingress(one)), is_new) => {
                     is_stale |= set(&mut self.ingress, key, is_new.then_some(one));
@@ -212,60 +238,34 @@ impl Proxy {
         self.sockets.configure(&self.shared, wanted);
     }
 
-    /// Compiles every listener. Of two that want one port, the older gets it.
+    /// Compiles every listener.
     fn listeners(&mut self, table: &Table, own: &Ingress) -> BTreeMap<Port, Purpose> {
         let (records, addresses) = (&self.records, Addresses::of(table, own));
         let ordered = records
             .certificates
             .values()
             .filter(|one| !one.acme_thumbprint.is_empty());
-        let challenges = ordered
-            .flat_map(|one| {
-                one.names
-                    .iter()
-                    .map(|name| (name.clone(), one.acme_thumbprint.clone()))
-            })
-            .collect();
-        let source = addresses.gateway.unwrap_or(addresses.instance);
+        let (challenges, source) = (ordered.cloned().collect(), addresses.source());
         let mut compiler = Compiler {
             tallies: &mut self.tallies,
             records,
             targets: &mut self.targets,
             source,
-            challenges: Arc::new(challenges),
+            challenges,
             users: BTreeMap::new(),
         };
-        let (mut wanted, mut listeners) =
-            (BTreeMap::new(), Vec::from_iter(records.listeners.values()));
-        listeners.sort_by_key(|one| one.created_at);
-        for (balancer, listener) in listeners
-            .into_iter()
-            .filter_map(|one| Some((records.balancer_of(one)?, one)))
-        {
-            let (frontend, mut problem) = compiler.listener(balancer, listener);
-            let purpose = Purpose::Listener(balancer.load_balancer_arn.clone(), Arc::new(frontend));
-            for &is_udp in listener.protocol.transports() {
-                for address in addresses.of_listener(balancer, is_udp) {
-                    match wanted
-                        .entry(Port {
-                            address: SocketAddrV4::new(address, listener.port),
-                            is_udp,
-                        })
-                        .or_insert_with(|| purpose.clone())
-                    {
-                        Purpose::Listener(owner, other) if *owner != balancer.load_balancer_arn => {
-                            problem = Some(format!(
-                                "port {} is taken by the load balancer {}; give one of them a floating address",
-                                listener.port, other.name
-                            ));
-                        }
-                        _ => {}
-                    }
-                }
-            }
+        let compiled = records.listeners.values().filter_map(|listener| {
+            let balancer = records.balancer_of(listener)?;
+            let (frontend, problem) = compiler.listener(balancer, listener);
             self.problems
                 .extend(problem.map(|problem| (balancer.load_balancer_arn.clone(), problem)));
-        }
+            Some(Compiled {
+                balancer,
+                listener,
+                frontend: Arc::new(frontend),
+            })
+        });
+        let wanted = ports::plan(records, compiled.collect(), &addresses, &mut self.problems);
         let unreadable = records.unreadable.first().map(|key| format!("the record {key} does not parse, so its last version stays in use; upgrade this agent"));
         self.problems
             .extend(unreadable.map(|problem| (String::new(), problem)));
@@ -289,15 +289,6 @@ impl Proxy {
             .into_values()
             .filter(|group| group.settings.load().record.is_some())
             .for_each(|group| group.settings.store(Arc::default()));
-        // The gateway's port belongs to the resolver of tasks.
-        if !records.balancers.is_empty() && Some(addresses.outside()) != addresses.gateway {
-            wanted
-                .entry(Port {
-                    address: SocketAddrV4::new(addresses.outside(), crate::DNS_PORT),
-                    is_udp: true,
-                })
-                .or_insert(Purpose::Dns);
-        }
         wanted
     }
 
@@ -319,11 +310,11 @@ impl Proxy {
         if self.tallies.is_due(now) {
             self.flush_traffic();
         }
+        self.sockets.retry(&self.shared);
         let is_due = now >= self.maintained_at + MAINTENANCE_EVERY;
         if is_due {
             self.maintained_at = now;
             self.targets.maintain(now);
-            self.sockets.retry(&self.shared);
             telemetry::upkeep();
         }
         let mut problems: BTreeMap<_, _> = self
@@ -432,42 +423,4 @@ fn set<T: Clone + PartialEq>(map: &mut BTreeMap<String, T>, key: &str, value: Op
         None => map.remove(key),
     };
     old.as_ref() != value
-}
-
-/// Where an ingress instance listens.
-struct Addresses {
-    /// The agent's `ingress-address`.
-    configured: Ipv4Addr,
-    instance: Ipv4Addr,
-    gateway: Option<Ipv4Addr>,
-}
-
-impl Addresses {
-    fn of(table: &Table, own: &Ingress) -> Self {
-        Self {
-            configured: table
-                .local()
-                .map_or(0, |local| local.ingress_address)
-                .into(),
-            instance: own.address.into(),
-            gateway: table.own().map(|own| gateway(own.subnet)),
-        }
-    }
-
-    fn outside(&self) -> Ipv4Addr {
-        if self.configured.is_unspecified() {
-            self.instance
-        } else {
-            self.configured
-        }
-    }
-
-    /// UDP names each address, because a reply has to leave from the one that the client sent to.
-    fn of_listener(&self, balancer: &Balancer, is_udp: bool) -> BTreeSet<Ipv4Addr> {
-        match balancer.floating_address {
-            Some(address) => [address].into(),
-            None if self.configured.is_unspecified() && !is_udp => [self.configured].into(),
-            None => [self.outside()].into_iter().chain(self.gateway).collect(),
-        }
-    }
 }

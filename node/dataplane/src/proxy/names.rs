@@ -1,6 +1,6 @@
 //! The names that lead to a proxy: those of balancers, and the Service Connect aliases that a client can see.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 
@@ -8,31 +8,34 @@ use arc_swap::ArcSwap;
 use quorate_proto::agent::{Alias, ConnectClient, Ingress};
 use tokio_util::sync::CancellationToken;
 
+use super::connection::Served;
 use super::frontend::Frontend;
 use super::group::Settings;
+use super::hosts::VirtualHosts;
 use super::records::Records;
 use super::targets::Targets;
 use crate::security::Policy;
-
-pub(super) struct ServedAlias {
-    pub(super) frontend: Arc<ArcSwap<Frontend>>,
-    pub(super) closed: CancellationToken,
-}
 
 #[derive(Default)]
 pub(crate) struct ProxiedNames {
     /// For clients outside, and for tasks.
     balancers: HashMap<String, [Vec<Ipv4Addr>; 2]>,
+    zones: BTreeSet<String>,
     /// By namespace and name.
     addresses: HashMap<(String, String), Ipv4Addr>,
-    aliases: HashMap<(String, SocketAddrV4), ServedAlias>,
-    /// This instance's tasks that are in a namespace, by their key in the table.
+    aliases: HashMap<(String, SocketAddrV4), Served>,
+    /// This machine's tasks that are in a namespace, by their key in the table.
     pub(super) clients: BTreeMap<String, ConnectClient>,
     pub(super) task_subnet: Option<ipnet::Ipv4Net>,
 }
 
 impl ProxiedNames {
-    pub(super) fn for_outsider(&self, name: &str) -> Option<Vec<Ipv4Addr>> {
+    /// Whether a balancer's name is directly below this domain.
+    pub(crate) fn is_zone(&self, domain: &str) -> bool {
+        self.zones.contains(domain)
+    }
+
+    pub(crate) fn for_outsider(&self, name: &str) -> Option<Vec<Ipv4Addr>> {
         self.balancers
             .get(name)
             .map(|addresses| addresses[0].clone())
@@ -49,12 +52,12 @@ impl ProxiedNames {
         })
     }
 
-    pub(super) fn alias(&self, client: IpAddr, destination: SocketAddrV4) -> Option<&ServedAlias> {
+    pub(super) fn alias(&self, client: IpAddr, destination: SocketAddrV4) -> Option<&Served> {
         self.namespaces(client)
             .find_map(|namespace| self.aliases.get(&(namespace.to_owned(), destination)))
     }
 
-    /// A task with an address has its own. Other containers share those of this instance's tasks that have no address.
+    /// A task with an address has its own. Other containers share those of this machine's tasks that have no address.
     fn namespaces(&self, client: IpAddr) -> impl Iterator<Item = &str> {
         let own = match client {
             IpAddr::V4(address)
@@ -80,11 +83,10 @@ impl ProxiedNames {
         policy: &Policy,
     ) {
         let entries = records.balancers.values().map(|balancer| {
-            let listeners = records
-                .listeners
-                .values()
-                .filter(|one| one.load_balancer_arn == balancer.load_balancer_arn);
-            let ports: Vec<u32> = listeners.map(|one| one.port.into()).collect();
+            let ports: Vec<u32> = records
+                .listeners_of(balancer)
+                .map(|one| one.port.into())
+                .collect();
             let can_serve = |one: &&Ingress| {
                 one.is_available
                     && !one.failed_balancers.contains(&balancer.load_balancer_arn)
@@ -94,7 +96,7 @@ impl ProxiedNames {
             let serving = ingress
                 .values()
                 .filter(|one| one.address != 0 && (!has_any || can_serve(one)));
-            let addresses = match balancer.floating_address {
+            let mut addresses = match balancer.floating_address {
                 Some(address) => [vec![address], vec![address]],
                 None => serving
                     .map(|one| {
@@ -108,9 +110,30 @@ impl ProxiedNames {
                     .unzip::<_, _, Vec<_>, Vec<_>>()
                     .into(),
             };
+            if let Some(stable) = balancer
+                .stable_address
+                .filter(|_| balancer.floating_address.is_none())
+            {
+                // On the instances' addresses, the port of a private listener leads to another balancer.
+                if records.listeners_of(balancer).any(|one| one.is_private) {
+                    addresses = [vec![stable], vec![stable]];
+                } else if ingress.values().any(|one| {
+                    one.has_gateway_ports && policy.gateway_of(&one.instance_id).is_some()
+                }) && records
+                    .listeners_of(balancer)
+                    .all(|one| one.gateway_port.is_some())
+                {
+                    addresses[1] = vec![stable];
+                }
+            }
             (balancer.dns_name.clone(), addresses)
         });
         self.balancers = entries.collect();
+        self.zones = self
+            .balancers
+            .keys()
+            .filter_map(|name| Some(name.split_once('.')?.1.to_owned()))
+            .collect();
     }
 
     /// Connections to an alias that stays get its new groups.
@@ -129,18 +152,21 @@ impl ProxiedNames {
                     .settings
                     .store(Arc::new(Settings::of_alias(is_http2)));
             });
-            let (key, frontend) = (
+            let (key, hosts) = (
                 (
                     alias.namespace.clone(),
                     SocketAddrV4::new(alias.address.into(), alias.port as u16),
                 ),
-                Arc::new(Frontend::of_alias(alias, targets)),
+                Arc::new(VirtualHosts::single(
+                    Arc::new(Frontend::of_alias(alias, targets)),
+                    None,
+                )),
             );
-            let served = old.remove(&key).unwrap_or_else(|| ServedAlias {
-                frontend: Arc::new(ArcSwap::new(Arc::clone(&frontend))),
+            let served = old.remove(&key).unwrap_or_else(|| Served {
+                hosts: Arc::new(ArcSwap::new(Arc::clone(&hosts))),
                 closed: CancellationToken::new(),
             });
-            served.frontend.store(frontend);
+            served.hosts.store(hosts);
             self.addresses.insert(
                 (alias.namespace.clone(), alias.name.clone()),
                 alias.address.into(),

@@ -2,81 +2,41 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use http::{Request, Response};
-use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::dial::Stream;
+use super::body::Payload;
+use super::stream::Stream;
 
 /// Below the 5 s after which Node.js and Apache close an idle connection, so that no request meets that close.
 const IDLE_LIMIT: Duration = Duration::from_secs(4);
+/// The same for a request that cannot be sent again. gunicorn closes after 2 s without saying so, and no server's setting is below 1 s.
+const FRESH_LIMIT: Duration = Duration::from_millis(750);
 const IDLE_MAX: usize = 512;
 /// The fewest concurrent streams that RFC 9113 recommends a server to allow. More requests open another connection.
 const STREAMS_MAX: usize = 100;
-const STREAM_WINDOW_BYTES: u32 = 256 << 10;
+pub(super) const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// Bounds the head of a message, and what is buffered of a body in each direction.
 pub(super) const BUFFER_BYTES: usize = 64 << 10;
-
-/// A body that is streamed, fixed or empty.
-pub(super) enum Payload {
-    Fixed(Option<Bytes>),
-    Streamed(Incoming),
-}
-
-impl Default for Payload {
-    fn default() -> Self {
-        Self::Fixed(None)
-    }
-}
-
-impl Payload {
-    pub(super) fn fixed(bytes: impl Into<Bytes>) -> Self {
-        Self::Fixed(Some(bytes.into()).filter(|bytes: &Bytes| !bytes.is_empty()))
-    }
-}
-
-impl Body for Payload {
-    type Data = Bytes;
-    type Error = hyper::Error;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
-        match self.get_mut() {
-            Self::Fixed(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
-            Self::Streamed(body) => Pin::new(body).poll_frame(cx),
-        }
-    }
-
-    fn is_end_stream(&self) -> bool {
-        match self {
-            Self::Fixed(bytes) => bytes.is_none(),
-            Self::Streamed(body) => body.is_end_stream(),
-        }
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match self {
-            Self::Fixed(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, Bytes::len) as u64),
-            Self::Streamed(body) => body.size_hint(),
-        }
-    }
-}
+/// hyper needs a count as well. So many of the shortest lines that occur fill the buffer.
+pub(super) const HEADERS_MAX: usize = BUFFER_BYTES / "a-1: 1\r\n".len();
+/// HTTP/2 adds 32 bytes to the size of each header.
+pub(super) const HEADER_LIST_BYTES: u32 = 2 * BUFFER_BYTES as u32;
 
 /// An HTTP/2 connection. The pool holds one clone, and each request in progress another.
 #[derive(Clone)]
 pub(super) struct Multiplexed {
     sender: http2::SendRequest<Payload>,
     clones: Arc<()>,
+    /// What the target allows, and at most [`STREAMS_MAX`].
+    streams_max: Arc<AtomicUsize>,
 }
 
 impl Multiplexed {
@@ -94,20 +54,37 @@ impl Sender {
     /// The connection's task ends when the sender and its responses are dropped.
     pub(super) async fn handshake(stream: Stream, is_http2: bool) -> hyper::Result<Self> {
         if is_http2 {
-            let (sender, connection) = http2::Builder::new(TokioExecutor::new())
+            let (sender, mut connection) = http2::Builder::new(TokioExecutor::new())
+                .max_header_list_size(HEADER_LIST_BYTES)
                 .initial_stream_window_size(STREAM_WINDOW_BYTES)
                 // Clients that do not read cannot use up the window of the others.
                 .initial_connection_window_size(STREAM_WINDOW_BYTES * 2 * STREAMS_MAX as u32)
                 .handshake(TokioIo::new(stream))
                 .await?;
-            tokio::spawn(connection);
+            let streams_max = Arc::new(AtomicUsize::new(STREAMS_MAX));
+            let allowed = Arc::clone(&streams_max);
+            tokio::spawn(std::future::poll_fn(move |cx| {
+                allowed.store(
+                    connection.current_max_send_streams().min(STREAMS_MAX),
+                    Ordering::Relaxed,
+                );
+                Pin::new(&mut connection).poll(cx)
+            }));
             return Ok(Self::Http2(Multiplexed {
                 sender,
                 clones: Arc::default(),
+                streams_max,
             }));
         }
         let (sender, connection) = http1::Builder::new()
             .max_buf_size(BUFFER_BYTES)
+            .max_headers(HEADERS_MAX)
+            .writev(false)
+            .preserve_header_case(true)
+            .title_case_headers(true)
+            // RFC 9112, sections 5.1 and 5.2: a proxy repairs both.
+            .allow_spaces_after_header_name_in_responses(true)
+            .allow_obsolete_multiline_headers_in_responses(true)
             .handshake(TokioIo::new(stream))
             .await?;
         tokio::spawn(connection.with_upgrades());
@@ -145,13 +122,18 @@ struct Idle {
 }
 
 impl Pool {
-    pub(super) fn take(&self, detects_dead_machine: bool) -> Option<Sender> {
+    pub(super) fn take(&self, detects_dead_machine: bool, can_repeat: bool) -> Option<Sender> {
         let mut idle = self.0.lock();
         idle.http2.retain(|one| !one.sender.is_closed());
-        let shared = idle.http2.iter().find(|one| one.streams() < STREAMS_MAX);
+        let shared = idle
+            .http2
+            .iter()
+            .find(|one| one.streams() < one.streams_max.load(Ordering::Relaxed));
         shared.cloned().map(Sender::Http2).or_else(|| {
             Some(Sender::Http1(
-                idle.http1[usize::from(detects_dead_machine)].pop()?.0,
+                idle.http1[usize::from(detects_dead_machine)]
+                    .pop_if(|(_, since)| can_repeat || since.elapsed() < FRESH_LIMIT)?
+                    .0,
             ))
         })
     }

@@ -7,6 +7,7 @@ use quorate_proto::agent::table_entry::Value;
 pub(super) use quorate_resources::elbv2::{
     Listener, LoadBalancer as Balancer, Redirect, Rule, TargetGroup,
 };
+use quorate_resources::shared_ports::{HostName, gives_names, host_names};
 use serde::de::DeserializeOwned;
 use tracing::warn;
 
@@ -15,8 +16,8 @@ use crate::table::{Change, Table};
 
 /// All of them, by their keys in the table. A rule's key starts with its listener's.
 #[derive(Default)]
-pub(super) struct Records {
-    pub(super) balancers: BTreeMap<String, Balancer>,
+pub(crate) struct Records {
+    pub(crate) balancers: BTreeMap<String, Balancer>,
     pub(super) listeners: BTreeMap<String, Listener>,
     pub(super) rules: BTreeMap<String, Rule>,
     pub(super) groups: BTreeMap<String, TargetGroup>,
@@ -27,7 +28,7 @@ pub(super) struct Records {
 
 impl Records {
     /// Returns whether the change was about a record.
-    pub(super) fn apply(&mut self, Change { key, old, new }: &Change) -> bool {
+    pub(crate) fn apply(&mut self, Change { key, old, new }: &Change) -> bool {
         let unreadable = &mut self.unreadable;
         let json = |json| (key, new.as_ref().and(Some(json)));
         match new.as_ref().or(old.as_ref()) {
@@ -47,6 +48,45 @@ impl Records {
     pub(super) fn balancer_of(&self, listener: &Listener) -> Option<&Balancer> {
         self.balancers
             .get(listener.load_balancer_arn.split_once('/')?.1)
+    }
+
+    pub(crate) fn listeners_of<'a>(
+        &'a self,
+        balancer: &'a Balancer,
+    ) -> impl Iterator<Item = &'a Listener> + Clone {
+        self.listeners
+            .values()
+            .filter(|one| one.load_balancer_arn == balancer.load_balancer_arn)
+    }
+
+    /// The default one first.
+    pub(super) fn certificates_of<'a>(
+        &'a self,
+        listener: &'a Listener,
+    ) -> impl Iterator<Item = &'a Certificate> {
+        let arns = listener
+            .certificates
+            .iter()
+            .chain(&listener.more_certificates);
+        arns.filter_map(|one| {
+            self.certificates
+                .get(one.certificate_arn.rsplit('/').next()?)
+        })
+    }
+
+    pub(super) fn host_names(&self, balancer: &Balancer, is_tls: bool) -> BTreeSet<HostName> {
+        let listeners = self
+            .listeners_of(balancer)
+            .filter(|one| gives_names(one, is_tls));
+        let certified = listeners
+            .clone()
+            .flat_map(|one| self.certificates_of(one))
+            .flat_map(|one| &one.names);
+        host_names(
+            balancer,
+            listeners.flat_map(|one| self.rules_of(one)),
+            certified,
+        )
     }
 
     /// In the order of their priorities.
@@ -106,6 +146,8 @@ pub fn listener_ports(table: &Table) -> BTreeSet<ListenerPort> {
         .listeners
         .values()
         .filter_map(|one| Some((records.balancer_of(one)?, one)));
+    let listeners =
+        listeners.filter(|(balancer, one)| !one.is_private || balancer.floating_address.is_some());
     let ports = listeners.flat_map(|(balancer, listener)| {
         listener
             .protocol

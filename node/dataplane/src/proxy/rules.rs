@@ -120,7 +120,8 @@ impl Condition {
 }
 
 /// `*` stands for any number of bytes, `?` for one. It takes at most the product of the two lengths in steps.
-fn matches(pattern: &[u8], text: &[u8]) -> bool {
+#[must_use]
+pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut at, mut read, mut retry) = (0, 0, None);
     while read < text.len() {
         match (pattern.get(at), retry) {

@@ -7,23 +7,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use socket2::{Domain, SockRef, Socket, Type};
+use socket2::{Socket, Type};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::connection::Connection;
+use super::bind::{Claim, bind};
+use super::connection::{self, Served};
 use super::frontend::Frontend;
+use super::hosts::VirtualHosts;
 use super::{Shared, telemetry, udp};
-use crate::security::TCP;
+use crate::dns::outside;
 
-const BACKLOG: i32 = 4096;
 /// The pause after `accept` fails, as it does without file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
-/// TCP's first retransmission timeout.
-const RULE_REPLACEMENT: Duration = Duration::from_secs(1);
+/// A port can be taken for a moment while it passes between proxies of one machine.
+const REPORT_AFTER: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Port {
@@ -31,10 +32,25 @@ pub(super) struct Port {
     pub(super) is_udp: bool,
 }
 
+impl Port {
+    fn of(socket: &Socket) -> Option<Self> {
+        Some(Self {
+            address: socket.local_addr().ok()?.as_socket_ipv4()?,
+            is_udp: socket.r#type().ok()? == Type::DGRAM,
+        })
+    }
+
+    fn overlaps(self, other: Self) -> bool {
+        (self.is_udp, self.address.port()) == (other.is_udp, other.address.port())
+            && [self, other]
+                .iter()
+                .any(|one| one.address.ip().is_unspecified())
+    }
+}
+
 #[derive(Clone)]
 pub(super) enum Purpose {
-    /// With the ARN of its balancer.
-    Listener(String, Arc<Frontend>),
+    Listener(Arc<VirtualHosts>),
     /// Where the firewall sends connections to aliases.
     Aliases,
     /// The names of balancers, for resolvers outside.
@@ -43,30 +59,49 @@ pub(super) enum Purpose {
 }
 
 impl Purpose {
-    /// The ARN of the balancer, or nothing.
-    fn owner(&self) -> &str {
+    fn frontends(&self) -> &[Arc<Frontend>] {
         match self {
-            Self::Listener(balancer, _) => balancer,
-            Self::Aliases | Self::Dns | Self::Metrics => "",
+            Self::Listener(hosts) => &hosts.frontends,
+            Self::Aliases | Self::Dns | Self::Metrics => &[],
+        }
+    }
+
+    fn token(&self) -> Option<u64> {
+        self.frontends().first().map(|one| one.token)
+    }
+
+    /// Whether connections that were accepted for `old` can go on.
+    fn continues(&self, old: &Self) -> bool {
+        match (self, old) {
+            (Self::Listener(new), Self::Listener(old)) => {
+                new.first().tls.is_some() == old.first().tls.is_some()
+                    && old
+                        .frontends
+                        .iter()
+                        .any(|one| new.with_token(one.token).is_some())
+            }
+            _ => std::mem::discriminant(self) == std::mem::discriminant(old),
         }
     }
 }
 
 struct Open {
-    owner: String,
-    /// Absent once a successor has it.
+    purpose: Purpose,
+    /// Of a listener.
+    served: Option<Served>,
+    /// These three are absent once a successor has the port.
     socket: Option<Socket>,
-    frontend: Option<Arc<ArcSwap<Frontend>>>,
-    closed: CancellationToken,
-    /// Absent once a successor accepts.
+    claim: Option<Claim>,
     accepting: Option<AbortOnDropHandle<()>>,
 }
 
 #[derive(Default)]
 pub(super) struct Sockets {
     open: BTreeMap<Port, Open>,
-    /// Those that could not be opened, with the error.
-    failed: BTreeMap<Port, (Purpose, String)>,
+    /// Wanted, and not open.
+    pending: BTreeMap<Port, Purpose>,
+    /// Why, and since when. There is none for a port that another agent's proxy serves.
+    errors: BTreeMap<Port, (String, Instant)>,
     /// A predecessor's, until the first configuration.
     pub(super) inherited: Vec<Socket>,
     is_retired: bool,
@@ -77,57 +112,90 @@ impl Sockets {
         let is_gone = |port: &Port, open: &mut Open| {
             wanted
                 .get(port)
-                .is_none_or(|purpose| purpose.owner() != open.owner)
+                .is_none_or(|purpose| !purpose.continues(&open.purpose))
         };
-        self.open
-            .extract_if(.., is_gone)
-            .for_each(|(_, open)| open.closed.cancel());
-        for (port, open) in &self.open {
-            if let (Some(Purpose::Listener(_, new)), Some(frontend)) =
-                (wanted.remove(port), &open.frontend)
-            {
-                frontend.store(new);
-            }
+        for (_, open) in self.open.extract_if(.., is_gone) {
+            open.served.inspect(|served| served.closed.cancel());
+            // Its task still holds a copy, so a new purpose could not bind the port yet.
+            self.inherited.extend(open.socket);
         }
-        self.failed = wanted
-            .into_iter()
-            .map(|(port, purpose)| (port, (purpose, String::new())))
-            .collect();
+        for (port, open) in &mut self.open {
+            let purpose = wanted.remove(port).expect("the others were closed");
+            if let (Purpose::Listener(hosts), Some(served)) = (&purpose, &open.served) {
+                served.hosts.store(Arc::clone(hosts));
+            }
+            open.claim
+                .take_if(|_| purpose.token() != open.purpose.token());
+            open.purpose = purpose;
+        }
+        self.pending = wanted;
         self.retry(shared);
         self.inherited.clear();
     }
 
     pub(super) fn retry(&mut self, shared: &Arc<Shared>) {
-        for (port, (purpose, _)) in std::mem::take(&mut self.failed)
-            .into_iter()
-            .filter(|_| !self.is_retired)
-        {
-            let is_it = |socket: &Socket| {
-                socket
-                    .local_addr()
-                    .is_ok_and(|own| own.as_socket_ipv4() == Some(port.address))
-                    && socket
-                        .r#type()
-                        .is_ok_and(|kind| (kind == Type::DGRAM) == port.is_udp)
-            };
-            let socket = self
-                .inherited
-                .iter()
-                .position(is_it)
-                .map_or_else(|| bind(port), |known| Ok(self.inherited.swap_remove(known)));
-            match socket.and_then(|socket| start(shared, socket, port, &purpose)) {
+        let (pending, before) = (
+            std::mem::take(&mut self.pending),
+            std::mem::take(&mut self.errors),
+        );
+        if self.is_retired {
+            return;
+        }
+        for (port, purpose) in pending {
+            match self
+                .socket_for(port)
+                .and_then(|socket| start(shared, socket, port, &purpose))
+            {
                 Ok(open) => drop(self.open.insert(port, open)),
-                Err(error) => drop(self.failed.insert(port, (purpose, error.to_string()))),
+                Err(error) => {
+                    if purpose
+                        .token()
+                        .is_some_and(|token| !Claim::exists(port, token))
+                    {
+                        let since = before
+                            .get(&port)
+                            .map_or_else(Instant::now, |(_, since)| *since);
+                        self.errors.insert(port, (error.to_string(), since));
+                    }
+                    self.pending.insert(port, purpose);
+                }
             }
         }
+        for (port, open) in self
+            .open
+            .iter_mut()
+            .filter(|(_, open)| open.claim.is_none())
+        {
+            open.claim = open
+                .purpose
+                .token()
+                .and_then(|token| Claim::take(*port, token));
+        }
+    }
+
+    fn socket_for(&mut self, port: Port) -> io::Result<Socket> {
+        if let Some(known) = self
+            .inherited
+            .iter()
+            .position(|socket| Port::of(socket) == Some(port))
+        {
+            let socket = self.inherited.swap_remove(known);
+            // Release 16aaf3d leaves it set.
+            return socket.set_reuse_port(false).map(|()| socket);
+        }
+        let overlapping = self.open.iter().filter(|(other, _)| port.overlaps(**other));
+        bind(
+            port,
+            &Vec::from_iter(overlapping.filter_map(|(_, open)| open.socket.as_ref())),
+        )
     }
 
     /// Stops accepting. Open connections still follow the configuration.
     pub(super) fn retire(&mut self) {
         self.is_retired = true;
-        self.open
-            .values_mut()
-            .for_each(|open| (open.accepting, open.socket) = (None, None));
+        for open in self.open.values_mut() {
+            (open.accepting, open.socket, open.claim) = (None, None, None);
+        }
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &Socket> {
@@ -135,183 +203,86 @@ impl Sockets {
     }
 
     pub(super) fn has_open(&self, balancer: &str) -> bool {
-        self.open.values().any(|open| open.owner == balancer)
+        self.open
+            .values()
+            .flat_map(|open| open.purpose.frontends())
+            .any(|one| one.arn == balancer)
     }
 
     /// By the ARN of the balancer.
     pub(super) fn problems(&self) -> impl Iterator<Item = (String, String)> {
-        let of_listeners = self
-            .failed
+        let lasting = self
+            .errors
             .iter()
-            .filter(|(_, (purpose, _))| !purpose.owner().is_empty());
-        of_listeners.map(|(port, (purpose, error))| {
-            (
-                purpose.owner().to_owned(),
-                format!("cannot listen on port {}: {error}", port.address.port()),
-            )
+            .filter(|(_, (_, since))| since.elapsed() >= REPORT_AFTER);
+        lasting.flat_map(|(port, (error, _))| {
+            let problem = format!("cannot listen on port {}: {error}", port.address.port());
+            self.pending[port]
+                .frontends()
+                .iter()
+                .map(move |one| (one.arn.clone(), problem.clone()))
         })
     }
 }
 
-/// `SO_REUSEPORT` lets a floating address share a port with the other addresses, and several agents share a machine.
-fn bind(port: Port) -> io::Result<Socket> {
-    let socket = Socket::new(
-        Domain::IPV4,
-        if port.is_udp {
-            Type::DGRAM
-        } else {
-            Type::STREAM
-        }
-        .nonblocking(),
-        None,
-    )?;
-    socket.set_reuse_port(true)?;
-    socket.set_reuse_address(!port.is_udp)?;
-    socket.set_freebind_v4(true)?;
-    socket.bind(&port.address.into())?;
-    if !port.is_udp {
-        socket.listen(BACKLOG)?;
-    }
-    Ok(socket)
-}
-
 fn start(shared: &Arc<Shared>, socket: Socket, port: Port, purpose: &Purpose) -> io::Result<Open> {
-    let (shared, closed, copy) = (
-        Arc::clone(shared),
-        CancellationToken::new(),
-        socket.try_clone()?,
-    );
-    let frontend = match purpose {
-        Purpose::Listener(_, frontend) => Some(Arc::new(ArcSwap::new(Arc::clone(frontend)))),
+    let served = match purpose {
+        Purpose::Listener(hosts) => Some(Served {
+            hosts: Arc::new(ArcSwap::new(Arc::clone(hosts))),
+            closed: CancellationToken::new(),
+        }),
         Purpose::Aliases | Purpose::Dns | Purpose::Metrics => None,
     };
-    let task = match (frontend.clone(), purpose) {
-        (Some(frontend), _) if port.is_udp => tokio::spawn(udp::serve(
-            shared,
-            UdpSocket::from_std(copy.into())?,
-            frontend,
-            port.address,
-        )),
-        (_, Purpose::Dns) => tokio::spawn(serve_dns(shared, UdpSocket::from_std(copy.into())?)),
-        (listener, _) => {
-            let (is_metrics, listener) = (
-                matches!(purpose, Purpose::Metrics),
-                listener.map(|frontend| (frontend, closed.clone())),
-            );
-            tokio::spawn(accept(
-                Arc::clone(&shared),
-                TcpListener::from_std(copy.into())?,
-                move |stream, peer, seat| {
-                    if is_metrics {
-                        tokio::spawn(async move { (telemetry::serve_scrape(stream).await, seat) });
-                    } else if may_be_admitted_soon(&shared, listener.as_ref(), peer) {
-                        let (shared, listener) = (Arc::clone(&shared), listener.clone());
-                        tokio::spawn(async move {
-                            sleep(RULE_REPLACEMENT).await;
-                            if let Some(connection) =
-                                admit(&shared, listener.as_ref(), &stream, peer, seat)
-                            {
-                                connection.spawn(stream);
-                            }
-                        });
-                    } else if let Some(connection) =
-                        admit(&shared, listener.as_ref(), &stream, peer, seat)
-                    {
-                        connection.spawn(stream);
-                    }
-                },
-            ))
+    let (shared, names) = (Arc::clone(shared), Arc::clone(&shared.names));
+    let (udp, tcp) = (
+        || UdpSocket::from_std(socket.try_clone()?.into()),
+        || TcpListener::from_std(socket.try_clone()?.into()),
+    );
+    let task = match (served.clone(), purpose) {
+        (Some(served), _) if port.is_udp => {
+            tokio::spawn(udp::serve(shared, udp()?, served.hosts, port.address))
         }
+        (_, Purpose::Dns) if port.is_udp => tokio::spawn(outside::serve_udp(names, udp()?)),
+        (_, Purpose::Dns) => tokio::spawn(accept(shared, tcp()?, move |stream, _, seat| {
+            let names = Arc::clone(&names);
+            async move { drop((outside::serve_tcp(names, stream).await, seat)) }
+        })),
+        (_, Purpose::Metrics) => {
+            tokio::spawn(accept(shared, tcp()?, |stream, _, seat| async move {
+                drop((telemetry::serve_scrape(stream).await, seat));
+            }))
+        }
+        (listener, _) => tokio::spawn(accept(
+            Arc::clone(&shared),
+            tcp()?,
+            move |stream, peer, seat| {
+                connection::open(Arc::clone(&shared), listener.clone(), stream, peer, seat)
+            },
+        )),
     };
     Ok(Open {
-        owner: purpose.owner().to_owned(),
+        purpose: purpose.clone(),
+        served,
         socket: Some(socket),
-        frontend,
-        closed,
+        claim: None,
         accepting: Some(AbortOnDropHandle::new(task)),
     })
 }
 
 /// A connection beyond the limit is closed at once.
-async fn accept(
+async fn accept<F: Future<Output: Send> + Send + 'static>(
     shared: Arc<Shared>,
     listener: TcpListener,
-    take: impl Fn(TcpStream, SocketAddrV4, OwnedSemaphorePermit),
+    serve: impl Fn(TcpStream, SocketAddrV4, OwnedSemaphorePermit) -> F,
 ) {
     loop {
         match listener.accept().await {
             Ok((stream, SocketAddr::V4(peer))) => drop(
                 Arc::clone(&shared.seats)
                     .try_acquire_owned()
-                    .map(|seat| take(stream, peer, seat)),
+                    .map(|seat| tokio::spawn(serve(stream, peer, seat))),
             ),
             _ => sleep(ACCEPT_RETRY).await,
-        }
-    }
-}
-
-/// Terraform replaces a rule by removing it and then adding the new one. AWS drops a SYN in between, and the client's next one gets through.
-/// Here the connection exists already, so it waits as long and is judged again.
-fn may_be_admitted_soon(
-    shared: &Shared,
-    listener: Option<&(Arc<ArcSwap<Frontend>>, CancellationToken)>,
-    peer: SocketAddrV4,
-) -> bool {
-    let policy = shared.policy.read();
-    policy
-        .rule_removed_at
-        .is_some_and(|at| at.elapsed() < RULE_REPLACEMENT)
-        && listener.is_some_and(|(frontend, _)| !frontend.load().admits(&policy, *peer.ip(), TCP))
-}
-
-/// `None` if the client is not let in, or wants no alias that it can see.
-fn admit(
-    shared: &Arc<Shared>,
-    listener: Option<&(Arc<ArcSwap<Frontend>>, CancellationToken)>,
-    stream: &TcpStream,
-    peer: SocketAddrV4,
-    seat: OwnedSemaphorePermit,
-) -> Option<Connection> {
-    let (socket, policy) = (SockRef::from(stream), shared.policy.read());
-    let local = if listener.is_some() {
-        socket.local_addr()
-    } else {
-        socket.original_dst_v4()
-    }
-    .ok()?
-    .as_socket_ipv4()?;
-    let (frontend, closed) = match listener {
-        Some(listener) => listener.clone(),
-        None => shared
-            .names
-            .read()
-            .alias((*peer.ip()).into(), local)
-            .map(|alias| (Arc::clone(&alias.frontend), alias.closed.clone()))?,
-    };
-    let party = listener.is_none().then(|| policy.party(*peer.ip()));
-    let is_admitted = frontend.load().admits(&policy, *peer.ip(), TCP);
-    is_admitted.then(|| Connection {
-        shared: Arc::clone(shared),
-        frontend,
-        closed,
-        peer,
-        local,
-        party,
-        seat: Arc::new(seat),
-    })
-}
-
-async fn serve_dns(shared: Arc<Shared>, socket: UdpSocket) {
-    let mut query = [0; 512];
-    loop {
-        let Ok((length, peer)) = socket.recv_from(&mut query).await else {
-            continue;
-        };
-        if let Some(response) = crate::dns::answer_outsider(
-            &|name| shared.names.read().for_outsider(name),
-            &query[..length],
-        ) {
-            let _ = socket.try_send_to(&response, peer);
         }
     }
 }

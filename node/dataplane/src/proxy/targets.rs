@@ -25,8 +25,8 @@ pub(super) struct Targets {
     groups: BTreeMap<String, Arc<Group>>,
     /// By their entry's key in the table.
     members: BTreeMap<String, Vec<Member>>,
-    /// Each with the end of its deregistration delay.
-    draining: Vec<(Arc<Backend>, Instant)>,
+    /// Each with the end of its deregistration delay, and whether its connections are cut then.
+    draining: Vec<(Arc<Backend>, Instant, bool)>,
 }
 
 impl Targets {
@@ -79,22 +79,24 @@ impl Targets {
             self.draining.push((
                 backend,
                 Instant::now() + group.settings.load().drain_limit(),
+                group.settings.load().ends_drains,
             ));
         }
     }
 
     /// Ends the drains that are over, and returns the owners of the others.
     pub(super) fn busy(&mut self, now: Instant) -> Vec<String> {
-        for (backend, _) in self
-            .draining
-            .extract_if(.., |(backend, until)| backend.load() == 0 || *until <= now)
-        {
-            backend.expired.cancel();
+        for (backend, _, is_cut) in self.draining.extract_if(.., |(backend, until, _)| {
+            backend.load() == 0 || *until <= now
+        }) {
+            if is_cut {
+                backend.expired.cancel();
+            }
             backend.pool.clear();
         }
         self.draining
             .iter()
-            .map(|(backend, _)| backend.owner.clone())
+            .map(|(backend, ..)| backend.owner.clone())
             .collect::<BTreeSet<_>>()
             .into_iter()
             .collect()
@@ -147,6 +149,7 @@ impl Targets {
         for group in self.groups.values() {
             let backends = group.backends();
             backends.iter().for_each(|backend| backend.pool.expire(now));
+            group.reset_unhealthy(&backends);
             group.metrics.set_gauges(&backends);
         }
         self.groups.retain(|_, group| {

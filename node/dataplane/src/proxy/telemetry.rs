@@ -18,8 +18,8 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle, Prometheu
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::body::Payload;
 use super::group::Backend;
-use super::pool::Payload;
 
 const BUCKETS_S: [f64; 10] = [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 30.0];
 const SCRAPE_LIMIT: Duration = Duration::from_secs(30);

@@ -3,14 +3,18 @@
 use std::sync::{Arc, LazyLock};
 
 use quorate_proto::agent as wire;
+use quorate_resources::elbv2::{TLS12_CIPHERS, TLS13_CIPHERS};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme};
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use rustls::{
+    ClientConfig, DigitallySignedStruct, Error, ProtocolVersion, ServerConfig, ServerConnection,
+    SignatureAlgorithm, SignatureScheme,
+};
+use tokio_rustls::TlsConnector;
 
 #[expect(
     deprecated,
@@ -27,6 +31,8 @@ pub(super) struct Certificate {
     pub(super) arn: String,
     pub(super) names: Vec<String>,
     pub(super) acme_thumbprint: String,
+    acme_tokens: Vec<String>,
+    not_after_s: i64,
     /// Or why it cannot be served.
     pub(super) key: Result<Arc<CertifiedKey>, &'static str>,
 }
@@ -53,7 +59,41 @@ impl Certificate {
             arn: given.arn.clone(),
             names: given.names.clone(),
             acme_thumbprint: given.acme_thumbprint.clone(),
+            acme_tokens: given.acme_tokens.clone(),
+            not_after_s: given.not_after_s,
             key,
+        }
+    }
+
+    /// Whether the challenge belongs to its order in progress.
+    pub(super) fn has_challenge(&self, host: &str, token: &str) -> bool {
+        self.names.iter().any(|name| name == host)
+            && (self.acme_tokens.is_empty() || self.acme_tokens.iter().any(|own| own == token))
+    }
+}
+
+/// What a client's handshake settled.
+#[derive(Clone, Copy)]
+pub(super) struct Session {
+    /// The token of the listener that SNI named.
+    pub(super) named: Option<u64>,
+    pub(super) is_tls13: bool,
+    pub(super) cipher: &'static str,
+}
+
+impl Session {
+    pub(super) fn of(connection: &ServerConnection, named: Option<u64>) -> Self {
+        let number = connection
+            .negotiated_cipher_suite()
+            .map(|it| u16::from(it.suite()));
+        let cipher = TLS13_CIPHERS
+            .iter()
+            .chain(&TLS12_CIPHERS)
+            .find(|(known, _)| Some(*known) == number);
+        Self {
+            named,
+            is_tls13: connection.protocol_version() == Some(ProtocolVersion::TLSv1_3),
+            cipher: cipher.map_or("", |(_, name)| name),
         }
     }
 }
@@ -66,29 +106,38 @@ impl ResolvesServerCert for BySni {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let name = hello.server_name().unwrap_or_default();
         let wildcard = format!("*.{}", name.split_once('.').unwrap_or_default().1);
+        let now_s = jiff::Timestamp::now().as_second();
         let usable = self
             .0
             .iter()
-            .filter_map(|one| Some((&one.names, one.key.as_ref().ok()?)));
-        let named = |wanted: &str| {
-            usable
-                .clone()
-                .find(|(names, _)| names.iter().any(|one| one == wanted))
-        };
-        named(name)
-            .or_else(|| named(&wildcard))
-            .or(usable.clone().next())
-            .map(|(_, key)| Arc::clone(key))
+            .enumerate()
+            .filter_map(|(position, one)| Some((position, one, one.key.as_ref().ok()?)));
+        let matching = usable.clone().filter(|(_, one, key)| {
+            one.names.iter().any(|own| own == name || *own == wildcard)
+                && key.key.choose_scheme(hello.signature_schemes()).is_some()
+        });
+        // AWS's order, except that an expired certificate comes last whatever its key.
+        let best = matching.max_by_key(|(position, one, key)| {
+            (
+                one.not_after_s > now_s,
+                *position > 0,
+                one.names.iter().any(|own| own == name),
+                key.key.algorithm() == SignatureAlgorithm::ECDSA,
+                key.key.public_key().map(|key| key.len()),
+                one.not_after_s,
+            )
+        });
+        best.or(usable.clone().next())
+            .map(|(.., key)| Arc::clone(key))
     }
 }
 
-/// A policy whose name allows only TLS 1.3 gets that. All others get 1.2 and 1.3 with forward secrecy.
-pub(super) fn acceptor(
+pub(super) fn server_config(
     certificates: Vec<Certificate>,
-    policy: &str,
+    is_tls13_only: bool,
     alpn: &[&[u8]],
-) -> TlsAcceptor {
-    let versions = if policy.contains("TLS13-1-3") {
+) -> Arc<ServerConfig> {
+    let versions = if is_tls13_only {
         &[&rustls::version::TLS13][..]
     } else {
         rustls::ALL_VERSIONS
@@ -100,7 +149,7 @@ pub(super) fn acceptor(
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(BySni(certificates)));
     config.alpn_protocols = alpn.iter().map(|protocol| protocol.to_vec()).collect();
-    Arc::new(config).into()
+    Arc::new(config)
 }
 
 /// Like ELB, it encrypts without verifying the target's certificate, which cannot name an address that the scheduler chooses.
@@ -121,6 +170,7 @@ pub(super) fn connector(is_http2: bool) -> TlsConnector {
     Arc::clone(&CONFIGS[usize::from(is_http2)]).into()
 }
 
+/// A signature by an unverified key proves nothing, and checking it would refuse X.509 v1 certificates and short keys.
 #[derive(Debug)]
 struct AnyCertificate;
 
@@ -138,35 +188,30 @@ impl ServerCertVerifier for AnyCertificate {
 
     fn verify_tls12_signature(
         &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(
-            message,
-            certificate,
-            signed,
-            &PROVIDER.signature_verification_algorithms,
-        )
+        Ok(HandshakeSignatureValid::assertion())
     }
 
     fn verify_tls13_signature(
         &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(
-            message,
-            certificate,
-            signed,
-            &PROVIDER.signature_verification_algorithms,
-        )
+        Ok(HandshakeSignatureValid::assertion())
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        PROVIDER
+        let mut schemes = PROVIDER
             .signature_verification_algorithms
-            .supported_schemes()
+            .supported_schemes();
+        schemes.extend([
+            SignatureScheme::ECDSA_NISTP521_SHA512,
+            SignatureScheme::RSA_PKCS1_SHA1,
+        ]);
+        schemes
     }
 }

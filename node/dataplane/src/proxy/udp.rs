@@ -1,27 +1,33 @@
 //! A UDP listener. Each client address is a flow, with one target and one socket toward it.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::net::{SocketAddr, SocketAddrV4};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use rustix::io::Errno;
+use rustix::process::{Resource, getrlimit};
 use socket2::Type;
+use tokio::io::Interest;
 use tokio::net::UdpSocket;
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Shared;
 use super::connection::affinity;
 use super::dial::{self, Origin};
-use super::frontend::Frontend;
 use super::group::Lease;
+use super::hosts::VirtualHosts;
 use crate::security::UDP;
 
 const DATAGRAM_BYTES: usize = 65_536;
+/// Of all listeners together, because each flow takes one of the machine's 28,232 ephemeral ports.
 const FLOWS_MAX: usize = 16_384;
+/// What a listener can have however many the others have.
+const FLOWS_MIN: usize = 256;
 /// NLB's.
 const IDLE_LIMIT: Duration = Duration::from_secs(120);
 /// How long a target that has left its group can still answer.
@@ -32,22 +38,63 @@ struct Flow {
     lease: Lease,
     /// The PROXY header that precedes each datagram, or nothing.
     prefix: Vec<u8>,
-    has_sent: AtomicBool,
+    /// In either direction.
+    used_at: Mutex<Instant>,
+    _counted: Arc<()>,
+}
+
+#[derive(Default)]
+struct Flows {
+    /// Each with its time in `by_age`.
+    by_client: HashMap<SocketAddrV4, (Arc<Flow>, Instant)>,
+    /// A flow that was used since is moved only when it comes first.
+    by_age: BTreeMap<(Instant, SocketAddrV4), AbortHandle>,
+}
+
+impl Flows {
+    fn get(&self, client: SocketAddrV4) -> Option<&Arc<Flow>> {
+        self.by_client.get(&client).map(|(flow, _)| flow)
+    }
+
+    fn insert(&mut self, client: SocketAddrV4, flow: Arc<Flow>, task: AbortHandle) {
+        let used_at = *flow.used_at.lock();
+        self.by_client.insert(client, (flow, used_at));
+        self.by_age.insert((used_at, client), task);
+    }
+
+    fn remove(&mut self, client: SocketAddrV4) -> Option<(Arc<Flow>, AbortHandle)> {
+        let (flow, at) = self.by_client.remove(&client)?;
+        Some((flow, self.by_age.remove(&(at, client))?))
+    }
+
+    /// Ends the flow that has been idle the longest.
+    fn evict(&mut self) {
+        let began = Instant::now();
+        while let Some(&(at, client)) = self.by_age.keys().next()
+            && let Some((flow, task)) = self.remove(client)
+        {
+            if *flow.used_at.lock() == at || at > began {
+                return task.abort();
+            }
+            self.insert(client, flow, task);
+        }
+    }
 }
 
 pub(super) async fn serve(
     shared: Arc<Shared>,
     socket: UdpSocket,
-    frontend: Arc<ArcSwap<Frontend>>,
+    hosts: Arc<ArcSwap<VirtualHosts>>,
     local: SocketAddrV4,
 ) {
     let (socket, mut buffer) = (Arc::new(socket), vec![0; DATAGRAM_BYTES]);
-    let (mut flows, mut replies) = (HashMap::<SocketAddrV4, Arc<Flow>>::new(), JoinSet::new());
+    let (mut flows, mut replies, flows_max) = (Flows::default(), JoinSet::new(), flows_max());
     loop {
         let (length, client) = tokio::select! {
-            Some(Ok((client, ended))) = replies.join_next() => {
-                if flows.get(&client).is_some_and(|flow| Arc::ptr_eq(flow, &ended)) {
-                    flows.remove(&client);
+            biased;
+            Some(joined) = replies.join_next() => {
+                if let Ok((client, ended)) = joined && flows.get(client).is_some_and(|flow| Arc::ptr_eq(flow, &ended)) {
+                    flows.remove(client);
                 }
                 continue;
             }
@@ -57,20 +104,40 @@ pub(super) async fn serve(
             },
         };
         if flows
-            .get(&client)
-            .is_none_or(|flow| flow.lease.removed.is_cancelled() || !flow.lease.is_routable())
+            .get(client)
+            .is_none_or(|flow| flow.lease.removed.is_cancelled())
         {
-            let opened = (replies.len() < FLOWS_MAX)
-                .then(|| open(&shared, &frontend.load(), client, local))
-                .flatten();
-            let Some(flow) = opened.map(Arc::new) else {
+            let Some(opened) = open(&shared, &hosts.load(), client, local) else {
                 continue;
             };
-            flows.insert(client, Arc::clone(&flow));
-            replies.spawn(relay_replies(flow, Arc::clone(&socket), client));
+            let flow = match opened {
+                Ok(flow) => Arc::new(flow),
+                Err(error) => {
+                    // The machine has no file or port left. The client's next datagram gets those of the evicted flow.
+                    if matches!(
+                        Errno::from_io_error(&error),
+                        Some(Errno::MFILE | Errno::NFILE | Errno::AGAIN)
+                    ) {
+                        flows.evict();
+                    }
+                    continue;
+                }
+            };
+            if flows.remove(client).is_none()
+                && Arc::strong_count(&shared.flows) > flows_max
+                && flows.by_client.len() >= FLOWS_MIN
+            {
+                flows.evict();
+            }
+            let task = replies.spawn(relay_replies(
+                Arc::clone(&flow),
+                Arc::clone(&socket),
+                client,
+            ));
+            flows.insert(client, flow, task);
         }
-        let flow = &flows[&client];
-        flow.has_sent.store(true, Ordering::Relaxed);
+        let (flow, _) = &flows.by_client[&client];
+        *flow.used_at.lock() = Instant::now();
         let datagram = [
             io::IoSlice::new(&flow.prefix),
             io::IoSlice::new(&buffer[..length]),
@@ -80,40 +147,59 @@ pub(super) async fn serve(
             .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
         {
             flow.lease.eject(io::ErrorKind::ConnectionRefused);
+            flows.remove(client).inspect(|(_, task)| task.abort());
         }
     }
 }
 
+/// Fewer on a machine that allows few open files or ephemeral ports.
+fn flows_max() -> usize {
+    let range =
+        std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
+    let ports = range
+        .split_whitespace()
+        .filter_map(|port| port.parse().ok())
+        .reduce(u64::abs_diff);
+    let limits = [ports, getrlimit(Resource::Nofile).current]
+        .into_iter()
+        .flatten();
+    limits
+        .map(|limit| (limit / 3 * 2) as usize)
+        .fold(FLOWS_MAX, usize::min)
+}
+
+/// `None` if the client is not let in, or there is no target.
 fn open(
     shared: &Shared,
-    frontend: &Frontend,
+    hosts: &VirtualHosts,
     client: SocketAddrV4,
     local: SocketAddrV4,
-) -> Option<Flow> {
-    let group = frontend
-        .forward()
-        .filter(|_| frontend.admits(&shared.policy.read(), *client.ip(), UDP))?
-        .choose_for((*client.ip()).into())?;
+) -> Option<io::Result<Flow>> {
+    let frontend = hosts.admitting(&shared.policy.read(), *client.ip(), UDP)?;
+    let group = frontend.forward()?.choose_for((*client.ip()).into())?;
     let settings = group.settings.load();
     let lease = group.pick(&settings, affinity(&settings, client), &[])?;
     let origin = Origin {
         party: frontend.ingress.as_ref().map(|ingress| &ingress.party),
-        client: Some((client, local)),
+        client: Some((client, hosts.stable_address.unwrap_or(local))),
     };
-    let socket = dial::socket(shared, lease.address, &origin, Type::DGRAM).ok()?;
-    socket.connect(&lease.address.into()).ok()?;
+    let socket = dial::socket(shared, lease.address, &origin, Type::DGRAM).and_then(|socket| {
+        socket.connect(&lease.address.into())?;
+        UdpSocket::from_std(socket.into())
+    });
     group.metrics.connections.increment(1);
     let prefix = if settings.sends_proxy_header {
         dial::proxy_header(origin.client, Type::DGRAM)
     } else {
         Vec::new()
     };
-    Some(Flow {
-        socket: UdpSocket::from_std(socket.into()).ok()?,
+    Some(socket.map(|socket| Flow {
+        socket,
         lease,
         prefix,
-        has_sent: false.into(),
-    })
+        used_at: Mutex::new(Instant::now()),
+        _counted: Arc::clone(&shared.flows),
+    }))
 }
 
 async fn relay_replies(
@@ -123,15 +209,26 @@ async fn relay_replies(
 ) -> (SocketAddrV4, Arc<Flow>) {
     let relay = async {
         loop {
-            // The buffer exists only while there is a datagram, so that idle flows are small.
-            if timeout(IDLE_LIMIT, flow.socket.readable()).await.is_err()
-                && !flow.has_sent.swap(false, Ordering::Relaxed)
+            let used_at = *flow.used_at.lock();
+            match timeout_at(
+                used_at + IDLE_LIMIT,
+                flow.socket.ready(Interest::READABLE | Interest::ERROR),
+            )
+            .await
             {
-                return;
+                Err(_) if used_at == *flow.used_at.lock() => return,
+                Ok(Ok(ready)) if ready.is_error() => {
+                    return flow.lease.eject(io::ErrorKind::ConnectionRefused);
+                }
+                _ => {}
             }
+            // The buffer exists only while there is a datagram, so that idle flows are small.
             let mut reply = Vec::with_capacity(DATAGRAM_BYTES);
             match flow.socket.try_recv_buf(&mut reply) {
-                Ok(_) => drop(listener.send_to(&reply, client).await),
+                Ok(_) => {
+                    *flow.used_at.lock() = Instant::now();
+                    let _ = listener.send_to(&reply, client).await;
+                }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) => return flow.lease.eject(error.kind()),
             }
@@ -144,6 +241,7 @@ async fn relay_replies(
     tokio::select! {
         () = relay => {}
         () = removed => {}
+        () = flow.lease.failed.notified() => {}
     }
     (client, flow)
 }

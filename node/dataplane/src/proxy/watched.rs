@@ -10,27 +10,60 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::sleep;
 
+use super::framing::Framing;
+
 /// An idle timeout fires at most this fraction of its length late. One timer a connection is cheaper than one a request.
 const LOOKS_PER_TIMEOUT: u32 = 8;
-const LENGTH: &[u8] = b"content-length:";
-const ENCODING: &[u8] = b"transfer-encoding:";
+/// A write to an HTTP/2 client that is no longer than this may be only answers to pings.
+const CONTROL_FRAMES_BYTES: usize = 128;
 
+/// How often to check for idleness. Zero is no limit.
+pub(super) fn look_interval(limit: Duration) -> Duration {
+    if limit.is_zero() {
+        Duration::from_secs(60)
+    } else {
+        limit / LOOKS_PER_TIMEOUT
+    }
+}
+
+/// Of a connection, or of one HTTP/2 stream.
 #[derive(Default)]
 pub(super) struct Activity {
     has_moved: AtomicBool,
-    is_ambiguous: AtomicBool,
+    /// That of a stream's connection.
+    parent: Option<Arc<Activity>>,
+    /// See [`Framing`].
+    pub(super) is_ambiguous: AtomicBool,
+    pub(super) is_in_head: AtomicBool,
+    /// The connection has become a WebSocket.
+    pub(super) is_upgraded: AtomicBool,
 }
 
 impl Activity {
-    /// Returns when no byte has moved in either direction for `limit`, which is read again as time passes. Zero is no limit.
-    pub(super) async fn idle(&self, limit: impl Fn() -> Duration) {
+    pub(super) fn of_stream(connection: &Arc<Self>) -> Arc<Self> {
+        Arc::new(Self {
+            parent: Some(Arc::clone(connection)),
+            ..Self::default()
+        })
+    }
+
+    pub(super) fn touch(&self) {
+        self.has_moved.store(true, Ordering::Relaxed);
+        self.parent.iter().for_each(|parent| parent.touch());
+    }
+
+    /// Returns when nothing has moved in either direction for `limit`. Zero is no limit.
+    pub(super) async fn idle_for(&self, limit: Duration) {
+        self.idle(|| (limit, limit)).await;
+    }
+
+    /// The same, where `limits` is read again as time passes. It gives the limit, and the shortest that the next request could set.
+    pub(super) async fn idle(&self, limits: impl Fn() -> (Duration, Duration)) {
         let mut idle = Duration::ZERO;
-        while limit().is_zero() || idle < limit() {
-            let pause = if limit().is_zero() {
-                Duration::from_secs(60)
-            } else {
-                limit() / LOOKS_PER_TIMEOUT
-            };
+        while let (limit, shortest) = limits()
+            && (limit.is_zero() || idle < limit)
+        {
+            let pause = look_interval(shortest);
             sleep(pause).await;
             idle = if self.has_moved.swap(false, Ordering::Relaxed) {
                 Duration::ZERO
@@ -39,88 +72,65 @@ impl Activity {
             };
         }
     }
-
-    /// Whether a head had both `Content-Length` and `Transfer-Encoding`. hyper drops the former, so a handler cannot tell.
-    pub(super) fn is_ambiguous(&self) -> bool {
-        self.is_ambiguous.load(Ordering::Relaxed)
-    }
-}
-
-/// Looks for both headers between two empty lines. It cannot tell a head from a body, so only chunked requests are refused on its word.
-#[derive(Default)]
-struct FramingScanner {
-    /// The start of the current line.
-    line: [u8; ENCODING.len()],
-    length: usize,
-    has_length: bool,
-    has_encoding: bool,
-}
-
-impl FramingScanner {
-    fn scan(&mut self, bytes: &[u8]) -> bool {
-        let mut is_found = false;
-        for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
-            let kept = piece.len().min(self.line.len() - self.length);
-            self.line[self.length..][..kept].copy_from_slice(&piece[..kept]);
-            self.length += kept;
-            if piece.ends_with(b"\n") {
-                let line = &self.line[..std::mem::take(&mut self.length)];
-                let (is_empty, names) = (matches!(line, b"\n" | b"\r\n"), |name: &[u8]| {
-                    line.get(..name.len())
-                        .is_some_and(|start| start.eq_ignore_ascii_case(name))
-                });
-                (self.has_length, self.has_encoding) = (
-                    !is_empty && self.has_length || names(LENGTH),
-                    !is_empty && self.has_encoding || names(ENCODING),
-                );
-                is_found |= self.has_length && self.has_encoding;
-            }
-        }
-        is_found
-    }
 }
 
 pub(super) struct Watched<S> {
     stream: S,
     activity: Arc<Activity>,
-    scanner: Option<FramingScanner>,
+    /// Absent for HTTP/2, where requests and their bodies report activity, because pings are none.
+    framing: Option<Framing>,
 }
 
 impl<S> Watched<S> {
-    pub(super) fn new(stream: S, is_http: bool) -> (Self, Arc<Activity>) {
-        let activity = Arc::<Activity>::default();
-        (
-            Self {
-                stream,
-                activity: Arc::clone(&activity),
-                scanner: is_http.then(FramingScanner::default),
-            },
-            activity,
-        )
+    pub(super) fn new(stream: S, activity: &Arc<Activity>, is_http2: bool) -> Self {
+        Self {
+            stream,
+            activity: Arc::clone(activity),
+            framing: (!is_http2).then(Framing::new),
+        }
     }
 
-    fn moved<T>(&self, result: T) -> Poll<T> {
-        self.activity.has_moved.store(true, Ordering::Relaxed);
-        Poll::Ready(result)
+    fn moved(&self, written: io::Result<usize>) -> Poll<io::Result<usize>> {
+        if self.framing.is_some()
+            || written
+                .as_ref()
+                .is_ok_and(|length| *length > CONTROL_FRAMES_BYTES)
+        {
+            self.activity.touch();
+        }
+        Poll::Ready(written)
     }
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
     fn poll_read(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        let result = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
-        if self
-            .scanner
-            .as_mut()
-            .is_some_and(|scanner| scanner.scan(&buffer.filled()[before..]))
-        {
-            self.activity.is_ambiguous.store(true, Ordering::Relaxed);
+        let (
+            before,
+            Self {
+                stream,
+                activity,
+                framing,
+            },
+        ) = (buffer.filled().len(), self.get_mut());
+        ready!(Pin::new(stream).poll_read(cx, buffer))?;
+        if let Some(framing) = framing {
+            if activity.is_upgraded.load(Ordering::Relaxed)
+                || framing.scan(&buffer.filled()[before..])
+            {
+                activity.touch();
+            }
+            activity
+                .is_ambiguous
+                .store(framing.is_ambiguous, Ordering::Relaxed);
+            activity
+                .is_in_head
+                .store(framing.is_in_head(), Ordering::Relaxed);
         }
-        self.moved(result)
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -153,35 +163,5 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(cx)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn both_headers_are_found_in_one_head_however_it_is_split() {
-        let found = |text: &str| {
-            let in_pieces = |size| {
-                let mut scanner = FramingScanner::default();
-                text.as_bytes()
-                    .chunks(size)
-                    .fold(false, |is_found, piece| scanner.scan(piece) | is_found)
-            };
-            [1, 7, 1000].map(in_pieces)
-        };
-        assert_eq!(
-            found(
-                "POST / HTTP/1.1\r\nTRANSFER-encoding: chunked\r\nA: b\nContent-Length:1\r\n\r\n"
-            ),
-            [true; 3]
-        );
-        assert_eq!(
-            found(
-                "POST / HTTP/1.1\r\nContent-Length: 0\r\n\r\nPOST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n"
-            ),
-            [false; 3]
-        );
     }
 }

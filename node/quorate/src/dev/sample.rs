@@ -56,7 +56,7 @@ pub(crate) async fn expose(
     let group = provision::group(client, FAMILY, "instance", CONTAINER_PORT, None).await?;
     let listener =
         provision::listener(client, &provision::balancer(client).await?, port, None).await?;
-    provision::route(client, &listener, None, &group).await?;
+    provision::route(client, &listener, None, &group, |_| false).await?;
     let target = |task: &ecs::Task| json!({"Id": short(&task.container_instance_arn), "Port": host_ports(task).next()});
     let targets: Vec<Value> = tasks.iter().map(target).collect();
     let described = async || {

@@ -1,101 +1,215 @@
 //! Orders certificates from an ACME directory, with http-01 challenges that the proxies answer.
 
 use std::error::Error;
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::header::{DATE, RETRY_AFTER};
+use http::{Request, StatusCode};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use instant_acme::{
-    Account, AuthorizationStatus, ChallengeType, Identifier, Key, NewOrder, OrderStatus,
-    RetryPolicy,
+    Account, AuthorizationStatus, BodyWrapper, BytesResponse, ChallengeStatus, ChallengeType,
+    HttpClient, Identifier, Key, NewOrder, OrderStatus, RetryPolicy,
 };
+use parking_lot::Mutex;
 use quorate_api::keychain::Keychain;
-use quorate_controllers::certificates::Order;
+use quorate_controllers::certificates::{Order, Progress};
 use quorate_pki::PrivateKey;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::{ClientConfig, RootCertStore};
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-const TIMEOUT: Duration = Duration::from_secs(120);
-/// How long proxies get to learn that they are to answer challenges.
+/// An order that is given up while the CA still works on it counts against its rate limits.
+const TIMEOUT: Duration = Duration::from_secs(600);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.3).timeout(TIMEOUT);
+/// How long proxies get to learn the tokens.
 const PROPAGATION: Duration = Duration::from_secs(2);
+/// The pause after a rate limit that names none.
+const RATE_LIMIT_DEFAULT_MS: u64 = 3_600_000;
+const DOWNLOAD_PAUSES_S: [u64; 3] = [2, 10, 60];
+const NONCE_RETRIES: usize = 5;
+const TOKEN_MAX_BYTES: usize = 255;
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
+/// The pause that the directory's last response asked for, in milliseconds.
+type Pause = Arc<Mutex<Option<u64>>>;
 
-/// The thumbprint of the account's key.
-pub(super) async fn find_account(keychain: &Keychain, order: &Order) -> Result<String, String> {
-    Ok(limited(account(keychain, order))
-        .await?
-        .key_thumbprint()
-        .to_owned())
+/// Creates the order, and returns the challenges that the proxies have to answer.
+pub(super) async fn place(keychain: &Keychain, order: &Order) -> Progress {
+    let pause = Pause::default();
+    let work = async {
+        let account = account(keychain, order, &pause).await?;
+        let names = Vec::from_iter(order.names.iter().cloned().map(Identifier::Dns));
+        let mut placed = account.new_order(&NewOrder::new(&names)).await?;
+        let (mut authorizations, mut tokens) = (placed.authorizations(), Vec::new());
+        while let Some(mut authorization) = authorizations.next().await.transpose()? {
+            if authorization.status == AuthorizationStatus::Pending {
+                let challenge = authorization
+                    .challenge(ChallengeType::Http01)
+                    .filter(|one| one.token.len() <= TOKEN_MAX_BYTES);
+                tokens.push(
+                    challenge
+                        .ok_or("the directory offers no http-01 challenge")?
+                        .token
+                        .clone(),
+                );
+            }
+        }
+        tokens.truncate(names.len());
+        Ok(Progress::Placed {
+            url: placed.url().to_owned(),
+            thumbprint: account.key_thumbprint().to_owned(),
+            tokens,
+        })
+    };
+    limited(Box::pin(work), &pause).await
 }
 
-/// The chain in PEM, and its key.
-pub(super) async fn issue(
-    keychain: &Keychain,
-    order: &Order,
-) -> Result<(String, PrivateKey), String> {
-    limited(place(keychain, order)).await
+/// Has the order at `url` validated and issued.
+pub(super) async fn finish(keychain: &Keychain, order: &Order, url: String) -> Progress {
+    let pause = Pause::default();
+    let work = async {
+        let (key, ()) = tokio::join!(generate_key(order), sleep(PROPAGATION));
+        let key = key?;
+        let mut placed = account(keychain, order, &pause).await?.order(url).await?;
+        validate(&mut placed).await?;
+        placed
+            .finalize_csr(&key.signing_request(&order.names)?)
+            .await?;
+        Ok(Progress::Issued(download(&mut placed, &pause).await?, key))
+    };
+    limited(Box::pin(work), &pause).await
+}
+
+pub(super) async fn generate_key(order: &Order) -> Outcome<PrivateKey> {
+    let algorithm = order.key_algorithm.clone();
+    let key = spawn_blocking(move || {
+        PrivateKey::generate(algorithm.as_deref().unwrap_or(PrivateKey::ALGORITHMS[0]))
+    });
+    Ok(key
+        .await?
+        .ok_or("a key of that algorithm cannot be generated")?)
 }
 
 /// With the timeout, and the error's causes as one text.
-async fn limited<T>(work: impl Future<Output = Outcome<T>>) -> Result<T, String> {
-    let result = timeout(TIMEOUT, Box::pin(work))
+async fn limited(work: BoxFuture<'_, Outcome<Progress>>, pause: &Pause) -> Progress {
+    let result = timeout(TIMEOUT, work)
         .await
         .unwrap_or_else(|elapsed| Err(elapsed.into()));
-    result.map_err(|error| {
+    result.unwrap_or_else(|error| {
         let causes = std::iter::successors(Some(&*error as &dyn Error), |error| (*error).source());
-        causes
-            .map(ToString::to_string)
-            .collect::<Vec<_>>()
-            .join(": ")
+        Progress::Failed(
+            Vec::from_iter(causes.map(ToString::to_string)).join(": "),
+            *pause.lock(),
+        )
     })
 }
 
-async fn place(keychain: &Keychain, order: &Order) -> Outcome<(String, PrivateKey)> {
-    let (account, key) = (
-        account(keychain, order).await?,
-        PrivateKey::from_seed(&PrivateKey::random_seed()),
-    );
-    sleep(PROPAGATION).await;
-    let names: Vec<Identifier> = order.names.iter().cloned().map(Identifier::Dns).collect();
-    let mut placed = account.new_order(&NewOrder::new(&names)).await?;
+async fn validate(placed: &mut instant_acme::Order) -> Outcome<()> {
     let mut authorizations = placed.authorizations();
     while let Some(mut authorization) = authorizations.next().await.transpose()? {
-        if authorization.status == AuthorizationStatus::Pending {
+        if authorization.status == AuthorizationStatus::Pending
+            && let Some(mut challenge) = authorization.challenge(ChallengeType::Http01)
+            && challenge.status == ChallengeStatus::Pending
+        {
+            challenge.set_ready().await?;
+        }
+    }
+    let polled = placed.poll_ready(&POLLING).await;
+    if placed.state().status != OrderStatus::Invalid {
+        return Ok(polled.map(drop)?);
+    }
+    let (mut authorizations, mut why) = (placed.authorizations(), String::new());
+    while let Some(mut authorization) = authorizations.next().await.transpose()? {
+        why.extend(
             authorization
-                .challenge(ChallengeType::Http01)
-                .ok_or("the directory offers no http-01 challenge")?
-                .set_ready()
-                .await?;
+                .refresh()
+                .await?
+                .challenges
+                .iter()
+                .filter_map(|one| Some(format!(" {}", one.error.as_ref()?))),
+        );
+    }
+    Err(
+        format!("validation failed (each name must lead to an HTTP listener on port 80):{why}")
+            .into(),
+    )
+}
+
+/// The certificate may exist by now, and a new order would count as a duplicate. So a failed request is repeated.
+async fn download(placed: &mut instant_acme::Order, pause: &Pause) -> Outcome<String> {
+    for seconds in DOWNLOAD_PAUSES_S {
+        match placed.poll_certificate(&POLLING).await {
+            Err(_) if placed.state().status != OrderStatus::Invalid && pause.lock().is_none() => {
+                sleep(Duration::from_secs(seconds)).await;
+            }
+            result => return Ok(result?),
         }
     }
-    if placed.poll_ready(&RetryPolicy::default()).await? != OrderStatus::Ready {
-        let (mut authorizations, mut why) = (placed.authorizations(), String::new());
-        while let Some(mut authorization) = authorizations.next().await.transpose()? {
-            why.extend(
-                authorization
-                    .refresh()
-                    .await?
-                    .challenges
-                    .iter()
-                    .filter_map(|one| Some(format!("{} ", one.error.as_ref()?))),
-            );
-        }
-        return Err(format!(
-            "validation failed: {why}(each name must lead to an HTTP listener on port 80)"
+    Ok(placed.poll_certificate(&POLLING).await?)
+}
+
+/// Limits each request, and reads `Retry-After`, which the library's errors leave out.
+struct ObservedClient(Box<dyn HttpClient>, Pause);
+
+impl HttpClient for ObservedClient {
+    fn request(
+        &self,
+        request: Request<BodyWrapper<Bytes>>,
+    ) -> BoxFuture<'static, Result<BytesResponse, instant_acme::Error>> {
+        let (sent, pause) = (
+            timeout(REQUEST_TIMEOUT, self.0.request(request)),
+            Arc::clone(&self.1),
+        );
+        Box::pin(async move {
+            let response = sent
+                .await
+                .map_err(|_| instant_acme::Error::Str("the directory does not answer"))??;
+            *pause.lock() = asked_pause_ms(&response.parts);
+            Ok(response)
+        })
+    }
+}
+
+/// RFC 8555, section 6.6. A date is taken relative to the response's own, so that no clock of ours matters.
+fn asked_pause_ms(head: &http::response::Parts) -> Option<u64> {
+    let text = |name| head.headers.get(name)?.to_str().ok();
+    let date = |name| {
+        Some(
+            jiff::fmt::rfc2822::parse(text(name)?)
+                .ok()?
+                .timestamp()
+                .as_second(),
         )
-        .into());
+    };
+    let stated = text(RETRY_AFTER)
+        .and_then(|seconds| seconds.parse().ok())
+        .or_else(|| u64::try_from(date(RETRY_AFTER)? - date(DATE)?).ok());
+    let stated = stated
+        .filter(|_| !head.status.is_success())
+        .map(|seconds| seconds.saturating_mul(1000));
+    stated.or((head.status == StatusCode::TOO_MANY_REQUESTS).then_some(RATE_LIMIT_DEFAULT_MS))
+}
+
+/// RFC 8555, section 6.5: a request with a refused nonce is repeated. The library does that for every request but this one.
+async fn account(keychain: &Keychain, order: &Order, pause: &Pause) -> Outcome<Account> {
+    for _ in 0..NONCE_RETRIES {
+        match find_account(keychain, order, pause).await {
+            Err(error) if error.to_string().contains("error:badNonce") => {}
+            result => return result,
+        }
     }
-    placed
-        .finalize_csr(&key.signing_request(&order.names)?)
-        .await?;
-    Ok((placed.poll_certificate(&RetryPolicy::default()).await?, key))
+    find_account(keychain, order, pause).await
 }
 
 /// Its key is derived from the key file, so every leader finds the same account.
-async fn account(keychain: &Keychain, order: &Order) -> Outcome<Account> {
+async fn find_account(keychain: &Keychain, order: &Order, pause: &Pause) -> Outcome<Account> {
     let directory = order
         .directory
         .as_ref()
@@ -118,8 +232,36 @@ async fn account(keychain: &Keychain, order: &Order) -> Outcome<Account> {
     let der =
         PrivatePkcs8KeyDer::from(PrivateKey::from_seed(&keychain.derive("acme account")).der());
     let key = (Key::from_pkcs8_der(der.clone_key())?, der.into());
-    Ok(Account::builder_with_http(Box::new(client))
-        .create_from_key(key, directory.url.clone())
-        .await?
-        .0)
+    Ok(Account::builder_with_http(Box::new(ObservedClient(
+        Box::new(client),
+        Arc::clone(pause),
+    )))
+    .create_from_key(key, directory.url.clone())
+    .await?
+    .0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_asks_for_a_pause_in_seconds_or_by_date() {
+        for (status, value, expected) in [
+            (429, "7", Some(7000)),
+            (503, "Thu, 01 Jan 2026 00:01:00 GMT", Some(60_000)),
+            (429, "soon", Some(RATE_LIMIT_DEFAULT_MS)),
+            (200, "7", None),
+        ] {
+            let response = http::Response::builder()
+                .status(status)
+                .header(DATE, "Thu, 01 Jan 2026 00:00:00 GMT")
+                .header(RETRY_AFTER, value);
+            assert_eq!(
+                asked_pause_ms(&response.body(()).expect("it is valid").into_parts().0),
+                expected,
+                "{value}"
+            );
+        }
+    }
 }

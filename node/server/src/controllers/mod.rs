@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate_api::keychain::Keychain;
+use quorate_controllers::certificates::Progress;
 use quorate_controllers::machines::GroupLimits;
 use quorate_controllers::schedules::Attempt;
 use quorate_controllers::{Call, Finished};
@@ -82,13 +83,19 @@ impl Outside for Machine {
                     };
                     Finished::Provider(call, result)
                 }
-                Call::AcmeAccount(order) => {
-                    let result = acme::find_account(&self.keychain, &order).await;
-                    Finished::AcmeAccount(order, result)
+                Call::PlaceOrder(order) => {
+                    let progress = acme::place(&self.keychain, &order).await;
+                    Finished::Certificate(order, progress)
                 }
-                Call::AcmeOrder(order) => {
-                    let result = acme::issue(&self.keychain, &order).await;
-                    Finished::AcmeOrder(order, result)
+                Call::FinishOrder(order, url) => {
+                    let progress = acme::finish(&self.keychain, &order, url).await;
+                    Finished::Certificate(order, progress)
+                }
+                Call::GenerateKey(order) => {
+                    let progress = acme::generate_key(&order)
+                        .await
+                        .map_or_else(|why| Progress::Failed(why.to_string(), None), Progress::Key);
+                    Finished::Certificate(order, progress)
                 }
             }
         })

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use prost::Message as _;
 use quorate_api::TaskRoles;
+use quorate_core::balancing::Alias;
 use quorate_core::documents::definition::features::ContainerFeatures;
 use quorate_core::documents::{ContainerSpec, HealthCheck, Overrides};
 use quorate_core::ids::TaskId;
@@ -11,12 +12,14 @@ use quorate_core::state::health::steady_ms;
 use quorate_core::state::{Confirmation, Container, PortBinding, Task};
 use quorate_core::{ArnScope, State, StateVersion};
 use quorate_proto::agent as wire;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::delta::AssignmentDelta;
 
 /// Encoded size at which a message is cut. On a slow link each message must arrive well within the time after which a node counts as silent.
 pub(super) const PIECE_BYTES: usize = 32 << 10;
+/// Bounds an assignment. Further aliases resolve through DNS alone.
+const ALIAS_HOSTS_MAX: usize = 500;
 
 /// Everything the agent must run or stop. `delta` is everything, as of a stream that has carried nothing.
 /// An agent that accepts pieces gets several messages, others get one.
@@ -87,8 +90,9 @@ fn pieces(
     }
     let (mut pieces, mut bytes) = (Vec::new(), PIECE_BYTES);
     let mut previous: Option<wire::Assignment> = None;
+    let mut hosts = BTreeMap::new();
     for task in tasks {
-        let mut next = assignment(state, arn_scope, task);
+        let mut next = assignment(state, arn_scope, task, &mut hosts);
         if deduplicates
             && !previous
                 .as_ref()
@@ -108,7 +112,13 @@ fn pieces(
     pieces
 }
 
-fn assignment(state: &State, arn_scope: &ArnScope, task: &Task) -> wire::Assignment {
+/// `hosts` keeps the result of [`alias_hosts`] by namespace.
+fn assignment(
+    state: &State,
+    arn_scope: &ArnScope,
+    task: &Task,
+    hosts: &mut BTreeMap<String, AliasHosts>,
+) -> wire::Assignment {
     let definition = state
         .definition(&task.definition)
         .expect("revisions are never removed: Invariant::TaskRefersToWhatExists");
@@ -120,12 +130,22 @@ fn assignment(state: &State, arn_scope: &ArnScope, task: &Task) -> wire::Assignm
         .as_ref()
         .and_then(|member| state.revision(member.deployment));
     let revision = revision.filter(|_| state.version() >= StateVersion::WORKLOADS);
+    let connect = revision.and_then(|revision| revision.spec.balancing.connect.as_ref());
+    let aliases = connect.map(|connect| {
+        &*hosts
+            .entry(connect.namespace.clone())
+            .or_insert_with(|| alias_hosts(state, &connect.namespace))
+    });
     let containers = launch.containers.iter().zip(&task.containers).enumerate();
     let containers = containers.map(|(place, (spec, placed))| {
         let mut container = container(arn_scope, task, spec, placed);
         if let Some(features) = features.containers.get(place) {
             container.options_json = options_json(features, &overrides, &spec.name);
             container.pins_digest = features.pins_image && revision.is_some();
+        }
+        if let Some(aliases) = aliases {
+            container.options_json =
+                with_hosts(&container.options_json, aliases, &features.containers);
         }
         let pinned = revision.and_then(|revision| revision.image_digests.get(&spec.name));
         container.pinned_digest = pinned.cloned().unwrap_or_default();
@@ -172,6 +192,38 @@ fn assignment(state: &State, arn_scope: &ArnScope, task: &Task) -> wire::Assignm
             .as_ref()
             .is_some_and(|network| network.is_exclusive),
     }
+}
+
+type AliasHosts = BTreeMap<String, std::net::Ipv4Addr>;
+
+/// The aliases of a namespace that have no dot. A resolver tries its search domains first for those, so they go into `/etc/hosts`, as on ECS.
+fn alias_hosts(state: &State, namespace: &str) -> AliasHosts {
+    let all = state
+        .services()
+        .flat_map(|service| Alias::of_service(state, service));
+    all.filter(|one| one.namespace == namespace && !one.spec.name.contains('.'))
+        .take(ALIAS_HOSTS_MAX)
+        .map(|one| (one.spec.name.clone(), one.spec.address()))
+        .collect()
+}
+
+/// Adds to a container's `extraHosts` the names that no container of its task has, because they may share the file.
+fn with_hosts(options_json: &str, hosts: &AliasHosts, all: &[ContainerFeatures]) -> String {
+    let mut options: Map<String, Value> = serde_json::from_str(options_json).unwrap_or_default();
+    if let Value::Array(entries) = options.entry("extraHosts").or_insert(json!([])) {
+        let stated = all.iter().filter_map(|one| {
+            serde_json::from_str::<Value>(&one.json).ok()?["extraHosts"]
+                .as_array()
+                .cloned()
+        });
+        let own = Vec::from_iter(stated.flatten());
+        let missing = hosts
+            .iter()
+            .filter(|(name, _)| own.iter().all(|one| one["hostname"] != **name));
+        entries
+            .extend(missing.map(|(name, address)| json!({"hostname": name, "ipAddress": address})));
+    }
+    Value::Object(options).to_string()
 }
 
 fn task_options(of_definition: &str, has_task_role: bool) -> String {

@@ -42,6 +42,8 @@ pub(super) fn certificate(row: &Row, keychain: Option<&Keychain>) -> Value {
         chain_pem,
         key_pem,
         acme_thumbprint,
+        acme_tokens,
+        not_after_s,
     } = ProxyCertificate::of(row, keychain);
     Value::Certificate(wire::Certificate {
         arn,
@@ -49,6 +51,8 @@ pub(super) fn certificate(row: &Row, keychain: Option<&Keychain>) -> Value {
         chain_pem,
         key_pem,
         acme_thumbprint,
+        acme_tokens,
+        not_after_s,
     })
 }
 
@@ -59,6 +63,7 @@ pub(super) fn ingress(one: IngressInstance) -> Value {
         is_checker: one.is_checker,
         is_available: one.is_available,
         failed_balancers: one.failed_balancers,
+        has_gateway_ports: one.has_gateway_ports,
         contested_ports: one.contested_ports.into_iter().map(u32::from).collect(),
     })
 }

@@ -167,6 +167,7 @@ fn encode((key, entry): (&Key, Option<&Entry>), keychain: Option<&Keychain>) -> 
             srv_ttl_s: name.srv_ttl_s,
             answers_max: name.answers_max,
             is_default: name.is_default,
+            stable_address: name.stable_address.map_or(0, u32::from),
         }),
         Entry::Zone(name) => Value::Zone(name),
         Entry::Rule(rule) => Value::Rule(wire::Rule {
@@ -219,6 +220,7 @@ fn endpoint(endpoint: Endpoint) -> wire::Endpoint {
         id: endpoint.id,
         address: endpoint.address.into(),
         is_healthy: endpoint.is_healthy,
+        is_starting: endpoint.is_starting,
         services: services.collect(),
         named_ports: named.collect(),
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use quorate_controllers::certificates::Progress;
 use quorate_controllers::machines::{GroupLimits, ProviderCall};
 use quorate_controllers::schedules::Attempt;
 use quorate_controllers::{Call, Finished};
@@ -85,7 +86,8 @@ impl Simulated {
         }
     }
 
-    async fn order(&self) -> Result<String, String> {
+    /// Returns why it failed.
+    async fn order(&self) -> String {
         take_up_to(1_000).await;
         if self
             .last_order
@@ -98,7 +100,7 @@ impl Simulated {
                 "a certificate was ordered again without a pause",
             ));
         }
-        Err("the directory is down".to_owned())
+        "the directory is down".to_owned()
     }
 }
 
@@ -183,8 +185,10 @@ impl Outside for Simulated {
                     let result = self.provide(&call).await;
                     Finished::Provider(call, result)
                 }
-                Call::AcmeAccount(order) | Call::AcmeOrder(order) => {
-                    Finished::AcmeAccount(order, self.order().await)
+                Call::PlaceOrder(order)
+                | Call::FinishOrder(order, _)
+                | Call::GenerateKey(order) => {
+                    Finished::Certificate(order, Progress::Failed(self.order().await, None))
                 }
             }
         })

@@ -42,13 +42,16 @@ async fn measure(options: &Options) -> Result<Vec<Figure>> {
     })
     .await;
     hosts.register("own", "awsvpc", SERVER, json!({})).await;
+    let mut launch = hosts.launch("own", "a1", Some("db"));
+    launch["serviceRegistries"] = hosts.stable_name("stable").await;
     let (db, app, other) = tokio::join!(
-        hosts.serve("db", hosts.launch("own", "a1", Some("db"))),
+        hosts.serve("db", launch),
         hosts.serve("app", hosts.launch("own", "a2", Some("app"))),
         hosts.serve("other", hosts.launch("own", "a2", Some("other"))),
     );
     let rounds = options.rounds.unwrap_or(if options.quick { 2 } else { 9 });
     let mut figures = throughput(&hosts, &db, &app, rounds)?;
+    figures.push(stable_throughput(&hosts, &db, &app, rounds).await?);
     figures.push(timings::rule_change(&hosts, &db, &other, rounds)?);
     figures.push(timings::dns(&hosts, rounds).await?);
     figures.extend(timings::set_up(&mut hosts, rounds).await?);
@@ -95,6 +98,32 @@ fn throughput(hosts: &Hosts, db: &Value, app: &Value, rounds: usize) -> Result<V
         ),
         ratio.at_least(0.8),
     ])
+}
+
+/// The same stream to the service's stable address, in turns with one to its task.
+async fn stable_throughput(
+    hosts: &Hosts,
+    db: &Value,
+    app: &Value,
+    rounds: usize,
+) -> Result<Figure> {
+    let stable = hosts.resolve("stable.shop.local").await;
+    let to = |address| {
+        iperf(
+            hosts.in_network_of(db, "iperf3"),
+            hosts.in_network_of(app, "iperf3"),
+            address,
+        )
+    };
+    let ratios: Vec<f64> = (0..rounds)
+        .map(|_| Ok(to(&stable)? / to(address(db))?))
+        .collect::<Result<_>>()?;
+    Ok(Figure::new(
+        "throughput, stable address over direct",
+        median(ratios),
+        "x",
+    )
+    .at_least(0.9))
 }
 
 /// Gbit/s over two seconds.

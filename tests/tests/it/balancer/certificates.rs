@@ -157,7 +157,8 @@ async fn an_acme_directory_issues_after_a_challenge_through_the_balancer() {
     )
     .await;
     assert!(
-        curl("127.0.0.1/.well-known/acme-challenge/x").contains("port 900"),
-        "other names keep their own challenges"
+        curl("-H Host:shop.example.com 127.0.0.1/.well-known/acme-challenge/x")
+            .contains("port 900"),
+        "the application keeps its own challenges"
     );
 }

@@ -210,3 +210,53 @@ async fn an_exposed_service_finishes_a_long_request_and_rolls_back_from_unhealth
     );
     assert_eq!(curl(request), "1");
 }
+
+#[tokio::test]
+async fn slow_expose_prints_no_url_for_a_wrong_port_and_can_be_corrected_behind_a_wildcard_rule() {
+    let stage = backend::Stage::start().await;
+    let (ecs, operator) = (&stage.ecs, Operator::of(&stage.cluster));
+    let container = json!({
+        "name": "app", "image": "none", "memory": 64, "command": ["/usr/bin/python3", client("web.py")],
+        "environment": [{"name": "VERSION", "value": "1"}], "portMappings": [{"containerPort": 8080}, {"containerPort": 9}],
+    });
+    ecs.call(
+        "RegisterTaskDefinition",
+        json!({"family": "web", "containerDefinitions": [container]}),
+    )
+    .await;
+    ecs.call(
+        "CreateService",
+        json!({"serviceName": "web", "taskDefinition": "web", "desiredCount": 1}),
+    )
+    .await;
+    let empty = group(ecs, "empty", json!({})).await;
+    let listener = listener(
+        ecs,
+        &balancer(ecs, "quorate", json!({})).await,
+        80,
+        &empty,
+        json!({}),
+    )
+    .await;
+    elb(ecs, "CreateRule", json!({"ListenerArn": listener, "Priority": 1, "Conditions": [{"Field": "host-header", "Values": ["*.test"]}], "Actions": forward(&empty)})).await;
+    let expose = |port| {
+        operator.run(&[
+            "service",
+            "expose",
+            "web",
+            "--host",
+            "shop.test",
+            "--container-port",
+            port,
+        ])
+    };
+    let (code, printed, why) = expose("9");
+    assert!(
+        code == 1 && printed.is_empty() && why.contains("a new task has failed"),
+        "{why}"
+    );
+    let (_, printed, why) = expose("8080");
+    assert!(printed.starts_with("http://shop.test/\n"), "{why}");
+    assert_eq!(curl("-H Host:shop.test 127.0.0.1"), "1");
+    assert!(ecs.service("web").await["loadBalancers"][1].is_null());
+}

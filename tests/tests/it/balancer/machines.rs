@@ -26,7 +26,7 @@ fn holder(cluster: &TestCluster, members: &[&str], address: &str) -> Vec<String>
         .collect()
 }
 
-fn unplug(cluster: &mut TestCluster, name: &str) {
+pub(super) fn unplug(cluster: &mut TestCluster, name: &str) {
     cluster
         .machine(name)
         .unwrap()
@@ -238,6 +238,19 @@ async fn slow_security_groups_apply_and_names_lead_through_the_proxy() {
         "the balancer's group does not let this machine in"
     );
 
+    let (code, printed, why) = operator.run(&[
+        "service",
+        "expose",
+        "db",
+        "--port",
+        "80",
+        "--host",
+        "http://db",
+    ]);
+    assert!(
+        code == 2 && printed.is_empty() && why.contains("without a scheme"),
+        "{why}"
+    );
     assert!(
         operator
             .ok(&["service", "expose", "db", "--port", "81"])

@@ -8,7 +8,9 @@ mod deployments;
 mod machines;
 mod metrics;
 mod protocols;
+mod stable;
 mod traffic;
+mod wire;
 
 use std::process::Command;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! What the proxy does with requests: rules, actions, protocols, and bad input.
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::net::{TcpStream, UdpSocket};
 
 use http_body_util::{BodyExt, Empty};
 use hyper::Request;
@@ -104,7 +104,7 @@ async fn rules_choose_by_priority_and_actions_do_what_they_say() {
             path("/old*"),
             redirect,
             "-i 127.0.0.1/old%0d%0aa:b?q=1",
-            "location: https://127.0.0.1:443/new/old%0d%0aa:b?q=1\r\n",
+            "Location: https://127.0.0.1:443/new/old%0d%0aa:b?q=1\r\n",
         ),
         (
             path("/weighted"),
@@ -139,7 +139,7 @@ async fn rules_choose_by_priority_and_actions_do_what_they_say() {
         .set("LoadBalancer", "access_logs.s3.enabled", "true")
         .await;
     stage.set("TargetGroup", "stickiness.enabled", "true").await;
-    until_curl("-i 127.0.0.1", "set-cookie: AWSALB=").await;
+    until_curl("-i 127.0.0.1", "Set-Cookie: AWSALB=").await;
     assert!(matches!(share("-b none 127.0.0.1/"), 0 | 40));
     let log = stage
         .cluster
@@ -283,8 +283,12 @@ async fn a_taken_port_and_an_unhealthy_target_are_shown_with_the_reason() {
     let (ecs, operator, taken) = (
         &stage.ecs,
         Operator::of(&stage.cluster),
-        TcpListener::bind("0.0.0.0:81").unwrap(),
+        tokio::net::TcpSocket::new_v4().unwrap(),
     );
+    // As nginx and HAProxy listen.
+    taken.set_reuseport(true).unwrap();
+    taken.bind(([0; 4], 81).into()).unwrap();
+    let taken = taken.listen(1).unwrap();
     let shows = async |name, expected: &str| {
         eventually(expected, TASK_LIMIT, || async {
             Some(operator.ok(&["lb", "describe", name])).filter(|text| text.contains(expected))
@@ -293,20 +297,11 @@ async fn a_taken_port_and_an_unhealthy_target_are_shown_with_the_reason() {
     };
     register(ecs, &stage.group, &[9003]).await;
     listener(ecs, &stage.balancer, 81, &stage.group, json!({})).await;
-    listener(
-        ecs,
-        &balancer(ecs, "late", json!({})).await,
-        80,
-        &stage.group,
-        json!({}),
-    )
-    .await;
     let shown = shows("web", "cannot listen on port 81").await;
     assert!(
         shown.contains("active_impaired") && shown.contains("mi-"),
         "{shown}"
     );
-    shows("late", "port 80 is taken by the load balancer web").await;
     drop(taken);
     until_curl("127.0.0.1:81", "port 900").await;
     shows("web", "Connection refused").await;
@@ -324,7 +319,7 @@ async fn a_taken_port_and_an_unhealthy_target_are_shown_with_the_reason() {
         [0]["DNSName"]
         .take();
     let dig = |name: &str| {
-        quorate_tests::tools::run("dig", &["+short", "-p", "6574", "@127.0.0.1", name])
+        quorate_tests::tools::run("dig", &["+short", "+tcp", "-p", "6574", "@127.0.0.1", name])
     };
     assert_eq!(
         [

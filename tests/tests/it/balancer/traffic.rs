@@ -77,10 +77,11 @@ fn request(address: &str, connection: &mut Option<BufReader<TcpStream>>) -> io::
     stream.get_mut().write_all(REQUEST)?;
     let mut head = String::new();
     while stream.read_line(&mut head)? > 2 {}
+    head.make_ascii_lowercase();
     let length = head
         .lines()
         .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok())
-        .filter(|_| head.starts_with("HTTP/1.1 200"));
+        .filter(|_| head.starts_with("http/1.1 200"));
     let mut body = vec![0; length.ok_or_else(|| io::Error::other(format!("{head:?}")))?];
     stream.read_exact(&mut body)?;
     *connection = Some(stream).filter(|_| !head.contains("connection: close"));

@@ -9,7 +9,8 @@ use quorate_core::state::{ServiceStatus, TaskDefinition};
 use quorate_resources::elbv2::{Action, Listener, Rule, TargetGroup, TargetType, forwarded};
 use serde_json::{Map, Value};
 
-use super::connect;
+use super::{connect, registries};
+use crate::cloudmap::find_service;
 use crate::context::Context;
 use crate::elbv2;
 use crate::json::{items, text};
@@ -77,6 +78,16 @@ pub(super) fn balancing(
         balancing.targets.push(target);
     }
     connect::add(cx, key, definition, of_revision, &mut balancing)?;
+    let has_stable_address = |registry: &Value| {
+        find_service(cx, text(&registry["registryArn"]))
+            .is_ok_and(|one| one.data.stable_address.is_some())
+    };
+    if of_revision
+        .get(registries::MEMBER)
+        .is_some_and(|all| items(all).iter().any(has_stable_address))
+    {
+        balancing.targets.push(TargetSpec::of_stable_address());
+    }
     Ok(balancing)
 }
 

@@ -1,7 +1,7 @@
 //! Finds or creates what puts a target group on a port of the shared balancer. Every step can be repeated.
 
 use quorate_client::{Client, ClientError};
-use quorate_responses::{WithJson, acm, ec2, elbv2};
+use quorate_responses::{WithJson, acm, admin, ec2, ecs, elbv2};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -13,6 +13,8 @@ use crate::response::Typed;
 const BALANCER: &str = "quorate";
 /// Of a name's 32 characters, the rest are a hyphen and a hash.
 const NAME_KEPT: usize = 23;
+pub(super) const NOT_EXPOSED: &str = "No service is exposed under this name.\n";
+const CHALLENGE_PORT: u16 = 80;
 
 /// A name for a balancer or a target group: the start of `readable`, and a hash of `identity`.
 pub(crate) fn unique_name(readable: &str, identity: &str) -> String {
@@ -94,11 +96,15 @@ pub(crate) async fn listener(
     client: &Client,
     balancer: &elbv2::LoadBalancer,
     port: u16,
-    tls_name: Option<&str>,
+    certificate: Option<&str>,
 ) -> Result<elbv2::Listener, Failure> {
     let (arn, protocol) = (
         &balancer.load_balancer_arn,
-        if tls_name.is_some() { "HTTPS" } else { "HTTP" },
+        if certificate.is_some() {
+            "HTTPS"
+        } else {
+            "HTTP"
+        },
     );
     let found = listeners(client, balancer)
         .await?
@@ -111,16 +117,15 @@ pub(crate) async fn listener(
         )
         .next("choose another --port"));
     }
-    let mut arns = Vec::new();
-    if let Some(name) = tls_name {
-        arns.push(certificate(client, name).await?);
-    }
+    let arns = Vec::from_iter(certificate.map(str::to_owned));
     let certificates = Vec::from_iter(arns.iter().map(|arn| json!({"CertificateArn": arn})));
     let Some(listener) = found else {
-        let not_found = json!([{"Type": "fixed-response", "FixedResponseConfig": {"StatusCode": "404", "MessageBody": "No service is exposed under this name.\n"}}]);
+        let not_found = json!([{"Type": "fixed-response", "FixedResponseConfig": {"StatusCode": "404", "MessageBody": NOT_EXPOSED}}]);
         let body = json!({"LoadBalancerArn": arn, "Port": port, "Protocol": protocol, "Certificates": certificates, "DefaultActions": not_found});
-        let mut created: elbv2::DescribeListenersOutput =
-            elb(client, "CreateListener", body).await?.typed()?;
+        let mut created: elbv2::DescribeListenersOutput = elb(client, "CreateListener", body)
+            .await
+            .map_err(port_taken)?
+            .typed()?;
         return Ok(created.listeners.pop().unwrap_or_default().value);
     };
     if arns
@@ -137,8 +142,63 @@ pub(crate) async fn listener(
     Ok(listener.value)
 }
 
-/// The ARN of a certificate that names the host, imported or requested.
-async fn certificate(client: &Client, name: &str) -> Result<String, ClientError> {
+fn port_taken(error: ClientError) -> Failure {
+    match error {
+        ClientError::Exception { code, message, .. }
+            if code.starts_with("InvalidConfigurationRequest") =>
+        {
+            Failure::new(Exit::PortTaken, message)
+        }
+        other => other.into(),
+    }
+}
+
+/// Empty for a caller who may not read them.
+pub(super) async fn settings(client: &Client) -> admin::LoadBalancing {
+    client
+        .call_quorate("DescribeLoadBalancing", json!({}))
+        .await
+        .and_then(Typed::typed)
+        .unwrap_or_default()
+}
+
+/// The ARN of a certificate that names the host, imported or requested. An ACME directory gets a listener for its challenges first.
+pub(crate) async fn certificate(
+    client: &Client,
+    balancer: &elbv2::LoadBalancer,
+    name: &str,
+) -> Result<String, Failure> {
+    let found = find_certificate(client, name).await?;
+    if found
+        .as_ref()
+        .is_none_or(|one| one.r#type == "AMAZON_ISSUED")
+        && settings(client).await.acme_directory.is_some()
+    {
+        let opened = listener(client, balancer, CHALLENGE_PORT, None).await;
+        opened.map_err(|failure| {
+            failure.next(
+                "ACME needs an HTTP listener on port 80: free the port, or import a certificate",
+            )
+        })?;
+    }
+    Ok(match found {
+        Some(found) => found.certificate_arn,
+        None => {
+            client
+                .call_service("acm", "RequestCertificate", json!({"DomainName": name}))
+                .await?
+                .typed::<acm::RequestCertificateResponse>()?
+                .certificate_arn
+        }
+    })
+}
+
+/// An issued one, or else one that is pending.
+async fn find_certificate(
+    client: &Client,
+    name: &str,
+) -> Result<Option<acm::CertificateSummary>, ClientError> {
+    let mut found = Vec::new();
     let names = [
         name.to_owned(),
         format!("*.{}", name.split_once('.').unwrap_or_default().1),
@@ -149,31 +209,26 @@ async fn certificate(client: &Client, name: &str) -> Result<String, ClientError>
             .call_service("acm", "ListCertificates", body.clone())
             .await?
             .typed()?;
-        let covers = |one: &&acm::CertificateSummary| {
+        let covers = |one: &acm::CertificateSummary| {
             one.subject_alternative_name_summaries
                 .iter()
                 .any(|own| names.iter().any(|name| own == name))
         };
-        if let Some(found) = page.certificate_summary_list.iter().find(covers) {
-            return Ok(found.certificate_arn.clone());
-        }
+        found.extend(page.certificate_summary_list.into_iter().filter(covers));
         if page.next_token.is_none() {
-            return Ok(client
-                .call_service("acm", "RequestCertificate", json!({"DomainName": name}))
-                .await?
-                .typed::<acm::RequestCertificateResponse>()?
-                .certificate_arn);
+            return Ok(found.into_iter().min_by_key(|one| one.status != "ISSUED"));
         }
         body["NextToken"] = json!(page.next_token);
     }
 }
 
-/// Forwards a host's requests to the group, or without a host all that no rule takes.
+/// Forwards a host's requests to the group, or without a host all that no rule takes. A rule for a group that `is_abandoned` is taken over.
 pub(crate) async fn route(
     client: &Client,
     listener: &elbv2::Listener,
     host: Option<&str>,
     group: &str,
+    is_abandoned: impl Fn(&str) -> bool,
 ) -> Result<(), Failure> {
     let (arn, actions) = (
         &listener.listener_arn,
@@ -183,6 +238,16 @@ pub(crate) async fn route(
     let is_it = |rule: &&WithJson<elbv2::Rule>| {
         host.map_or(rule.is_default, |host| matches!(&rule.conditions[..], [only] if only.host_header_config.values == [host]))
     };
+    let mut earlier = rules.iter().take_while(|rule| !is_it(rule));
+    if let Some(other) = earlier.find(|rule| takes_all(rule, host))
+        && rules.iter().any(|rule| is_it(&rule))
+    {
+        let what = format!(
+            "the rule with priority {} of port {} takes the requests first",
+            other.priority, listener.port
+        );
+        return Err(Failure::new(Exit::PortTaken, what).next(format!("move that rule, or choose another --host or --port; `quorate lb describe {BALANCER}` shows the rules")));
+    }
     match (
         rules
             .iter()
@@ -196,20 +261,29 @@ pub(crate) async fn route(
                 .target_groups
                 .iter()
                 .any(|one| one.target_group_arn == group) => {}
-        (Some(action), None) if action.r#type == "fixed-response" => drop(
+        (Some(action), None)
+            if action.r#type == "fixed-response" || is_abandoned(&action.target_group_arn) =>
+        {
+            drop(
+                elb(
+                    client,
+                    "ModifyListener",
+                    json!({"ListenerArn": arn, "DefaultActions": actions}),
+                )
+                .await?,
+            );
+        }
+        (Some(action), Some(_)) if is_abandoned(&action.target_group_arn) => {
+            let rule = rules.iter().find(is_it).map(|rule| &rule.rule_arn);
             elb(
                 client,
-                "ModifyListener",
-                json!({"ListenerArn": arn, "DefaultActions": actions}),
+                "ModifyRule",
+                json!({"RuleArn": rule, "Actions": actions}),
             )
-            .await?,
-        ),
+            .await?;
+        }
         (None, Some(host)) => {
-            let priority = (1..).find(|priority: &u32| {
-                rules
-                    .iter()
-                    .all(|rule| rule.priority != priority.to_string())
-            });
+            let priority = make_room(client, &rules, host).await?;
             elb(client, "CreateRule", json!({"ListenerArn": arn, "Priority": priority, "Conditions": [{"Field": "host-header", "Values": [host]}], "Actions": actions})).await?;
         }
         _ => {
@@ -224,6 +298,96 @@ pub(crate) async fn route(
         }
     }
     Ok(())
+}
+
+/// Whether the rule matches every request for the host.
+fn takes_all(rule: &elbv2::Rule, host: Option<&str>) -> bool {
+    let covers = |pattern: &String| {
+        quorate_dataplane::matches(
+            pattern.to_lowercase().as_bytes(),
+            host.unwrap_or_default().as_bytes(),
+        )
+    };
+    !rule.is_default
+        && rule.conditions.iter().all(|one| {
+            one.host_header_config.values.iter().any(covers)
+                || one
+                    .path_pattern_config
+                    .values
+                    .iter()
+                    .any(|path| matches!(&**path, "*" | "/*"))
+        })
+}
+
+/// A free priority just before the first rule that would take the host's requests, or else after every rule. Rules move back if need be.
+async fn make_room(
+    client: &Client,
+    rules: &[WithJson<elbv2::Rule>],
+    host: &str,
+) -> Result<u32, ClientError> {
+    let numbered = Vec::from_iter(
+        rules
+            .iter()
+            .filter_map(|rule| Some((rule.priority.parse::<u32>().ok()?, rule))),
+    );
+    let forwards_any_host = |rule: &elbv2::Rule| {
+        rule.conditions.iter().all(|one| one.field != "host-header")
+            && rule.actions.iter().any(|one| one.r#type == "forward")
+    };
+    let before = numbered
+        .iter()
+        .take_while(|(_, rule)| !takes_all(rule, Some(host)) && !forwards_any_host(rule))
+        .count();
+    let priority = numbered[..before].last().map_or(1, |(last, _)| last + 1);
+    let adjacent = numbered[before..]
+        .iter()
+        .zip(priority..)
+        .take_while(|((own, _), next)| own == next);
+    let moved = Vec::from_iter(
+        adjacent.map(|((own, rule), _)| json!({"RuleArn": rule.rule_arn, "Priority": own + 1})),
+    );
+    // From the last, so that their order never changes.
+    for pair in moved.iter().rev() {
+        elb(
+            client,
+            "SetRulePriorities",
+            json!({"RulePriorities": [pair]}),
+        )
+        .await?;
+    }
+    Ok(priority)
+}
+
+/// The groups that a service names, or else the default one of its subnets' VPC.
+pub(crate) async fn security_groups(
+    client: &Client,
+    network: &ecs::AwsVpcConfiguration,
+) -> Result<Vec<String>, ClientError> {
+    if !network.security_groups.is_empty() || network.subnets.is_empty() {
+        return Ok(network.security_groups.clone());
+    }
+    let describe = async |operation, filters: Value| {
+        client
+            .call_service("ec2", operation, json!({"Filters": filters}))
+            .await
+    };
+    let known: ec2::DescribeSubnetsResult = describe(
+        "DescribeSubnets",
+        json!([{"Name": "subnet-id", "Values": network.subnets}]),
+    )
+    .await?
+    .typed()?;
+    let Some(subnet) = known.subnets.first() else {
+        return Ok(Vec::new());
+    };
+    let filters = json!([{"Name": "vpc-id", "Values": [subnet.vpc_id]}, {"Name": "group-name", "Values": ["default"]}]);
+    let found: ec2::DescribeSecurityGroupsResult =
+        describe("DescribeSecurityGroups", filters).await?.typed()?;
+    Ok(found
+        .security_groups
+        .into_iter()
+        .map(|group| group.group_id)
+        .collect())
 }
 
 /// Lets the balancer reach a port of the tasks in a security group. Returns false for a group that the cluster does not know.
@@ -249,7 +413,14 @@ pub(crate) async fn allow(
     else {
         return Ok(false);
     };
-    let own = match find(json!([{"Name": "vpc-id", "Values": [vpc]}, {"Name": "group-name", "Values": [NAME]}])).await? {
+    let in_vpc = async |name, values: &[String]| {
+        find(json!([{"Name": "vpc-id", "Values": [vpc]}, {"Name": name, "Values": values}])).await
+    };
+    let attached = match &balancer.security_groups[..] {
+        [] => None,
+        ids => in_vpc("group-id", ids).await?,
+    };
+    let own = match attached.or(in_vpc("group-name", &[NAME.to_owned()]).await?) {
         Some(found) => found.group_id,
         None => ec2("CreateSecurityGroup", json!({"GroupName": NAME, "VpcId": vpc, "Description": "The balancer of quorate service expose"})).await?.typed::<ec2::CreateSecurityGroupResult>()?.group_id,
     };
@@ -263,9 +434,9 @@ pub(crate) async fn allow(
             json!({"IpProtocol": "tcp", "FromPort": port, "ToPort": port, "UserIdGroupPairs": [{"GroupId": own}]}),
         ),
     ];
-    // A group that is attached already may have been narrowed on purpose.
+    // A balancer without groups accepts everyone. One that has some may have been narrowed on purpose.
     let mut attached = balancer.security_groups.clone();
-    for (group, rule) in rules.into_iter().skip(usize::from(attached.contains(&own))) {
+    for (group, rule) in rules.into_iter().skip(usize::from(!attached.is_empty())) {
         match ec2(
             "AuthorizeSecurityGroupIngress",
             json!({"GroupId": group, "IpPermissions": [rule]}),

@@ -1,4 +1,6 @@
-//! `quorate service expose`: puts a service behind the shared load balancer, and prints its URL.
+//! `quorate service expose`: puts a service behind the shared load balancer, and prints its URL once that answers.
+
+use std::time::Duration;
 
 use clap::Args;
 use quorate_client::Client;
@@ -7,6 +9,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::commands::lb::provision;
+use crate::commands::lb::verify::{Fetched, Site};
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::response::Typed;
@@ -22,7 +25,7 @@ pub(crate) struct ExposeArgs {
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
     /// Take only the requests for this name, so that services can share a port
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = host_name)]
     host: Option<String>,
     /// Serve HTTPS, with a certificate that names the host, or else a new one
     #[arg(long)]
@@ -33,6 +36,12 @@ pub(crate) struct ExposeArgs {
     /// A path that answers 200 to 399 when a task is healthy [default: any answer to / below 500]
     #[arg(long, value_name = "PATH")]
     health_path: Option<String>,
+    /// Seconds to wait until the URL answers
+    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+    timeout: u64,
+    /// Do not wait, and do not fetch the URL
+    #[arg(long, conflicts_with = "timeout")]
+    detach: bool,
 }
 
 #[derive(Serialize)]
@@ -43,9 +52,106 @@ pub(super) struct Exposed {
     dns_name: String,
     target_group_arn: String,
     deploys: bool,
+    #[serde(skip)]
+    fetched: Option<Fetched>,
 }
 
 pub(super) async fn run(args: &ExposeArgs, client: &Client) -> Result<Exposed, Failure> {
+    let service = rolling_service(args, client).await?;
+    let definition = client
+        .call(
+            "DescribeTaskDefinition",
+            json!({"taskDefinition": service.task_definition}),
+        )
+        .await?
+        .typed::<ecs::DescribeTaskDefinitionResponse>()?
+        .task_definition;
+    let (container, container_port) = container_port(&definition, args.container_port)?;
+    let target_type = if definition.network_mode == "awsvpc" {
+        "ip"
+    } else {
+        "instance"
+    };
+    let (port, host) = (
+        args.port.unwrap_or(if args.tls { 443 } else { 80 }),
+        &args.host,
+    );
+    let balancer = provision::balancer(client).await?;
+    let name = host.clone().unwrap_or_else(|| balancer.dns_name.clone());
+    let certificate = match args.tls {
+        true => Some(provision::certificate(client, &balancer, &name).await?),
+        false => None,
+    };
+    let listener = provision::listener(client, &balancer, port, certificate.as_deref()).await?;
+    let group = provision::group(
+        client,
+        &group_name(&service, target_type, container_port),
+        target_type,
+        container_port,
+        args.health_path.as_deref(),
+    )
+    .await?;
+    let is_attached = |arn: &str| {
+        service
+            .load_balancers
+            .iter()
+            .any(|one| one.target_group_arn == arn)
+    };
+    // An earlier run may have failed with another port of this service.
+    let is_own = |arn: &str| {
+        tcp_ports(&definition).any(|(_, port)| {
+            arn.contains(&format!("/{}/", group_name(&service, target_type, port)))
+        })
+    };
+    provision::route(client, &listener, host.as_deref(), &group, |arn| {
+        is_own(arn) && !is_attached(arn)
+    })
+    .await?;
+    if let Some(network) = &service.network_configuration.awsvpc_configuration {
+        for tasks_group in provision::security_groups(client, network).await? {
+            if provision::allow(client, &balancer, &tasks_group, container_port).await? {
+                break;
+            }
+        }
+    }
+    let deploys = !is_attached(&group);
+    if deploys {
+        let mut balancers =
+            Vec::from_iter(service.load_balancers.iter().map(|one| one.json.clone()));
+        balancers.push(json!({"targetGroupArn": group, "containerName": container, "containerPort": container_port}));
+        client.call("UpdateService", json!({"cluster": args.cluster, "service": args.service, "loadBalancers": balancers})).await?;
+    }
+    let site = Site {
+        client,
+        service: &service,
+        group: &group,
+        name: &name,
+        port,
+        certificate: certificate.as_deref(),
+    };
+    let fetched = match args.detach {
+        true => None,
+        false => Some(Box::pin(site.wait(Duration::from_secs(args.timeout))).await?),
+    };
+    let suffix = if (port, args.tls) == (80, false) || (port, args.tls) == (443, true) {
+        String::new()
+    } else {
+        format!(":{port}")
+    };
+    Ok(Exposed {
+        url: format!(
+            "{}://{name}{suffix}/",
+            if args.tls { "https" } else { "http" }
+        ),
+        load_balancer_name: balancer.load_balancer_name,
+        dns_name: balancer.dns_name,
+        target_group_arn: group,
+        deploys,
+        fetched,
+    })
+}
+
+async fn rolling_service(args: &ExposeArgs, client: &Client) -> Result<ecs::Service, Failure> {
     let service = client
         .call(
             "DescribeServices",
@@ -77,74 +183,25 @@ pub(super) async fn run(args: &ExposeArgs, client: &Client) -> Result<Exposed, F
         )
         .next("set its loadBalancers yourself: see docs/load-balancing.md"));
     }
-    let definition = client
-        .call(
-            "DescribeTaskDefinition",
-            json!({"taskDefinition": service.task_definition}),
-        )
-        .await?
-        .typed::<ecs::DescribeTaskDefinitionResponse>()?
-        .task_definition;
-    let (container, container_port) = container_port(&definition, args.container_port)?;
-    let target_type = if definition.network_mode == "awsvpc" {
-        "ip"
-    } else {
-        "instance"
-    };
-    let (port, host) = (
-        args.port.unwrap_or(if args.tls { 443 } else { 80 }),
-        args.host.as_ref().map(|host| host.to_lowercase()),
-    );
-    let balancer = provision::balancer(client).await?;
-    let name = host.clone().unwrap_or_else(|| balancer.dns_name.clone());
-    let listener = provision::listener(client, &balancer, port, args.tls.then_some(&name)).await?;
-    let group = provision::group(
-        client,
-        &group_name(&service, target_type, container_port),
-        target_type,
-        container_port,
-        args.health_path.as_deref(),
-    )
-    .await?;
-    provision::route(client, &listener, host.as_deref(), &group).await?;
-    let network = service.network_configuration.awsvpc_configuration.iter();
-    for tasks_group in network.flat_map(|it| &it.security_groups) {
-        if provision::allow(client, &balancer, tasks_group, container_port).await? {
-            break;
-        }
-    }
-    let deploys = service
-        .load_balancers
-        .iter()
-        .all(|one| one.target_group_arn != group);
-    if deploys {
-        let mut balancers =
-            Vec::from_iter(service.load_balancers.iter().map(|one| one.json.clone()));
-        balancers.push(json!({"targetGroupArn": group, "containerName": container, "containerPort": container_port}));
-        client.call("UpdateService", json!({"cluster": args.cluster, "service": args.service, "loadBalancers": balancers})).await?;
-    }
-    let suffix = if (port, args.tls) == (80, false) || (port, args.tls) == (443, true) {
-        String::new()
-    } else {
-        format!(":{port}")
-    };
-    Ok(Exposed {
-        url: format!(
-            "{}://{name}{suffix}/",
-            if args.tls { "https" } else { "http" }
-        ),
-        load_balancer_name: balancer.load_balancer_name,
-        dns_name: balancer.dns_name,
-        target_group_arn: group,
-        deploys,
-    })
+    Ok(service.value)
 }
 
-fn container_port(
-    definition: &ecs::TaskDefinition,
-    wanted: Option<u16>,
-) -> Result<(String, u16), Failure> {
-    let mut ports = definition
+fn host_name(given: &str) -> Result<String, &'static str> {
+    let name = given.trim_end_matches('.').to_lowercase();
+    let is_label = |label: &str| {
+        !label.is_empty()
+            && label
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-_*?".contains(&byte))
+    };
+    let is_valid = name.len() <= 128 && name.split('.').all(is_label);
+    is_valid
+        .then_some(name)
+        .ok_or("give a DNS name of at most 128 characters, without a scheme, port or path")
+}
+
+fn tcp_ports(definition: &ecs::TaskDefinition) -> impl Iterator<Item = (String, u16)> {
+    definition
         .container_definitions
         .iter()
         .flat_map(|container| {
@@ -158,8 +215,14 @@ fn container_port(
                     u16::try_from(mapping.container_port?).ok()?,
                 ))
             })
-        });
-    ports
+        })
+}
+
+fn container_port(
+    definition: &ecs::TaskDefinition,
+    wanted: Option<u16>,
+) -> Result<(String, u16), Failure> {
+    tcp_ports(definition)
         .find(|(_, port)| wanted.is_none_or(|wanted| wanted == *port))
         .ok_or_else(|| {
             let which = wanted.map_or("a TCP port".to_owned(), |port| format!("TCP port {port}"));
@@ -180,13 +243,25 @@ fn group_name(service: &ecs::Service, target_type: &str, port: u16) -> String {
 
 /// The URL has the first line to itself.
 pub(super) fn report(answer: &Exposed) -> String {
-    let start = if answer.deploys {
-        "It answers once the new deployment has a healthy task. "
-    } else {
-        ""
+    let outcome = match &answer.fetched {
+        None => {
+            "The service is behind the balancer. Run the command without --detach to get its URL."
+                .to_owned()
+        }
+        Some(Fetched {
+            status,
+            resolves: true,
+            ..
+        }) => format!("{}\nIt answered with status {status}.", answer.url),
+        Some(Fetched {
+            status, address, ..
+        }) => format!(
+            "{}\nIt answered with status {status} at {address}. The name does not lead there from this machine: add a DNS record for it.",
+            answer.url
+        ),
     };
     escape::lines(&format!(
-        "{}\n{start}`quorate lb describe {}` shows the targets.\n",
-        answer.url, answer.load_balancer_name
+        "{outcome}\n`quorate lb describe {}` shows the targets.\n",
+        answer.load_balancer_name
     ))
 }

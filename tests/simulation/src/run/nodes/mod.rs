@@ -150,7 +150,7 @@ impl Node {
             network: network.clone(),
             trace: trace.clone(),
             now: Mutex::new(Now {
-                program: StateVersion::RESILIENCE,
+                program: StateVersion::ADDRESSES,
                 ..Now::default()
             }),
             recovered: CancellationToken::new(),

@@ -54,7 +54,7 @@ impl<'a> Applier<'a> {
         )
     }
 
-    /// The project's balancer and its listeners. Refuses a port that another balancer has, since the older listener would keep it.
+    /// The project's balancer and its listeners. Refuses a port that another balancer has, before anything is changed.
     async fn balancer(
         &self,
     ) -> Result<(Option<elbv2::LoadBalancer>, Vec<WithJson<elbv2::Listener>>)> {

@@ -3,6 +3,7 @@
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_resources::cloudmap::STABLE_ADDRESS_TAG;
 use quorate_responses::{cloudmap, ec2};
 use serde_json::{Value, json};
 
@@ -184,6 +185,15 @@ impl Applier<'_> {
             .collect()
     }
 
+    fn address_tag(&self, name: &str) -> Option<String> {
+        let service = self
+            .project
+            .services
+            .iter()
+            .find(|one| one.name.eq_ignore_ascii_case(name))?;
+        Some(service.has_stable_address.to_string())
+    }
+
     async fn ensure_names(&mut self, network: &mut Network) -> Result<()> {
         let domain = self.project.domain();
         network.namespace = self.namespace().await?;
@@ -216,12 +226,38 @@ impl Applier<'_> {
                 })
                 .collect();
         }
+        for (name, service) in &network.names {
+            let Some(wanted) = self.address_tag(name) else {
+                continue;
+            };
+            let found: cloudmap::ListTagsForResourceResponse = self
+                .call(
+                    "servicediscovery:ListTagsForResource",
+                    json!({"ResourceARN": service.arn}),
+                )
+                .await?
+                .typed()?;
+            if !found
+                .tags
+                .iter()
+                .any(|tag| tag.key == STABLE_ADDRESS_TAG && tag.value == wanted)
+            {
+                let body = json!({"ResourceARN": service.arn, "Tags": [{"Key": STABLE_ADDRESS_TAG, "Value": wanted}]});
+                self.change(
+                    ("update", "name", &format!("{name}.{domain}")),
+                    "servicediscovery:TagResource",
+                    body,
+                )
+                .await?;
+            }
+        }
         for name in Vec::from_iter(
             self.named()
                 .into_iter()
                 .filter(|name| !network.names.contains_key(name)),
         ) {
-            let body = json!({"Name": name, "NamespaceId": network.namespace, "DnsConfig": {"DnsRecords": [{"Type": "A", "TTL": NAME_TTL_S}]}});
+            let tags = json!([{"Key": STABLE_ADDRESS_TAG, "Value": self.address_tag(&name)}]);
+            let body = json!({"Name": name, "Tags": tags, "NamespaceId": network.namespace, "DnsConfig": {"DnsRecords": [{"Type": "A", "TTL": NAME_TTL_S}]}});
             let created = self
                 .change(
                     ("create", "name", &format!("{name}.{domain}")),

@@ -192,7 +192,7 @@ impl Applier<'_> {
             );
             let answer = self.ensure_service(service, body).await?;
             match service.awaited.filter(|_| !self.is_plan) {
-                // A name resolves only once the task's checks pass.
+                // A task with checks is ready only once they pass.
                 Some(Condition::Started)
                     if container.health_check.is_none() && service.ports.is_empty() =>
                 {

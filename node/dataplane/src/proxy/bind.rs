@@ -1,0 +1,64 @@
+//! Opens a listening socket so that no other program shares it.
+
+use std::io;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+
+use socket2::{Domain, Socket, Type};
+
+use super::sockets::Port;
+
+const BACKLOG: i32 = 4096;
+
+/// `overlapping` are this process's sockets on the same port, where one side has the wildcard address. Linux allows that only with
+/// `SO_REUSEPORT`, which is set for just this moment: with it, the kernel spreads connections over every program that sets it too.
+pub(super) fn bind(port: Port, overlapping: &[&Socket]) -> io::Result<Socket> {
+    let kind = if port.is_udp {
+        Type::DGRAM
+    } else {
+        Type::STREAM
+    };
+    let socket = Socket::new(Domain::IPV4, kind.nonblocking(), None)?;
+    let set_reuse_port = |is_on| {
+        overlapping
+            .iter()
+            .chain([&&socket])
+            .try_for_each(|one| one.set_reuse_port(is_on))
+    };
+    socket.set_reuse_address(!port.is_udp)?;
+    socket.set_freebind_v4(true)?;
+    set_reuse_port(!overlapping.is_empty())?;
+    let bound = socket.bind(&port.address.into()).and_then(|()| {
+        if port.is_udp {
+            Ok(())
+        } else {
+            socket.listen(BACKLOG)
+        }
+    });
+    set_reuse_port(false).and(bound).map(|()| socket)
+}
+
+/// Tells the proxies of other agents on this machine that a port serves the same balancer, so that they stand by and report no problem.
+/// It is an abstract socket, which the kernel frees with the process.
+pub(super) struct Claim(#[expect(dead_code, reason = "it only has to exist")] UnixDatagram);
+
+impl Claim {
+    fn address(port: Port, balancer: u64) -> io::Result<SocketAddr> {
+        SocketAddr::from_abstract_name(format!(
+            "quorate-listener-{balancer:x}-{}-{}",
+            port.address, port.is_udp
+        ))
+    }
+
+    pub(super) fn take(port: Port, balancer: u64) -> Option<Self> {
+        UnixDatagram::bind_addr(&Self::address(port, balancer).ok()?)
+            .ok()
+            .map(Self)
+    }
+
+    pub(super) fn exists(port: Port, balancer: u64) -> bool {
+        UnixDatagram::unbound()
+            .and_then(|socket| socket.connect_addr(&Self::address(port, balancer)?))
+            .is_ok()
+    }
+}

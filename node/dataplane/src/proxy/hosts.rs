@@ -1,0 +1,184 @@
+//! The listeners behind one socket, and the choice among them by SNI or `Host`. Pure.
+
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::sync::Arc;
+
+use http::{HeaderMap, Method};
+use quorate_resources::shared_ports::{HostName, NameSource};
+
+use super::frontend::Frontend;
+use super::rules::{Condition, Facts, Router};
+use crate::security::{Distance, Policy};
+
+/// Whom a name belongs to.
+#[derive(Clone, Copy)]
+enum Owner {
+    Listener(usize),
+    /// An internal balancer beside public ones, by a rule or a certificate. Such a name can be guessed, or be a public one too.
+    Guessable(usize),
+    /// A balancer without a listener on this socket.
+    Absent,
+    Unknown,
+}
+
+pub(super) struct VirtualHosts {
+    /// At least one, in the order of precedence. All have the same protocol.
+    pub(super) frontends: Vec<Arc<Frontend>>,
+    names: Router<Owner>,
+    /// Without those of [`Owner::Guessable`].
+    public_names: Router<Owner>,
+    /// Whether unknown names go to the first.
+    has_default: bool,
+    /// Set on a gateway port: what the clients have connected to.
+    pub(super) stable_address: Option<SocketAddrV4>,
+}
+
+impl VirtualHosts {
+    /// For a socket that belongs to one listener or alias.
+    pub(super) fn single(frontend: Arc<Frontend>, stable_address: Option<SocketAddrV4>) -> Self {
+        Self {
+            frontends: vec![frontend],
+            names: Router::new(Vec::new(), Owner::Unknown),
+            public_names: Router::new(Vec::new(), Owner::Unknown),
+            has_default: true,
+            stable_address,
+        }
+    }
+
+    /// `absent` are the DNS names and tagged names of the other balancers.
+    pub(super) fn shared(
+        listeners: Vec<(Arc<Frontend>, BTreeSet<HostName>)>,
+        absent: impl Iterator<Item = HostName>,
+        has_default: bool,
+    ) -> Self {
+        let public = listeners
+            .iter()
+            .filter(|(one, _)| !one.is_internal())
+            .flat_map(|(_, names)| names);
+        let public = BTreeSet::from_iter(public.map(|name| &name.pattern));
+        let mut ranked = Vec::new();
+        for (at, (frontend, names)) in listeners.iter().enumerate() {
+            for name in names {
+                if !frontend.is_internal() || public.is_empty() || name.source <= NameSource::Tag {
+                    ranked.push((name.clone(), Owner::Listener(at)));
+                } else if !public.contains(&name.pattern) {
+                    ranked.push((name.clone(), Owner::Guessable(at)));
+                }
+            }
+        }
+        let own_count = ranked.len();
+        ranked.extend(absent.map(|name| (name, Owner::Absent)));
+        if listeners.len() == 1 && has_default && ranked.len() == own_count {
+            ranked.clear();
+        }
+        ranked.sort_by(|(one, _), (other, _)| one.cmp(other));
+        let rules = ranked
+            .iter()
+            .map(|(name, owner)| (vec![Condition::Host(vec![name.pattern.clone()])], *owner));
+        Self {
+            names: Router::new(rules.clone().collect(), Owner::Unknown),
+            public_names: Router::new(
+                rules
+                    .filter(|(_, owner)| !matches!(owner, Owner::Guessable(_)))
+                    .collect(),
+                Owner::Unknown,
+            ),
+            frontends: listeners.into_iter().map(|(one, _)| one).collect(),
+            has_default,
+            stable_address: None,
+        }
+    }
+
+    pub(super) fn first(&self) -> &Arc<Frontend> {
+        &self.frontends[0]
+    }
+
+    pub(super) fn with_token(&self, token: u64) -> Option<&Arc<Frontend>> {
+        self.frontends.iter().find(|one| one.token == token)
+    }
+
+    /// `None` for a guessable name from the LAN: a router may have put its own address on a public request, and the client may as well mean
+    /// the internal balancer.
+    fn owner(&self, host: &str, distance: impl FnOnce() -> Distance) -> Option<Owner> {
+        let facts = Facts {
+            host,
+            path: "",
+            query: "",
+            method: &Method::GET,
+            headers: &HeaderMap::new(),
+            client: Ipv4Addr::UNSPECIFIED.into(),
+        };
+        match *self.names.route(&facts) {
+            owner @ Owner::Guessable(_) => match distance() {
+                Distance::Cluster => Some(owner),
+                Distance::Lan => None,
+                Distance::Internet => Some(*self.public_names.route(&facts)),
+            },
+            owner => Some(owner),
+        }
+    }
+
+    /// The listener that has this name.
+    pub(super) fn named(
+        &self,
+        name: &str,
+        distance: impl FnOnce() -> Distance,
+    ) -> Option<&Arc<Frontend>> {
+        match self.owner(name, distance)? {
+            Owner::Listener(at) | Owner::Guessable(at) => self.frontends.get(at),
+            Owner::Absent | Owner::Unknown => None,
+        }
+    }
+
+    /// The listener for a request; `None` if it was meant for none of these. `by_sni` is the token of the one that the handshake named.
+    pub(super) fn choose(
+        &self,
+        headers: &HeaderMap,
+        by_sni: Option<u64>,
+        distance: impl FnOnce() -> Distance,
+    ) -> Option<&Arc<Frontend>> {
+        let first = self.first();
+        if !self.names.has_rules() {
+            return Some(first);
+        }
+        // A tunnel or another proxy on an instance brings requests from anywhere.
+        let distance = || match distance() {
+            Distance::Cluster
+                if headers.contains_key("x-forwarded-for") || headers.contains_key("forwarded") =>
+            {
+                Distance::Lan
+            }
+            other => other,
+        };
+        match self.owner(&super::headers::host_name(headers), distance)? {
+            Owner::Listener(at) | Owner::Guessable(at) => self.frontends.get(at),
+            // With another port, the request has passed that balancer already, and an application has kept its `Host`.
+            Owner::Absent
+                if super::headers::host_port(headers, first.tls.is_some()) == first.port =>
+            {
+                None
+            }
+            Owner::Absent | Owner::Unknown => match by_sni {
+                Some(token) => self.with_token(token),
+                None => self.has_default.then_some(first),
+            },
+        }
+    }
+
+    /// A listener that lets the client in. A task's firewall cannot see which balancer is behind a stable address, so its egress rules apply here.
+    pub(super) fn admitting(
+        &self,
+        policy: &Policy,
+        client: Ipv4Addr,
+        protocol: u32,
+    ) -> Option<&Arc<Frontend>> {
+        self.frontends.iter().find(|one| {
+            let stable = self.stable_address.and(one.ingress.as_ref());
+            one.admits(policy, client, protocol)
+                && stable.is_none_or(|ingress| {
+                    policy.lets_out(&policy.party(client), &ingress.party, protocol, one.port)
+                })
+        })
+    }
+}

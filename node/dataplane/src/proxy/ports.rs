@@ -1,0 +1,160 @@
+//! Decides which sockets an ingress instance needs, and which listeners are behind each. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::sync::Arc;
+
+use quorate_proto::agent::Ingress;
+use quorate_resources::elbv2::BalancerType;
+use quorate_resources::shared_ports::{can_share, host_names, is_on_instances, precedence};
+
+use super::frontend::Frontend;
+use super::hosts::VirtualHosts;
+use super::records::{Balancer, Listener, Records};
+use super::sockets::{Port, Purpose};
+use crate::table::{Table, gateway};
+
+pub(super) struct Compiled<'a> {
+    pub(super) balancer: &'a Balancer,
+    pub(super) listener: &'a Listener,
+    pub(super) frontend: Arc<Frontend>,
+}
+
+/// Adds to `problems` the balancers with a listener that cannot share its port.
+pub(super) fn plan(
+    records: &Records,
+    mut all: Vec<Compiled<'_>>,
+    addresses: &Addresses,
+    problems: &mut BTreeMap<String, String>,
+) -> BTreeMap<Port, Purpose> {
+    all.sort_by_key(|one| precedence(one.balancer, one.listener));
+    let (mut wanted, mut shared) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut add = |address, port, is_udp, purpose| {
+        wanted
+            .entry(Port {
+                address: SocketAddrV4::new(address, port),
+                is_udp,
+            })
+            .or_insert(purpose);
+    };
+    for one @ Compiled {
+        balancer, listener, ..
+    } in &all
+    {
+        let single = |stable| {
+            Purpose::Listener(Arc::new(VirtualHosts::single(
+                Arc::clone(&one.frontend),
+                stable,
+            )))
+        };
+        for &is_udp in listener.protocol.transports() {
+            if let Some(address) = balancer.floating_address {
+                add(address, listener.port, is_udp, single(None));
+            }
+            if let (Some(gateway), Some(port), Some(stable)) = (
+                addresses.gateway,
+                listener.gateway_port,
+                balancer.stable_address,
+            ) {
+                add(
+                    gateway,
+                    port,
+                    is_udp,
+                    single(Some(SocketAddrV4::new(stable, listener.port))),
+                );
+            }
+            if is_on_instances(balancer, listener) {
+                shared.entry((listener.port, is_udp)).or_default().push(one);
+            }
+        }
+    }
+    for ((port, is_udp), mut candidates) in shared {
+        let first = candidates[0];
+        for other in candidates.extract_if(1.., |other| !can_share(first.listener, other.listener))
+        {
+            let problem = format!(
+                "port {port} is taken by the load balancer {}; give one of them a floating address",
+                first.frontend.name
+            );
+            problems.insert(other.balancer.load_balancer_arn.clone(), problem);
+        }
+        let purpose = Purpose::Listener(Arc::new(virtual_hosts(records, &candidates)));
+        for address in addresses.shared(is_udp) {
+            add(address, port, is_udp, purpose.clone());
+        }
+    }
+    // The gateway's port belongs to the resolver of tasks.
+    if !records.balancers.is_empty() && Some(addresses.outside()) != addresses.gateway {
+        for is_udp in [false, true] {
+            add(addresses.outside(), crate::DNS_PORT, is_udp, Purpose::Dns);
+        }
+    }
+    wanted
+}
+
+fn virtual_hosts(records: &Records, present: &[&Compiled<'_>]) -> VirtualHosts {
+    // The name of a network balancer is no mistake: it may forward to this port.
+    let absent = records.balancers.values().filter(|other| {
+        other.r#type == BalancerType::Application
+            && other.floating_address.is_none()
+            && present
+                .iter()
+                .all(|one| one.balancer.dns_name != other.dns_name)
+    });
+    VirtualHosts::shared(
+        present
+            .iter()
+            .map(|one| {
+                (
+                    Arc::clone(&one.frontend),
+                    records.host_names(one.balancer, one.listener.protocol.has_tls()),
+                )
+            })
+            .collect(),
+        absent.flat_map(|other| host_names(other, std::iter::empty(), std::iter::empty())),
+        present[0].balancer.hostnames.is_empty(),
+    )
+}
+
+/// Where an ingress instance listens.
+pub(super) struct Addresses {
+    /// The agent's `ingress-address`.
+    configured: Ipv4Addr,
+    instance: Ipv4Addr,
+    gateway: Option<Ipv4Addr>,
+}
+
+impl Addresses {
+    pub(super) fn of(table: &Table, own: &Ingress) -> Self {
+        Self {
+            configured: table
+                .local()
+                .map_or(0, |local| local.ingress_address)
+                .into(),
+            instance: own.address.into(),
+            gateway: table.own().map(|own| gateway(own.subnet)),
+        }
+    }
+
+    fn outside(&self) -> Ipv4Addr {
+        if self.configured.is_unspecified() {
+            self.instance
+        } else {
+            self.configured
+        }
+    }
+
+    /// Where its connections to targets come from.
+    pub(super) fn source(&self) -> Ipv4Addr {
+        self.gateway.unwrap_or(self.instance)
+    }
+
+    /// UDP names each address, because a reply has to leave from the one that the client sent to.
+    fn shared(&self, is_udp: bool) -> BTreeSet<Ipv4Addr> {
+        if self.configured.is_unspecified() && !is_udp {
+            [self.configured].into()
+        } else {
+            [self.outside()].into_iter().chain(self.gateway).collect()
+        }
+    }
+}

@@ -1,0 +1,245 @@
+//! Waits until the URL of an exposed service answers, and otherwise finds the step that fails.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use quorate_client::{Client, ClientError};
+use quorate_responses::{admin, ecs, elbv2};
+use serde_json::json;
+use tokio::net::lookup_host;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{elb, provision};
+use crate::escape;
+use crate::failure::{Exit, Failure};
+use crate::response::Typed;
+
+/// The proxies report a port that is taken within this time. Before that, its holder could answer in their place.
+const REPORT_DELAY: Duration = Duration::from_secs(3);
+const POLL: Duration = Duration::from_millis(500);
+const FETCH_LIMIT: Duration = Duration::from_secs(10);
+/// How long the URL may fail once all behind it is ready.
+const READY_LIMIT: Duration = Duration::from_secs(20);
+/// After a change of the ACME settings, a failed order is repeated within this time.
+const REORDER_LIMIT: Duration = Duration::from_secs(30);
+const ADDRESSES_MAX: usize = 3;
+const NOT_ISSUED: &str = "The certificate is not issued yet.";
+
+pub(crate) struct Site<'a> {
+    pub(crate) client: &'a Client,
+    /// As it was before the group was added.
+    pub(crate) service: &'a ecs::Service,
+    pub(crate) group: &'a str,
+    pub(crate) name: &'a str,
+    pub(crate) port: u16,
+    pub(crate) certificate: Option<&'a str>,
+}
+
+pub(crate) struct Fetched {
+    pub(crate) address: IpAddr,
+    pub(crate) status: u16,
+    /// The name leads to the balancer on this machine.
+    pub(crate) resolves: bool,
+}
+
+impl Site<'_> {
+    pub(crate) async fn wait(&self, limit: Duration) -> Result<Fetched, Failure> {
+        let (began, mut ready_at, mut shown, mut failed_before) =
+            (Instant::now(), None, String::new(), None);
+        sleep(REPORT_DELAY).await;
+        loop {
+            let addresses = self.addresses().await?;
+            let waiting = match self.certificate_wait(began.elapsed() >= REORDER_LIMIT).await?.or(self.target_wait(&mut failed_before).await?) {
+                Some(why) => why,
+                None => match self.fetch(addresses).await {
+                    Ok(fetched) => return Ok(fetched),
+                    Err(why) if ready_at.get_or_insert_with(Instant::now).elapsed() < READY_LIMIT => why,
+                    Err(why) => return Err(Failure::new(Exit::Failed, format!("a task is healthy, but {why}")).next(format!(
+                        "check that the balancer's security groups and the instances' firewalls let this machine reach port {}; --detach skips this check", self.port))),
+                },
+            };
+            if began.elapsed() >= limit {
+                return Err(Failure::new(
+                    Exit::WaitTimedOut,
+                    format!("the service does not answer yet: {waiting}"),
+                )
+                .next("run the command again to go on waiting"));
+            }
+            if waiting != shown {
+                eprint!("{}", escape::lines(&format!("waiting: {waiting}\n")));
+                shown = waiting;
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// Where the listener is served.
+    async fn addresses(&self) -> Result<Vec<IpAddr>, Failure> {
+        let state = provision::balancer(self.client).await?.state;
+        // The reason of an active balancer starts with its floating address.
+        if let Some(Ok(floating)) = state.reason.split(' ').next().map(str::parse) {
+            return Ok(vec![floating]);
+        }
+        let mut instances = provision::settings(self.client).await.ingress_instances;
+        let (count, port) = (instances.len(), self.port);
+        let is_blocked = |one: &admin::IngressInstance| {
+            let mut own = state
+                .reason
+                .split("; ")
+                .filter(|problem| problem.starts_with(&one.instance_id));
+            own.any(|problem| {
+                [":", " ", "/"]
+                    .iter()
+                    .any(|end| problem.contains(&format!("port {port}{end}")))
+            })
+        };
+        instances.retain(|one| !is_blocked(one));
+        if instances.is_empty() && count > 0
+            || state
+                .reason
+                .contains(&format!("port {port}, {} goes", self.name))
+        {
+            return Err(Failure::new(Exit::PortTaken, state.reason)
+                .next("remove the cause, or choose another --port"));
+        }
+        instances.sort_by_key(|one| !one.agent_connected);
+        Ok(instances
+            .iter()
+            .filter_map(|one| one.address.as_ref()?.parse().ok())
+            .collect())
+    }
+
+    /// A failure counts only if `is_late`, because it may be from before a correction.
+    async fn certificate_wait(&self, is_late: bool) -> Result<Option<String>, Failure> {
+        let Some(arn) = self.certificate else {
+            return Ok(None);
+        };
+        match self.client.call_service("acm", "GetCertificate", json!({"CertificateArn": arn})).await {
+            Err(ClientError::Exception { ref message, .. }) if let Some(why) = message.strip_prefix(NOT_ISSUED) => match why.trim() {
+                "" => Ok(Some("the certificate is not issued yet".to_owned())),
+                why if !is_late => Ok(Some(format!("the last order of the certificate failed: {why}"))),
+                why => Err(Failure::new(Exit::Failed, format!("the certificate was not issued: {why}"))
+                    .next(format!("check `quorate lb configure`, and that the CA can reach {} on port 80; the order is repeated, with growing pauses", self.name))),
+            },
+            // The fetch shows whether it is served.
+            _ => Ok(None),
+        }
+    }
+
+    /// `failed_before` keeps the number of tasks that had failed at the first call.
+    async fn target_wait(
+        &self,
+        failed_before: &mut Option<i64>,
+    ) -> Result<Option<String>, Failure> {
+        let health: elbv2::DescribeTargetHealthOutput = elb(
+            self.client,
+            "DescribeTargetHealth",
+            json!({"TargetGroupArn": self.group}),
+        )
+        .await?
+        .typed()?;
+        let targets = health.target_health_descriptions;
+        if targets
+            .iter()
+            .any(|one| one.target_health.state == "healthy")
+        {
+            return Ok(None);
+        }
+        let body =
+            json!({"cluster": self.service.cluster_arn, "services": [self.service.service_arn]});
+        let service = self
+            .client
+            .call("DescribeServices", body)
+            .await?
+            .typed::<ecs::DescribeServicesResponse>()?
+            .services
+            .pop()
+            .unwrap_or_default();
+        let mut events = service.events.iter().map(|event| event.message.as_str());
+        let newest = events.clone().next().unwrap_or_default();
+        let failed = service.deployments.first().map_or(0, |it| it.failed_tasks);
+        if service.desired_count == 0 {
+            return Err(Failure::new(
+                Exit::Failed,
+                "the service is behind the balancer, but its desired count is 0",
+            )
+            .next("scale it, and run the command again"));
+        }
+        if failed > *failed_before.get_or_insert(failed) {
+            // Otherwise the service would go on replacing tasks that fail this group's checks.
+            let before = &self.service.load_balancers;
+            if before.iter().all(|one| one.target_group_arn != self.group) {
+                self.client.call("UpdateService", json!({"cluster": service.cluster_arn, "service": service.service_arn, "loadBalancers": before})).await?;
+            }
+            let why = events
+                .find(|message| message.contains("unhealthy"))
+                .unwrap_or(newest);
+            return Err(Failure::new(Exit::Failed, format!("a new task has failed: {why}"))
+                .next("check that it listens on all addresses at --container-port, or set --health-path"));
+        }
+        Ok(Some(format!(
+            "no task is healthy yet: {}",
+            targets
+                .first()
+                .map_or(newest, |one| &one.target_health.description)
+        )))
+    }
+
+    /// The ingress instances come first, because the name may still lead to the service's old home.
+    async fn fetch(&self, ingress: Vec<IpAddr>) -> Result<Fetched, String> {
+        let name = self.name.replace(['*', '?'], "a");
+        let resolved: Vec<IpAddr> = match name.ends_with(".localhost") {
+            true => vec![Ipv4Addr::LOCALHOST.into()],
+            false => timeout(REPORT_DELAY, lookup_host((name.clone(), self.port)))
+                .await
+                .into_iter()
+                .flatten()
+                .flatten()
+                .map(|it| it.ip())
+                .collect(),
+        };
+        let (mut why, mut is_refused) = (None, false);
+        for &address in ingress.iter().take(ADDRESSES_MAX).chain(
+            resolved
+                .iter()
+                .find(|it| it.is_ipv4() && !ingress.contains(it)),
+        ) {
+            if is_refused && !ingress.contains(&address) {
+                break;
+            }
+            let socket = SocketAddr::new(address, self.port);
+            let failure = match timeout(
+                FETCH_LIMIT,
+                quorate_dataplane::fetch(socket, &name, self.certificate.is_some()),
+            )
+            .await
+            {
+                Ok(Ok((status, body)))
+                    if matches!(status, 421 | 502..=504)
+                        || body == provision::NOT_EXPOSED
+                        || body == "403 Forbidden\n" =>
+                {
+                    return Err(format!("{socket} answers {status}"));
+                }
+                Ok(Ok((status, _))) => {
+                    return Ok(Fetched {
+                        address,
+                        status,
+                        resolves: resolved
+                            .iter()
+                            .any(|it| *it == address || ingress.contains(it)),
+                    });
+                }
+                Ok(Err(error)) => {
+                    is_refused = true;
+                    format!("{socket} cannot be fetched: {error}")
+                }
+                Err(_) => format!("{socket} does not answer"),
+            };
+            why.get_or_insert(failure);
+        }
+        Err(why.unwrap_or_else(|| {
+            format!("{name} does not resolve, and no ingress instance is known")
+        }))
+    }
+}

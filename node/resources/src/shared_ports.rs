@@ -1,0 +1,95 @@
+//! How the listeners of several balancers share a port of the ingress instances. The API and the proxy go by the same rules.
+#![expect(missing_docs, reason = "the sources of names are as ELBv2 calls them")]
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use crate::elbv2::{Condition, Listener, LoadBalancer, Rule};
+
+/// Further names of a balancer, separated by spaces.
+pub const HOSTNAMES_TAG: &str = "quorate:hostnames";
+
+/// Why a name leads to a balancer, strongest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum NameSource {
+    DnsName,
+    Tag,
+    HostRule,
+    Certificate,
+}
+
+/// A name that leads to a balancer. Of those that match a request, the least decides.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HostName {
+    /// The length of a pattern with wildcards. An exact name has none, and so comes first.
+    wildcard_length: Option<Reverse<usize>>,
+    pub source: NameSource,
+    /// In lower case.
+    pub pattern: String,
+}
+
+/// Whether a listener's rules and certificates name its balancer on a port with or without TLS. A listener that only redirects to HTTPS has no
+/// names of its own, but a name that is served only in plain HTTP has no certificate.
+pub fn gives_names(listener: &Listener, is_port_tls: bool) -> bool {
+    listener.protocol.has_tls() || !is_port_tls
+}
+
+/// The names of a balancer, with the rules and certificates of the listeners for which [`gives_names`] holds.
+pub fn host_names<'a>(
+    balancer: &'a LoadBalancer,
+    rules: impl Iterator<Item = &'a Rule>,
+    certified: impl Iterator<Item = &'a String>,
+) -> BTreeSet<HostName> {
+    let of_rules = rules
+        .flat_map(|rule| &rule.conditions)
+        .flat_map(|condition| match condition {
+            Condition::HostHeader { values, .. } => &values[..],
+            _ => &[],
+        });
+    std::iter::once((NameSource::DnsName, &balancer.dns_name))
+        .chain(
+            balancer
+                .hostnames
+                .iter()
+                .map(|name| (NameSource::Tag, name)),
+        )
+        .chain(of_rules.map(|name| (NameSource::HostRule, name)))
+        .chain(certified.map(|name| (NameSource::Certificate, name)))
+        // A rule for `*` means every name of its own balancer, not those of others.
+        .filter(|(_, name)| name.contains(char::is_alphanumeric))
+        .map(|(source, name)| HostName {
+            wildcard_length: name.contains(['*', '?']).then_some(Reverse(name.len())),
+            source,
+            pattern: name.to_ascii_lowercase(),
+        })
+        .collect()
+}
+
+/// Whether it listens on the addresses that all balancers share.
+pub fn is_on_instances(balancer: &LoadBalancer, listener: &Listener) -> bool {
+    balancer.floating_address.is_none() && !listener.is_private
+}
+
+/// Whether both want the same socket.
+pub fn overlap(one: &Listener, other: &Listener) -> bool {
+    one.port == other.port
+        && one
+            .protocol
+            .transports()
+            .iter()
+            .any(|it| other.protocol.transports().contains(it))
+}
+
+/// Whether their clients can be told apart on one socket.
+pub fn can_share(one: &Listener, other: &Listener) -> bool {
+    one.protocol == other.protocol && one.protocol.is_http()
+}
+
+/// The listener with the least value gets unknown names, and names that two have. So a new balancer takes nothing from a public one that runs.
+pub fn precedence<'a>(balancer: &LoadBalancer, listener: &'a Listener) -> (bool, u64, &'a str) {
+    (
+        balancer.stable_address.is_some(),
+        listener.created_at,
+        &listener.listener_arn,
+    )
+}
