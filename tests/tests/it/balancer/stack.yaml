@@ -28,10 +28,11 @@ services:
     command: [sh, -c, 'mkdir -p /var/lib/nginx; echo "$$CONFIGURATION" >/tmp/conf; exec /usr/sbin/nginx -e stderr -c /tmp/conf']
   db:
     <<: *debian
-    user: nobody
+    user: "65534"
+    shm_size: 256m
     ports: ["5432:5432"]
-    environment: {PGDATA: /tmp/data}
+    environment: {PGDATA: /dev/shm/data}
     command:
       - sh
       - -c
-      - cd /usr/lib/postgresql/*/bin && ./initdb --no-sync && echo host all all all trust >/tmp/data/pg_hba.conf && exec ./postgres -h 0.0.0.0 -k /tmp
+      - cd /usr/lib/postgresql/*/bin && ./initdb --no-sync && echo host all all all trust >/dev/shm/data/pg_hba.conf && exec ./postgres -h 0.0.0.0 -k /dev/shm

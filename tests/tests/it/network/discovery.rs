@@ -24,7 +24,7 @@ fn start_upstream() {
 }
 
 #[tokio::test]
-async fn a_task_is_found_only_while_it_is_healthy_and_not_stopping() {
+async fn a_task_is_found_from_its_start_if_none_is_healthy_and_not_once_it_stops() {
     let hosts = Hosts::start(|options| options.agents = 1).await;
     start_upstream();
     let check = json!({"healthCheck": {"command": ["CMD", "test", "-e", "/tmp/well"], "interval": 5, "retries": 10}});
@@ -39,10 +39,13 @@ async fn a_task_is_found_only_while_it_is_healthy_and_not_stopping() {
             &format!("dig +short +noedns +tries=1 +time=2 @{gateway} {words}"),
         )
     };
-    assert_eq!(dig("a1", "db.shop.local").unwrap(), "");
-    hosts.exec(&db, "touch /tmp/well").unwrap();
     eventually("it is in DNS", TASK_LIMIT, || async {
         dig("a1", "db.shop.local").filter(|found| found == address(&db))
+    })
+    .await;
+    hosts.exec(&db, "touch /tmp/well").unwrap();
+    eventually("it is healthy", TASK_LIMIT, || async {
+        (hosts.ecs().service_tasks("db").await[0]["healthStatus"] == "HEALTHY").then_some(())
     })
     .await;
 
