@@ -124,10 +124,29 @@ pub(crate) fn admit(cx: &Context<'_>, url: &Uri) -> Result<bool, String> {
         .map(|()| true)
 }
 
+/// A row from before state version 14 does not say who set its URL.
+pub(crate) const fn guards_unknown_author() -> bool {
+    true
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+
+    #[test]
+    fn a_row_of_an_earlier_release_is_guarded() {
+        let provider = r#"{"created_at": 1, "client_ids": [], "thumbprints": []}"#;
+        let provider: crate::identity::provider::Provider = serde_json::from_str(provider).unwrap();
+        let shown = serde_json::json!({
+            "Name": "d", "ApiDestinationArn": "", "ConnectionArn": "", "InvocationEndpoint": "https://localhost", "HttpMethod": "GET",
+            "InvocationRateLimitPerSecond": 1, "CreationTime": 0, "LastModifiedTime": 0,
+        });
+        let destination: crate::events::destinations::Destination =
+            serde_json::from_value(serde_json::json!({"shown": shown, "next_slot": 0})).unwrap();
+        assert!(provider.is_guarded);
+        assert_eq!(serde_json::json!(destination)["is_guarded"], true);
+    }
 
     #[test]
     fn local_addresses_and_own_ports_are_refused_unless_they_are_allowed() {

@@ -55,7 +55,15 @@ pub(crate) fn as_task(target: &Target, input: &str) -> Target {
         task_definition_arn: text(&request["taskDefinition"]).to_owned(),
         task_count: None,
         launch_type: request["launchType"].as_str().map(str::to_owned),
-        tags: serde_json::from_value(request["tags"].clone()).ok(),
+        tags: request["tags"].as_array().map(|all| {
+            all.iter()
+                .map(|tag| {
+                    ["key", "value"]
+                        .map(|part| (part.to_owned(), text(&tag[part]).to_owned()))
+                        .into()
+                })
+                .collect()
+        }),
         others: [("NetworkConfiguration".to_owned(), network)]
             .into_iter()
             .collect(),

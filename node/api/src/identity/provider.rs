@@ -22,7 +22,7 @@ pub struct Provider {
     /// Set if people sign in through it.
     pub sign_in: Option<SignIn>,
     /// Whoever created it was no administrator, so its URLs pass the guard.
-    #[serde(default)]
+    #[serde(default = "crate::outbound::guards_unknown_author")]
     pub is_guarded: bool,
 }
 
