@@ -49,26 +49,47 @@ impl Seed {
     pub const FILE: &str = "file";
 }
 
+pub(super) fn is_system_path(path: &Path) -> bool {
+    let holds_data = path.starts_with("/run/media")
+        || path
+            .parent()
+            .is_some_and(|it| it.starts_with("/var/lib/docker/volumes"));
+    !holds_data && SYSTEM_PATHS.iter().any(|it| path.starts_with(it))
+}
+
 fn has_content(path: &Path) -> bool {
     path.exists() && path.read_dir().map_or(true, |mut all| all.next().is_some())
 }
 
+const SQLITE_HEADER: &[u8] = b"SQLite format";
+
+/// Empty if the file cannot be read.
+fn header(path: &Path) -> Vec<u8> {
+    let mut start = Vec::new();
+    let _ = std::fs::File::open(path)
+        .and_then(|it| it.take(SQLITE_HEADER.len() as u64).read_to_end(&mut start));
+    start
+}
+
+/// An empty file is judged by its name.
+fn may_be_sqlite(path: &Path) -> bool {
+    match &*header(path) {
+        [] => path
+            .extension()
+            .is_some_and(|it| matches!(it.to_str(), Some("db" | "db3" | "sqlite" | "sqlite3"))),
+        start => start == SQLITE_HEADER,
+    }
+}
+
 /// Most files that are mounted without `:ro` are configuration.
 fn is_data(path: &Path, mount: &Value) -> bool {
-    let is_text = || {
-        let mut start = Vec::new();
-        std::fs::File::open(path)
-            .and_then(|it| it.take(4096).read_to_end(&mut start))
-            .is_ok_and(|length| length > 0)
-            && !start.starts_with(b"SQLite format")
-    };
     mount["read_only"] != true
         && (!path.is_file()
             || mount["read_only"] == false
             || DATA_ENDINGS
                 .iter()
                 .any(|it| path.to_string_lossy().ends_with(it))
-            || !is_text())
+            || matches!(&*header(path), [] | SQLITE_HEADER))
 }
 
 impl Reader {
@@ -135,7 +156,7 @@ impl Reader {
                 &json!({"read_only": mount.is_read_only.then_some(true)}),
             );
         if source.starts_with('/') && !is_of_project && !self.data.contains_key(&path) {
-            if SYSTEM_PATHS.iter().all(|it| !path.starts_with(it)) {
+            if !is_system_path(&path) {
                 self.project
                     .notes
                     .differs(&mount.item, "a path of the instance, not of this machine");
@@ -241,14 +262,9 @@ impl Reader {
             self.extensions
                 .sub_paths
                 .insert(mount.target.clone(), Seed::FILE.to_owned());
-            let mut header = [0; 19];
-            if std::fs::File::open(path)
-                .and_then(|mut it| it.read_exact(&mut header))
-                .is_ok()
-                && header.starts_with(b"SQLite format")
-                && header[18] == 2
-            {
-                self.project.notes.risk(&mount.item, "SQLite keeps its newest commits in a file beside it, which a crash would lose; mount the directory");
+            if !mount.is_read_only && may_be_sqlite(path) {
+                let why = "SQLite writes a journal beside this file, without which a crash loses data; mount the directory";
+                self.project.notes.risk(&mount.item, why);
             }
             // A backup pauses the containers that have the volume itself.
             mounts.add(

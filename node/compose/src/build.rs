@@ -20,6 +20,8 @@ pub struct Build {
     pub flags: Vec<String>,
     /// Directories of `additional_contexts`.
     pub other_contexts: Vec<PathBuf>,
+    /// It is built also if its sources are unchanged.
+    pub is_forced: bool,
     /// For secrets that come from variables.
     pub variables: Vec<(String, String)>,
 }
@@ -81,12 +83,25 @@ impl Reader {
                 .map(|it| format!("--platform={it}")),
         );
         self.add_flags(item, &mut build)?;
+        build.is_forced = service.value["pull_policy"] == "build"
+            && !service.take("pull_policy").value.is_null()
+            || build
+                .flags
+                .iter()
+                .any(|it| it == "--no-cache=true" || it == "--pull=true");
         let image = image.unwrap_or_else(|| format!("{}-{name}", self.project.written_name));
         self.project.builds.entry(image.clone()).or_insert(build);
         Ok(image)
     }
 
     fn add_flags(&mut self, mut item: Item, build: &mut Build) -> Result<()> {
+        if item.value["extra_hosts"].is_object() {
+            for (name, address) in item.take("extra_hosts").entries()? {
+                build
+                    .flags
+                    .push(format!("--add-host={name}:{}", address.required()?));
+            }
+        }
         for (key, flag) in [("args", "build-arg"), ("labels", "label")] {
             for (name, value) in item.take(key).entries()? {
                 build.flags.extend(

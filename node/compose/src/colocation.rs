@@ -4,9 +4,11 @@
 //! So connected services without a volume in common all mount one more, which is empty. So does one with data in a path of its instance.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
+use super::binds::is_system_path;
 use super::mounts::STICKY_LABEL;
 use super::{Service, push};
 use quorate_presentation::{list, text};
@@ -38,7 +40,46 @@ fn may_be_split(own: &BTreeSet<String>, all: &[BTreeSet<String>]) -> bool {
     }
 }
 
+/// The paths of the instance that it mounts, but not those that every machine provides, and whether it can write to each.
+fn host_paths(service: &Service) -> Vec<(PathBuf, bool)> {
+    let points = list(&service.definition, "/containerDefinitions")
+        .iter()
+        .flat_map(|it| list(it, "/mountPoints"));
+    points
+        .filter_map(|point| {
+            let volume = list(&service.definition, "/volumes")
+                .iter()
+                .find(|it| it["name"] == point["sourceVolume"])?;
+            let path = PathBuf::from(volume["host"]["sourcePath"].as_str()?);
+            let is_socket_directory = path.parent().is_some_and(|it| it.ends_with("run"))
+                && path.extension().is_none()
+                && !path.ends_with("dbus")
+                && !path.ends_with("udev");
+            (is_socket_directory || path.parent().is_some() && !is_system_path(&path))
+                .then(|| (path, point["readOnly"] != true))
+        })
+        .collect()
+}
+
+/// Services that share a path which one of them writes stay together.
+fn pin_sharers(services: &mut [Service]) {
+    let all = Vec::from_iter(services.iter().map(host_paths));
+    for (place, service) in services
+        .iter_mut()
+        .enumerate()
+        .filter(|(_, it)| it.is_single())
+    {
+        let mut others = all[..place].iter().chain(&all[place + 1..]).flatten();
+        service.has_host_data |= others.any(|(other, is_written)| {
+            all[place].iter().any(|(own, writes)| {
+                (*writes || *is_written) && (own.starts_with(other) || other.starts_with(own))
+            })
+        });
+    }
+}
+
 pub(super) fn add_volume(project: &str, services: &mut [Service]) {
+    pin_sharers(services);
     let name = project.to_owned() + quorate_resources::extensions::COLOCATION_SUFFIX;
     let all = Vec::from_iter(services.iter().map(|it| {
         BTreeSet::from_iter(

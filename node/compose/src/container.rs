@@ -37,6 +37,11 @@ impl Reader {
             if !given.value.is_null() && words.len() < 2 && words.concat().is_empty() {
                 self.extensions.clears_entry_point |= key == "entrypoint";
                 words.clear();
+                if key == "command" {
+                    self.project
+                        .notes
+                        .differs(&given, "empty, so the image's is used");
+                }
             }
             container[member] = words.into();
         }
@@ -60,6 +65,18 @@ impl Reader {
             .iter()
             .map(|one| one.trim_end_matches(":true").trim_end_matches("=true"))
             .collect();
+        let options = quorate_presentation::list(&container, "/dockerSecurityOptions");
+        if options.iter().filter_map(Value::as_str).any(|it| {
+            it.starts_with("seccomp") && !it.ends_with("unconfined") && !it.ends_with("builtin")
+        }) {
+            return Err(item.error("a seccomp profile in a file is not supported"));
+        }
+        let devices = item.take("devices").texts()?;
+        if let Some(name) = devices.iter().find(|it| !it.starts_with('/')) {
+            return Err(item.error(format!(
+                "the device {name:.64} is no path; for a GPU, use `gpus`"
+            )));
+        }
         container["systemControls"] = texts_by_key(item.take("sysctls"))?
             .iter()
             .map(|(name, value)| json!({"namespace": name, "value": value}))
@@ -75,7 +92,7 @@ impl Reader {
             "initProcessEnabled": item.take("init").is_true()?.then_some(true),
             "sharedMemorySize": item.take("shm_size").mib()?,
             "capabilities": {"add": item.take("cap_add").texts()?, "drop": item.take("cap_drop").texts()?},
-            "devices": item.take("devices").texts()?.iter().map(|text| device(text)).collect::<Value>(),
+            "devices": devices.iter().map(|text| device(text)).collect::<Value>(),
         });
         container["logConfiguration"] = self.logging(item.take("logging"))?;
         Ok(container)
@@ -281,9 +298,7 @@ impl Reader {
         )
         .filter(|mib| limit.is_none_or(|limit| *mib < limit))
         .into();
-        container["cpu"] = units(reservations.take("cpus"))?
-            .or(item.take("cpu_shares").parse("a number")?)
-            .into();
+        container["cpu"] = units(reservations.take("cpus"))?.into();
         let cpu = units(limits.take("cpus"))?.or(units(item.take("cpus"))?);
         if cpu.is_some_and(|units| units < TASK_CPU_MIN) {
             self.project
@@ -310,9 +325,14 @@ fn ulimit((name, mut item): (String, Item)) -> Result<Value> {
     } else {
         [item.clone(), item]
     };
-    Ok(
-        json!({"name": name, "softLimit": soft.parse::<i32>("a number")?, "hardLimit": hard.parse::<i32>("a number")?}),
-    )
+    // Beyond ECS's range there is only "unlimited".
+    let limit = |it: Item| {
+        Ok::<_, String>(
+            it.parse::<i64>("a number")?
+                .map(|it| i32::try_from(it).unwrap_or(-1)),
+        )
+    };
+    Ok(json!({"name": name, "softLimit": limit(soft)?, "hardLimit": limit(hard)?}))
 }
 
 /// `HOST[:CONTAINER[:rwm]]`.

@@ -95,12 +95,18 @@ impl Reader {
             used.take("uid").parse("a number")?,
             used.take("gid").parse("a number")?,
         );
+        let owner = uid.or(mounts.uid);
+        if owner.or(gid).is_none() && bits.is_some_and(|it| it & 0o004 == 0) {
+            self.project
+                .notes
+                .differs(&mode, "only root can read it, unless you add uid");
+        }
         if bits.or(uid).or(gid).is_some() {
             self.extensions.file_modes.insert(
                 target.clone(),
                 FileMode {
                     mode: bits.unwrap_or(DEFAULT_MODE),
-                    uid: uid.unwrap_or(0),
+                    uid: owner.unwrap_or(0),
                     gid: gid.unwrap_or(0),
                 },
             );

@@ -120,12 +120,18 @@ impl<'a> Loader<'a> {
                 path: String::new(),
                 value: document.value.clone(),
             };
+            let mut defined = serde_json::Map::new();
             for include in root.take("include").items() {
-                merge(
-                    &mut all,
-                    self.included(include, base, variables, depth + 1)?,
-                    "",
-                );
+                let other = self.included(include, base, variables, depth + 1)?;
+                for (name, service) in other["services"].as_object().into_iter().flatten() {
+                    if defined
+                        .insert(name.clone(), service.clone())
+                        .is_some_and(|it| it != *service)
+                    {
+                        return Err(format!("include: two files define the service {name}"));
+                    }
+                }
+                merge(&mut all, other, "");
             }
             for section in SECTIONS {
                 let mut entries = root.take(section).entries()?;

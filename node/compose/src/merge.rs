@@ -206,12 +206,26 @@ pub(super) fn merge(base: &mut Value, over: Value, key: &str) {
             }
         }
         (Value::Array(base), Value::Array(over)) => {
-            let identity = |item: &Value| {
-                if matches!(key, "volumes" | "secrets" | "configs") {
-                    item.get("target").unwrap_or(&item["source"]).to_string()
-                } else {
-                    item.to_string()
+            let identity = |item: &Value| match key {
+                "volumes" | "secrets" | "configs" => {
+                    let target = item
+                        .get("target")
+                        .unwrap_or(&item["source"])
+                        .as_str()
+                        .unwrap_or_default();
+                    Path::new(if key == "secrets" {
+                        "/run/secrets"
+                    } else {
+                        "/"
+                    })
+                    .join(target)
+                    .display()
+                    .to_string()
                 }
+                "devices" if let Some(text) = item.as_str() => {
+                    text.split(':').nth(1).unwrap_or(text).to_owned()
+                }
+                _ => item.to_string(),
             };
             let mut places =
                 std::collections::BTreeMap::from_iter(base.iter().map(identity).zip(0..));

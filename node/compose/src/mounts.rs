@@ -12,6 +12,8 @@ use super::unnamed::{IMAGE_SOURCE, IS_OF_IMAGE, OWNER};
 use super::{Reader, SOURCE_LABEL, external_name, plain, unique};
 
 pub(super) const STICKY_LABEL: &str = "quorate.sticky";
+/// How their types begin.
+const NETWORK_FILE_SYSTEMS: [&str; 7] = ["nfs", "cifs", "smb", "ceph", "gluster", "lustre", "fuse"];
 const TMPFS_DEFAULT_MIB: u64 = 1024;
 
 /// Those of one service.
@@ -27,6 +29,9 @@ pub(super) struct Mounts {
     pub(super) files: Vec<Value>,
     /// It can write to a path of its instance.
     pub(super) has_host_data: bool,
+    pub(super) writes_named_volume: bool,
+    /// Its `user`, if that is a number.
+    pub(super) uid: Option<u32>,
 }
 
 #[derive(Clone)]
@@ -65,6 +70,10 @@ impl Reader {
             Mounts {
                 service: service.to_owned(),
                 is_single,
+                uid: text(container, "/user")
+                    .split(':')
+                    .next()
+                    .and_then(|it| it.parse().ok()),
                 ..Mounts::default()
             },
             item.take("volumes").items(),
@@ -146,39 +155,85 @@ impl Reader {
             ["tmpfs", "bind", "volume"].map(|key| item.take(key)),
         );
         match item.take("type").text()?.as_deref().unwrap_or("volume") {
-"tmpfs" => mounts.tmpfs.push(json!({"containerPath": mount.target, "size": tmpfs.take("size").mib()?.unwrap_or(TMPFS_DEFAULT_MIB)})),
-"bind" if source.is_empty() => return Err(item.error("the source is empty; is its variable set?")),
-"bind" => {
-if !source.starts_with('/') {
-// The engine labels volumes itself.
-bind.take("selinux");
-if !bind.take("create_host_path").is_not_false()? && !self.local_path(&source).exists() { return Err(item.error(format!("{source} does not exist"))); }
-}
-bind.take("create_host_path");
-self.bind(&source, &mount, mounts)?;
-}
-"volume" if !source.is_empty() => {
-bind.take("selinux");
-self.extensions.sub_paths.extend(volume.take("subpath").text()?.map(|part| (mount.target.clone(), part)));
-mounts.add(self.named_volume(&source, &item)?, &mount);
-}
-"volume" if mounts.is_single || item.value[OWNER] != mounts.service => {
-let name = format!("{}_{}", self.project.name, unique(&format!("{}:{}", item.take(OWNER).required()?, mount.target)));
-mounts.add(sticky(&name, if item.value[IS_OF_IMAGE] == true { IMAGE_SOURCE } else { "anonymous" }), &mount);
-}
-"volume" => {
-self.project.notes.differs(&item, "each replica starts with an empty one");
-mounts.add(json!({"name": mounts.next_name()}), &mount);
-}
-other => return Err(item.error(format!("the type {other} is not supported"))),
-}
+            "tmpfs" => {
+                let size = tmpfs.take("size").mib()?.unwrap_or(TMPFS_DEFAULT_MIB);
+                mounts
+                    .tmpfs
+                    .push(json!({"containerPath": mount.target, "size": size}));
+            }
+            "bind" if source.is_empty() => {
+                return Err(item.error("the source is empty; is its variable set?"));
+            }
+            "bind" => {
+                if !source.starts_with('/') {
+                    // The engine labels volumes itself.
+                    bind.take("selinux");
+                    if !bind.take("create_host_path").is_not_false()?
+                        && !self.local_path(&source).exists()
+                    {
+                        return Err(item.error(format!("{source} does not exist")));
+                    }
+                }
+                bind.take("create_host_path");
+                if !mount.is_read_only
+                    && !matches!(
+                        bind.value["propagation"].as_str(),
+                        None | Some("private" | "rprivate")
+                    )
+                {
+                    let why = "not applied, so a later mount below it is not shared";
+                    self.project.notes.risk(&bind.take("propagation"), why);
+                }
+                self.bind(&source, &mount, mounts)?;
+            }
+            "volume" if !source.is_empty() => {
+                bind.take("selinux");
+                self.extensions.sub_paths.extend(
+                    volume
+                        .take("subpath")
+                        .text()?
+                        .map(|part| (mount.target.clone(), part)),
+                );
+                mounts.writes_named_volume |= !mount.is_read_only;
+                mounts.add(self.named_volume(&source, &item)?, &mount);
+            }
+            "volume" if mounts.is_single || item.value[OWNER] != mounts.service => {
+                let name = format!(
+                    "{}_{}",
+                    self.project.name,
+                    unique(&format!(
+                        "{}:{}",
+                        item.take(OWNER).required()?,
+                        mount.target
+                    ))
+                );
+                mounts.add(
+                    sticky(
+                        &name,
+                        if item.value[IS_OF_IMAGE] == true {
+                            IMAGE_SOURCE
+                        } else {
+                            "anonymous"
+                        },
+                    ),
+                    &mount,
+                );
+            }
+            "volume" => {
+                self.project
+                    .notes
+                    .differs(&item, "each replica starts with an empty one");
+                mounts.add(json!({"name": mounts.next_name()}), &mount);
+            }
+            other => return Err(item.error(format!("the type {other} is not supported"))),
+        }
         [tmpfs, bind, volume, item]
             .into_iter()
             .for_each(|rest| self.project.notes.rest(rest));
         Ok(())
     }
 
-    /// A local volume is sticky. One with a driver or its options is taken to be the same on every machine.
+    /// A local volume is sticky. One with a driver or a network file system is taken to be the same on every machine.
     fn named_volume(&mut self, source: &str, user: &Item) -> Result<Value> {
         let mut item = self.declared("volumes", source, user)?;
         let (is_external, name) = external_name(&mut item)?;
@@ -199,13 +254,20 @@ other => return Err(item.error(format!("the type {other} is not supported"))),
             texts_by_key(item.take("driver_opts"))?,
             texts_by_key(item.take("labels"))?,
         );
+        let option = |key| options.get(key).and_then(Value::as_str).unwrap_or_default();
+        if option("type") == "tmpfs" {
+            self.project.notes.differs(&item, "one for each instance");
+        }
+        let is_remote = NETWORK_FILE_SYSTEMS
+            .iter()
+            .any(|it| option("type").starts_with(it));
         if driver.as_deref().is_none_or(|driver| driver == "local")
-            && options.get("type").is_none_or(|kind| kind == "none")
+            && !is_remote
+            && option("type") != "tmpfs"
         {
-            if options
-                .get("device")
-                .and_then(Value::as_str)
-                .is_some_and(|it| !it.starts_with('/'))
+            if matches!(option("type"), "" | "none" | "bind")
+                && !option("device").is_empty()
+                && !option("device").starts_with('/')
             {
                 return Err(item.error("the device must be an absolute path of the instance; mount a local directory in the service instead"));
             }

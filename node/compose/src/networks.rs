@@ -48,7 +48,8 @@ pub(super) fn note_docker_proxy(services: &BTreeMap<String, Item>, notes: &mut N
                 "traefik.frontend.",
                 "caddy.",
             ],
-        ) || has_key(&value["environment"], &["VIRTUAL_HOST"]))
+        ) || value["deploy"]["labels"].to_string().contains("traefik.")
+            || has_key(&value["environment"], &["VIRTUAL_HOST"]))
             && value["ports"].is_null()
         {
             notes.risks.insert(format!("{path}: a proxy that discovers containers through Docker does not find it; publish a port, or give the proxy the service's name"));
@@ -101,15 +102,25 @@ impl Reader {
                     is_internal: item.take("internal").is_true()?,
                 },
             );
+            if item.value["driver_opts"]["com.docker.network.bridge.host_binding_ipv4"]
+                .as_str()
+                .is_some_and(|it| it != "0.0.0.0")
+            {
+                let why = "ports would be open on all addresses; write the address in each port";
+                self.project.notes.risk(&item.take("driver_opts"), why);
+            }
             let (driver, address) = (item.take("driver"), options.take("ipv4_address"));
             if !matches!(driver.value.as_str(), None | Some("bridge" | "overlay")) {
                 self.project.notes.risk(&driver, "the task network is used instead, which other machines of the LAN cannot reach");
             }
             match address.text()? {
-Some(text) if self.text.matches(&text).count() > 1 => self.project.notes.risk(&address, "a task has no fixed address, and the file refers to this one; use the service's name"),
-Some(_) => self.project.notes.differs(&address, "not applied"),
-None => {}
-}
+                Some(text) if self.text.matches(&text).count() > 1 => {
+                    let why = "a task has no fixed address, and the file refers to this one; use the service's name";
+                    self.project.notes.risk(&address, why);
+                }
+                Some(_) => self.project.notes.differs(&address, "not applied"),
+                None => {}
+            }
             all.insert(
                 name,
                 BTreeSet::from_iter(

@@ -8,8 +8,8 @@ use super::item::Item;
 
 /// Keys without which an application still keeps its data and can be reached. Any other that is left over, such as a misspelt one, is a risk.
 const HARMLESS: &str = "annotations attach attachable blkio_config cache_from cache_to cgroup cgroup_parent consistency cpu_count cpu_percent cpu_period cpu_quota \
-    cpu_rt_period cpu_rt_runtime cpuset develop dns_opt domainname driver_opts enable_ipv4 enable_ipv6 gw_priority interface_name ipam ipv6_address isolation labels \
-    link_local_ips mac_address mem_swappiness memswap_limit mode nocopy oom_kill_disable oom_score_adj placement platform platforms pre_stop priority propagation \
+    cpu_rt_period cpu_rt_runtime cpu_shares cpuset develop dns_opt domainname driver_opts enable_ipv4 enable_ipv6 gw_priority interface_name ipam ipv6_address isolation labels \
+    link_local_ips mac_address mem_swappiness memswap_limit mode nocopy oom_kill_disable oom_score_adj placement platform platforms priority propagation \
     provenance pull_policy recursive restart_policy rollback_config sbom selinux shm_size start_interval storage_opt tags ulimits update_config userns_mode uts";
 
 /// Each is `KEY: REASON`.
@@ -40,7 +40,11 @@ impl Notes {
         };
         for key in keys {
             match item.take(&key) {
-                left if left.value.is_null() || left.value == false => {}
+                left if left.value.is_null()
+                    || left.value == false
+                    || left.value == ""
+                    || left.value.as_array().is_some_and(Vec::is_empty) => {}
+                left if key == "runtime" && left.value == "runc" => {}
                 left if HARMLESS.split(' ').any(|it| it == key) => {
                     self.differs(&left, "not applied");
                 }

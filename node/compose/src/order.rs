@@ -41,6 +41,7 @@ fn join(all: &mut Vec<Service>, notes: &mut Notes) -> Result<()> {
         }
         host.depends_on.append(&mut guest.depends_on);
         host.has_host_data |= guest.has_host_data;
+        host.stops_first |= guest.stops_first;
         notes.harmless.insert(format!(
             "services.{}: runs, restarts and is limited with {}",
             guest.name, host.name

@@ -28,8 +28,10 @@ pub struct Service {
     pub networks: BTreeMap<String, BTreeSet<String>>,
     /// Otherwise its name gives the addresses of its tasks.
     pub has_stable_address: bool,
-    /// Its one task writes to a path of the instance.
+    /// Its one task writes to a path of the instance, or shares one with a writer.
     pub has_host_data: bool,
+    /// Its one task ends before the next starts.
+    pub stops_first: bool,
     /// It has `restart: "no"`.
     pub runs_once: bool,
     pub depends_on: Vec<Dependency>,
@@ -67,7 +69,9 @@ impl Service {
         self.definition["networkMode"] == "awsvpc"
     }
 
-    fn is_single(&self) -> bool {
+    /// Whether it has at most one task, so that its volumes can be sticky.
+    #[must_use]
+    pub fn is_single(&self) -> bool {
         self.replicas.is_some_and(|count| count <= 1)
     }
 
@@ -121,13 +125,32 @@ impl Reader {
             self.resources(&mut item, deploy.take("resources"), &mut container)?,
             self.mounts((name, service.is_single()), &mut item, &mut container)?,
         );
-        if mounts.has_host_data && !deploy.value["placement"].is_null() {
+        let has_devices = container["linuxParameters"]["devices"] != json!([]);
+        if (mounts.has_host_data || has_devices) && !deploy.value["placement"].is_null() {
             self.project.notes.risk(
                 &deploy.take("placement"),
-                "not applied, so the service may start on an instance without its data",
+                "not applied, so the service may start on an instance without its data or devices",
             );
         }
         service.has_host_data = mounts.has_host_data && service.is_single();
+        if service.is_single() {
+            let mut update = deploy.take("update_config");
+            service.stops_first = match update.take("order").text()?.as_deref() {
+                None => mounts.writes_named_volume,
+                Some("stop-first") => true,
+                Some("start-first") => false,
+                Some(_) => return Err(update.error("the order is stop-first or start-first")),
+            };
+            if update
+                .value
+                .as_object()
+                .is_some_and(|rest| !rest.is_empty())
+            {
+                self.project
+                    .notes
+                    .differs(&update, "only its order is applied");
+            }
+        }
         service.definition = json!({"family": service.family, "cpu": cpu.map(|units| units.to_string()), "volumes": mounts.volumes});
         if !service.is_single()
             && service.definition["volumes"]
@@ -149,12 +172,13 @@ impl Reader {
         self.dependencies(&mut item, &mut service)?;
         let (restart, of_swarm) = (
             item.take("restart"),
-            deploy.value["restart_policy"]["condition"].as_str(),
+            deploy
+                .value
+                .get("restart_policy")
+                .map(|it| it["condition"].as_str().unwrap_or("any")),
         );
-        self.extensions.completes_within = match restart
-            .text()?
-            .as_deref()
-            .or(of_swarm)
+        self.extensions.completes_within = match of_swarm
+            .or(restart.text()?.as_deref())
             .and_then(|it| it.split(':').next())
             .unwrap_or_default()
         {

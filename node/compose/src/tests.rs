@@ -222,6 +222,28 @@ services:
 }
 
 #[test]
+fn a_single_file_that_sqlite_may_write_is_a_risk() {
+    for (name, content, mode, risks) in [
+        ("a.db", "", "rw", 1),
+        ("store", "SQLite format 3", "rw", 1),
+        ("a.db", "SQLite format 3", "ro", 0),
+        ("a.db", "bolt", "rw", 0),
+        ("acme.json", "", "rw", 0),
+    ] {
+        let text = format!("services: {{a: {{image: i, volumes: ['./{name}:/f:{mode}']}}}}");
+        assert_eq!(
+            project(&text, &[(name, content)])
+                .unwrap()
+                .notes
+                .risks
+                .len(),
+            risks,
+            "{text} {content}"
+        );
+    }
+}
+
+#[test]
 fn a_health_check_has_the_default_timeout_of_compose() {
     let project = project("services: {a: {image: i, healthcheck: {test: x}}}", &[]).unwrap();
     let container = &project.services[0].definition["containerDefinitions"][0];
@@ -249,4 +271,59 @@ volumes: {static: , certs: , data: , dumps: }
         BTreeSet::from_iter(colocated.map(|one| one.name.as_str())),
         ["app", "certbot", "nginx"].into()
     );
+}
+
+#[test]
+fn data_outside_a_plain_volume_stays_on_its_instance_or_has_one_writer() {
+    let text = "
+services:
+  disk: {image: i, volumes: [disk:/d]}
+  moved: {image: i, volumes: [/var/lib/docker/volumes/old/_data:/d]}
+  nfs: {image: i, volumes: [nfs:/d]}
+  ordered: {image: i, volumes: [/etc/localtime:/t], deploy: {update_config: {order: stop-first}}}
+  reader: {image: i, volumes: [/srv:/d:ro]}
+  writer: {image: i, volumes: [/srv/d:/d, /etc/localtime:/t]}
+volumes:
+  disk: {driver_opts: {type: ext4, device: /dev/sdb1}}
+  nfs: {driver_opts: {type: nfs4, device: ':/d'}}
+";
+    for service in project(text, &[]).unwrap().services {
+        let (name, is_sticky) = (
+            &*service.name,
+            service.definition.to_string().contains("quorate.sticky"),
+        );
+        assert_eq!(is_sticky, !matches!(name, "nfs" | "ordered"), "{name}");
+        assert!(is_sticky || service.stops_first, "{name}");
+    }
+}
+
+#[test]
+fn what_would_open_a_port_or_skip_a_step_is_a_risk() {
+    let text = "
+services:
+  a: {image: i, pre_stop: [{command: save}], post_start: [], runtime: runc, cpu_shares: 4096, volumes: [/mnt:/mnt:rshared]}
+networks:
+  default: {driver_opts: {com.docker.network.bridge.host_binding_ipv4: 127.0.0.1}}
+";
+    let risks = project(text, &[]).unwrap().notes.risks;
+    assert_eq!(
+        Vec::from_iter(
+            risks
+                .iter()
+                .filter_map(|it| it.split(':').next()?.rsplit('.').next())
+        ),
+        ["driver_opts", "pre_stop", "propagation"]
+    );
+}
+
+#[test]
+fn two_included_files_cannot_define_one_service() {
+    let files = [
+        ("a.yaml", "services: {db: {image: a}}"),
+        ("b.yaml", "services: {db: {image: b}}"),
+    ];
+    assert!(
+        project("include: [a.yaml, b.yaml]", &files).is_err_and(|why| why.contains("two files"))
+    );
+    assert!(project("include: [a.yaml, a.yaml]", &files).is_ok());
 }

@@ -14,6 +14,8 @@ pub const SEED_LABEL: &str = "quorate.seed";
 pub const SEED_ROOT: &str = "volume";
 /// On a sticky volume, with the value `many`: the task may write beside others.
 pub const WRITERS_LABEL: &str = "quorate.writers";
+/// On a container, with any value: it is not created while its image declares a volume on which nothing is mounted.
+pub const REQUIRE_MOUNTS_LABEL: &str = "quorate.require-mounts";
 /// Ends the name of a sticky volume that only keeps services on one instance.
 pub const COLOCATION_SUFFIX: &str = "_quorate-colocation";
 /// The ports that a service with [`Extensions::optional_ports`] can publish.

@@ -146,6 +146,10 @@ pub(crate) async fn up(args: &UpArgs, client_args: &ClientArgs) -> Result<(), Fa
         .notes
         .risks
         .extend(applier.replacement_risk().await?);
+    project
+        .notes
+        .risks
+        .extend(applier.unread_image_risks().await?);
     args.check(&project.notes)?;
     if client_args.output == Format::Table {
         if !project.notes.risks.is_empty() {

@@ -158,13 +158,17 @@ pub(super) async fn uri(client: &Client, repository: &str) -> Result<String, Fai
     ))
 }
 
+async fn is_in_registry(client: &Client, image: &str) -> Result<bool, Failure> {
+    Ok(image.contains(".dkr.ecr.") && image.starts_with(&uri(client, "").await?))
+}
+
 /// What an image declares, if the cluster's registry or this machine's engine has it.
 pub(super) async fn inspect(
     client: &Client,
     image: &str,
 ) -> Result<Option<quorate_agent::ImageFacts>, Failure> {
     if let Ok((repository, reference)) = split(image)
-        && image.starts_with(&uri(client, "").await?)
+        && is_in_registry(client, image).await?
     {
         return push::facts(client, repository, reference).await;
     }
@@ -176,7 +180,7 @@ pub(super) async fn inspect_or_pull(
     image: &str,
 ) -> Result<quorate_agent::ImageFacts, Failure> {
     let mut facts = inspect(client, image).await?;
-    if facts.is_none() && !image.starts_with(&uri(client, "").await?) {
+    if facts.is_none() && !is_in_registry(client, image).await? {
         push::progress(&format!("pulling {image:?} to read what it declares"), true);
         let _ = std::process::Command::new("docker")
             .args(["pull", "--quiet", "--", image])
@@ -185,7 +189,7 @@ pub(super) async fn inspect_or_pull(
     }
     if facts.is_none() {
         super::logs::warn(&format!(
-            "this machine cannot read {image}, so its own VOLUME and EXPOSE do not count"
+            "this machine cannot read {image}, so name its port and its volumes yourself"
         ));
     }
     Ok(facts.unwrap_or_default())

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use quorate_agent::ImageFacts;
 use quorate_client::Client;
 use quorate_compose::{Build, repository_part};
+use quorate_resources::extensions::REQUIRE_MOUNTS_LABEL;
 use quorate_responses::{ecs, secrets};
 use serde_json::{Value, json};
 
@@ -218,12 +219,16 @@ impl LaunchArgs {
         ));
         let sticky =
             json!({"scope": "shared", "autoprovision": true, "labels": {"quorate.sticky": "true"}});
+        let mut labels = BTreeMap::from_iter(
+            (self.count == 1).then(|| (REQUIRE_MOUNTS_LABEL, "true".to_owned())),
+        );
+        labels.extend(facts.local_id.map(|id| (image::LOCAL_ID_LABEL, id)));
         let container = json!({
             "name": "Main", "image": image, "command": self.command, "portMappings": [{"name": "main", "containerPort": port}], "secrets": secrets,
             "memory": self.memory, "memoryReservation": self.memory.is_none().then_some(RESERVED_MIB), "stopTimeout": 10,
             "environment": Vec::from_iter(variables.iter().map(|(name, value)| json!({"name": name, "value": value}))),
             "mountPoints": Vec::from_iter(mounts.iter().map(|(path, volume)| json!({"containerPath": path, "sourceVolume": volume}))),
-            "dockerLabels": BTreeMap::from_iter(facts.local_id.map(|id| (image::LOCAL_ID_LABEL, id))),
+            "dockerLabels": labels,
         });
         let volumes = Vec::from_iter(
             BTreeSet::from_iter(mounts.values())

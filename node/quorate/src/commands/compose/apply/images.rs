@@ -29,6 +29,7 @@ impl Applier<'_> {
         let mut volumes = BTreeMap::<_, BTreeSet<_>>::new();
         for service in &self.project.services {
             let before = self.newest(&service.family).await?.task_definition;
+            let is_unchecked = self.is_unchecked(service, &before).await?;
             for container in service
                 .definition
                 .clone()
@@ -43,10 +44,11 @@ impl Applier<'_> {
                     // A file may rely on the image's volumes.
                     let pulls = !is_dry_run
                         && service.replicas == Some(1)
-                        && before
-                            .container_definitions
-                            .iter()
-                            .all(|it| it.image != name);
+                        && (is_unchecked
+                            || before
+                                .container_definitions
+                                .iter()
+                                .all(|it| it.image != name));
                     self.images.insert(
                         container.image.clone(),
                         Image {
@@ -76,6 +78,49 @@ impl Applier<'_> {
         Ok(volumes)
     }
 
+    /// Whether its last definition was written without regard to the image's volumes.
+    async fn is_unchecked(
+        &self,
+        service: &quorate_compose::Service,
+        before: &ecs::TaskDefinition,
+    ) -> Result<bool> {
+        if !service.is_single() || before.container_definitions.is_empty() {
+            return Ok(false);
+        }
+        let whole = self
+            .call(
+                "ecs:DescribeTaskDefinition",
+                json!({"taskDefinition": service.family}),
+            )
+            .await?;
+        Ok(!whole
+            .to_string()
+            .contains(quorate_resources::extensions::REQUIRE_MOUNTS_LABEL))
+    }
+
+    /// The instance would refuse the new task only after the old one has stopped.
+    pub(in super::super) async fn unread_image_risks(&self) -> Result<Vec<String>> {
+        let mut risks = Vec::new();
+        for service in &self.project.services {
+            let before = self.newest(&service.family).await?.task_definition;
+            if !self.is_unchecked(service, &before).await? {
+                continue;
+            }
+            for container in &before.container_definitions {
+                if let Some(Image { name, .. }) = self.images.get(&container.image)
+                    && image::inspect(self.client, name).await?.is_none()
+                {
+                    let why = "the service is down until its rollback if the image has a VOLUME that the file lacks";
+                    risks.push(format!(
+                        "services.{}: this machine cannot read {name}, and {why}",
+                        service.name
+                    ));
+                }
+            }
+        }
+        Ok(risks)
+    }
+
     async fn built(
         &mut self,
         name: &str,
@@ -85,7 +130,10 @@ impl Applier<'_> {
         let Some(sources) = self.project.builds.get(name) else {
             return Ok(None);
         };
-        if !rebuilds && let Some(found) = build::existing(self.client, sources).await? {
+        if !rebuilds
+            && !sources.is_forced
+            && let Some(found) = build::existing(self.client, sources).await?
+        {
             return Ok(Some(found));
         }
         self.list_change("build", "image", name);

@@ -70,7 +70,7 @@ impl Applier<'_> {
         Ok(())
     }
 
-    async fn describe(&self, names: &[String]) -> Result<Vec<WithJson<ecs::Service>>> {
+    pub(super) async fn describe(&self, names: &[String]) -> Result<Vec<WithJson<ecs::Service>>> {
         let mut described: ecs::DescribeServicesResponse = self
             .client
             .describe(
@@ -112,6 +112,10 @@ impl Applier<'_> {
             .flatten()
         {
             self.set_image(container);
+            if service.is_single() {
+                container["dockerLabels"][quorate_resources::extensions::REQUIRE_MOUNTS_LABEL] =
+                    "true".into();
+            }
             for secret in container
                 .get_mut("secrets")
                 .and_then(Value::as_array_mut)
@@ -210,16 +214,14 @@ impl Applier<'_> {
                 }
                 (body["service"], body["forceNewDeployment"]) =
                     (name.as_str().into(), is_forced.into());
-                if found
+                let has_run = found
                     .deployments
                     .iter()
-                    .any(|it| it.rollout_state == "COMPLETED")
-                {
-                    (
-                        body["deploymentConfiguration"],
-                        body["healthCheckGracePeriodSeconds"],
-                    ) = (breaker(true), GRACE_S.into());
+                    .any(|it| it.rollout_state == "COMPLETED");
+                if has_run {
+                    body["healthCheckGracePeriodSeconds"] = GRACE_S.into();
                 }
+                body["deploymentConfiguration"] = deployment(service, has_run || service.runs_once);
                 self.keep_on_instance(service, &found, &mut body).await?;
                 let updated = self
                     .change(("update", "service", name), "ecs:UpdateService", body)
@@ -244,7 +246,7 @@ impl Applier<'_> {
             .into(),
         );
         // There is nothing to roll back to, and Compose keeps restarting a container that fails.
-        body["deploymentConfiguration"] = breaker(service.runs_once);
+        body["deploymentConfiguration"] = deployment(service, service.runs_once);
         let created = self
             .change(("create", "service", name), "ecs:CreateService", body)
             .await?;
@@ -379,6 +381,16 @@ impl Applier<'_> {
     }
 }
 
-fn breaker(is_on: bool) -> Value {
-    json!({"deploymentCircuitBreaker": {"enable": is_on, "rollback": is_on}})
+fn deployment(service: &Service, has_breaker: bool) -> Value {
+    let mut all =
+        json!({"deploymentCircuitBreaker": {"enable": has_breaker, "rollback": has_breaker}});
+    if service.replicas.is_some() {
+        [all["minimumHealthyPercent"], all["maximumPercent"]] = if service.stops_first {
+            [0, 100]
+        } else {
+            [100, 200]
+        }
+        .map(Value::from);
+    }
+    all
 }

@@ -223,6 +223,35 @@ impl Applier<'_> {
         .await?
         .first()
         {
+            for other in self.project.services.iter().filter(|it| it.has_host_data) {
+                if self
+                    .describe(std::slice::from_ref(&other.family))
+                    .await?
+                    .is_empty()
+                {
+                    continue;
+                }
+                let running = tasks(
+                    self.client,
+                    &self.cluster,
+                    json!({"serviceName": other.family}),
+                )
+                .await?;
+                if running
+                    .iter()
+                    .any(|it| it.container_instance_arn != task.container_instance_arn)
+                {
+                    let what = format!(
+                        "{} and {} use paths of different instances",
+                        service.name, other.name
+                    );
+                    return Err(
+                        crate::failure::Failure::new(crate::failure::Exit::Usage, what).next(
+                            "they must run together: move one's data, and delete that service",
+                        ),
+                    );
+                }
+            }
             let found: ecs::DescribeContainerInstancesResponse = self.call("ecs:DescribeContainerInstances", json!({"cluster": self.cluster, "containerInstances": [task.container_instance_arn]})).await?.typed()?;
             update["placementConstraints"] = found.container_instances.iter().map(|it| json!({"type": "memberOf", "expression": format!("ec2InstanceId == {}", it.ec2_instance_id)})).collect();
         }
