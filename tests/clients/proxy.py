@@ -207,6 +207,9 @@ def shared_ports():
         assert f"{name}.test".encode() in link.getpeercert(binary_form=True)
         assert ask(link, "unknown").headers["Strict-Transport-Security"] == ("max-age=9" if name == "stage" else None)
     assert (ask(connect(80), "unknown").text, ask(connect(80), absent).status) == ("live", 421)
+    for offered, chosen in [("X25519:P-384", "X25519"), ("P-384", "secp384r1")]:
+        shown = subprocess.check_output(["openssl", "s_client", "-groups", offered, f"{HOST}:443"], input="", text=True)
+        assert re.search(f"Temp Key: .*{chosen}", shown), shown
 
     # The public balancers let this client connect.
     subprocess.run(["ip", "address", "add", "192.0.2.9/32", "dev", "lo"], check=True)
@@ -353,6 +356,22 @@ def keepalives():
     assert ending(connect(port)) == (b"", "reset")
     kept.sendall(b"a")
     assert ending(kept) == (b"a", "closed")
+
+
+def pauses():
+    """The proxy frees a connection's buffers between requests: at once after the first, and within a second after later ones."""
+    port = front(web(lambda request: b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n" + request[0].split()[1][1:]))
+    get = b"GET /%d HTTP/1.1\r\nHost: a\r\n\r\n"
+    body = get % 9
+    sent = get % 1 + get % 2 + b"POST /3 HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%s\r\n" % (len(body), body) + get % 4
+    links = [connect(port) for _ in sent]
+    for part in (lambda cut: sent[:cut]), (lambda cut: sent[cut:]), (lambda _: get % 5):
+        for cut, link in enumerate(links):
+            link.sendall(part(cut))
+        time.sleep(1.2)
+    for cut, link in enumerate(links):
+        stream = link.makefile("rb")
+        assert b"".join(read(stream)[2] for _ in range(5)) == b"12345", cut
 
 
 def message_ends():

@@ -32,6 +32,10 @@ pub(crate) fn inherit(directory: &Path) -> Vec<Socket> {
     let Ok(stream) = at(directory, |path| UnixStream::connect(path)) else {
         return Vec::new();
     };
+    // The predecessor wakes at any change in the directory.
+    let _ = at(directory, |path| {
+        fs::set_permissions(path, Permissions::from_mode(0o600))
+    });
     let _ = stream.set_read_timeout(Some(LIMIT));
     let receive = || {
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];

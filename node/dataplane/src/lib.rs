@@ -8,6 +8,7 @@
 //! Files are all that connects it to the agent, so it keeps serving while the agent restarts or the control plane is down.
 
 mod dns;
+mod file_events;
 mod floating;
 mod handover;
 mod journal;

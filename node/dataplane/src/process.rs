@@ -12,10 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep_until, timeout};
 use tracing::info;
 
 use crate::dns::Server;
+use crate::file_events::FileEvents;
 use crate::handover::{self, Handover};
 use crate::journal::JournalReader;
 use crate::proxy::Proxy;
@@ -24,7 +25,7 @@ use crate::table::{Table, gateway};
 
 /// The firewall redirects the gateway's port 53 here, so that a resolver of the machine can keep that port.
 pub const DNS_PORT: u16 = 6574;
-/// How often the table and the pid file are read.
+/// The least time between two readings of the table and the pid file.
 const POLL: Duration = Duration::from_millis(50);
 
 /// The file that names the serving process. On the task network it belongs to the gateway, which outlives a data directory.
@@ -86,9 +87,13 @@ pub async fn run(directory: &Path) -> io::Result<()> {
     info!(?address, "serving");
     // Other errors, such as too many open files, pass.
     let is_gone = |error: &io::Error| error.kind() == ErrorKind::NotFound;
-    let mut dns_drain = None;
+    let (mut dns_drain, events) = (None, FileEvents::watch(&[directory, &path]));
     while !follower.proxy.is_done() {
-        sleep(POLL).await;
+        let earliest = Instant::now() + POLL;
+        if let (Ok(events), Some(pause)) = (&events, follower.proxy.next_tick()) {
+            let _ = timeout(pause, events.changed()).await;
+        }
+        sleep_until(earliest).await;
         match fs::read_to_string(&path) {
             Err(error) if is_gone(&error) => break,
             Ok(owner) if owner != pid => {

@@ -127,10 +127,12 @@ async fn handshake(
         .client_hello()
         .server_name()
         .and_then(|name| hosts.named(name, distance));
-    let stream = start
-        .into_stream(named.unwrap_or(hosts.first()).tls.clone()?)
-        .await
-        .ok()?;
+    let config = named
+        .unwrap_or(hosts.first())
+        .tls
+        .as_ref()?
+        .choose(&start.client_hello());
+    let stream = start.into_stream(config).await.ok()?;
     let session = Session::of(stream.get_ref().1, named.map(|one| one.token));
     Some((Stream::Tls(Box::new(stream.into())), Some(session)))
 }

@@ -46,6 +46,8 @@ async fn idle(timer: &StreamTimer) {
 
 /// The body of a response. The target stays leased until it is dropped.
 pub(super) struct Reply {
+    /// See `Activity::requests`.
+    pub(super) request: Option<Arc<()>>,
     body: Payload,
     exchange: Option<Exchange>,
     timer: StreamTimer,
@@ -60,6 +62,7 @@ impl From<Payload> for Reply {
             exchange: None,
             timer: None,
             deadline: None,
+            request: None,
         }
     }
 }
@@ -226,6 +229,7 @@ pub(super) async fn forward(
             exchange: Some(exchange),
             timer,
             deadline: None,
+            request: None,
         }),
     })
 }

@@ -37,6 +37,10 @@ impl Framing {
         }
     }
 
+    pub(super) fn is_at_end(&self) -> bool {
+        self.section == Section::RequestLine && self.opaque == 0 && self.line_length == 0
+    }
+
     pub(super) fn is_in_head(&self) -> bool {
         matches!(
             (self.section, self.line_length),

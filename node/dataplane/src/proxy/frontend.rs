@@ -10,7 +10,6 @@ use bytes::Bytes;
 use http::{HeaderName, HeaderValue, StatusCode};
 use quorate_proto::agent as wire;
 use quorate_resources::elbv2::{self, ActionKind, Scheme};
-use rustls::ServerConfig;
 
 use super::group::{Group, evenly, hash};
 use super::records::{Balancer, Listener, Records, Redirect};
@@ -104,7 +103,7 @@ pub(super) struct Frontend {
     pub(super) port: u16,
     pub(super) is_http: bool,
     pub(super) has_http2: bool,
-    pub(super) tls: Option<Arc<ServerConfig>>,
+    pub(super) tls: Option<tls::ServerConfigs>,
     pub(super) is_tls13_only: bool,
     /// Zero is none, for all three.
     pub(super) idle_limit: Duration,

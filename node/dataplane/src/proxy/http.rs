@@ -13,7 +13,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body::Body as _;
 use hyper::body::Incoming;
-use hyper::server::conn::{http1, http2};
+use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use jiff::Timestamp;
@@ -29,7 +29,8 @@ use super::closing::{Ending, close};
 use super::connection::{Connection, admit};
 use super::forward::{Received, Reply, forward};
 use super::frontend::{Action, Frontend};
-use super::pool::{BUFFER_BYTES, HEADER_LIST_BYTES, HEADERS_MAX, STREAM_WINDOW_BYTES};
+use super::parking::Http1;
+use super::pool::{HEADER_LIST_BYTES, STREAM_WINDOW_BYTES};
 use super::records::Redirect;
 use super::rules::{Facts, normalized};
 use super::stream::Stream;
@@ -91,9 +92,13 @@ pub(super) async fn serve(connection: Connection, stream: Stream) {
         Arc::clone(&client),
     );
     let service = service_fn(move |request: Request<Incoming>| {
-        let client = Arc::clone(&served);
+        let (client, open) = (Arc::clone(&served), Arc::clone(&served.activity.requests));
         // Boxed, so that an idle connection does not hold the memory of a request.
-        Box::pin(async move { Ok::<_, Infallible>(respond(&client, request).await) })
+        Box::pin(async move {
+            let mut response = respond(&client, request).await;
+            response.body_mut().request = Some(open);
+            Ok::<_, Infallible>(response)
+        })
     });
     // Not hyper-util's automatic choice, with which every HTTP/1 connection is as large as one of HTTP/2.
     if is_http2 {
@@ -119,32 +124,18 @@ pub(super) async fn serve(connection: Connection, stream: Stream) {
             .await
         });
     } else {
-        let mut serving = Box::new(
-            http1::Builder::new()
-                .header_read_timeout(None)
-                .max_buf_size(BUFFER_BYTES)
-                .max_headers(HEADERS_MAX)
-                .preserve_header_case(true)
-                .title_case_headers(true)
-                .writev(false)
-                .serve_connection(stream, service)
-                .with_upgrades(),
-        );
+        let mut serving = Box::new(Http1::new(stream, service, Arc::clone(&client.activity)));
         tokio::spawn(async move {
             let ending = drive(
                 Arc::clone(&client),
                 Pin::new(&mut *serving),
-                http1::UpgradeableConnection::graceful_shutdown,
+                Http1::shut_down,
             )
             .await;
             let is_close_delimited = client.is_close_delimited.load(Ordering::Relaxed);
-            let closing = serving.into_parts().map(|parts| {
-                Box::pin(close(
-                    parts.io.into_inner().into_inner().into_inner(),
-                    ending,
-                    is_close_delimited,
-                ))
-            });
+            let closing = serving
+                .take_stream()
+                .map(|stream| Box::pin(close(stream, ending, is_close_delimited)));
             if let Some(closing) = closing {
                 closing.await;
             }
@@ -303,6 +294,10 @@ async fn respond(client: &Client, request: Request<Incoming>) -> Response<Reply>
         !body.is_end_stream(),
     );
     client.activity.touch();
+    client
+        .activity
+        .needs_hyper
+        .store(has_body, Ordering::Relaxed);
     let is_valid = is_well_formed(&head, &client.activity)
         && headers::settle_host(&mut head, connection.local);
     let chosen = client.listener_for(&head);
@@ -397,6 +392,7 @@ fn fit_to_client(
         client
             .is_close_delimited
             .store(is_close_delimited, Ordering::Relaxed);
+        client.activity.needs_hyper.store(true, Ordering::Relaxed);
         *response.version_mut() = version;
         response
             .headers_mut()

@@ -22,6 +22,7 @@ mod health;
 mod hosts;
 mod http;
 mod names;
+mod parking;
 mod pool;
 mod ports;
 mod records;
@@ -78,6 +79,7 @@ pub const VIRTUAL_RANGE: &str = "240.0.0.0/5";
 pub const PROXY_MARK: u32 = 0x0001_0000;
 const CONNECTIONS_MAX: usize = 100_000;
 const CHECKS_EVERY: Duration = Duration::from_millis(200);
+const IDLE_TICK: Duration = Duration::from_secs(1);
 const MAINTENANCE_EVERY: Duration = Duration::from_millis(500);
 
 /// What connections need of the proxy. Whoever takes both locks takes `policy` first.
@@ -309,6 +311,20 @@ impl Proxy {
             .filter(|group| group.settings.load().record.is_some())
             .for_each(|group| group.settings.store(Arc::default()));
         wanted
+    }
+
+    /// How long [`tick`](Self::tick) can wait while the table stays the same. `None` while it waits for a port, or for connections to close.
+    pub(crate) fn next_tick(&self) -> Option<Duration> {
+        let is_waiting = self.shared.retired.is_cancelled()
+            || self.targets.is_draining()
+            || self.sockets.has_pending();
+        (!is_waiting).then_some(
+            if self.records.groups.is_empty() && self.floating.is_empty() {
+                IDLE_TICK
+            } else {
+                CHECKS_EVERY
+            },
+        )
     }
 
     /// Does what is due, and says how the proxy stands. `table` has been applied.

@@ -108,6 +108,10 @@ pub(super) struct Sockets {
 }
 
 impl Sockets {
+    pub(super) fn has_pending(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
     pub(super) fn configure(&mut self, shared: &Arc<Shared>, mut wanted: BTreeMap<Port, Purpose>) {
         let is_gone = |port: &Port, open: &mut Open| {
             wanted

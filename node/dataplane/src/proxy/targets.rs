@@ -30,6 +30,10 @@ pub(super) struct Targets {
 }
 
 impl Targets {
+    pub(super) fn is_draining(&self) -> bool {
+        !self.draining.is_empty()
+    }
+
     pub(super) fn group(&mut self, name: &str) -> Arc<Group> {
         Arc::clone(
             self.groups

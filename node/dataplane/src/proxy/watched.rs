@@ -37,6 +37,14 @@ pub(super) struct Activity {
     pub(super) is_in_head: AtomicBool,
     /// The connection has become a WebSocket.
     pub(super) is_upgraded: AtomicBool,
+    /// The last read found nothing after a whole request, so hyper has no input left.
+    is_drained: AtomicBool,
+    /// The last request has a body, whose end only hyper knows for certain, or hyper has to close after the response.
+    pub(super) needs_hyper: AtomicBool,
+    /// A write has begun, and is not flushed.
+    is_writing: AtomicBool,
+    /// Each request holds a clone until its response has been sent.
+    pub(super) requests: Arc<()>,
 }
 
 impl Activity {
@@ -45,6 +53,13 @@ impl Activity {
             parent: Some(Arc::clone(connection)),
             ..Self::default()
         })
+    }
+
+    pub(super) fn is_between_requests(&self) -> bool {
+        Arc::strong_count(&self.requests) == 1
+            && self.is_drained.load(Ordering::Relaxed)
+            && !self.is_writing.load(Ordering::Relaxed)
+            && !self.needs_hyper.load(Ordering::Relaxed)
     }
 
     pub(super) fn touch(&self) {
@@ -90,6 +105,10 @@ impl<S> Watched<S> {
         }
     }
 
+    pub(super) fn inner_mut(&mut self) -> &mut S {
+        &mut self.stream
+    }
+
     pub(super) fn into_inner(self) -> S {
         self.stream
     }
@@ -120,7 +139,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
                 framing,
             },
         ) = (buffer.filled().len(), self.get_mut());
-        ready!(Pin::new(stream).poll_read(cx, buffer))?;
+        let polled = Pin::new(stream).poll_read(cx, buffer);
+        activity.is_drained.store(
+            polled.is_pending() && framing.as_ref().is_some_and(Framing::is_at_end),
+            Ordering::Relaxed,
+        );
+        ready!(polled)?;
         if let Some(framing) = framing {
             if activity.is_upgraded.load(Ordering::Relaxed)
                 || framing.scan(&buffer.filled()[before..])
@@ -144,6 +168,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.activity.is_writing.store(true, Ordering::Relaxed);
         let result = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes));
         self.moved(result)
     }
@@ -153,6 +178,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.activity.is_writing.store(true, Ordering::Relaxed);
         let result = ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, slices));
         self.moved(result)
     }
@@ -162,10 +188,15 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        let polled = Pin::new(&mut self.stream).poll_flush(cx);
+        self.activity
+            .is_writing
+            .store(polled.is_pending(), Ordering::Relaxed);
+        polled
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.activity.is_writing.store(true, Ordering::Relaxed);
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }

@@ -57,3 +57,8 @@ async fn hosted_zones_are_served_and_bad_changes_leave_them_as_they_were() {
 async fn dns_records_choose_the_balancer_and_a_taken_name_is_refused() {
     run("route53.py", "balancers").await;
 }
+
+#[tokio::test]
+async fn pipelined_requests_arrive_wherever_the_client_pauses() {
+    check("pauses").await;
+}
