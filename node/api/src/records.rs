@@ -4,6 +4,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::paging::Paging;
 use quorate_core::documents::tags::{self, TAGS_MAX};
 use quorate_core::documents::{Document, Tag, Tags};
 use quorate_core::state::{Sealed, State};
@@ -60,6 +61,18 @@ impl<T: Resource> Record<T> {
         state
             .table()
             .resources(T::KIND, prefix)
+            .filter_map(Self::of)
+    }
+
+    /// The same for a list whose key is the id, without reading the earlier pages.
+    pub(crate) fn resumed<'a>(
+        state: &'a State,
+        prefix: &'a str,
+        paging: &'a Paging,
+    ) -> impl Iterator<Item = Self> + use<'a, T> {
+        state
+            .table()
+            .resources_from(T::KIND, prefix, paging.last_key())
             .filter_map(Self::of)
     }
 

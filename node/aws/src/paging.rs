@@ -79,6 +79,12 @@ impl Paging {
         self.after.is_some()
     }
 
+    /// The last key of the page before, or an empty text. A list in key order need not read what is below it.
+    #[must_use]
+    pub fn last_key(&self) -> &str {
+        self.after.as_deref().unwrap_or_default()
+    }
+
     /// Reads the paging members of `input`. Tokens are signed with `key`, and valid for this operation and input only.
     pub fn new(key: &[u8], operation: &str, input: &Input) -> Result<Self, Exception> {
         let mut rest = input.clone();
@@ -147,7 +153,7 @@ impl Paging {
     }
 
     /// The key after which the page begins.
-    fn after<K: FromStr>(&self) -> Result<Option<K>, Exception> {
+    pub fn after<K: FromStr>(&self) -> Result<Option<K>, Exception> {
         let key = self.after.as_deref().map(str::parse);
         key.transpose().map_err(|_| invalid_token())
     }

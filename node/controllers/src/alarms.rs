@@ -1,5 +1,10 @@
 //! Decides the state of alarms from recent samples.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use quorate_core::monitoring::ALARM;
+use quorate_core::table::Row;
 use quorate_core::{Command, IdGenerator, Millis, State};
 use quorate_proto::monitoring::{NodeReply, SeriesRange};
 use quorate_resources::cloudwatch::{Alarm, AlarmCondition, AlarmState, Comparison, MissingData};
@@ -20,11 +25,17 @@ const SETTLE_S: i64 = 8;
 const EXTRA_PERIODS: i64 = 2;
 /// A state that SetAlarmState has set lasts at least this long.
 const HOLD_S: f64 = 10.0;
+/// Up to this many alarms are evaluated in every pass, which finds late samples sooner. More are evaluated once for each new period.
+const FEW: usize = 100;
 const VALUES_SHOWN: usize = 5;
 
 /// The controller.
 #[derive(Default)]
-pub struct Alarms(Vec<Evaluation>);
+pub struct Alarms {
+    evaluations: Vec<Evaluation>,
+    /// By id, of alarms that kept their state: the row's version, and the seconds in which it has the same periods.
+    unchanged: BTreeMap<String, (u64, Range<i64>)>,
+}
 
 impl Controller for Alarms {
     const NAME: &'static str = "alarms";
@@ -33,21 +44,49 @@ impl Controller for Alarms {
     const GATHER_MS: u64 = 1000;
 
     fn query(&mut self, cx: &Context<'_>, _: u64) -> Query {
-        self.0 = Evaluation::all(cx.state, cx.now);
+        let (table, now_s) = (cx.state.table(), (cx.now.0 / 1000) as i64);
+        let are_many = table.count(ALARM) > FEW;
+        self.unchanged
+            .retain(|_, (_, span)| are_many && span.contains(&now_s));
+        let due = table.resources(ALARM, "").filter(|row| {
+            self.unchanged
+                .get(&row.key.id)
+                .is_none_or(|it| it.0 != row.version)
+        });
+        self.evaluations = Evaluation::of(due, cx.state, cx.now);
         Query {
-            series: self.0.iter().map(|one| one.range.clone()).collect(),
+            series: self
+                .evaluations
+                .iter()
+                .map(|one| one.range.clone())
+                .collect(),
             ..Query::default()
         }
     }
 
     fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut IdGenerator) -> Step {
-        if cx.state.table().count(quorate_core::monitoring::ALARM) == 0 {
+        if cx.state.table().count(ALARM) == 0 {
             return Step::waiting_for(Wake::Table);
         }
-        Step::periodic(
-            Evaluation::decide_all(std::mem::take(&mut self.0), observed.series, cx.now),
-            EVERY_MS,
-        )
+        let is_complete = observed.series.len() >= cx.state.present_nodes().count();
+        let (samples, mut commands) = (
+            Samples::merge(observed.series, self.evaluations.len()),
+            Vec::new(),
+        );
+        for (one, samples) in std::mem::take(&mut self.evaluations)
+            .into_iter()
+            .zip(samples)
+        {
+            let (row, span) = (cx.state.table().get(&one.alarm.key), one.current.clone());
+            match one.decide(&samples, cx.now) {
+                Some(command) => commands.push(command),
+                None => self.unchanged.extend(
+                    row.filter(|_| is_complete)
+                        .map(|it| (it.key.id.clone(), (it.version, span))),
+                ),
+            }
+        }
+        Step::periodic(commands, EVERY_MS)
     }
 }
 
@@ -56,6 +95,8 @@ pub struct Evaluation {
     alarm: Record<Alarm>,
     /// Of a change among those that wait.
     place: Option<u64>,
+    /// The seconds in which the alarm has these periods.
+    current: Range<i64>,
     /// The samples that it needs.
     pub range: SeriesRange,
 }
@@ -64,11 +105,15 @@ impl Evaluation {
     /// Those of all alarms.
     #[must_use]
     pub fn all(state: &State, now: Millis) -> Vec<Self> {
+        Self::of(state.table().resources(ALARM, ""), state, now)
+    }
+
+    fn of<'a>(rows: impl Iterator<Item = &'a Row>, state: &State, now: Millis) -> Vec<Self> {
         let is_held = |alarm: &Record<Alarm>| {
             (0.0..HOLD_S)
                 .contains(&(now.as_epoch_seconds() - alarm.data.status.state_updated_timestamp))
         };
-        Record::list(state, "")
+        rows.filter_map(Record::of)
             .filter(|alarm| !is_held(alarm))
             .filter_map(|alarm| Self::new(alarm, alarm_changes::place(state), now))
             .collect()
@@ -85,6 +130,7 @@ impl Evaluation {
         );
         let end_s = settled_s - settled_s % step_s;
         Some(Self {
+            current: end_s + SETTLE_S..end_s + SETTLE_S + step_s,
             range: SeriesRange {
                 key: MetricId::of(&alarm.data).key(),
                 resolution_s: resolution_s as u32,

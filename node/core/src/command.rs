@@ -440,6 +440,8 @@ pub struct Applied {
     pub outcomes: Vec<Outcome>,
     /// The changes, in order, each once for an entry.
     pub changes: Vec<Change>,
+    /// The same for each item, for the history.
+    pub causes: Vec<crate::history::Cause>,
     /// The events, in order.
     pub events: Vec<Event>,
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::{Entry, Millis, State, apply};
+use crate::{Change, Entry, Millis, State, apply};
 
 /// Stretches of history, each with the state that it begins with. More would make looking back quicker, and each state of the past keeps what has
 /// been replaced since.
@@ -85,9 +85,24 @@ struct Stretch {
     bytes: usize,
 }
 
+/// An object, and the item of an entry that changed it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cause {
+    /// The object.
+    pub change: Change,
+    /// The item's place in its entry.
+    pub item: usize,
+    /// Whether the item is an API call.
+    pub is_call: bool,
+}
+
+/// An applied entry.
 #[derive(Clone)]
-struct Passed {
-    index: u64,
+pub struct Passed {
+    /// In the log.
+    pub index: u64,
+    /// What it changed, so that this needs no replay.
+    pub causes: Arc<[Cause]>,
     /// The time of the state behind it.
     now: Millis,
     /// Encoded: decoded, it is several times as large, and it is seldom asked for.
@@ -95,7 +110,9 @@ struct Passed {
 }
 
 impl Passed {
-    fn read(&self) -> Entry {
+    /// Decodes it.
+    #[must_use]
+    pub fn read(&self) -> Entry {
         Entry::decode(&self.entry).expect("it was decoded before it was applied")
     }
 }
@@ -114,6 +131,7 @@ impl History {
     pub fn keep(&self, before: &State, index: u64, at: Millis, entry: &Bytes) {
         let passed = Passed {
             index,
+            causes: Arc::default(),
             now: before.now().max(at),
             // It may be a small part of a large message, which would stay with it.
             entry: Bytes::copy_from_slice(entry),
@@ -144,6 +162,16 @@ impl History {
         }
         // Frees what only the oldest state still held, outside the lock.
         drop(gone);
+    }
+
+    /// Adds what the newest entry has changed.
+    pub fn keep_causes(&self, causes: Vec<Cause>) {
+        if let Some(stretch) = self.ring.lock().back_mut()
+            && let Some(last) = stretch.passed.last_mut()
+        {
+            stretch.bytes += size_of_val(&*causes);
+            last.causes = causes.into();
+        }
     }
 
     fn is_full(&self, last: &Stretch, now: Millis) -> bool {
@@ -198,7 +226,16 @@ impl History {
 
     /// What passed between two moments.
     pub fn between(&self, from: At, to: At) -> Result<Passage, Gone> {
-        let (mut before, passed) = self.entries_since_base(from, to)?;
+        let (before, passed) = self.encoded_between(from, to)?;
+        Ok(Passage {
+            before,
+            entries: passed.iter().map(|one| (one.index, one.read())).collect(),
+        })
+    }
+
+    /// The same, without decoding the entries.
+    pub fn encoded_between(&self, from: At, to: At) -> Result<(State, Vec<Passed>), Gone> {
+        let (mut before, mut passed) = self.entries_since_base(from, to)?;
         let since = passed.partition_point(|one| from.is_behind(one.index, one.now));
         let (rebuilt, mut applied) = (self.rebuilt.lock().clone(), 0);
         if let Some(rebuilt) = rebuilt
@@ -214,11 +251,7 @@ impl History {
             let replaced = self.rebuilt.lock().replace(before.clone());
             drop(replaced);
         }
-        let entries = passed[since..].iter().map(|one| (one.index, one.read()));
-        Ok(Passage {
-            before,
-            entries: entries.collect(),
-        })
+        Ok((before, passed.split_off(since)))
     }
 
     /// The last state that was kept by `from`, and all that passed from there until `to`.

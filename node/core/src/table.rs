@@ -82,7 +82,19 @@ pub struct Row {
     pub value: RowValue,
 }
 
+const SECRET: &str = "secretsmanager:secret";
+
 impl Row {
+    fn place_among_secrets(&self) -> Option<(Millis, String)> {
+        #[derive(Deserialize)]
+        struct Dated {
+            created_at: Millis,
+        }
+        let dated: Dated =
+            (self.key.kind == SECRET && self.key.part.is_empty()).then(|| self.read())??;
+        Some((dated.created_at, self.key.id.clone()))
+    }
+
     /// Its body; `None` if that is not of this type.
     #[must_use]
     pub fn read<T: DeserializeOwned>(&self) -> Option<T> {
@@ -129,6 +141,8 @@ pub struct Table {
     referrers: OrdSet<(RowKey, RowKey)>,
     expiries: OrdSet<(Millis, RowKey)>,
     deadlines: OrdSet<(Millis, RowKey)>,
+    /// ListSecrets goes by creation time.
+    secrets: OrdSet<(Millis, String)>,
     /// The number of resources of each kind that has any.
     counts: OrdMap<String, usize>,
 }
@@ -159,7 +173,17 @@ impl Table {
 
     /// The resources of one kind whose id starts with `prefix`, in id order and without their parts.
     pub fn resources<'a>(&'a self, kind: &str, prefix: &str) -> impl Iterator<Item = &'a Row> {
-        let rows = self.rows.range(RowKey::new(kind, prefix)..);
+        self.resources_from(kind, prefix, "")
+    }
+
+    /// The same, without those whose id is below `first`.
+    pub fn resources_from<'a>(
+        &'a self,
+        kind: &str,
+        prefix: &str,
+        first: &str,
+    ) -> impl Iterator<Item = &'a Row> {
+        let rows = self.rows.range(RowKey::new(kind, prefix.max(first))..);
         rows.take_while(move |(key, _)| key.kind == kind && key.id.starts_with(prefix))
             .filter(|(key, _)| key.part.is_empty())
             .map(|(_, row)| row.as_ref())
@@ -177,10 +201,20 @@ impl Table {
         of: &RowKey,
         prefix: &str,
     ) -> impl Iterator<Item = &'a Row> + use<'a> {
+        self.parts_from(of, prefix, "")
+    }
+
+    /// The same, without those whose name is below `least`.
+    pub fn parts_from<'a>(
+        &'a self,
+        of: &RowKey,
+        prefix: &str,
+        least: &str,
+    ) -> impl Iterator<Item = &'a Row> + use<'a> {
         let first = of.part(prefix);
         let rows = self
             .rows
-            .range(first.clone()..)
+            .range(of.part(prefix.max(least))..)
             .map(|(_, row)| row.as_ref());
         rows.take_while(move |row| {
             (&row.key.kind, &row.key.id) == (&first.kind, &first.id)
@@ -200,6 +234,17 @@ impl Table {
         pairs
             .take_while(move |(to, from)| *to == first.0 && from.kind == first.1.kind)
             .filter_map(|(_, from)| self.get(from))
+    }
+
+    /// The secrets that were created from `from` until before `until`, the oldest first.
+    pub fn secrets_created(
+        &self,
+        from: Millis,
+        until: Millis,
+    ) -> impl DoubleEndedIterator<Item = &Row> {
+        self.secrets
+            .range((from, String::new())..(until, String::new()))
+            .filter_map(|(_, id)| self.get(&RowKey::new(SECRET, id)))
     }
 
     /// The rows that are due from `from` to `until`, the earliest first.
@@ -274,6 +319,7 @@ impl Table {
         if row.key.part.is_empty() {
             *self.counts.entry(row.key.kind.clone()).or_insert(0) += 1;
         }
+        self.secrets.extend(row.place_among_secrets());
         self.rows.insert(row.key.clone(), Arc::new(row));
     }
 
@@ -310,6 +356,9 @@ impl Table {
         }
         if let Some(at) = row.value.due_at {
             self.deadlines.remove(&(at, key.clone()));
+        }
+        if let Some(place) = row.place_among_secrets() {
+            self.secrets.remove(&place);
         }
         if key.part.is_empty() {
             match self.count(&key.kind) {

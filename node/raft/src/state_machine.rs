@@ -192,6 +192,7 @@ impl Machine {
                 // A broken invariant of core panics. The node stops on it with the index in its log, rather than lose its apply task in silence.
                 let applied = catch_unwind(AssertUnwindSafe(|| apply(state, index, &entry)))
                     .map_err(|panic| refuse(index, panic_text(&*panic)))?;
+                history.keep_causes(applied.causes);
                 self.check(index, self.state.version())?;
                 self.view.digests.pass(reached, entry.at, &self.state);
                 let registered = applied.outcomes.iter().filter_map(|outcome| match outcome {

@@ -377,8 +377,6 @@ pub mod ecs {
         pub source_volume: String,
         #[serde(rename = "containerPath")]
         pub container_path: String,
-        #[serde(rename = "readOnly")]
-        pub read_only: bool,
     }
 
     #[derive(Clone, Default, serde::Deserialize)]

@@ -6,9 +6,9 @@ use std::fmt::{self, Write as _};
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
-use quorate_core::history::{At, Passage};
+use quorate_core::history::{At, Cause, Passed};
 use quorate_core::ids::{ClusterName, TaskId};
-use quorate_core::{Change, Command, Item, Millis, State, apply_each};
+use quorate_core::{Change, Command, Item, Millis, State};
 use quorate_responses::admin;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -62,55 +62,61 @@ pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exceptio
             "from is later than to: exchange them.",
         ));
     }
-    let passage = cx.history.between(from, to).map_err(past::gone)?;
-    let (changes, left_out_count) = differences(cx, passage, cluster, asked.without_tasks);
+    let (before, passed) = cx.history.encoded_between(from, to).map_err(past::gone)?;
+    let after = match passed.last() {
+        None => before.clone(),
+        Some(last) if last.index >= cx.state.applied_index() => cx.state.clone(),
+        Some(last) => cx
+            .history
+            .state(At::Index(last.index))
+            .map_err(past::gone)?,
+    };
+    let (changes, left_out_count) =
+        differences(cx, [&before, &after], &passed, cluster, asked.without_tasks);
     Ok(render::body(&admin::Changes {
         changes,
         left_out_count,
     }))
 }
 
-/// A command that touched an object, with its entry's index and time.
-type Cause<'a> = (&'a Item, u64, Millis);
-
-/// Replays what passed, and compares the objects that it touched. Those after the first [`SHOWN_MAX`] differences are only counted.
+/// Compares the objects that the entries touched. Those after the first [`SHOWN_MAX`] differences are only counted.
 fn differences(
     cx: &Context<'_>,
-    passage: Passage,
+    states: [&State; 2],
+    passed: &[Passed],
     cluster: Option<&ClusterName>,
     without_tasks: bool,
 ) -> (Vec<admin::Change>, usize) {
-    let Passage { before, entries } = passage;
-    let mut after = before.clone();
-    let mut touched: BTreeMap<Change, Vec<Cause<'_>>> = BTreeMap::new();
-    for (index, entry) in &entries {
-        let applied = apply_each(&mut after, *index, entry);
-        for (item, applied) in entry.items.iter().zip(applied) {
-            let is_wanted = |change: &Change| {
-                !without_tasks || !matches!(change, Change::Task { .. } | Change::Waiting(_))
-            };
-            for change in applied.changes.into_iter().filter(is_wanted) {
-                touched
-                    .entry(change)
-                    .or_default()
-                    .push((item, *index, entry.at));
-            }
+    let mut touched: BTreeMap<&Change, Vec<(&Passed, &Cause)>> = BTreeMap::new();
+    for entry in passed
+        .iter()
+        .take_while(|it| it.index <= states[1].applied_index())
+    {
+        for one in entry.causes.iter().filter(|it| {
+            !without_tasks || !matches!(it.change, Change::Task { .. } | Change::Waiting(_))
+        }) {
+            touched.entry(&one.change).or_default().push((entry, one));
         }
     }
     touched.retain(|change, _| {
         cluster.is_none_or(|name| {
-            [&after, &before]
-                .into_iter()
+            states
+                .iter()
+                .rev()
                 .any(|state| cluster_of(state, change) == Some(name))
         })
     });
-    let mut touched = touched.into_iter();
+    let (mut touched, mut decoded) = (touched.into_iter(), BTreeMap::new());
     let compared = touched.by_ref().filter_map(|(change, causes)| {
-        difference(
-            Object::find(cx, &before, &change),
-            Object::find(cx, &after, &change),
-            causes,
-        )
+        let [was, is] = states.map(|state| Object::find(cx, state, change));
+        let mut shown = difference(was, is)?;
+        for (passed, one) in newest_first(causes, |(_, one)| one.is_call) {
+            let entry = decoded.entry(passed.index).or_insert_with(|| passed.read());
+            shown
+                .causes
+                .push(cause(&entry.items[one.item], passed.index, entry.at));
+        }
+        Some(shown)
     });
     (compared.take(SHOWN_MAX).collect(), touched.len())
 }
@@ -125,11 +131,7 @@ fn cluster_of<'a>(state: &'a State, change: &'a Change) -> Option<&'a ClusterNam
     }
 }
 
-fn difference(
-    was: Option<Object>,
-    is: Option<Object>,
-    causes: Vec<Cause<'_>>,
-) -> Option<admin::Change> {
+fn difference(was: Option<Object>, is: Option<Object>) -> Option<admin::Change> {
     let mut members = Vec::new();
     let (change, object) = match (was, is) {
         (None, None) => return None,
@@ -147,10 +149,7 @@ fn difference(
         resource_arn: object.arn,
         change: change.to_owned(),
         members,
-        causes: newest_first(causes, |(item, ..)| item.by.is_some())
-            .into_iter()
-            .map(cause)
-            .collect(),
+        causes: Vec::new(),
     })
 }
 
@@ -199,7 +198,7 @@ fn compare(path: String, was: &Value, is: &Value, found: &mut Vec<admin::Changed
 }
 
 /// The command that touched an object, and whose call it was.
-fn cause((item, index, at): Cause<'_>) -> admin::ChangeCause {
+fn cause(item: &Item, index: u64, at: Millis) -> admin::ChangeCause {
     let request = item.by.as_ref().map(|_| {
         let id = uuid::Uuid::from_u128(item.request.as_u128());
         id.to_string()

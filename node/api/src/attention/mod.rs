@@ -198,12 +198,12 @@ impl Item {
 
 /// Everything that needs attention, whoever asks.
 #[must_use]
-pub fn list(cx: &Context<'_>, nodes: &[NodeReport]) -> Vec<Item> {
+pub fn list(cx: &Context<'_>, nodes: &[NodeReport], checked: &rows::Checked) -> Vec<Item> {
     let mut items: Vec<Item> = nodes.iter().flat_map(nodes::items).collect();
     items.extend(instances::items(cx));
     items.extend(services::items(cx));
     items.extend(resources::items(cx));
-    items.extend(rows::items(cx));
+    items.extend(rows::items(cx, checked));
     items.extend(images::items(cx));
     items.extend(volumes::items(cx));
     items.extend(notifications::items(cx));
@@ -222,7 +222,7 @@ struct Request {}
 pub fn describe(cx: &Context<'_>, nodes: &[NodeReport], input: Input) -> Result<Bytes, Exception> {
     let Request {} = input.read()?;
     let mut visible = Vec::new();
-    let items = list(cx, nodes);
+    let items = list(cx, nodes, &rows::Checked::default());
     for of_kind in items.chunk_by(|one, other| one.kind == other.kind) {
         let (service, operation) = of_kind[0].kind.operation();
         let allows = access::checker(cx, crate::find(service, operation)?);

@@ -6,7 +6,7 @@ use super::{Condition, Item, Kind, expiry, span};
 use crate::automation::runs::{self, Run, Status};
 use crate::context::Context;
 use crate::events::rules::{self, Rule};
-use crate::records::Record;
+use crate::records::{Record, Resource as _};
 use crate::scheduler::schedules::{self, Schedule};
 use crate::{acm, elbv2, iam};
 
@@ -67,10 +67,8 @@ fn alarm(Record { key, data, .. }: Record<Alarm>) -> Option<Item> {
 
 /// Enabled schedules and rules whose last finished run did not succeed.
 fn failing_schedules(cx: &Context<'_>) -> Vec<Item> {
-    let of_schedules = Record::<Schedule>::list(cx.state, "").filter(|one| one.data.is_enabled());
+    let of_schedules = cx.state.table().resources(Schedule::KIND, "");
     let of_rules = Record::<Rule>::list(cx.state, "").filter(|one| one.data.is_enabled());
-    let sources = of_schedules.map(|one| schedules::source(one.id()));
-    let sources = sources.chain(of_rules.map(|one| rules::source(one.id())));
     let item = |source: String| {
         let mut runs = runs::rows_of(cx.state, &source)
             .into_iter()
@@ -99,5 +97,11 @@ fn failing_schedules(cx: &Context<'_>) -> Vec<Item> {
             Condition::problem("Failing", detail),
         ))
     };
-    sources.filter_map(item).collect()
+    let of_schedules = of_schedules.filter_map(|row| {
+        item(schedules::source(&row.key.id))
+            .filter(|_| row.read::<Schedule>().is_some_and(|it| it.is_enabled()))
+    });
+    of_schedules
+        .chain(of_rules.filter_map(|one| item(rules::source(one.id()))))
+        .collect()
 }

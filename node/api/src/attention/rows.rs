@@ -1,5 +1,7 @@
 //! Finds the rows that are not of their kind's type. Readers pass over such a row, and no request overwrites it.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use quorate_core::balancing::rows::{RegisteredTarget, TARGET};
 use quorate_core::table::Row;
 use quorate_resources::{NetworkCheck, Resource, autoscaling, cloudmap, cloudwatch, ec2, elbv2};
@@ -146,13 +148,33 @@ pub fn check(row: &Row) -> Option<serde_json::Result<()>> {
     }(row))
 }
 
+/// A revision of the table in which every row was readable. Only rows that were written later are parsed again.
+#[derive(Default)]
+pub struct Checked(AtomicU64);
+
 /// The parser's message could quote a stored value, so only the place is shown.
-pub(super) fn items(cx: &Context<'_>) -> impl Iterator<Item = Item> {
-    cx.state.table().rows().filter_map(|row| {
-        let column = check(row)?.err()?.column();
-        let detail = format!(
-            "This version cannot read the stored record (at byte {column}), so it has no effect and cannot be changed. Run the version that wrote it, or restore a backup."
-        );
-        Some(Item::new(Kind::Record, row.key.to_string(), Condition::problem("Unreadable", detail)))
-    })
+pub(super) fn items(cx: &Context<'_>, checked: &Checked) -> Vec<Item> {
+    let (table, through) = (cx.state.table(), checked.0.load(Ordering::Relaxed));
+    let items = Vec::from_iter(
+        table
+            .rows()
+            .filter(|row| row.version > through)
+            .filter_map(item),
+    );
+    if items.is_empty() {
+        checked.0.store(table.revision(), Ordering::Relaxed);
+    }
+    items
+}
+
+fn item(row: &Row) -> Option<Item> {
+    let column = check(row)?.err()?.column();
+    let detail = format!(
+        "This version cannot read the stored record (at byte {column}), so it has no effect and cannot be changed. Run the version that wrote it, or restore a backup."
+    );
+    Some(Item::new(
+        Kind::Record,
+        row.key.to_string(),
+        Condition::problem("Unreadable", detail),
+    ))
 }

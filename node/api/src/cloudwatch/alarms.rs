@@ -307,7 +307,7 @@ pub(super) fn describe(
         &request.alarm_names[..],
         request.alarm_name_prefix.or_empty(),
     ) {
-        ([], prefix) => Box::new(Record::list(cx.state, prefix)),
+        ([], prefix) => Box::new(Record::resumed(cx.state, prefix, paging)),
         (names, "") => Box::new(named(cx, names)?.into_iter()),
         _ => {
             return Err(validation(

@@ -316,15 +316,17 @@ impl<T: Resource> Ec2Type<T> {
     ) -> Result<Page<D>, Exception> {
         ids.sort_unstable();
         ids.dedup();
-        let records: Vec<_> = match ids.is_empty() {
-            true => self.all(cx).collect(),
-            false => ids
-                .iter()
-                .map(|id| self.get(cx, id))
-                .collect::<Result<_, _>>()?,
-        };
-        let rendered = records
+        let named = ids
+            .iter()
+            .map(|id| self.get(cx, id))
+            .collect::<Result<Vec<_>, _>>()?;
+        let all = ids
+            .is_empty()
+            .then(|| Record::resumed(cx.state, "", paging));
+        let rendered = all
             .into_iter()
+            .flatten()
+            .chain(named)
             .map(|record| (record.key.id.clone(), render(record)));
         page(&Filters::of(&filters, self.filters)?, paging, rendered)
     }

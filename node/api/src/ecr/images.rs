@@ -80,7 +80,8 @@ pub(super) fn select(
     repository: &str,
     ids: &[ImageIdentifier],
     filter: Option<&DescribeImagesFilter>,
-) -> Result<Vec<Record<Image>>, Exception> {
+    paging: &Paging,
+) -> Result<impl Iterator<Item = Record<Image>>, Exception> {
     let not_found = |ImageFailure { image_id, .. }| {
         let [digest, tag] = [image_id.image_digest, image_id.image_tag]
             .map(|it| it.unwrap_or_else(|| "null".to_owned()));
@@ -90,32 +91,38 @@ pub(super) fn select(
         );
         error("ImageNotFoundException", text)
     };
-    let mut images: Vec<Record<Image>> = match ids {
-        [] => rows::all(cx.state, repository).collect(),
-        _ => ids
-            .iter()
-            .map(|id| find(cx.state, repository, id).map_err(not_found))
-            .collect::<Result<_, _>>()?,
+    let mut named = ids
+        .iter()
+        .map(|id| find(cx.state, repository, id).map_err(not_found))
+        .collect::<Result<Vec<_>, _>>()?;
+    named.sort_by(|one, other| one.key.cmp(&other.key));
+    named.dedup_by(|one, other| one.key == other.key);
+    // A page's key begins with a digest, and may go on with a tag.
+    let first = paging.last_key().get(..64).unwrap_or_default();
+    let all = cx
+        .state
+        .table()
+        .parts_from(&rows::key::<Image>(repository, ""), "", first)
+        .take_while(|_| ids.is_empty());
+    let passes = |wanted: &Option<String>, own: &str| {
+        wanted.as_ref().is_none_or(|it| it == "ANY" || it == own)
     };
-    images.sort_by(|one, other| one.key.cmp(&other.key));
-    images.dedup_by(|one, other| one.key == other.key);
-    if let Some(filter) = filter {
-        let passes = |wanted: &Option<String>, own: &str| {
-            wanted.as_ref().is_none_or(|it| it == "ANY" || it == own)
-        };
-        images.retain(|it| {
-            passes(&filter.image_status, "ACTIVE")
-                && passes(
-                    &filter.tag_status,
-                    if it.tag_names(cx.state).is_empty() {
-                        "UNTAGGED"
-                    } else {
-                        "TAGGED"
-                    },
-                )
-        });
-    }
-    Ok(images)
+    Ok(all
+        .filter_map(Record::<Image>::of)
+        .chain(named)
+        .filter(move |it| {
+            filter.is_none_or(|filter| {
+                passes(&filter.image_status, "ACTIVE")
+                    && passes(
+                        &filter.tag_status,
+                        if it.tag_names(cx.state).is_empty() {
+                            "UNTAGGED"
+                        } else {
+                            "TAGGED"
+                        },
+                    )
+            })
+        }))
 }
 
 pub(super) fn describe(
@@ -129,12 +136,11 @@ pub(super) fn describe(
         repository.id(),
         &request.image_ids,
         request.filter.as_ref(),
+        paging,
     )?;
     let page = paging
         .clamped()
-        .page(Order::Ascending, images.into_iter(), |it| {
-            it.key.part.clone()
-        })?;
+        .page(Order::Ascending, images, |it| it.key.part.clone())?;
     let detail = |image: Record<Image>| ImageDetail {
         image_tags: Some(image.tag_names(cx.state)).filter(|tags| !tags.is_empty()),
         artifact_media_type: image.data.artifact_type,
@@ -171,10 +177,8 @@ pub(super) fn list(
     paging: &Paging,
 ) -> Result<ListImagesResponse, Exception> {
     let repository = rows::repository(cx, request.registry_id.as_ref(), &request.repository_name)?;
-    let images = select(cx, repository.id(), &[], request.filter.as_ref())?;
-    let ids = images
-        .iter()
-        .flat_map(|it| identifiers(&it.data.digest, it.tag_names(cx.state)));
+    let images = select(cx, repository.id(), &[], request.filter.as_ref(), paging)?;
+    let ids = images.flat_map(|it| identifiers(&it.data.digest, it.tag_names(cx.state)));
     let page = paging.clamped().page(Order::Ascending, ids, |it| {
         it.image_digest
             .iter()

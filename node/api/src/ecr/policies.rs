@@ -194,8 +194,14 @@ pub(super) fn get_preview(
         )
     })?;
     let expired = LifecyclePolicy::parse(&text)?.expired(cx.state, name, &Usage::of(cx), cx.now);
-    let selected = images::select(cx, name, &request.image_ids, request.filter.as_ref())?;
-    let results = selected.into_iter().filter_map(|image| {
+    let selected = images::select(
+        cx,
+        name,
+        &request.image_ids,
+        request.filter.as_ref(),
+        paging,
+    )?;
+    let results = selected.filter_map(|image| {
         Some(LifecyclePolicyPreviewResult {
             applied_rule_priority: i64::from(*expired.get(&image.data.digest)?),
             action: LifecyclePolicyRuleAction {

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use std::ops::Bound;
+
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
@@ -221,11 +223,14 @@ pub(crate) fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
             && family.is_none_or(|family| definition.id.family.as_str() == family)
     };
     let key = |definition: &&TaskDefinition| definition.id.clone();
-    let all = cx.state.definitions().filter(wanted);
+    let last = paging
+        .after::<DefinitionId>()?
+        .map_or(Bound::Unbounded, Bound::Excluded);
+    let all = |range| cx.state.definitions_in(range).filter(wanted);
     let page = if filter.sort.as_deref() == Some("DESC") {
-        paging.page(Order::Descending, all.rev(), key)?
+        paging.page(Order::Descending, all((Bound::Unbounded, last)).rev(), key)?
     } else {
-        paging.page(Order::Ascending, all, key)?
+        paging.page(Order::Ascending, all((last, Bound::Unbounded)), key)?
     };
     let arn = |definition: &&TaskDefinition| -> String { arn(cx, &definition.id) };
     Ok(render::body(&Listed {

@@ -79,18 +79,22 @@ pub(super) fn list(
             && policy.data.path.starts_with(&request.path_prefix)
             && (!request.only_attached || counts.contains_key(&policy.arn(cx.arn_scope)))
     };
-    let mut all: Vec<Stored> = Stored::list(cx.state, "")
-        .chain(Stored::all_of_aws())
-        .filter(is_wanted)
-        .collect();
-    all.sort_by_cached_key(|policy| policy.arn(cx.arn_scope));
-    page(
-        paging,
-        "Policies",
-        all,
-        |policy| policy.arn(cx.arn_scope),
-        |policy| shown(cx, &policy, &counts),
-    )
+    // AWS's come last: `~` sorts after every character of a name.
+    let key = |it: &Stored| {
+        if it.data.is_of_aws {
+            format!("~{}", it.arn(cx.arn_scope))
+        } else {
+            it.id().to_owned()
+        }
+    };
+    let mut of_aws = Vec::from_iter(Stored::all_of_aws());
+    of_aws.sort_by_cached_key(key);
+    let all = Stored::resumed(cx.state, "", paging)
+        .chain(of_aws)
+        .filter(is_wanted);
+    page(paging, "Policies", all, key, |policy| {
+        shown(cx, &policy, &counts)
+    })
 }
 
 pub(super) fn delete(

@@ -302,8 +302,7 @@ pub(super) fn list(
     let all = cx
         .state
         .table()
-        .resources(RecordSet::KIND, zone.id())
-        .skip_while(|row| row.key.id < first);
+        .resources_from(RecordSet::KIND, zone.id(), &first);
     let page = page(
         all.filter_map(|row| row.read().map(render)),
         request.max_items.given(),

@@ -342,7 +342,7 @@ pub(super) fn list(
     let rows = cx
         .state
         .table()
-        .resources(Schedule::KIND, &of_group)
+        .resources_from(Schedule::KIND, &of_group, paging.last_key())
         .filter(|row| {
             row.key
                 .id

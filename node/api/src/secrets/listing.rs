@@ -2,6 +2,7 @@
 
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::{Order, Paging};
+use quorate_core::Millis;
 
 use super::rows::{Secret, Version};
 use super::types::*;
@@ -26,17 +27,37 @@ pub(super) fn secrets(
         };
         format!("{time:020} {}", secret.id())
     };
-    let mut all: Vec<Record<Secret>> = Record::<Secret>::list(cx.state, "")
+    let is_descending = request.sort_order.as_deref() == Some("desc");
+    let all: Box<dyn DoubleEndedIterator<Item = Record<Secret>>> =
+        if matches!(sort_by, Some("name" | "last-changed-date")) {
+            let mut all = Vec::from_iter(Record::list(cx.state, ""));
+            all.sort_by_cached_key(key);
+            Box::new(all.into_iter())
+        } else {
+            let (from, until) = match paging
+                .last_key()
+                .split_once(' ')
+                .and_then(|(time, _)| time.parse::<u64>().ok())
+            {
+                Some(last) if is_descending => (0, last + 1),
+                last => (last.unwrap_or(0), u64::MAX),
+            };
+            Box::new(
+                cx.state
+                    .table()
+                    .secrets_created(Millis(from), Millis(until))
+                    .filter_map(Record::of),
+            )
+        };
+    let all = all
         .filter(|secret| {
             secret.data.deleted_at.is_none() || request.include_planned_deletion == Some(true)
         })
-        .filter(|secret| request.filters.iter().all(|filter| passes(secret, filter)))
-        .collect();
-    all.sort_by_cached_key(key);
-    let page = if request.sort_order.as_deref() == Some("desc") {
-        paging.page(Order::Descending, all.into_iter().rev(), key)?
+        .filter(|secret| request.filters.iter().all(|filter| passes(secret, filter)));
+    let page = if is_descending {
+        paging.page(Order::Descending, all.rev(), key)?
     } else {
-        paging.page(Order::Ascending, all.into_iter(), key)?
+        paging.page(Order::Ascending, all, key)?
     };
     let entries = page.items.into_iter().map(|secret| SecretListEntry {
         arn: secret.arn(cx.arn_scope),

@@ -222,3 +222,37 @@ fn a_task_counts_as_one_sample_a_minute_even_if_a_report_is_lost() {
         );
     }
 }
+
+#[test]
+fn many_alarms_are_evaluated_when_they_or_their_periods_change() {
+    use quorate_controllers::Controller as _;
+    let (mut api, mut alarms) = (
+        TestApi::today(),
+        quorate_controllers::alarms::Alarms::default(),
+    );
+    let set = |api: &mut TestApi, number: u32| {
+        call(
+            api,
+            "PutMetricAlarm",
+            alarm(json!({"AlarmName": format!("a{number}"), "Period": 60})),
+        )
+        .unwrap()
+    };
+    let mut evaluated = |api: &TestApi| {
+        let cx = api.context(find("ecs", "RunTask").unwrap());
+        let count = alarms.query(&cx, 0).series.len();
+        let observed = quorate_controllers::Observations {
+            series: vec![Default::default(); 3],
+            ..Default::default()
+        };
+        alarms.reconcile(&cx, observed, &mut IdGenerator::new([1; 32]));
+        count
+    };
+    (0..101).for_each(|number| drop(set(&mut api, number)));
+    api.skip_ms(80_000 - api.now().0 % 60_000);
+    assert_eq!([evaluated(&api), evaluated(&api)], [101, 0]);
+    set(&mut api, 5);
+    assert_eq!(evaluated(&api), 1);
+    api.skip_ms(60_000);
+    assert_eq!(evaluated(&api), 101);
+}

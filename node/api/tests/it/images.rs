@@ -462,3 +462,16 @@ fn the_summaries_have_only_repositories_that_the_caller_may_describe() {
     api.sign_in_with("ada", json!([{"Effect": "Allow", "Action": "ecr:*", "Resource": "arn:aws:ecr:*:*:repository/other"}]));
     assert_eq!(count(&mut api), 0);
 }
+
+#[test]
+fn a_page_can_end_between_the_tags_of_one_image() {
+    let mut api = with_repository();
+    for number in 0..7 {
+        push(&mut api, &format!("t{number}"), &format!("{}", number / 3)).unwrap();
+    }
+    pages::check(
+        &mut api,
+        "ecr ListImages imageIds maxResults nextToken",
+        json!({"repositoryName": "web"}),
+    );
+}

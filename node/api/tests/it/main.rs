@@ -36,6 +36,7 @@ mod members;
 mod network;
 mod notifications;
 mod other_services;
+mod pages;
 mod placement;
 mod policies;
 mod protection;
@@ -184,7 +185,9 @@ impl TestApi {
         let encoded = entry.encode();
         self.history.keep(&self.state, index, entry.at, &encoded);
         let before = self.state.clone();
-        let outcome = apply(&mut self.state, index, &entry).outcomes.remove(0);
+        let mut applied = apply(&mut self.state, index, &entry);
+        self.history.keep_causes(applied.causes);
+        let outcome = applied.outcomes.remove(0);
         self.endpoints.follow(&before, &self.state);
         assert_eq!(self.endpoints, EndpointTable::of(&self.state));
         assert_eq!(self.state.check(), []);

@@ -48,9 +48,7 @@ const FORGET_PER_ENTRY: usize = 1024;
 /// Applies the entry at `index`: what each command came to, and what was touched.
 pub fn apply(state: &mut State, index: u64, entry: &Entry) -> Applied {
     begin(state, index, entry.at);
-    let mut applier = Applier::of(state);
-    let outcomes = entry.items.iter().map(|item| applier.take(item)).collect();
-    let applied = applier.finish(outcomes);
+    let applied = Applier::of(state).take_all(&entry.items);
     forget(state);
     applied
 }
@@ -60,9 +58,7 @@ pub fn apply_each(state: &mut State, index: u64, entry: &Entry) -> Vec<Applied> 
     begin(state, index, entry.at);
     let mut each = Vec::with_capacity(entry.items.len());
     for item in &entry.items {
-        let mut applier = Applier::of(state);
-        let outcome = applier.take(item);
-        each.push(applier.finish(vec![outcome]));
+        each.push(Applier::of(state).take_all(std::slice::from_ref(item)));
     }
     forget(state);
     each
@@ -119,10 +115,25 @@ impl<'a> Applier<'a> {
         }
     }
 
-    fn finish(self, outcomes: Vec<Outcome>) -> Applied {
+    fn take_all(mut self, items: &[Item]) -> Applied {
+        let (mut outcomes, mut causes) = (Vec::with_capacity(items.len()), Vec::new());
+        for (place, item) in items.iter().enumerate() {
+            outcomes.push(self.take(item));
+            causes.extend(std::mem::take(&mut self.changes).into_iter().map(|change| {
+                crate::history::Cause {
+                    change,
+                    item: place,
+                    is_call: item.by.is_some(),
+                }
+            }));
+        }
+        let mut changes = Vec::from_iter(causes.iter().map(|it| it.change.clone()));
+        changes.sort();
+        changes.dedup();
         Applied {
             outcomes,
-            changes: self.changes.into_iter().collect(),
+            changes,
+            causes,
             events: self.events,
         }
     }

@@ -223,6 +223,14 @@ impl State {
         self.definitions.values().map(Arc::as_ref)
     }
 
+    /// Those of them in a range.
+    pub fn definitions_in<R: std::ops::RangeBounds<DefinitionId>>(
+        &self,
+        range: R,
+    ) -> impl DoubleEndedIterator<Item = &TaskDefinition> {
+        self.definitions.range(range).map(|(_, it)| it.as_ref())
+    }
+
     /// The revisions of a family, lowest first.
     pub fn definitions_of(
         &self,

@@ -37,8 +37,11 @@ impl Executor {
             nodes::reports(self, Instant::now() + COUNT_EVERY).await,
             self.clone(),
         );
-        let list =
-            move || this.with_context(&this.consensus.state(), |cx| attention::list(cx, &nodes));
+        let list = move || {
+            this.with_context(&this.consensus.state(), |cx| {
+                attention::list(cx, &nodes, &this.checked_rows)
+            })
+        };
         self.consensus.spawn_blocking(list).await.ok()
     }
 

@@ -111,6 +111,7 @@ pub struct Executor {
     /// The last term in which this node led and was sure to hold all that was acknowledged before.
     caught_up_term: Arc<AtomicU64>,
     rights: Arc<RightsCache>,
+    checked_rows: Arc<quorate_api::attention::rows::Checked>,
     pub(crate) providers: Arc<crate::oidc::Providers>,
     security: Arc<OnceLock<Arc<Security>>>,
     monitor: Arc<OnceLock<Arc<Monitor>>>,
@@ -141,6 +142,7 @@ impl Executor {
             turns: Arc::new(Semaphore::new(EXPENSIVE_READS_MAX)),
             caught_up_term: Arc::default(),
             rights: Arc::default(),
+            checked_rows: Arc::default(),
             providers: Arc::default(),
             security: Arc::default(),
             monitor: Arc::default(),

@@ -5,7 +5,7 @@ mod deploy;
 mod ingress;
 mod network;
 mod render;
-mod row;
+pub(super) mod row;
 mod scaling;
 mod steps;
 

@@ -88,8 +88,7 @@ pub(super) fn id(key: &ServiceKey) -> String {
 
 impl Express {
     pub(crate) fn of(state: &State, service: &Service) -> Option<Record<Self>> {
-        Record::get(state, &id(&service.key))
-            .filter(|_| service.document.object().contains_key(MANAGEMENT))
+        Record::get(state, &id(&service.key)).filter(|_| is_express(service))
     }
 
     pub(super) fn settings_of(&self, deployment: DeploymentId) -> &Settings {
@@ -97,4 +96,8 @@ impl Express {
             .get(&deployment.to_string())
             .unwrap_or(&self.newest)
     }
+}
+
+pub(crate) fn is_express(service: &Service) -> bool {
+    service.document.object().contains_key(MANAGEMENT)
 }

@@ -91,9 +91,13 @@ pub(crate) fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
                 service.spec.scheduling.as_str(),
             )
             // Our instances are their owners' business.
-            && is(&filter.resource_management_type, if filter.resource_management_type.is_some() && service.document.object().contains_key("resourceManagementType") { "ECS" } else { "CUSTOMER" })
+            && filter.resource_management_type.as_ref().is_none_or(|it| (it == "ECS") == crate::ecs::express::row::is_express(service))
     };
-    let services = cx.state.services_in(&cluster.name).filter(wanted);
+    let services = cx
+        .state
+        .services_in(&cluster.name)
+        .skip_while(|it| it.key.name.as_str() <= paging.last_key())
+        .filter(wanted);
     let page = paging.page_of(PAGE, Order::Ascending, services, |one| one.key.name.clone())?;
     Ok(render::body(&Listed {
         service_arns: page

@@ -96,6 +96,9 @@ where
         return Vec::new();
     }
     let mut left: Vec<&Member<'a>> = candidates.filter(|one| !one.is_protected).collect();
+    if left.is_empty() {
+        return left;
+    }
     let mut crowds = Crowds::of(service_view);
     let mut chosen = Vec::new();
     while (chosen.len() as u64) < count && !left.is_empty() {
