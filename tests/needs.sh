@@ -213,3 +213,27 @@ need_cargo() {
     command -v cargo >/dev/null || fail "cargo is missing; install Rust (rustup) first"
     command -v cc >/dev/null || install build-essential "a C linker is missing"
 }
+
+# unpack_newer DIRECTORY PACKAGE...: Debian 13's packages, without installing them.
+unpack_newer() {
+    local home=$1 mirror package apt=(apt-get -qq -o "Dir::Etc::SourceList=$scratch/sources.list" -o Dir::Etc::SourceParts=/dev/null
+        -o "Dir::State::Lists=$scratch/lists" -o "Dir::Cache=$scratch/cache" -o APT::Sandbox::User=root)
+    # shellcheck disable=SC2016 # apt expands it.
+    mirror=$(apt-get indextargets --no-release-info --format '$(REPO_URI)' 'Release: bookworm' | sed -n 1p)
+    echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main" >"$scratch/sources.list"
+    mkdir -p "$scratch/lists/partial" "$scratch/cache/archives/partial" "$scratch/debs"
+    "${apt[@]}" update && (cd "$scratch/debs" && "${apt[@]}" download "${@:2}") || return
+    rm -rf "$home.new"
+    for package in "$scratch"/debs/*.deb; do dpkg-deb --extract "$package" "$home.new" || return; done
+    mv "$home.new" "$home"
+}
+
+need_newer_etcd() {
+    [ -d "$cache/etcd-3.5" ] || unpack_newer "$cache/etcd-3.5" etcd-server || fail "etcd 3.5 could not be fetched from the suite trixie"
+    export PATH="$cache/etcd-3.5/usr/bin:$PATH"
+}
+
+need_nomad() {
+    export QUORATE_NOMAD="$cache/nomad/bin/nomad"
+    [ -x "$QUORATE_NOMAD" ] || micromamba create -q -y -p "$cache/nomad" -c conda-forge nomad=1.11 >&2 || fail "Nomad could not be installed with micromamba"
+}

@@ -22,19 +22,14 @@ const POLL: Duration = Duration::from_millis(200);
 const WAVE: usize = 200;
 const SERVICES_A_ROUND: usize = 10;
 const ROUNDS: usize = 10;
-const NOMAD_PUBLISHED: f64 = 1500.0;
 
 /// Runs the benchmark, and returns whether every goal is met.
 pub async fn agents(options: &Options) -> Result<bool> {
     let scale = if options.quick { 10 } else { 1 };
-    let mut figures = vec![Figure::new(
-        "Nomad's placements (published, not measured here)",
-        NOMAD_PUBLISHED,
-        "/s",
-    )];
+    let mut figures = Vec::new();
     for (count, rounds, goal) in [
         (1000 / scale, options.pairs(), 1000.0),
-        (10_000 / scale, ROUNDS, 500.0),
+        (10_000 / scale, ROUNDS, 1200.0),
     ] {
         let folder = tempfile::tempdir()?;
         let mut wanted = options.cluster(folder.path().join("quorate"));
@@ -135,13 +130,13 @@ async fn idle(cluster: &Cluster, options: &Options) -> Result<[Figure; 2]> {
     let memory =
         metrics(cluster, &leader).await?["process_resident_memory_bytes"] / f64::from(1 << 20);
     Ok([
-        Figure::new("idle leader: CPU", cpu, "% core").at_most(25.0),
+        Figure::new("idle leader: CPU", cpu, "% core").at_most(10.0),
         Figure::new("idle leader: resident memory", memory, "MiB").at_most(1536.0),
     ])
 }
 
 /// A node's metrics without labels.
-async fn metrics(cluster: &Cluster, node: &str) -> Result<BTreeMap<String, f64>> {
+pub(super) async fn metrics(cluster: &Cluster, node: &str) -> Result<BTreeMap<String, f64>> {
     let page = ask(
         &cluster
             .member(node)?
@@ -205,7 +200,7 @@ async fn lose_node(
             took.as_secs_f64(),
             "s",
         )
-        .at_most(30.0),
+        .at_most(25.0),
         Figure::new("a node is killed: tasks lost", stopped.len() as f64, "").at_most(0.0),
         Figure::new(
             "a node is killed: elections",

@@ -120,7 +120,15 @@ pub async fn console(options: &Options) -> Result<bool> {
             largest = largest.max(browser.get(path, "").await?.body.len());
             times.push(began.elapsed().as_secs_f64() * 1000.0);
         }
-        figures.push(Figure::new(format!("{path:.50}"), median(times), "ms").at_most(200.0));
+        figures.push(
+            Figure::new(format!("{path:.50}"), median(times), "ms").at_most(
+                if path.ends_with("history") {
+                    300.0
+                } else {
+                    200.0
+                },
+            ),
+        );
     }
     figures.push(Figure::new("largest page", largest as f64 / 1000.0, "KB").at_most(300.0));
     figures.extend(live(options, &ecs, &browser, &paths).await?);

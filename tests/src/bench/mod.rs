@@ -11,6 +11,7 @@ mod disk;
 mod etcd;
 pub mod failover;
 mod figure;
+pub mod growth;
 mod load;
 pub mod logs;
 pub mod network;

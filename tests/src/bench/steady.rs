@@ -191,7 +191,6 @@ pub async fn writes(options: &Options) -> Result<bool> {
     let arena = Arena::start(options).await?;
     arena.fill().await?;
     let loads = [1, 64, 256].map(|clients| (Operation::Write, clients));
-    // No goal is set for these; they say what a document costs over a value.
     let documents = [64, 256].map(|clients| (Operation::Register, clients));
     let pairs = run(options, &arena, &[&loads[..], &documents].concat()).await?;
     let goal = |id, measure: &str, clients, figure, must: f64| Goal {
@@ -203,10 +202,20 @@ pub async fn writes(options: &Options) -> Result<bool> {
         greater_is_better: figure == Figure::PerSecond,
     };
     let goals = [
-        goal("G1", "writes/s at 64 clients", 64, Figure::PerSecond, 1.0),
-        goal("G1", "writes/s at 256 clients", 256, Figure::PerSecond, 1.0),
+        goal("G1", "writes/s at 64 clients", 64, Figure::PerSecond, 1.5),
+        goal("G1", "writes/s at 256 clients", 256, Figure::PerSecond, 1.3),
         goal("G2", "p50 at 1 client", 1, Figure::P50, 1.0),
         goal("G3", "p99 at 64 clients", 64, Figure::P99, 1.0),
+        Goal {
+            ratio: pairs.ratio(&measure_of(Operation::Register, 64), Figure::PerSecond),
+            ..goal(
+                "G1",
+                "registrations/s at 64 clients",
+                64,
+                Figure::PerSecond,
+                1.0,
+            )
+        },
     ];
     Ok(pairs.finish("writes", &goals))
 }
@@ -225,7 +234,7 @@ pub async fn reads(options: &Options) -> Result<bool> {
         measure: format!("linearizable reads/s, clients: {clients}"),
         peer: "etcd",
         ratio: pairs.ratio(&measure_of(Operation::Read, clients), Figure::PerSecond),
-        must: 1.0,
+        must: if clients == 1 { 1.5 } else { 1.4 },
         greater_is_better: true,
     });
     Ok(pairs.finish("reads", &goals))

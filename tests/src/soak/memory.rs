@@ -17,7 +17,7 @@ pub(super) struct Memory {
 
 impl Memory {
     pub(super) fn of(cluster: &Cluster) -> Result<Self> {
-        let nodes = cluster.members().iter().map(|member| {
+        let nodes = cluster.living_nodes().map(|(member, _)| {
             let process = member.process.context("a node has a process")?;
             Ok((member.name.clone(), process.pid))
         });

@@ -40,7 +40,8 @@ impl Mix {
         let client = clients.first().context("there is a client")?;
         let container =
             json!({"name": "main", "image": "soak", "memory": 4, "cpu": 1, "essential": true});
-        let definition = json!({"family": DEFINITION, "containerDefinitions": [container]});
+        let on_fleet = json!({"type": "memberOf", "expression": format!("attribute:{} !exists", super::application::ATTRIBUTE)});
+        let definition = json!({"family": DEFINITION, "placementConstraints": [on_fleet], "containerDefinitions": [container]});
         client.call("RegisterTaskDefinition", definition).await?;
         // Agents would make it, too, a moment later.
         let cluster = json!({"clusterName": CLUSTER});

@@ -2,6 +2,7 @@
 //!
 //! Three nodes, agents whose containers are entries in a table, and calls that come at their own pace, whatever became of the others.
 
+mod application;
 mod load;
 mod memory;
 mod mix;
@@ -15,6 +16,7 @@ use anyhow::{Context, Result};
 use quorate_chaos::cluster::{Cluster, ClusterOptions};
 use tokio::time::{Instant, sleep_until};
 
+use self::application::Application;
 use self::load::Load;
 use self::memory::Memory;
 use self::mix::Mix;
@@ -59,7 +61,8 @@ impl Options {
 pub async fn soak(options: &Options) -> Result<bool> {
     let folder = tempfile::tempdir().context("make a folder for the data")?;
     let mut cluster = ClusterOptions::new(options.binary.clone(), folder.path().join("quorate"));
-    cluster.agents = 0;
+    cluster.agents = 1;
+    cluster.agent_arguments = vec![format!("--attribute={}=yes", application::ATTRIBUTE)];
     if options.is_short() {
         cluster.node_arguments = SHORT_HISTORY.map(str::to_owned).to_vec();
     }
@@ -75,13 +78,18 @@ pub async fn soak(options: &Options) -> Result<bool> {
     let mix = Mix::prepare(clients, options.is_short()).await;
     let mix = Arc::new(mix.context("fill quorate")?);
 
+    let application = Application::deploy(&cluster).await?;
     let mut report = Report::begin(options);
     let mut memory = Memory::of(&cluster)?;
     let load = Load::start(mix, options.rate);
     let begun = Instant::now();
     for minute in 1..=options.minutes {
         let until = begun + minute * MINUTE;
-        memory.watch(until).await?;
+        let (watched, used) = tokio::join!(memory.watch(until), application.round(minute));
+        watched?;
+        report
+            .faults
+            .extend(used.err().map(|why| format!("minute {minute}: {why:#}")));
         sleep_until(until).await;
         report.minute(load.take(), memory.take());
     }

@@ -26,6 +26,8 @@ pub(super) struct Report {
     answered: u64,
     failed: u64,
     minutes: Vec<Value>,
+    /// Of the application.
+    pub(super) faults: Vec<String>,
 }
 
 /// Something that has to hold.
@@ -43,6 +45,7 @@ impl Report {
             answered: 0,
             failed: 0,
             minutes: Vec::new(),
+            faults: Vec::new(),
         }
     }
 
@@ -133,6 +136,13 @@ impl Report {
                 self.failed
             ),
             holds: failed <= FAILED_MAX,
+        });
+        facts.push(Fact {
+            text: format!(
+                "faults of the balancer, logs, metrics, the schedule and the registry: {:?}",
+                self.faults
+            ),
+            holds: self.faults.is_empty(),
         });
         facts
     }

@@ -1,6 +1,8 @@
-//! `containers`: from the call to N real containers that run, beside Docker Swarm's service and `docker run` four at a time: one engine,
+//! `containers`: from the call to N real containers that run, beside Docker Swarm, Nomad and `docker run` four at a time: one engine,
 //! one image, in turns. A container counts from the moment that its control plane says it runs.
 
+mod footprint;
+mod nomad;
 mod quorate;
 mod run;
 mod swarm;
@@ -18,6 +20,8 @@ use tokio::time::Instant;
 use super::Options;
 use super::report::{Goal, conclude, median};
 
+pub use footprint::footprint;
+use nomad::Nomad;
 use quorate::Quorate;
 use swarm::Swarm;
 
@@ -29,9 +33,6 @@ const COMMAND: [&str; 2] = ["sleep", "3600"];
 const LOOK_EVERY: Duration = Duration::from_millis(25);
 /// No control plane takes as long for a hundred containers, nor an engine to remove them.
 const LIMIT: Duration = Duration::from_secs(180);
-
-/// Swarm's times as they are stored, of another machine: seconds until 20, 50 and 100 tasks were RUNNING.
-const STORED: [(usize, f64); 3] = [(20, 2.8), (50, 7.2), (100, 12.1)];
 
 /// One service of one control plane.
 #[derive(Clone, Debug, Serialize)]
@@ -71,7 +72,7 @@ async fn measure(
     sizes: &[usize],
     version: &Option<String>,
 ) -> Result<Vec<Sample>> {
-    let quorate = Quorate::start(options).await?;
+    let (quorate, nomad) = (Quorate::start(options, false).await?, Nomad::start().await?);
     if !options.json {
         println!(
             "quorate {}: three nodes and an agent; Docker {}, its Swarm of one node; all on this machine",
@@ -95,8 +96,13 @@ async fn measure(
             let name = format!("bench-{size}-{round}");
             take(run::start(size).await?);
             run::end(engine).await?;
-            take(swarm.service(&name, size).await?);
-            take(quorate.service(&name, size).await?);
+            take(swarm.create(&name, size).await?);
+            swarm.delete(&name).await?;
+            take(nomad.create(&name, size).await?);
+            nomad.delete(&name).await?;
+            none_left(engine, "nomad", nomad::LABEL).await?;
+            take(quorate.create(&name, size).await?);
+            quorate.delete(&name).await?;
             none_left(engine, "quorate", quorate.label()).await?;
         }
     }
@@ -222,13 +228,11 @@ fn finish(options: &Options, sizes: &[usize], samples: &[Sample]) -> bool {
             "    {size} containers: {rate:.2}x the rate of docker run four at a time (the aim of G13 is 0.9)"
         );
     }
-    let stored: Vec<String> = STORED
-        .iter()
-        .map(|(size, s)| format!("{size} in {s} s"))
-        .collect();
-    println!(
-        "    Swarm's stored figures, of another machine: {}",
-        stored.join(", ")
-    );
+    for &size in sizes {
+        println!(
+            "    {size} containers: {:.2}x the time of Nomad",
+            ratio(samples, "nomad", Some(size), |one| one.all_s)
+        );
+    }
     met
 }

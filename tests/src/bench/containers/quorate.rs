@@ -28,17 +28,26 @@ pub(super) struct Quorate {
 }
 
 impl Quorate {
-    pub(super) async fn start(options: &Options) -> Result<Self> {
+    pub(super) async fn start(options: &Options, is_single: bool) -> Result<Self> {
         let folder = tempfile::tempdir().context("make a folder for the data")?;
         let mut wanted = ClusterOptions::new(options.binary.clone(), folder.path().join("quorate"));
         wanted.agents = 1;
+        if is_single {
+            wanted.nodes = 1;
+        }
         wanted.runtime = Runtime::Docker;
         // Nobody reads the logs of what has ended.
         wanted.agent_arguments = ["--cleanup-wait", "0s"].map(str::to_owned).to_vec();
+        wanted
+            .agent_arguments
+            .extend(is_single.then(|| "--task-network=required".to_owned()));
         let mut cluster = Cluster::launch(&wanted).context("start quorate")?;
         let serving = cluster.serving(SERVING_LIMIT).await;
         serving.context("quorate does not serve")?;
-        let client = cluster.client(&["n1", "n2", "n3"], CALL_LIMIT)?;
+        let client = cluster.client(
+            &["n1", "n2", "n3"][..if is_single { 1 } else { 3 }],
+            CALL_LIMIT,
+        )?;
         let container = json!({
             "name": "main", "image": IMAGE, "command": COMMAND, "cpu": 8, "memoryReservation": 16, "essential": true, "stopTimeout": 2,
         });
@@ -57,19 +66,21 @@ impl Quorate {
         LABEL
     }
 
-    /// Starts a service, gives how long it took, and removes it; its containers are on their way out then.
-    pub(super) async fn service(&self, name: &str, desired: usize) -> Result<Sample> {
+    /// Starts a service, and returns how long that took.
+    pub(super) async fn create(&self, name: &str, desired: usize) -> Result<Sample> {
         let service = json!({
             "cluster": CLUSTER, "serviceName": name, "taskDefinition": DEFINITION, "desiredCount": desired,
         });
         let began = Instant::now();
         let created = self.client.call("CreateService", service).await;
         created.context("create a service")?;
-        let sample = watch("quorate", desired, began, || self.running(name)).await;
+        watch("quorate", desired, began, || self.running(name)).await
+    }
+
+    pub(super) async fn delete(&self, name: &str) -> Result<()> {
         let deletion = json!({"cluster": CLUSTER, "service": name, "force": true});
         let deleted = self.client.call("DeleteService", deletion).await;
-        deleted.context("delete a service")?;
-        sample
+        deleted.context("delete a service").map(drop)
     }
 
     async fn running(&self, name: &str) -> Result<usize> {

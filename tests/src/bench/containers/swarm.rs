@@ -41,8 +41,8 @@ impl<'a> Swarm<'a> {
         Ok(Self { engine })
     }
 
-    /// Starts a service, gives how long it took, and removes it.
-    pub(super) async fn service(&self, name: &str, replicas: usize) -> Result<Sample> {
+    /// Starts a service, and returns how long that took.
+    pub(super) async fn create(&self, name: &str, replicas: usize) -> Result<Sample> {
         let container = TaskSpecContainerSpec {
             image: Some(IMAGE.to_owned()),
             command: Some(COMMAND.map(str::to_owned).to_vec()),
@@ -66,11 +66,13 @@ impl<'a> Swarm<'a> {
         let began = Instant::now();
         let created = self.engine.create_service(spec, None).await;
         created.context("create a service of the swarm")?;
-        let sample = watch("swarm", replicas, began, || self.running(name)).await;
+        watch("swarm", replicas, began, || self.running(name)).await
+    }
+
+    pub(super) async fn delete(&self, name: &str) -> Result<()> {
         let deleted = self.engine.delete_service(name).await;
         deleted.context("delete a service of the swarm")?;
-        none_left(self.engine, "swarm", LABEL).await?;
-        sample
+        none_left(self.engine, "swarm", LABEL).await
     }
 
     async fn running(&self, name: &str) -> Result<usize> {

@@ -69,7 +69,9 @@ pub fn proxy(options: &Options) -> Result<bool> {
                 "x",
             )
         };
-        figures.extend([ratio(1).at_least(0.6), ratio(2)]);
+        figures.extend(
+            [1, 2].map(|peer| ratio(peer).at_least(if scheme == "http" { 0.9 } else { 0.6 })),
+        );
     }
     let own = &servers[0];
     let cost = |_| {
@@ -90,7 +92,7 @@ pub fn proxy(options: &Options) -> Result<bool> {
             idle_memory(own)?,
             "MiB",
         )
-        .at_most(200.0),
+        .at_most(100.0),
     );
     Ok(conclude("proxy", &figures, options))
 }
