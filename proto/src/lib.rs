@@ -1,6 +1,7 @@
 //! The words Quorate's own processes say to each other, generated from `proto/*.proto`. No logic lives here.
 #![allow(missing_docs, unreachable_pub, clippy::all, unused_qualifications)]
 
+pub mod build_info;
 mod cidr;
 mod repeat;
 

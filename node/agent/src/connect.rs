@@ -26,7 +26,7 @@ const PING_WAIT: Duration = Duration::from_millis(1250);
 const WINDOW_BYTES: u32 = 32 << 10;
 
 /// What a connection carries.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     /// Heartbeats and assignments: a dead node must be noticed at once.
     Control,

@@ -21,7 +21,7 @@ use crate::durable;
 use crate::identity::{self, Identity};
 
 const FILE: &str = "machine.json";
-/// Two handshakes, and at the first time a replicated write.
+/// Up to two handshakes, and at the first time a replicated write.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long `quorate join` tries nodes that do not answer.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
@@ -79,7 +79,7 @@ pub async fn join(config: &Config, token: &JoinToken) -> Result<(), AgentError> 
     loop {
         let mut failures = Vec::new();
         for address in &token.addresses {
-            match timeout(OPEN_TIMEOUT, enrollment.certify(address)).await {
+            match timeout(OPEN_TIMEOUT, enrollment.certify(address, Purpose::Bulk)).await {
                 Ok(Ok(_)) => return Ok(()),
                 Ok(Err(status)) if status.code() == Code::PermissionDenied => {
                     return Err(AgentError::Refused(status.message().to_owned()));
@@ -232,11 +232,17 @@ impl Enrollment {
     }
 
     async fn open_wire(&self, address: &str, purpose: Purpose) -> Result<Wire, Status> {
-        let reply = self.certify(address).await?;
-        let purpose = match purpose {
-            Purpose::Control if reply.is_large_fleet => Purpose::ControlInLargeFleet,
+        // The caller's timeout applies. Frequent pings would give up on a node that is only busy.
+        let first = match purpose {
+            Purpose::Control => Purpose::ControlInLargeFleet,
             other => other,
         };
+        let (reply, wire) = self.certify(address, first).await?;
+        let purpose = if reply.is_large_fleet { first } else { purpose };
+        if reply.certifies_connection && purpose == first {
+            return Ok(wire);
+        }
+        drop(wire);
         let credential =
             Credential::new(reply.chain.into_iter().map(Into::into).collect(), &self.key);
         connect::tls(
@@ -248,17 +254,20 @@ impl Enrollment {
         .await
     }
 
-    async fn certify(&self, address: &str) -> Result<CertifyReply, Status> {
+    async fn certify(
+        &self,
+        address: &str,
+        purpose: Purpose,
+    ) -> Result<(CertifyReply, Wire), Status> {
         let known = self.known();
         let wire = connect::tls(
             address,
             Trust::Authorities(known.authorities.clone()),
             Credential::new(self.key.self_signed(), &self.key),
-            // The caller's timeout applies. Frequent pings would give up on a node that is only busy.
-            Purpose::Bulk,
+            purpose,
         )
         .await?;
-        let reply = MachinesClient::new(wire)
+        let reply = MachinesClient::new(wire.clone())
             .certify_agent(self.request.clone())
             .await?
             .into_inner();
@@ -283,7 +292,7 @@ impl Enrollment {
                 ))
             })?;
         }
-        Ok(reply)
+        Ok((reply, wire))
     }
 }
 

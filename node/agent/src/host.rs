@@ -141,7 +141,7 @@ impl Host {
     pub(crate) fn version(&self) -> wire::VersionInfo {
         wire::VersionInfo {
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),
-            agent_hash: String::new(),
+            agent_hash: quorate_proto::build_info::commit().to_owned(),
             docker_version: self.docker_version.clone(),
         }
     }

@@ -555,7 +555,7 @@ fn reconnect_spread(heartbeat: Duration) -> Duration {
     Duration::from_secs(match heartbeat.as_secs() {
         0 | 1 => 0,
         2 => 4,
-        _ => 20,
+        _ => 8,
     })
 }
 

@@ -25,8 +25,12 @@ pub(crate) fn connector(
         deprecated,
         reason = "ring has no post-quantum key exchange, but aws-lc-rs adds a long C build to the gate"
     )]
-    let builder =
-        ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let mut provider = rustls::crypto::ring::default_provider();
+    // The first gets a key share.
+    provider
+        .kx_groups
+        .sort_by_key(|it| it.name() != rustls::NamedGroup::X25519);
+    let builder = ClientConfig::builder_with_provider(Arc::new(provider));
     let builder = builder
         .with_safe_default_protocol_versions()
         .expect("the provider has the default versions");

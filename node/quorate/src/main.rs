@@ -26,6 +26,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use quorate_proto::build_info;
 use quorate_raft::Threads;
 use tokio::runtime::{Builder, Runtime};
 
@@ -45,7 +46,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// A highly available control plane with the Amazon ECS API, for machines of your own.
 #[derive(Debug, Parser)]
-#[command(name = "quorate", version, arg_required_else_help = true, after_help = help::EXAMPLES)]
+#[command(name = "quorate", version = &*build_info::version().leak(), arg_required_else_help = true, after_help = help::EXAMPLES)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -375,6 +376,7 @@ fn main() -> ExitCode {
         Some(quorate_agent::VOLUME_PAUSE) => return quorate_agent::pause_main(arguments),
         _ => {}
     }
+    build_info::COMMIT.get_or_init(|| env!("QUORATE_COMMIT"));
     let cli = Cli::from_arg_matches(&help::grouped(Cli::command()).get_matches())
         .unwrap_or_else(|error| error.exit());
     match run(cli.command) {

@@ -105,7 +105,7 @@ impl ConsensusConfig {
             files: Arc::new(Fs),
             clock: Clock::system(),
             connect: Connect::tcp(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: quorate_proto::build_info::version(),
             knows: StateVersion::NEWEST,
             wire: WireVersions::SPOKEN,
             digest_every: DIGEST_EVERY,

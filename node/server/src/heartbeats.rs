@@ -2,21 +2,42 @@
 
 use std::time::Duration;
 
+use quorate_core::Liveness;
 use quorate_core::state::{InstanceStatus, State};
 
 /// The interval in a small fleet.
 pub(crate) const SHORTEST: Duration = Duration::from_secs(1);
-/// Each such number of instances adds [`SHORTEST`] to the interval of the next one.
-const AGENTS_PER_STEP: usize = 250;
-/// Three intervals stay below the ten seconds after which the leader marks an agent as disconnected.
-const STEPS_MAX: usize = 2;
+/// Above each number of instances, the interval in seconds.
+const STEPS: [(usize, u64); 3] = [(2500, 6), (500, 3), (250, 2)];
+/// The limits of silence are made for intervals up to this.
+const USUAL_LONGEST: Duration = Duration::from_secs(3);
 
 /// The interval of an agent that connects now.
 pub(crate) fn interval(state: &State) -> Duration {
     let registered = state
         .instances()
         .filter(|one| one.status != InstanceStatus::Inactive)
-        .take(STEPS_MAX * AGENTS_PER_STEP + 1)
+        .take(STEPS[0].0 + 1)
         .count();
-    SHORTEST * (1 + registered.saturating_sub(1) / AGENTS_PER_STEP) as u32
+    STEPS
+        .iter()
+        .find(|(above, _)| registered > *above)
+        .map_or(SHORTEST, |(_, seconds)| Duration::from_secs(*seconds))
+}
+
+/// How long both ends of a session wait for a heartbeat.
+pub(crate) fn silence(interval: Duration) -> Duration {
+    interval + 2 * interval.min(USUAL_LONGEST)
+}
+
+/// Takes the longer wait between heartbeats off each silence, so that a heartbeat can be as late in a large fleet as in a small one.
+pub(crate) fn allow_for_interval(mut heard: Liveness, state: &State) -> Liveness {
+    let extra_ms = interval(state).saturating_sub(USUAL_LONGEST).as_millis() as u64;
+    if extra_ms > 0 {
+        heard
+            .silent_ms
+            .values_mut()
+            .for_each(|ms| *ms = ms.saturating_sub(extra_ms));
+    }
+    heard
 }

@@ -41,8 +41,8 @@ use crate::{first_key, founding, members_file};
 const LAG_READY_MAX: u64 = 5_000;
 /// Where the logs of tasks are.
 const LOGS: &str = "logs";
-/// How often a node checks that it is alive: often enough for a watchdog with a timeout of a few seconds.
-const WATCHDOG_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a node checks that it is alive, unless systemd's timeout asks for more.
+const WATCHDOG_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the last listeners may take to finish what they are at.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -286,7 +286,12 @@ fn is_other(config: &Config, known: &StoreIdentity) -> bool {
 
 /// Calls `turn` as long as Raft answers.
 async fn feed_watchdog(consensus: &Consensus, mut turn: impl FnMut()) -> Infallible {
-    let mut ticks = interval(WATCHDOG_INTERVAL);
+    let limit = std::env::var("WATCHDOG_USEC")
+        .ok()
+        .and_then(|it| it.parse::<std::num::NonZeroU64>().ok());
+    let mut ticks = interval(limit.map_or(WATCHDOG_INTERVAL, |it| {
+        WATCHDOG_INTERVAL.min(Duration::from_micros(it.get()) / 4)
+    }));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;

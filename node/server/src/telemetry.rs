@@ -304,7 +304,7 @@ fn describe() {
         "quorate_build_info",
         "Always 1; its labels have the version."
     );
-    gauge!("quorate_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
+    gauge!("quorate_build_info", "version" => quorate_proto::build_info::version()).set(1.0);
     describe_counter!(
         "quorate_api_requests_total",
         "Calls answered, by operation and HTTP status."

@@ -37,3 +37,12 @@ assert launch(IMAGE, "--host=b.test", *command) == "http://b.test"
 assert get("http://127.0.0.1", "b.test") == "xx", "the volume stays without its flag"
 assert "already leads" in launch(IMAGE, "--name=other", "--host=b.test", code=1)
 assert "CannotPullContainerError" in launch("127.0.0.1:1/missing", code=1)
+
+write("store/Dockerfile", f"FROM {IMAGE}\nVOLUME /data/\nSTOPSIGNAL SIGKILL\nCMD exec httpd -f -h /data")
+run("docker", "build", "--tag=quorate-test/store", "store")
+write("compose.yaml", "name: unread\nservices: {store: {image: quorate-test/store}}")
+without_engine = ["env", "DOCKER_HOST=unix:///missing", QUORATE]
+for words in [["up"], ["launch", "quorate-test/store"]]:
+    assert "the image keeps data in /data" in run(*without_engine, *words, code=1)
+run(*without_engine, "launch", "quorate-test/store", "--volume=/data")
+run(QUORATE, "up")

@@ -22,6 +22,10 @@ use crate::runtime::access::{Container, LogSource, Piece, Pieces};
 
 /// The pause after everything has been read. A line waits about half of it.
 const POLL: Duration = Duration::from_millis(200);
+/// After so many empty reads no multi-line event is open, and only the files' sizes are watched.
+const QUIET_AFTER: u32 = 10;
+/// Then a file is read after so many polls at the latest, since it may be truncated and written to the same size.
+const QUIET_POLLS: u32 = 150;
 /// The same for a container that writes so fast that small files could rotate away meanwhile.
 const BUSY_POLL: Duration = Duration::from_millis(20);
 const BUSY_BYTES: usize = 32 << 10;
@@ -117,7 +121,7 @@ async fn collect(
         .map_err(io::Error::other)?;
     let mut collector =
         Box::new(blocking(monitor, move || Collector::open(&own, &first, source)).await??);
-    let mut engine = EngineReader::default();
+    let (mut engine, mut empty_reads) = (EngineReader::default(), 0_u32);
     loop {
         let (is_gone, exit) = (
             container.has_changed().is_err(),
@@ -144,7 +148,13 @@ async fn collect(
         let read;
         (read, collector) =
             blocking(monitor, move || (collector.step(pieces, exit), collector)).await?;
-        let pause = match read? {
+        let read = read?;
+        empty_reads = if read == 0 {
+            empty_reads.saturating_add(1)
+        } else {
+            0
+        };
+        let pause = match read {
             _ if collector.unwritten.is_some() => RETRY,
             _ if exit.is_some() || uses_engine && engine.open.is_some() => continue,
             _ if uses_engine => RETRY,
@@ -155,8 +165,23 @@ async fn collect(
         // An exit ends the pause.
         if is_gone {
             sleep(pause).await;
+        } else if pause == POLL && empty_reads >= QUIET_AFTER {
+            tokio::select! { _ = container.changed() => {}, () = until_written(&collector.followers) => {} }
         } else {
             let _ = timeout(pause, container.changed()).await;
+        }
+    }
+}
+
+/// All quiet containers are looked at in the same moment, so together they wake the agent once.
+async fn until_written(followers: &[Follower]) {
+    for _ in 0..QUIET_POLLS {
+        sleep(
+            POLL - Duration::from_millis(clock::wall_ms().unsigned_abs() % POLL.as_millis() as u64),
+        )
+        .await;
+        if !followers.iter().all(Follower::is_at_end) {
+            return;
         }
     }
 }

@@ -98,6 +98,13 @@ impl Follower {
         self.file = None;
     }
 
+    /// Whether the newest file ends at the position. One `stat`, and no read.
+    pub(super) fn is_at_end(&self) -> bool {
+        self.path
+            .metadata()
+            .is_ok_and(|it| self.position.is_in(&it) && it.len() == self.position.offset)
+    }
+
     /// When the current file was created.
     pub(super) fn created_ms(&self) -> i64 {
         (self.position.created_ns / 1_000_000) as i64

@@ -18,6 +18,8 @@ use tokio::time::sleep;
 use super::Monitor;
 
 const MAINTAIN_EVERY: Duration = Duration::from_millis(500);
+/// Without new output, only the spools of removed containers are left to delete.
+const SWEEP_EVERY: Duration = Duration::from_secs(10);
 /// A shipment is closed at this size. It has a share for each container, so that a flood does not delay the lines of others.
 const SHIPMENT_BYTES: usize = 512 << 10;
 const SHARE_BYTES: usize = 128 << 10;
@@ -36,12 +38,15 @@ pub(super) struct Spools {
     entries: Mutex<BTreeMap<String, Entry>>,
     /// Notified when there is something to ship.
     pub(super) appended: Arc<Notify>,
+    /// The same, for the task that keeps the size limit.
+    grown: Arc<Notify>,
 }
 
 /// The right to append to one spool.
 pub(super) struct SharedSpool {
     spool: Arc<Mutex<Spool>>,
     appended: Arc<Notify>,
+    grown: Arc<Notify>,
     has_warned: bool,
     _claim: Arc<()>,
 }
@@ -54,6 +59,7 @@ impl SharedSpool {
         }
         self.has_warned = appended.is_err();
         self.appended.notify_one();
+        self.grown.notify_one();
         appended
     }
 }
@@ -74,6 +80,7 @@ impl Spools {
             limit_bytes,
             entries: Mutex::default(),
             appended: Arc::default(),
+            grown: Arc::default(),
         }
     }
 
@@ -100,6 +107,7 @@ impl Spools {
             SharedSpool {
                 spool,
                 appended: Arc::clone(&self.appended),
+                grown: Arc::clone(&self.grown),
                 has_warned: false,
                 _claim: claim,
             },
@@ -211,7 +219,7 @@ impl Spools {
 }
 
 pub(super) async fn maintain(monitor: &Arc<Monitor>) -> Infallible {
-    let mut is_first = true;
+    let (mut is_first, grown) = (true, &monitor.spools.grown);
     loop {
         let monitor = Arc::clone(monitor);
         let _ = tokio::task::spawn_blocking(move || {
@@ -225,6 +233,11 @@ pub(super) async fn maintain(monitor: &Arc<Monitor>) -> Infallible {
         })
         .await;
         is_first = false;
-        sleep(MAINTAIN_EVERY).await;
+        if tokio::time::timeout(SWEEP_EVERY, grown.notified())
+            .await
+            .is_ok()
+        {
+            sleep(MAINTAIN_EVERY).await;
+        }
     }
 }

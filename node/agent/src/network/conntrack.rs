@@ -113,6 +113,24 @@ impl Conntrack {
     }
 }
 
+/// Rises with every change of nftables, which answers on the same kind of socket.
+pub(super) fn nftables_generation() -> Option<u32> {
+    // From linux/netfilter/nf_tables.h.
+    const GET_GENERATION: u16 = 0xa10;
+    const ID: u16 = 1;
+    let mut id = None;
+    Conntrack::open()
+        .ok()?
+        .call(
+            GET_GENERATION,
+            NLM_F_ACK,
+            &DefaultNla::new(0, Vec::new()),
+            |all| id = find(all, &[ID]).and_then(<[u8]>::first_chunk).copied(),
+        )
+        .ok()?;
+    id.map(u32::from_be_bytes)
+}
+
 fn find<'a>(attributes: &'a [u8], path: &[u16]) -> Option<&'a [u8]> {
     path.iter().try_fold(attributes, |bytes, kind| {
         let found = NlasIterator::new(bytes)

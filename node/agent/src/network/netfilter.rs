@@ -1,10 +1,12 @@
 //! Runs `nft` for our own table, and `iptables` for the exceptions to Docker's policy of dropping forwarded packets.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::process::Stdio;
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
+use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -55,6 +57,30 @@ pub(super) async fn run(program: &str, arguments: &[&str], input: &str) -> io::R
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
+/// Lists rules. The last output is used again while the kernel's generation of nftables is the same, because these programs would be most of an idle agent's work.
+async fn list(program: &str, arguments: &[&str]) -> io::Result<String> {
+    static LISTED: Mutex<BTreeMap<String, (u32, String)>> = Mutex::new(BTreeMap::new());
+    // The legacy iptables has no generation.
+    let may_be_legacy = program != "nft"
+        && std::fs::read("/proc/net/ip_tables_names").is_ok_and(|it| !it.is_empty());
+    let (key, generation) = (
+        format!("{program} {arguments:?}"),
+        super::conntrack::nftables_generation().filter(|_| !may_be_legacy),
+    );
+    if let Some((_, output)) = LISTED
+        .lock()
+        .get(&key)
+        .filter(|it| Some(it.0) == generation)
+    {
+        return Ok(output.clone());
+    }
+    let output = run(program, arguments, "").await?;
+    LISTED
+        .lock()
+        .extend(generation.map(|it| (key, (it, output.clone()))));
+    Ok(output)
+}
+
 /// Applies a script as one transaction.
 pub(super) async fn apply(script: &str) -> io::Result<()> {
     run("nft", &["-f", "-"], script).await.map(drop)
@@ -74,7 +100,7 @@ pub(super) async fn tables() -> io::Result<Vec<Ipv4Net>> {
 
 /// The number of objects in a subnet's table. Set elements are not read.
 pub(super) async fn object_count(subnet: Ipv4Net) -> io::Result<usize> {
-    Ok(run(
+    Ok(list(
         "nft",
         &[
             "--handle",
@@ -84,7 +110,6 @@ pub(super) async fn object_count(subnet: Ipv4Net) -> io::Result<usize> {
             "ip",
             &table_name(subnet),
         ],
-        "",
     )
     .await?
     .matches("# handle ")
@@ -101,7 +126,7 @@ pub(super) async fn delete_table(subnet: Ipv4Net) -> io::Result<()> {
 
 /// Adds or removes the exceptions. An engine that does not use iptables has no such chain, and needs none.
 pub(super) async fn set_docker_exceptions(are_wanted: bool) -> io::Result<()> {
-    let Ok(listing) = run("iptables", &["--wait", "-S", DOCKER_CHAIN], "").await else {
+    let Ok(listing) = list("iptables", &["--wait", "-S", DOCKER_CHAIN]).await else {
         return Ok(());
     };
     let veths = format!("{VETH_PREFIX}+");
@@ -150,9 +175,7 @@ pub(super) async fn admits_probes(subnet: Ipv4Net) -> bool {
 /// Whether Docker's NAT rules exist, in iptables or in a table of its own in nftables; `None` if the rules cannot be read.
 pub(crate) async fn has_docker_chains() -> Option<bool> {
     let has_chain = async |program| {
-        let rules = run(program, &["--wait", "-t", "nat", "-S"], "")
-            .await
-            .ok()?;
+        let rules = list(program, &["--wait", "-t", "nat", "-S"]).await.ok()?;
         Some(rules.lines().any(|line| line == "-N DOCKER"))
     };
     if has_chain("iptables").await? {
@@ -163,6 +186,6 @@ pub(crate) async fn has_docker_chains() -> Option<bool> {
     if legacy.is_ok_and(|tables| tables.contains("nat")) && has_chain("iptables-legacy").await? {
         return Some(true);
     }
-    let tables = run("nft", &["list", "tables"], "").await;
+    let tables = list("nft", &["list", "tables"]).await;
     Some(tables.is_ok_and(|tables| tables.contains("docker-bridges")))
 }

@@ -1,6 +1,8 @@
 //! From an image to a URL: creates an Express service.
 
 use maud::html;
+use quorate_resources::elbv2::URL_TAG;
+use quorate_resources::extensions::REQUIRE_MOUNTS_LABEL;
 use quorate_responses::admin;
 use serde_json::{Value, json};
 
@@ -82,14 +84,17 @@ pub(super) async fn launch(cx: &Context) -> Result<Outcome> {
         .or(pairs
             .is_none()
             .then_some("Each variable is a line NAME=VALUE."));
-    let problem = problem.or((!volume.is_empty() && !volume.starts_with('/'))
+    let paths = Vec::from_iter(volume.split(',').map(str::trim).filter(|it| !it.is_empty()));
+    let problem = problem.or(paths
+        .iter()
+        .any(|it| !it.starts_with('/'))
         .then_some("The data directory starts with /."));
     let fields = html! {
         (text_field("Image", "image", image, true, "One that the instances can pull, such as nginx:1.27."))
         (text_field("Port in the container", "container-port", typed_port, true, "Where it serves HTTP. It is also in $PORT."))
         (text_field("Name", "name", typed_name, false, "By default the image's."))
         label { span { "Variables" } textarea name="env" rows="3" spellcheck="false" placeholder="NAME=VALUE" { (variables) } }
-        (text_field("Data directory", "volume", volume, false, "It is kept in a volume. Everything else is lost when a task is replaced."))
+        (text_field("Data directory", "volume", volume, false, "It is kept in a volume; all else is lost with a task. Name each VOLUME of the image, with commas between them."))
         details open[!host.is_empty() || !tls.is_empty()] { summary { "Address and number of tasks" } div.fields {
             (text_field("Host name", "host", host, false, "By default one below the load balancer's."))
             label { span { "Scheme" } select name="tls" { option value="" { "http" } option value="on" selected[!tls.is_empty()] { "https" } } }
@@ -100,11 +105,11 @@ pub(super) async fn launch(cx: &Context) -> Result<Outcome> {
     let mut flags = vec![
         ("--name", typed_name),
         ("--container-port", typed_port),
-        ("--volume", volume),
         ("--host", host),
         ("--port", outer),
         ("--count", if tasks == 1 { "" } else { typed_count }),
     ];
+    flags.extend(paths.iter().map(|it| ("--volume", *it)));
     flags.extend(lines.iter().map(|it| ("--env", *it)));
     let command = shell(
         &cx.cluster,
@@ -124,21 +129,24 @@ pub(super) async fn launch(cx: &Context) -> Result<Outcome> {
     .iter()
     .map(|(name, value)| json!({"name": name, "value": value}))
     .collect();
-    let container = json!({"name": "Main", "image": image, "memoryReservation": RESERVED_MIB, "environment": environment, "portMappings": [{"containerPort": port}]});
-    let mut definition = json!({"family": format!("{}-{name}", cx.cluster), "networkMode": if is_dev { "bridge" } else { "awsvpc" }, "containerDefinitions": [container]});
-    if !volume.is_empty() {
-        let (name, sticky) = (
-            format!("{name}_data"),
-            json!({"scope": "shared", "autoprovision": true, "labels": {"quorate.sticky": "true"}}),
-        );
-        (
-            definition["volumes"],
-            definition["containerDefinitions"][0]["mountPoints"],
-        ) = (
-            json!([{"name": name, "dockerVolumeConfiguration": sticky}]),
-            json!([{"sourceVolume": name, "containerPath": volume}]),
-        );
-    }
+    let names = (0..paths.len()).map(|index| {
+        if index == 0 {
+            format!("{name}_data")
+        } else {
+            format!("{name}_data{index}")
+        }
+    });
+    let sticky =
+        json!({"scope": "shared", "autoprovision": true, "labels": {"quorate.sticky": "true"}});
+    let container = json!({
+        "name": "Main", "image": image, "memoryReservation": RESERVED_MIB, "environment": environment,
+        "portMappings": [{"containerPort": port}], "dockerLabels": {REQUIRE_MOUNTS_LABEL: "true"},
+        "mountPoints": Vec::from_iter(names.clone().zip(&paths).map(|(name, path)| json!({"sourceVolume": name, "containerPath": path}))),
+    });
+    let definition = json!({
+        "family": format!("{}-{name}", cx.cluster), "networkMode": if is_dev { "bridge" } else { "awsvpc" }, "containerDefinitions": [container],
+        "volumes": Vec::from_iter(names.map(|name| json!({"name": name, "dockerVolumeConfiguration": sticky}))),
+    });
     let (mut call, url) = (
         create_call(cx, name),
         format!(
@@ -147,7 +155,7 @@ pub(super) async fn launch(cx: &Context) -> Result<Outcome> {
         ),
     );
     (call.input["tags"], call.input["scalingTarget"]) = (
-        json!([{"key": "quorate:url", "value": url.trim_end_matches(':')}]),
+        json!([{"key": URL_TAG, "value": url.trim_end_matches(':')}]),
         json!({"minTaskCount": tasks, "maxTaskCount": tasks}),
     );
     let submit = async {

@@ -37,7 +37,18 @@ pub(crate) async fn run(raft: &Raft, me: NodeId, timing: Timing) {
             None => Ok(()),
         };
         sleep_until(next).await;
+        while_alone(raft).await;
     }
+}
+
+/// A leader that is the only member has nobody to send heartbeats to.
+async fn while_alone(raft: &Raft) {
+    let mut metrics = raft.server_metrics();
+    while {
+        let now = metrics.borrow_watched();
+        now.state == ServerState::Leader && now.membership_config.nodes().count() == 1
+    } && metrics.changed().await.is_ok()
+    {}
 }
 
 async fn observe(raft: &Raft, me: NodeId) -> Result<Observation, Fatal<Types>> {

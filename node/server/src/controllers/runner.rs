@@ -185,7 +185,12 @@ impl Runner {
             attention,
             series,
             events,
-            liveness: query.liveness.then(|| self.consensus.heard()),
+            liveness: query.liveness.then(|| {
+                crate::heartbeats::allow_for_interval(
+                    self.consensus.heard(),
+                    &self.consensus.state(),
+                )
+            }),
             ..Observations::default()
         }
     }

@@ -163,7 +163,7 @@ impl Session {
         self.subscribe(&state);
         self.nodes = nodes(&state);
         let heartbeat = heartbeats::interval(&state);
-        self.silence = SILENCE.max(3 * heartbeat);
+        self.silence = SILENCE.max(heartbeats::silence(heartbeat));
         let instance = state.instance(&self.me.instance);
         let network = instance.and_then(|one| one.network.as_ref());
         let (arn_scope, me) = (&self.dispatcher.arn_scope, &self.me);

@@ -21,10 +21,13 @@ fn agents(state: &State) -> Vec<admin::AgentVersion> {
         .instances()
         .filter(|one| one.status != InstanceStatus::Inactive)
     {
-        let version = &instance.version.agent_version;
+        let version = quorate_proto::build_info::with_commit(
+            &instance.version.agent_version,
+            &instance.version.agent_hash,
+        );
         let agents = versions
             .entry(version)
-            .or_insert_with(|| admin::AgentVersion {
+            .or_insert_with_key(|version| admin::AgentVersion {
                 version: version.clone(),
                 ..admin::AgentVersion::default()
             });

@@ -85,7 +85,7 @@ impl Machines for MachineService {
             key_of(&request)?,
             Self(self.0.clone(), Connection::source(&request)),
         );
-        self.outside_raft(async move { this.certify(&key, request.into_inner()).await })
+        self.outside_raft(async move { this.certify(&key, request).await })
             .await
     }
 
@@ -131,8 +131,9 @@ impl MachineService {
     async fn certify(
         &self,
         key: &PublicKey,
-        request: CertifyRequest,
+        request: Request<CertifyRequest>,
     ) -> Result<CertifyReply, Status> {
+        let (_, extensions, request) = request.into_parts();
         let fingerprint = key.fingerprint();
         let find = || {
             let state = self.0.consensus.state();
@@ -161,7 +162,11 @@ impl MachineService {
         };
         let authorities = Arc::clone(&self.security()?.current().authorities);
         let chain = authorities.issue(key, Subject::Agent, since_epoch(clock::wall()));
+        let connection = extensions
+            .get::<Arc<Connection>>()
+            .inspect(|it| it.certify(&chain, &authorities));
         Ok(CertifyReply {
+            certifies_connection: connection.is_some(),
             chain: chain.iter().map(|one| one.to_vec()).collect(),
             authorities: authorities.trusted_fingerprints(),
             cluster: machine.cluster.to_string(),

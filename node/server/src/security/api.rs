@@ -134,7 +134,12 @@ fn parsed([chain, key]: &[Vec<u8>; 2]) -> Result<Arc<ServerConfig>, String> {
 }
 
 fn builder() -> ConfigBuilder<ServerConfig, WantsServerCert> {
-    let builder = ServerConfig::builder_with_provider(quorate_pki::provider())
+    // rustls would choose P-384 for every client, at the cost of a round trip and 2 ms. RFC 8446 requires P-256 of all.
+    let mut provider = Arc::unwrap_or_clone(quorate_pki::provider());
+    provider
+        .kx_groups
+        .retain(|it| it.name() != rustls::NamedGroup::secp384r1);
+    let builder = ServerConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions();
     builder
         .expect("the provider has the default versions")

@@ -186,6 +186,8 @@ pub(crate) struct AuditLog {
     /// By access key; the empty one stands for unsigned requests.
     denials: Limiter<String>,
     left_out: Mutex<BTreeMap<String, u64>>,
+    /// A buffer has a line to flush.
+    pub(super) recorded: tokio::sync::Notify,
 }
 
 impl AuditLog {
@@ -197,6 +199,7 @@ impl AuditLog {
             buffers: Default::default(),
             denials: Limiter::new(DENIALS_PER_SECOND, 1000),
             left_out: Mutex::default(),
+            recorded: Default::default(),
         }
     }
 
@@ -246,6 +249,7 @@ impl AuditLog {
         }
         buffer.extend(line);
         buffer.push(b'\n');
+        self.recorded.notify_one();
     }
 
     /// Writes what is buffered.

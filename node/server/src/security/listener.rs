@@ -57,6 +57,8 @@ pub(crate) struct Connection {
     source: Option<IpAddr>,
     /// The peer and the key that it showed, once the handshake is done.
     peer: OnceLock<(Peer, Option<PublicKey>)>,
+    /// Replaces that peer once this node has certified its key.
+    certified: OnceLock<Peer>,
     /// The kinds of RPC that it has been allowed, other than joining.
     granted: Mutex<BTreeSet<Rpc>>,
     evicted: CancellationToken,
@@ -79,12 +81,22 @@ impl Connection {
         request.extensions().get::<Arc<Self>>()?.source
     }
 
+    /// Treats the client as if it had shown `chain`, which must be of the key that it did show.
+    pub(crate) fn certify(
+        &self,
+        chain: &quorate_pki::Chain,
+        authorities: &quorate_pki::Authorities,
+    ) {
+        self.certified
+            .get_or_init(|| Peer::of(chain, authorities, since_epoch(clock::wall())));
+    }
+
     fn may_call(&self, rpc: Rpc, security: &Security) -> Result<(), String> {
         let current = security.current();
-        self.peer
+        let (shown, _) = self.peer.get().expect("requests follow the handshake");
+        self.certified
             .get()
-            .expect("requests follow the handshake")
-            .0
+            .unwrap_or(shown)
             .may_call(rpc, &current.stored, &current.removed)
     }
 

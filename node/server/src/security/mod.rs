@@ -58,6 +58,7 @@ pub struct Security {
     plain_callers: Mutex<BTreeMap<(String, IpAddr), Millis>>,
     /// Peer addresses that have lately shown a certificate of another CA.
     untrusted: Mutex<BTreeSet<String>>,
+    found_untrusted: tokio::sync::Notify,
 }
 
 /// What connections are decided on. It is replaced whole.
@@ -144,6 +145,7 @@ impl Security {
             audit,
             plain_callers: Mutex::default(),
             untrusted: Mutex::default(),
+            found_untrusted: Default::default(),
         }))
     }
 
@@ -170,6 +172,7 @@ impl Security {
             dialing.inspect_err(move |error| {
                 if error.kind() == io::ErrorKind::InvalidData {
                     this.untrusted.lock().insert(address);
+                    this.found_untrusted.notify_one();
                 }
             })
         })

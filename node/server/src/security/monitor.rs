@@ -26,10 +26,17 @@ impl Security {
     /// Runs until dropped.
     pub(crate) async fn monitor(self: Arc<Self>, consensus: Consensus) {
         let follow = async {
+            let mut applied = consensus.applied();
             loop {
                 self.follow(&consensus);
                 self.save(&consensus).await;
                 self.audit.flush(&consensus).await;
+                // Time alone renews the certificate.
+                tokio::select! {
+                Ok(()) = applied.changed() => {}
+                () = self.audit.recorded.notified() => {}
+                () = sleep(CHECK_EVERY) => continue,
+                }
                 sleep(FOLLOW_EVERY).await;
             }
         };
@@ -146,6 +153,7 @@ impl Security {
     /// plain calls, so one can notify it that it is known with another store.
     async fn notify_emptied_members(&self, consensus: &Consensus) {
         loop {
+            self.found_untrusted.notified().await;
             sleep(NOTIFY_EVERY).await;
             let addresses = std::mem::take(&mut *self.untrusted.lock());
             let notices = addresses

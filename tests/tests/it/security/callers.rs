@@ -93,15 +93,25 @@ async fn agent_credential(site: &Site, agent: &str, peer: &str) -> Result<Creden
     let stored: Value =
         serde_json::from_slice(&fs::read(site.file(agent, "machine.json")).unwrap()).unwrap();
     let key = PrivateKey::from_seed(&hex::FromHex::from_hex(text(&stored["key"])).unwrap());
-    let mut client = MachinesClient::new(tls::channel(
-        peer,
-        Some(Credential::new(key.self_signed(), &key)),
-    ));
-    let chain = client
+    let channel = tls::channel(peer, Some(Credential::new(key.self_signed(), &key)));
+    let certified = MachinesClient::new(channel.clone())
         .certify_agent(CertifyRequest::default())
-        .await?
-        .into_inner()
-        .chain;
+        .await;
+    // The connection has the rights of what it was given.
+    let names = reached(channel).await;
+    let gained = Vec::from_iter(
+        names
+            .split(' ')
+            .filter(|name| JOINING.split(' ').all(|it| it != *name)),
+    );
+    assert!(
+        gained
+            .iter()
+            .all(|name| OF_AGENTS.split(' ').any(|it| it == *name)),
+        "{names}"
+    );
+    assert_eq!(gained.is_empty(), certified.is_err(), "{names}");
+    let chain = certified?.into_inner().chain;
     Ok(Credential::new(
         chain.into_iter().map(Into::into).collect(),
         &key,

@@ -22,7 +22,11 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
     ),
     (
         "quorate-console",
-        &["quorate-presentation", "quorate-responses"],
+        &[
+            "quorate-presentation",
+            "quorate-resources",
+            "quorate-responses",
+        ],
     ),
     (
         "quorate-agent",
@@ -108,6 +112,7 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
             "quorate-compose",
             "quorate-pki",
             "quorate-presentation",
+            "quorate-proto",
             "quorate-raft",
             "quorate-resources",
             "quorate-responses",

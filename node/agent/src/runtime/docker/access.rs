@@ -31,7 +31,13 @@ pub(super) const EXIT_POLL: Duration = Duration::from_millis(50);
 const EXEC_USER: &str = "0";
 
 #[derive(Clone)]
-pub(crate) struct DockerAccess(pub(super) Engine);
+pub(crate) struct DockerAccess(
+    pub(super) Engine,
+    pub(super) std::sync::Arc<parking_lot::Mutex<Sampled>>,
+);
+
+/// By container, its network mode and its first process.
+type Sampled = std::collections::BTreeMap<String, (String, Option<i64>)>;
 
 /// `pid` if it is a process of the container here. An engine on another machine or in another namespace has other numbers.
 fn local_pid(pid: Option<i64>, runtime_id: &str) -> Option<i64> {
@@ -139,6 +145,9 @@ impl DockerAccess {
         &self,
         containers: &[Container],
     ) -> Vec<Option<(Counters, Instant)>> {
+        self.1
+            .lock()
+            .retain(|id, _| containers.iter().any(|it| it.runtime_id == *id));
         let samples: Vec<_> = containers
             .iter()
             .map(|container| Box::pin(timeout_none(self.sample(&container.runtime_id))))
@@ -149,12 +158,7 @@ impl DockerAccess {
             .await
     }
 
-    async fn sample(&self, runtime_id: &str) -> Option<(Counters, Instant)> {
-        let found = self.0.inspect_container(runtime_id, None).await.ok()?;
-        let (mode, pid) = (
-            found.host_config?.network_mode.unwrap_or_default(),
-            local_pid(found.state?.pid, runtime_id),
-        );
+    async fn usage_by_engine(&self, runtime_id: &str) -> Option<(u64, u64)> {
         let options = StatsOptionsBuilder::default()
             .stream(false)
             .one_shot(true)
@@ -171,13 +175,46 @@ impl DockerAccess {
                 .or(stats.get("inactive_file"))
                 .copied()
         });
+        Some((
+            stats.cpu_stats?.cpu_usage?.total_usage?,
+            memory.usage.unwrap_or(0).saturating_sub(cache.unwrap_or(0)),
+        ))
+    }
+
+    async fn sample(&self, runtime_id: &str) -> Option<(Counters, Instant)> {
+        let known = self
+            .1
+            .lock()
+            .get(runtime_id)
+            .cloned()
+            .filter(|(_, pid)| local_pid(*pid, runtime_id).is_some());
+        let (mode, pid) = match known {
+            Some(known) => known,
+            None => {
+                let found = self.0.inspect_container(runtime_id, None).await.ok()?;
+                let found = (
+                    found.host_config?.network_mode.unwrap_or_default(),
+                    local_pid(found.state?.pid, runtime_id),
+                );
+                self.1.lock().insert(runtime_id.to_owned(), found.clone());
+                found
+            }
+        };
+        let cgroups = pid
+            .and_then(|pid| fs::read_to_string(format!("/proc/{pid}/cgroup")).ok())
+            .unwrap_or_default();
+        let read = |path: &str| fs::read_to_string(format!("/sys/fs/cgroup/{path}")).ok();
+        let (cpu_ns, memory_bytes) = match super::cgroup_usage::of(&cgroups, runtime_id, read) {
+            Some(usage) => usage,
+            None => self.usage_by_engine(runtime_id).await?,
+        };
         // The engine's own figures lack the interface of the task network.
         let interfaces = pid
             .filter(|_| mode != "host")
             .and_then(|pid| fs::read_to_string(format!("/proc/{pid}/net/dev")).ok());
         let counters = Counters {
-            cpu_ns: stats.cpu_stats?.cpu_usage?.total_usage?,
-            memory_bytes: memory.usage.unwrap_or(0).saturating_sub(cache.unwrap_or(0)),
+            cpu_ns,
+            memory_bytes,
             network: network_totals(&interfaces.unwrap_or_default()),
             shares_network: mode.starts_with("container:"),
         };

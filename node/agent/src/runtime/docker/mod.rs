@@ -4,6 +4,7 @@
 pub(super) mod access;
 mod api;
 mod auth;
+mod cgroup_usage;
 mod create;
 mod faults;
 mod gpus;
@@ -158,7 +159,10 @@ impl Docker {
     }
 
     pub(crate) fn access(&self) -> super::access::Access {
-        super::access::Access::Docker(access::DockerAccess(self.engine.clone()))
+        super::access::Access::Docker(access::DockerAccess(
+            self.engine.clone(),
+            Default::default(),
+        ))
     }
 
     /// With network mode `none`, the metadata endpoint can listen only in a namespace that exists before the container, and only as root.
@@ -175,6 +179,9 @@ impl Docker {
                 .await
                 .map_err(StartError::CannotCreate)?;
         }
+        Box::pin(self.require_mounts(spec))
+            .await
+            .map_err(StartError::CannotCreate)?;
         let mut prepared =
             Prepared {
                 mounts: self.mounts(spec).await?,

@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::path::Path;
 
+use quorate_resources::extensions::REQUIRE_MOUNTS_LABEL;
+
 use super::api::{
     ListVolumesOptionsBuilder, Mount, MountType, RemoveVolumeOptions, VolumeCreateRequest, failed,
     is_status, text,
@@ -24,6 +26,42 @@ pub(super) fn bind(source: &Path, target: &str, is_read_only: bool) -> Mount {
 }
 
 impl Docker {
+    /// Applies [`REQUIRE_MOUNTS_LABEL`]. Whoever wrote the definition may not have been able to read the image.
+    pub(super) async fn require_mounts(&self, spec: &ContainerSpec) -> Result<(), String> {
+        if !spec.labels.contains_key(REQUIRE_MOUNTS_LABEL) {
+            return Ok(());
+        }
+        let image = self
+            .engine
+            .inspect_image(&spec.image)
+            .await
+            .map_err(|error| text(&error))?;
+        let mounted = spec
+            .options
+            .mount_points
+            .iter()
+            .map(|it| &it.container_path)
+            .chain(
+                spec.options
+                    .linux_parameters
+                    .tmpfs
+                    .iter()
+                    .map(|it| &it.container_path),
+            );
+        let mut paths = image.config.and_then(|it| it.volumes).unwrap_or_default();
+        paths.retain(|path| {
+            path.starts_with('/') && mounted.clone().all(|it| Path::new(it) != Path::new(path))
+        });
+        paths.sort();
+        if paths.is_empty() {
+            return Ok(());
+        }
+        Err(format!(
+            "the image keeps data in {}, which would be lost with the task; add a volume there",
+            paths.join(" and ")
+        ))
+    }
+
     /// The container's mount points, with their volumes created where they should be.
     pub(super) async fn mounts(&self, spec: &ContainerSpec) -> Result<Vec<Mount>, StartError> {
         let mut mounts = Vec::new();

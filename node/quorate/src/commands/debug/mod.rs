@@ -130,7 +130,7 @@ impl Bundle {
     async fn add_machine(&mut self) {
         self.files.push((
             "version.txt".to_owned(),
-            format!("quorate {}\n", env!("CARGO_PKG_VERSION")),
+            format!("quorate {}\n", quorate_proto::build_info::version()),
         ));
         self.add_json(
             "doctor",

@@ -1,0 +1,25 @@
+//! The version that a process reports. The binary sets the commit, so that a new commit compiles only that crate again.
+
+use std::sync::OnceLock;
+
+/// The commit's time and hash, such as `20261230160000.1a2b3c4d`. The time orders the builds of one release.
+pub static COMMIT: OnceLock<&str> = OnceLock::new();
+
+/// Empty if the build does not know it.
+pub fn commit() -> &'static str {
+    COMMIT.get().copied().unwrap_or_default()
+}
+
+/// This program's release and commit.
+pub fn version() -> String {
+    with_commit(env!("CARGO_PKG_VERSION"), commit())
+}
+
+/// The commit is SemVer's build metadata.
+pub fn with_commit(release: &str, commit: &str) -> String {
+    if commit.is_empty() {
+        release.to_owned()
+    } else {
+        format!("{release}+{commit}")
+    }
+}
