@@ -34,7 +34,9 @@ fn pages_of_secrets_policies_and_revisions_miss_and_repeat_nothing() {
             json!({"PolicyName": name, "PolicyDocument": document.to_string()}),
         )
         .unwrap();
-        api.register(&web());
+        api.register(
+            &json!({"family": "paged", "containerDefinitions": web()["containerDefinitions"]}),
+        );
     }
     check(
         &mut api,
@@ -50,7 +52,7 @@ fn pages_of_secrets_policies_and_revisions_miss_and_repeat_nothing() {
         check(
             &mut api,
             "ecs ListTaskDefinitions taskDefinitionArns maxResults nextToken",
-            json!({"sort": order.to_uppercase()}),
+            json!({"familyPrefix": "paged", "sort": order.to_uppercase()}),
         );
     }
 }
