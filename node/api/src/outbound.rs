@@ -124,11 +124,6 @@ pub(crate) fn admit(cx: &Context<'_>, url: &Uri) -> Result<bool, String> {
         .map(|()| true)
 }
 
-/// A row from before state version 14 does not say who set its URL.
-pub(crate) const fn guards_unknown_author() -> bool {
-    true
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]

@@ -36,7 +36,7 @@ pub struct Destination {
     /// When its rate limit allows the next call.
     next_slot: Millis,
     /// See [`outbound`].
-    #[serde(default = "outbound::guards_unknown_author")]
+    #[serde(default = "crate::identity::provider::guards_unknown_author")]
     is_guarded: bool,
 }
 

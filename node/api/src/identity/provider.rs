@@ -9,6 +9,11 @@ use super::rows::no_such_entity;
 use crate::keychain::Keychain;
 use crate::records::{Encrypted, Record, Resource};
 
+/// A row from before state version 14 does not say who set its URL.
+pub(crate) const fn guards_unknown_author() -> bool {
+    true
+}
+
 /// Its id is its URL without `https://`, which is also the prefix of its condition keys.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Provider {
@@ -22,7 +27,7 @@ pub struct Provider {
     /// Set if people sign in through it.
     pub sign_in: Option<SignIn>,
     /// Whoever created it was no administrator, so its URLs pass the guard.
-    #[serde(default = "crate::outbound::guards_unknown_author")]
+    #[serde(default = "guards_unknown_author")]
     pub is_guarded: bool,
 }
 
