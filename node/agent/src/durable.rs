@@ -37,8 +37,15 @@ fn directory_of(path: &Path) -> io::Result<&Path> {
         .ok_or_else(|| io::Error::other("a file needs a directory"))
 }
 
-/// `remove_dir_all` that is content when there is nothing.
+/// `remove_dir_all` that is content when there is nothing. It tries again if files appear meanwhile, as when the removal ends a process that writes there.
 pub(crate) fn remove_dir(path: &Path) -> io::Result<()> {
+    const RETRIES: usize = 10;
+    for _ in 0..RETRIES {
+        match fs::remove_dir_all(path) {
+            Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {}
+            other => return absent_is_fine(other),
+        }
+    }
     absent_is_fine(fs::remove_dir_all(path))
 }
 
