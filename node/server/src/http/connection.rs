@@ -194,7 +194,7 @@ async fn handshake(stream: TcpStream, service: &Service) -> io::Result<Stream> {
         stream.peek(&mut first).await?;
         if first == [TLS_HANDSHAKE] {
             return Ok(Either::Left(Box::new(
-                security.api.acceptor().accept(stream).await?,
+                Box::pin(security.api.accept(stream)).await?,
             )));
         }
     }

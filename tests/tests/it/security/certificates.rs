@@ -190,6 +190,19 @@ async fn the_operators_certificate_is_reloaded_and_a_profile_names_its_ca() {
         command.output().unwrap().status.success()
     };
     assert!(is_trusted("first"));
+    for (offered, chosen) in [("X25519:P-384", "X25519"), ("P-384", "secp384r1")] {
+        let address = variable("AWS_ENDPOINT_URL_ECS").trim_start_matches("https://");
+        let shown = run(
+            "sh",
+            &[
+                "-c",
+                "openssl s_client -groups $0 $1 </dev/null | grep 'Temp Key'",
+                offered,
+                address,
+            ],
+        );
+        assert!(shown.contains(chosen), "{shown}");
+    }
     fs::write(path("api.key"), "half written").unwrap();
     eventually("the node warns", TASK_LIMIT, || async {
         site.log("n1").contains("stays in use").then_some(())
