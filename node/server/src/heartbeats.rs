@@ -25,6 +25,11 @@ pub(crate) fn interval(state: &State) -> Duration {
         .map_or(SHORTEST, |(_, seconds)| Duration::from_secs(*seconds))
 }
 
+/// A session keeps its interval when the fleet shrinks, so a long one has to be safe without [`allow_for_interval`].
+pub(crate) fn longest(lost_after_ms: u64) -> Duration {
+    Duration::from_millis(lost_after_ms / 10).max(USUAL_LONGEST)
+}
+
 /// How long both ends of a session wait for a heartbeat.
 pub(crate) fn silence(interval: Duration) -> Duration {
     interval + 2 * interval.min(USUAL_LONGEST)

@@ -65,12 +65,12 @@ impl NodeServices {
     ) -> Self {
         let (leader_stop, leader) = (CancellationToken::new(), TaskTracker::new());
         let node = consensus.status().node;
-        let dispatch = Dispatch::with_network(
+        let dispatch = Dispatch::with_policy(
             consensus.clone(),
             arn_scope.clone(),
             Arc::clone(&keychain),
             node,
-            policy.network,
+            &policy,
         );
         let planner = Planner::start(consensus.clone(), leader_stop.clone(), &leader);
         let gateway = Gateway::new(consensus.clone(), planner, arn_scope, policy, keychain);

@@ -28,6 +28,7 @@ use std::sync::Arc;
 use conversation::Conversation;
 use quorate_api::keychain::Keychain;
 use quorate_core::ArnScope;
+use quorate_core::Policy;
 use quorate_core::ids::{NodeId, TaskId};
 use quorate_core::network::NetworkSettings;
 use quorate_proto::agent::agent_gateway_server::{AgentGateway, AgentGatewayServer};
@@ -69,6 +70,7 @@ struct Dispatcher {
     node: NodeId,
     roster: Roster,
     network: NetworkSettings,
+    lost_after_ms: u64,
     endpoints: endpoints::Feed,
     streams: Arc<Semaphore>,
     /// Where conversations run: not where they are served from, which is where Raft runs.
@@ -87,21 +89,15 @@ impl Dispatch {
         keychain: Arc<Keychain>,
         node: NodeId,
     ) -> Self {
-        Self::with_network(
-            consensus,
-            arn_scope,
-            keychain,
-            node,
-            NetworkSettings::default(),
-        )
+        Self::with_policy(consensus, arn_scope, keychain, node, &Policy::default())
     }
 
-    pub(crate) fn with_network(
+    pub(crate) fn with_policy(
         consensus: Consensus,
         arn_scope: ArnScope,
         keychain: Arc<Keychain>,
         node: NodeId,
-        network: NetworkSettings,
+        policy: &Policy,
     ) -> Self {
         let dispatcher = Arc::new(Dispatcher {
             consensus,
@@ -109,7 +105,8 @@ impl Dispatch {
             keychain,
             node,
             roster: Roster::default(),
-            network,
+            network: policy.network,
+            lost_after_ms: policy.lost_after_ms,
             endpoints: endpoints::Feed::default(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             runtime: Handle::current(),
