@@ -5,6 +5,7 @@ use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::{Input, check_length};
 use quorate_core::command::{VolumeAction, VolumeChange};
 use quorate_core::ids::{ClusterName, InstanceId};
+use quorate_core::network::ADDRESS_ATTRIBUTE;
 use quorate_core::state::{Cluster, CopyStatus, Instance, VolumeCopy};
 use quorate_core::{Command, Millis, Reply, StateVersion, version};
 use quorate_responses::admin;
@@ -74,6 +75,24 @@ fn location(
     }
 }
 
+/// Agents on one machine, as under `dev`, see each other's Docker volumes. Returns the other instance whose current copy this one is.
+fn holder_on_same_machine<'a>(
+    cx: &Context<'a>,
+    instance: &Instance,
+    copy: &VolumeCopy,
+) -> Option<&'a Instance> {
+    let holder = cx.state.volume_holder(&instance.cluster, &copy.name)?;
+    let is_same_machine = holder.hostname == instance.hostname
+        && holder.attribute(ADDRESS_ATTRIBUTE)? == instance.attribute(ADDRESS_ATTRIBUTE)?;
+    let is_same_copy = holder.sticky_volumes.get(&copy.name)?.generation == copy.generation
+        && holder
+            .volume_copies
+            .iter()
+            .filter(|it| it.is(&copy.name, copy.generation) && !it.runtime_name.is_empty())
+            .all(|it| it.runtime_name == copy.runtime_name);
+    (holder.id != instance.id && is_same_machine && is_same_copy).then_some(holder)
+}
+
 /// The current copies, whether or not the agent has reported them, and the others that are on the disk.
 fn copies_on(cx: &Context<'_>, instance: &Instance) -> Vec<admin::VolumeCopy> {
     let row = |name: &str, generation, status: &str, copy: Option<&VolumeCopy>| admin::VolumeCopy {
@@ -117,6 +136,7 @@ fn copies_on(cx: &Context<'_>, instance: &Instance) -> Vec<admin::VolumeCopy> {
             .sticky_volumes
             .get(&copy.name)
             .is_some_and(|it| it.generation == copy.generation)
+            || holder_on_same_machine(cx, instance, copy).is_some_and(|it| it.connected)
     };
     let others = recorded().filter(|copy| !is_current(copy)).map(|copy| {
         let status = if copy.status == CopyStatus::Deleting {
@@ -195,6 +215,24 @@ pub(crate) fn delete_copy(cx: &Context<'_>, input: Input) -> Result<Intent, Exce
         return Err(Exception::invalid_parameter(format!(
             "The agent of container instance {instance} cannot delete volumes. Upgrade it first."
         )));
+    }
+    let holder = cx.state.instance(&instance).and_then(|one| {
+        holder_on_same_machine(
+            cx,
+            one,
+            one.volume_copies
+                .iter()
+                .find(|it| it.is(&request.name, generation))?,
+        )
+    });
+    if let Some(holder) = holder {
+        return Err(Exception::new(
+            Kind::ResourceInUse,
+            format!(
+                "That is the current copy of container instance {}, which is on the same machine.",
+                holder.id
+            ),
+        ));
     }
     Ok(change(
         &cluster.name,
