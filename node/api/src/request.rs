@@ -70,6 +70,15 @@ pub(crate) fn refuse_unread<Q: DeserializeOwned>(
 ) -> Result<(), Exception> {
     let mut fields = None;
     let _ = Q::deserialize(FieldNames(&mut fields));
+    refuse_all_but(input, fields, &is_handled)
+}
+
+/// Not generic, because there are hundreds of request types.
+fn refuse_all_but(
+    input: &Map<String, Value>,
+    fields: Option<&[&str]>,
+    is_handled: &dyn Fn(&str) -> bool,
+) -> Result<(), Exception> {
     let is_set = |value: &Value| {
         *value != false && *value != "" && value.as_array().is_none_or(|items| !items.is_empty())
     };
