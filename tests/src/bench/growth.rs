@@ -203,5 +203,6 @@ pub async fn growth(options: &Options) -> Result<bool> {
             figures.extend(compare(options, kind, usual.parse()?, &lines[1..]).await?);
         }
     }
+    anyhow::ensure!(!figures.is_empty(), "--only names no kind of growth.txt");
     Ok(conclude("growth", &figures, options))
 }

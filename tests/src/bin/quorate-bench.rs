@@ -63,7 +63,13 @@ enum Benchmark {
     /// A backup of 2 GB beside restic, its pause, and the outage of a move
     Volumes(How),
     /// Calls, idle CPU and memory with ten times as many rows of each kind
-    Growth(How),
+    Growth {
+        #[command(flatten)]
+        how: How,
+        /// The only kind of row to measure
+        #[arg(long, value_name = "KIND")]
+        only: Option<String>,
+    },
     /// CPU and memory on one machine, beside Swarm and Nomad
     Footprint(How),
     /// The time of one decision over 20 policies
@@ -114,7 +120,7 @@ async fn main() -> ExitCode {
         | Benchmark::Logs(how)
         | Benchmark::Registry(how)
         | Benchmark::Volumes(how)
-        | Benchmark::Growth(how)
+        | Benchmark::Growth { how, .. }
         | Benchmark::Footprint(how)
         | Benchmark::Console(how)
         | Benchmark::Schedules(how)
@@ -143,7 +149,13 @@ async fn main() -> ExitCode {
         Benchmark::Schedules(how) => {
             quorate_tests::bench::schedules::schedules(&how.options()).await
         }
-        Benchmark::Growth(how) => quorate_tests::bench::growth::growth(&how.options()).await,
+        Benchmark::Growth { how, only } => {
+            quorate_tests::bench::growth::growth(&Options {
+                only,
+                ..how.options()
+            })
+            .await
+        }
         Benchmark::Footprint(how) => containers::footprint(&how.options()).await,
         Benchmark::Volumes(how) => quorate_tests::bench::volumes::volumes(&how.options()).await,
         Benchmark::Registry(how) => quorate_tests::bench::registry::registry(&how.options()).await,

@@ -108,7 +108,7 @@ impl Application {
             "Dimensions": [{"Name": "ClusterName", "Value": CLUSTER}, {"Name": "ServiceName", "Value": NAME}],
         });
         let found = self
-            .call("cloudwatch", "GetMetricStatistics", input)
+            .call("monitoring", "GetMetricStatistics", input)
             .await?;
         ensure!(
             found["Datapoints"][0]["Maximum"].as_f64() > Some(0.0),
