@@ -16,8 +16,8 @@ pub const IMAGE_SOURCE: &str = "image";
 pub(super) const OWNER: &str = "x-owner";
 pub(super) const IS_OF_IMAGE: &str = "x-image";
 
-/// Where the official image of a database keeps its data. This machine may not have the image to look at.
-fn database_directory(service: &Value) -> Option<&str> {
+/// The volumes of a database's official image, and where it keeps its data. This machine may not have the image to look at.
+fn database_directories(service: &Value) -> Option<Vec<&str>> {
     let image = service["image"]
         .as_str()?
         .split('@')
@@ -31,26 +31,23 @@ fn database_directory(service: &Value) -> Option<&str> {
         .and_then(|it| it.parse::<u32>().ok())
         .is_some_and(|major| major < 18);
     Some(match name {
-        "postgres" | "postgis/postgis"
-            if let Some(own) = service["environment"]["PGDATA"].as_str() =>
-        {
-            return Some(own).filter(|it| {
+        "postgres" | "postgis/postgis" => {
+            let declared = if is_before_18 {
+                "/var/lib/postgresql/data"
+            } else {
+                "/var/lib/postgresql"
+            };
+            let own = service["environment"]["PGDATA"].as_str().filter(|it| {
                 !targets(service)
                     .iter()
                     .any(|above| Path::new(it).starts_with(above))
             });
+            own.into_iter().chain([declared]).collect()
         }
-        "postgres" | "postgis/postgis" => {
-            if is_before_18 {
-                "/var/lib/postgresql/data"
-            } else {
-                "/var/lib/postgresql"
-            }
-        }
-        "mysql" | "mariadb" => "/var/lib/mysql",
-        "mongo" => "/data/db",
-        "couchdb" => "/opt/couchdb/data",
-        "cassandra" => "/var/lib/cassandra",
+        "mysql" | "mariadb" => vec!["/var/lib/mysql"],
+        "mongo" => vec!["/data/db", "/data/configdb"],
+        "couchdb" => vec!["/opt/couchdb/data"],
+        "cassandra" => vec!["/var/lib/cassandra"],
         _ => return None,
     })
 }
@@ -73,7 +70,9 @@ pub(super) fn add_volumes(
 ) -> Result<()> {
     for (name, Item { value: service, .. }) in services.iter_mut() {
         let taken = targets(service);
-        let of_database = database_directory(service)
+        let of_database = database_directories(service)
+            .into_iter()
+            .flatten()
             .filter(|path| !taken.iter().any(|it| Path::new(it).starts_with(path)));
         let declared = of_images
             .get(&name.replace('.', "-"))

@@ -108,6 +108,8 @@ pub mod ecs {
         pub health_check: Option<HealthCheck>,
         #[serde(rename = "mountPoints")]
         pub mount_points: Vec<MountPoint>,
+        #[serde(rename = "dockerLabels")]
+        pub docker_labels: std::collections::BTreeMap<String, String>,
     }
 
     #[derive(Clone, Default, serde::Deserialize)]

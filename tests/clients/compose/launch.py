@@ -3,7 +3,8 @@
 import threading
 import time
 
-from common import IMAGE, QUORATE, get, run, write
+import boto3
+from common import IMAGE, QUORATE, get, run, until, write
 
 
 def launch(*words, code=0):
@@ -42,7 +43,18 @@ write("store/Dockerfile", f"FROM {IMAGE}\nVOLUME /data/\nSTOPSIGNAL SIGKILL\nCMD
 run("docker", "build", "--tag=quorate-test/store", "store")
 write("compose.yaml", "name: unread\nservices: {store: {image: quorate-test/store}}")
 without_engine = ["env", "DOCKER_HOST=unix:///missing", QUORATE]
-for words in [["up"], ["launch", "quorate-test/store"]]:
+for words in [["up"], ["launch", "quorate-test/store", "--name=two", "--count=2"], ["launch", "quorate-test/store"]]:
     assert "the image keeps data in /data" in run(*without_engine, *words, code=1)
 run(*without_engine, "launch", "quorate-test/store", "--volume=/data")
 run(QUORATE, "up")
+
+
+def deletion(instance):
+    words = [QUORATE, "volume", "delete", "busybox_data", "--instance", instance]
+    return run(*words, code=1)
+
+
+# Both agents see the volume in their one engine.
+instances = boto3.client("ecs").list_container_instances()["containerInstanceArns"]
+until(lambda: any("on the same machine" in deletion(it) for it in instances), True)
+assert "OLD" not in run(QUORATE, "volume", "ls")

@@ -54,3 +54,8 @@ async fn slow_files_networks_and_ports() {
 async fn slow_launch_serves_through_changes_and_mistakes() {
     run("compose/launch.py", &[]).await;
 }
+
+#[tokio::test]
+async fn slow_an_older_project_is_not_updated_at_a_risk() {
+    run("compose/older.py", &[]).await;
+}

@@ -139,17 +139,15 @@ pub(crate) async fn up(args: &UpArgs, client_args: &ClientArgs) -> Result<(), Fa
     )
     .await?;
     applier.validate().await?;
-    let volumes = Box::pin(applier.ensure_images(args.build, args.project.dry_run)).await?;
+    let (volumes, image_risks) =
+        Box::pin(applier.ensure_images(args.build, args.project.dry_run)).await?;
     let mut project = sources.project(&args.profiles, &volumes).map_err(invalid)?;
     applier.note_volumes(&mut project).await?;
     project
         .notes
         .risks
         .extend(applier.replacement_risk().await?);
-    project
-        .notes
-        .risks
-        .extend(applier.unread_image_risks().await?);
+    project.notes.risks.extend(image_risks);
     args.check(&project.notes)?;
     if client_args.output == Format::Table {
         if !project.notes.risks.is_empty() {

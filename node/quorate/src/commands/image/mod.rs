@@ -178,7 +178,7 @@ pub(super) async fn inspect(
 pub(super) async fn inspect_or_pull(
     client: &Client,
     image: &str,
-) -> Result<quorate_agent::ImageFacts, Failure> {
+) -> Result<Option<quorate_agent::ImageFacts>, Failure> {
     let mut facts = inspect(client, image).await?;
     if facts.is_none() && !is_in_registry(client, image).await? {
         push::progress(&format!("pulling {image:?} to read what it declares"), true);
@@ -192,7 +192,7 @@ pub(super) async fn inspect_or_pull(
             "this machine cannot read {image}, so name its port and its volumes yourself"
         ));
     }
-    Ok(facts.unwrap_or_default())
+    Ok(facts)
 }
 
 async fn list(client: &Client, only: Option<String>, output: Format) -> Result<(), Failure> {

@@ -92,7 +92,9 @@ impl LaunchArgs {
                 None => build::run(client, &sources, &repository).await?,
             };
         }
-        let mut facts = image::inspect_or_pull(client, &image).await?;
+        let mut facts = image::inspect_or_pull(client, &image)
+            .await?
+            .unwrap_or_default();
         if facts.local_id.take_if(|_| !is_dev).is_some() {
             image = format!(
                 "{}@{}",
@@ -219,9 +221,7 @@ impl LaunchArgs {
         ));
         let sticky =
             json!({"scope": "shared", "autoprovision": true, "labels": {"quorate.sticky": "true"}});
-        let mut labels = BTreeMap::from_iter(
-            (self.count == 1).then(|| (REQUIRE_MOUNTS_LABEL, "true".to_owned())),
-        );
+        let mut labels = BTreeMap::from([(REQUIRE_MOUNTS_LABEL, "true".to_owned())]);
         labels.extend(facts.local_id.map(|id| (image::LOCAL_ID_LABEL, id)));
         let container = json!({
             "name": "Main", "image": image, "command": self.command, "portMappings": [{"name": "main", "containerPort": port}], "secrets": secrets,

@@ -155,22 +155,18 @@ async fn update(
 
 pub(crate) async fn run(args: &LaunchArgs, client_args: &ClientArgs) -> Result<(), Failure> {
     let (name, client) = (args.service_name()?, client_args.access.client()?);
+    let mut before = service(&client, &args.cluster, &name).await?;
     for second in 0..args.timeout {
-        if service(&client, &args.cluster, &name)
-            .await?
-            .is_none_or(|it| it.status == "ACTIVE")
-        {
+        if before.as_ref().is_none_or(|it| it.status == "ACTIVE") {
             break;
         }
         if second == 0 {
             say("waiting until the deleted service of this name has stopped");
         }
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        before = service(&client, &args.cluster, &name).await?;
     }
-    let (before, is_dev) = (
-        service(&client, &args.cluster, &name).await?,
-        defaults::is_dev(&client),
-    );
+    let is_dev = defaults::is_dev(&client);
     let running: ecs::DescribeTaskDefinitionResponse = match &before {
         Some(it) if it.resource_management_type != "ECS" => {
             return Err(Failure::new(

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_compose::IMAGE_SOURCE;
+use quorate_resources::extensions::REQUIRE_MOUNTS_LABEL;
 use quorate_responses::ecs;
 use serde_json::{Value, json};
 
@@ -16,20 +17,31 @@ const BUILDS_KEPT: usize = 3;
 
 pub(super) struct Image {
     name: String,
-    facts: quorate_agent::ImageFacts,
+    /// Absent if this machine cannot read it.
+    facts: Option<quorate_agent::ImageFacts>,
+}
+
+/// Whether the definition was written without regard to its images' volumes.
+fn is_unchecked(definition: &ecs::TaskDefinition) -> bool {
+    let containers = &definition.container_definitions;
+    !containers.is_empty()
+        && containers
+            .iter()
+            .all(|it| !it.docker_labels.contains_key(REQUIRE_MOUNTS_LABEL))
 }
 
 impl Applier<'_> {
-    /// Returns the paths that they declare as volumes, by container. This machine may lack an image that another had, so none is forgotten.
+    /// Returns the paths that they declare as volumes, by container, and risks. This machine may lack an image that another had, so none is forgotten.
     pub(in super::super) async fn ensure_images(
         &mut self,
         rebuilds: bool,
         is_dry_run: bool,
-    ) -> Result<BTreeMap<String, BTreeSet<String>>> {
+    ) -> Result<(BTreeMap<String, BTreeSet<String>>, Vec<String>)> {
+        let mut risks = Vec::new();
         let mut volumes = BTreeMap::<_, BTreeSet<_>>::new();
         for service in &self.project.services {
             let before = self.newest(&service.family).await?.task_definition;
-            let is_unchecked = self.is_unchecked(service, &before).await?;
+            let is_unchecked = service.is_single() && is_unchecked(&before);
             for container in service
                 .definition
                 .clone()
@@ -55,18 +67,28 @@ impl Applier<'_> {
                             facts: if pulls {
                                 image::inspect_or_pull(self.client, &name).await?
                             } else {
-                                image::inspect(self.client, &name)
-                                    .await?
-                                    .unwrap_or_default()
+                                image::inspect(self.client, &name).await?
                             },
                             name,
                         },
                     );
                 }
+                let Image { name, facts } = &self.images[&container.image];
+                // The instance would refuse the new task only after the old one has stopped.
+                if is_unchecked
+                    && facts.is_none()
+                    && !self.project.builds.contains_key(&container.image)
+                {
+                    let why = "the service is down until its rollback if the image has a VOLUME that the file lacks";
+                    risks.push(format!(
+                        "services.{}: this machine cannot read {name}, and {why}",
+                        service.name
+                    ));
+                }
                 volumes
                     .entry(container.name)
                     .or_default()
-                    .extend(self.images[&container.image].facts.volumes.clone());
+                    .extend(facts.iter().flat_map(|it| it.volumes.clone()));
             }
             for ((container, path), (_, source)) in mounts(&before) {
                 volumes
@@ -75,50 +97,7 @@ impl Applier<'_> {
                     .extend((source == IMAGE_SOURCE).then_some(path));
             }
         }
-        Ok(volumes)
-    }
-
-    /// Whether its last definition was written without regard to the image's volumes.
-    async fn is_unchecked(
-        &self,
-        service: &quorate_compose::Service,
-        before: &ecs::TaskDefinition,
-    ) -> Result<bool> {
-        if !service.is_single() || before.container_definitions.is_empty() {
-            return Ok(false);
-        }
-        let whole = self
-            .call(
-                "ecs:DescribeTaskDefinition",
-                json!({"taskDefinition": service.family}),
-            )
-            .await?;
-        Ok(!whole
-            .to_string()
-            .contains(quorate_resources::extensions::REQUIRE_MOUNTS_LABEL))
-    }
-
-    /// The instance would refuse the new task only after the old one has stopped.
-    pub(in super::super) async fn unread_image_risks(&self) -> Result<Vec<String>> {
-        let mut risks = Vec::new();
-        for service in &self.project.services {
-            let before = self.newest(&service.family).await?.task_definition;
-            if !self.is_unchecked(service, &before).await? {
-                continue;
-            }
-            for container in &before.container_definitions {
-                if let Some(Image { name, .. }) = self.images.get(&container.image)
-                    && image::inspect(self.client, name).await?.is_none()
-                {
-                    let why = "the service is down until its rollback if the image has a VOLUME that the file lacks";
-                    risks.push(format!(
-                        "services.{}: this machine cannot read {name}, and {why}",
-                        service.name
-                    ));
-                }
-            }
-        }
-        Ok(risks)
+        Ok((volumes, risks))
     }
 
     async fn built(
@@ -151,7 +130,7 @@ impl Applier<'_> {
             return;
         };
         container["image"] = image.name.as_str().into();
-        if let Some(id) = &image.facts.local_id {
+        if let Some(id) = image.facts.as_ref().and_then(|it| it.local_id.as_ref()) {
             container["dockerLabels"][image::LOCAL_ID_LABEL] = id.as_str().into();
         }
     }
