@@ -36,9 +36,16 @@ pub(crate) fn is_short_of_copies(state: &State, blob: &Blob) -> bool {
 
 /// A missing blob does not count, so that the push which repairs it has room.
 pub(crate) fn used_bytes(state: &State) -> u64 {
-    all(state)
-        .filter(|blob| is_available(state, blob))
-        .map(|blob| blob.size)
+    state
+        .table()
+        .blob_bytes()
+        .filter(|(place, _)| {
+            place.is_in_bucket
+                || state
+                    .present_nodes()
+                    .any(|it| place.holders.contains(&it.node))
+        })
+        .map(|(_, bytes)| bytes)
         .sum()
 }
 

@@ -1,5 +1,6 @@
 """`quorate launch`: a directory, changes under load, mistakes, and an image with a volume."""
 
+import subprocess
 import threading
 import time
 
@@ -51,7 +52,9 @@ run(QUORATE, "up")
 
 def deletion(instance):
     words = [QUORATE, "volume", "delete", "busybox_data", "--instance", instance]
-    return run(*words, code=1)
+    done = subprocess.run(words, capture_output=True, text=True, check=False)
+    assert done.returncode != 0
+    return done.stderr
 
 
 # Both agents see the volume in their one engine.

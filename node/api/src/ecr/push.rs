@@ -99,7 +99,11 @@ impl Push {
         let (mut references, bytes) = self.content(cx)?;
         references.extend([repository.key.clone(), rows::key::<Layer>(name, digest)]);
         let known = rows::get::<Image>(cx.state, name, digest);
-        if known.is_none() && rows::image_count(cx.state, name) >= IMAGES_MAX {
+        // Each image has a blob, and their number is known without counting.
+        if known.is_none()
+            && cx.state.table().count(Blob::KIND) >= IMAGES_MAX
+            && rows::image_count(cx.state, name) >= IMAGES_MAX
+        {
             return Err(Exception::new(
                 Kind::LimitExceeded,
                 format!("A repository can have at most {IMAGES_MAX} images."),

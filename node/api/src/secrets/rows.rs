@@ -48,7 +48,7 @@ pub(crate) struct StoredValue {
 }
 
 impl Resource for Secret {
-    const KIND: &'static str = "secretsmanager:secret";
+    const KIND: &'static str = quorate_core::table::SECRET;
 }
 
 impl Record<Secret> {

@@ -2,6 +2,8 @@
 //!
 //! It holds records that people create and read, such as secrets and parameters. State that the scheduler acts on has typed tables instead.
 
+mod content;
+
 use std::fmt;
 use std::sync::Arc;
 
@@ -10,6 +12,7 @@ use quorate_resources::Resource;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+pub use self::content::{BlobPlace, SECRET};
 use crate::documents::{Document, Tags};
 use crate::time::Millis;
 
@@ -82,19 +85,7 @@ pub struct Row {
     pub value: RowValue,
 }
 
-const SECRET: &str = "secretsmanager:secret";
-
 impl Row {
-    fn place_among_secrets(&self) -> Option<(Millis, String)> {
-        #[derive(Deserialize)]
-        struct Dated {
-            created_at: Millis,
-        }
-        let dated: Dated =
-            (self.key.kind == SECRET && self.key.part.is_empty()).then(|| self.read())??;
-        Some((dated.created_at, self.key.id.clone()))
-    }
-
     /// Its body; `None` if that is not of this type.
     #[must_use]
     pub fn read<T: DeserializeOwned>(&self) -> Option<T> {
@@ -141,8 +132,7 @@ pub struct Table {
     referrers: OrdSet<(RowKey, RowKey)>,
     expiries: OrdSet<(Millis, RowKey)>,
     deadlines: OrdSet<(Millis, RowKey)>,
-    /// ListSecrets goes by creation time.
-    secrets: OrdSet<(Millis, String)>,
+    by_content: content::Indexes,
     /// The number of resources of each kind that has any.
     counts: OrdMap<String, usize>,
 }
@@ -236,17 +226,6 @@ impl Table {
             .filter_map(|(_, from)| self.get(from))
     }
 
-    /// The secrets that were created from `from` until before `until`, the oldest first.
-    pub fn secrets_created(
-        &self,
-        from: Millis,
-        until: Millis,
-    ) -> impl DoubleEndedIterator<Item = &Row> {
-        self.secrets
-            .range((from, String::new())..(until, String::new()))
-            .filter_map(|(_, id)| self.get(&RowKey::new(SECRET, id)))
-    }
-
     /// The rows that are due from `from` to `until`, the earliest first.
     pub fn due(&self, from: Millis, until: Millis) -> impl Iterator<Item = &Row> {
         self.deadlines
@@ -319,7 +298,7 @@ impl Table {
         if row.key.part.is_empty() {
             *self.counts.entry(row.key.kind.clone()).or_insert(0) += 1;
         }
-        self.secrets.extend(row.place_among_secrets());
+        self.by_content.add(&row);
         self.rows.insert(row.key.clone(), Arc::new(row));
     }
 
@@ -357,9 +336,7 @@ impl Table {
         if let Some(at) = row.value.due_at {
             self.deadlines.remove(&(at, key.clone()));
         }
-        if let Some(place) = row.place_among_secrets() {
-            self.secrets.remove(&place);
-        }
+        self.by_content.remove(&row);
         if key.part.is_empty() {
             match self.count(&key.kind) {
                 1 => self.counts.remove(&key.kind),
