@@ -6,6 +6,8 @@ use quorate_core::state::{Instance, InstanceStatus, VolumeBlock};
 
 use super::{Condition, Item, Kind, span};
 use crate::context::Context;
+use crate::fleet::roll::{Phase, Roll, Status};
+use crate::records::Record;
 use crate::security::INGRESS_REFUSED;
 
 pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
@@ -30,7 +32,12 @@ pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
         .state
         .instances()
         .flat_map(|holder| newer_copies(cx, holder));
-    silence.into_iter().chain(each).chain(newer).collect()
+    silence
+        .into_iter()
+        .chain(each)
+        .chain(newer)
+        .chain(failed_rolls(cx))
+        .collect()
 }
 
 /// Listed also while a task runs with the older copy.
@@ -104,4 +111,28 @@ fn lost(cx: &Context<'_>, instance: &Instance) -> String {
         " Tasks that may still run there: {}. If the machine is gone: {step}",
         lost.len()
     )
+}
+
+/// Until the roll is resumed, or the instance is activated.
+fn failed_rolls(cx: &Context<'_>) -> Vec<Item> {
+    let mut items = Vec::new();
+    for roll in Record::<Roll>::list(cx.state, "")
+        .map(|it| it.data)
+        .filter(|it| it.status == Status::Failed)
+    {
+        let drained = roll
+            .members
+            .iter()
+            .filter(|it| it.phase == Phase::Failed)
+            .filter_map(|it| cx.state.instance(&it.instance))
+            .filter(|it| it.status == InstanceStatus::Draining);
+        items.extend(drained.map(|it| {
+            let condition = Condition::problem(
+                "Roll failed",
+                "It stays drained. For the cause: quorate instance roll --status",
+            );
+            Item::new(Kind::Instance, it.id.to_string(), condition).in_cluster(&it.cluster)
+        }));
+    }
+    items
 }

@@ -208,7 +208,14 @@ fn a_roll_goes_zone_by_zone_and_keeps_the_service_healthy() {
     api.end_hook(1, "it exited with 1");
     api.end_hook(3, "");
     assert_eq!(api.roll(0), "FAILED 1:FAILED");
+    let is_listed = |api: &mut TestApi| {
+        api.own_ok("DescribeAttention", json!({}))
+            .to_string()
+            .contains("Roll failed")
+    };
+    assert!(is_listed(&mut api));
     api.own_ok("ResumeInstanceRoll", json!({}));
+    assert!(!is_listed(&mut api));
     assert_eq!(api.roll(0), "IN_PROGRESS 1:RUNNING_HOOK 4:RUNNING_HOOK");
     [1, 4]
         .into_iter()
