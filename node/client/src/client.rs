@@ -331,6 +331,8 @@ impl Client {
                     }
                     return Ok(answer);
                 }
+                // A node that is down must not hide another's certificate error.
+                Ok(Err(SendError::Connect(cause))) if last_cause.is_some() && is_down(&*cause) => {}
                 Ok(Err(SendError::Connect(cause))) => last_cause = Some(cause),
                 // Whether a read was carried out is all the same: the next endpoint is asked.
                 Ok(Err(SendError::Broken(cause))) if message.is_read => {
@@ -517,4 +519,11 @@ pub(crate) fn request_id(headers: &HeaderMap) -> String {
 /// The place in the log of the state that an answer shows, where it says so.
 fn index(headers: &HeaderMap) -> Option<u64> {
     headers.get("x-quorate-index")?.to_str().ok()?.parse().ok()
+}
+
+fn is_down(error: &(dyn StdError + 'static)) -> bool {
+    use std::io::ErrorKind::{ConnectionRefused, HostUnreachable, TimedOut};
+    std::iter::successors(Some(error), |&it| it.source())
+        .filter_map(|it| it.downcast_ref::<std::io::Error>())
+        .any(|it| matches!(it.kind(), ConnectionRefused | HostUnreachable | TimedOut))
 }

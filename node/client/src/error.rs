@@ -27,7 +27,7 @@ pub enum ClientError {
     Unreachable {
         /// The endpoints that were tried, in order.
         tried: String,
-        /// Why the last of them failed.
+        /// Why the last of them failed, passing over those that are only down.
         source: Box<dyn StdError + Send + Sync>,
     },
     /// The time of the call was over before an answer came; whether it was carried out is unknown.

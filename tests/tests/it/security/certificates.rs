@@ -215,6 +215,17 @@ async fn the_operators_certificate_is_reloaded_and_a_profile_names_its_ca() {
     })
     .await;
     assert!(!is_trusted("first"));
+    let endpoints = format!("{},https://127.0.0.1:1", variable("AWS_ENDPOINT_URL_ECS"));
+    let refused = site
+        .operator
+        .command(&["cluster", "ls", "--endpoint-url", &endpoints])
+        .env("AWS_CA_BUNDLE", path("first.pem"))
+        .output()
+        .unwrap();
+    assert!(
+        String::from_utf8_lossy(&refused.stderr).contains("UnknownIssuer"),
+        "{refused:?}"
+    );
 }
 
 #[tokio::test]
