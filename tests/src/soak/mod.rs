@@ -70,7 +70,7 @@ pub async fn soak(options: &Options) -> Result<bool> {
     let serving = cluster.serving(SERVING_LIMIT).await;
     serving.context("quorate does not serve")?;
     let fleet = Fleet::join(&cluster, INSTANCES)?;
-    let names = cluster.names();
+    let names = Vec::from_iter(cluster.living_nodes().map(|(it, _)| it.name.clone()));
     let client = |at: usize| cluster.client(&[&names[at % names.len()]], load::CALL_LIMIT);
     let clients = (0..CONNECTIONS)
         .map(client)
