@@ -216,24 +216,6 @@ pub(crate) fn delete_copy(cx: &Context<'_>, input: Input) -> Result<Intent, Exce
             "The agent of container instance {instance} cannot delete volumes. Upgrade it first."
         )));
     }
-    let holder = cx.state.instance(&instance).and_then(|one| {
-        holder_on_same_machine(
-            cx,
-            one,
-            one.volume_copies
-                .iter()
-                .find(|it| it.is(&request.name, generation))?,
-        )
-    });
-    if let Some(holder) = holder {
-        return Err(Exception::new(
-            Kind::ResourceInUse,
-            format!(
-                "That is the current copy of container instance {}, which is on the same machine.",
-                holder.id
-            ),
-        ));
-    }
     Ok(change(
         &cluster.name,
         request.name,
