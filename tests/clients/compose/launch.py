@@ -20,6 +20,8 @@ def load():
 write("site/Dockerfile", f'FROM {IMAGE}\nEXPOSE 9000\nSTOPSIGNAL SIGKILL\nCMD echo $WORD | tee /ok >/index.html; exec httpd -f -p $PORT -h /')
 host = launch("./site", "-e", "WORD=one").removeprefix("http://")
 assert run(QUORATE, "exec", "site", "--", "sh", "-c", f"echo -e 'GET / HTTP/1.0\\r\\nHost: {host}\\r\\n\\r' >/get; (cat /get; sleep 2) | nc {host} 80").endswith("one")
+assert "--network-of" in run(QUORATE, "task", "run", "default-site", code=1)
+assert run(QUORATE, "task", "run", "default-site", "--network-of=site", "--attach", "--", "echo", "migrated") == "migrated"
 assert '"deploys": false' in launch("./site", "-e", "WORD=one", "-o", "json")
 answers, ended = set(), threading.Event()
 threading.Thread(target=load, daemon=True).start()
@@ -59,5 +61,5 @@ def deletion(instance):
 
 # Both agents see the volume in their one engine.
 instances = boto3.client("ecs").list_container_instances()["containerInstanceArns"]
-until(lambda: any("on the same machine" in deletion(it) for it in instances), True)
+until(lambda: all("current copy" in deletion(it) for it in instances), True)
 assert "OLD" not in run(QUORATE, "volume", "ls")

@@ -321,6 +321,7 @@ fn instances_table(answer: &Instances) -> String {
             instance.pending_tasks_count,
             attribute("quorate.address"),
             attribute("quorate.hostname"),
+            instance.version_info.agent_version,
         ]
     };
     let heads = [
@@ -333,6 +334,7 @@ fn instances_table(answer: &Instances) -> String {
         "PENDING",
         "ADDRESS",
         "HOST",
+        "VERSION",
     ];
     table(&heads, answer.container_instances.iter().map(row))
 }
@@ -360,14 +362,14 @@ mod tests {
         let resource = |name: &str, value: u64| json!({"name": name, "type": "INTEGER", "integerValue": value});
         let answer = json!({"containerInstances": [{
             "containerInstanceArn": "arn:aws:ecs:us-east-1:000000000000:container-instance/default/mi-0123456789abcdef0",
-            "status": "ACTIVE", "agentConnected": false, "runningTasksCount": 2, "pendingTasksCount": 0,
+            "status": "ACTIVE", "agentConnected": false, "runningTasksCount": 2, "pendingTasksCount": 0, "versionInfo": {"agentVersion": "0.2.0"},
             "attributes": [{"name": "quorate.address", "value": "10.0.0.4"}, {"name": "quorate.hostname", "value": "web-1"}],
             "remainingResources": [resource("CPU", 1536), resource("MEMORY", 900)],
             "registeredResources": [resource("CPU", 2048), resource("MEMORY", 1000)],
         }], "failures": []});
         let expected = "\
-INSTANCE              STATUS  CONNECTED  CPU FREE   MEMORY FREE  RUNNING  PENDING  ADDRESS   HOST
-mi-0123456789abcdef0  ACTIVE  no         1536/2048  900/1000     2        0        10.0.0.4  web-1
+INSTANCE              STATUS  CONNECTED  CPU FREE   MEMORY FREE  RUNNING  PENDING  ADDRESS   HOST   VERSION
+mi-0123456789abcdef0  ACTIVE  no         1536/2048  900/1000     2        0        10.0.0.4  web-1  0.2.0
 ";
         assert_eq!(instances_table(&example(answer.clone())), expected);
         assert_eq!(tasks_left(&example(answer.clone())), 2);

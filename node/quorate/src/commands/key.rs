@@ -111,6 +111,9 @@ pub(crate) async fn run(command: KeyCommand, client_args: &ClientArgs) -> Result
     };
     let answer = client.call_quorate(operation, input).await?;
     show(client_args.output, &answer, |one: &admin::OneAccessKey| {
+        if operation == "DeleteAccessKey" {
+            return format!("deleted {}\n", one.access_key.access_key_id);
+        }
         keys_table(std::slice::from_ref(&one.access_key))
     })
 }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 pub(crate) use self::overrides::Overrides;
 use self::view::{refused, tasks_table};
 use super::ClientArgs;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::id_prefix::Kind;
 use crate::outline::outline;
 use crate::render::{Format, show, show_text};
@@ -53,6 +53,9 @@ pub(crate) struct RunArgs {
     /// Allow `quorate exec` and `quorate port-forward` for the tasks
     #[arg(long)]
     enable_execute_command: bool,
+    /// For an awsvpc definition: use the subnets and security groups of this service
+    #[arg(long, value_name = "SERVICE")]
+    network_of: Option<String>,
     /// Print the task's output until it stops, and exit with the code of its container, or of --container. --timeout limits only its start
     #[arg(long, conflicts_with_all = ["count", "wait"])]
     attach: bool,
@@ -161,6 +164,9 @@ async fn start(args: &RunArgs, client: &Client, output: Format) -> Result<(), Fa
             body[member] = json!(value);
         }
     }
+    if let Some(service) = &args.network_of {
+        body["networkConfiguration"] = network_of(client, &args.cluster, service).await?;
+    }
     if args.enable_execute_command {
         body["enableExecuteCommand"] = json!(true);
     }
@@ -174,7 +180,17 @@ async fn start(args: &RunArgs, client: &Client, output: Format) -> Result<(), Fa
     let deadline = Instant::now() + Duration::from_secs(args.wait.timeout);
     let WithJson { mut json, value } = client
         .call_until("RunTask", body, deadline)
-        .await?
+        .await
+        .map_err(|error| {
+            if error
+                .to_string()
+                .contains("Network Configuration must be provided")
+            {
+                Failure::from(error).next("add --network-of SERVICE")
+            } else {
+                error.into()
+            }
+        })?
         .with_json()?;
     let ecs::DescribeTasksResponse {
         mut tasks,
@@ -344,4 +360,25 @@ async fn wait(
 
 fn arns(tasks: &[WithJson<ecs::Task>]) -> Vec<String> {
     tasks.iter().map(|task| task.task_arn.clone()).collect()
+}
+
+async fn network_of(client: &Client, cluster: &str, service: &str) -> Result<Value, Failure> {
+    let mut found: ecs::DescribeServicesResponse = client
+        .call(
+            "DescribeServices",
+            json!({"cluster": cluster, "services": [service]}),
+        )
+        .await?
+        .typed()?;
+    found
+        .services
+        .pop()
+        .map(|mut it| it.json["networkConfiguration"].take())
+        .filter(|it| !it.is_null())
+        .ok_or_else(|| {
+            Failure::new(
+                Exit::NotFound,
+                format!("--network-of: there is no awsvpc service {service}"),
+            )
+        })
 }
