@@ -666,6 +666,8 @@ pub mod ecs {
     pub struct VersionInfo {
         #[serde(rename = "agentVersion")]
         pub agent_version: String,
+        #[serde(rename = "agentHash")]
+        pub agent_hash: String,
         #[serde(rename = "dockerVersion")]
         pub docker_version: String,
     }

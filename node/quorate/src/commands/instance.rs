@@ -321,7 +321,10 @@ fn instances_table(answer: &Instances) -> String {
             instance.pending_tasks_count,
             attribute("quorate.address"),
             attribute("quorate.hostname"),
-            instance.version_info.agent_version,
+            quorate_proto::build_info::with_commit(
+                &instance.version_info.agent_version,
+                &instance.version_info.agent_hash
+            ),
         ]
     };
     let heads = [
@@ -362,14 +365,14 @@ mod tests {
         let resource = |name: &str, value: u64| json!({"name": name, "type": "INTEGER", "integerValue": value});
         let answer = json!({"containerInstances": [{
             "containerInstanceArn": "arn:aws:ecs:us-east-1:000000000000:container-instance/default/mi-0123456789abcdef0",
-            "status": "ACTIVE", "agentConnected": false, "runningTasksCount": 2, "pendingTasksCount": 0, "versionInfo": {"agentVersion": "0.2.0"},
+            "status": "ACTIVE", "agentConnected": false, "runningTasksCount": 2, "pendingTasksCount": 0, "versionInfo": {"agentVersion": "0.2.0", "agentHash": "1.ab"},
             "attributes": [{"name": "quorate.address", "value": "10.0.0.4"}, {"name": "quorate.hostname", "value": "web-1"}],
             "remainingResources": [resource("CPU", 1536), resource("MEMORY", 900)],
             "registeredResources": [resource("CPU", 2048), resource("MEMORY", 1000)],
         }], "failures": []});
         let expected = "\
 INSTANCE              STATUS  CONNECTED  CPU FREE   MEMORY FREE  RUNNING  PENDING  ADDRESS   HOST   VERSION
-mi-0123456789abcdef0  ACTIVE  no         1536/2048  900/1000     2        0        10.0.0.4  web-1  0.2.0
+mi-0123456789abcdef0  ACTIVE  no         1536/2048  900/1000     2        0        10.0.0.4  web-1  0.2.0+1.ab
 ";
         assert_eq!(instances_table(&example(answer.clone())), expected);
         assert_eq!(tasks_left(&example(answer.clone())), 2);
