@@ -30,3 +30,5 @@ services:
 
 volumes:
   data:
+    # The experiment erases the nodes, which would hold the backups.
+    labels: {quorate.backup.schedule: "off"}
