@@ -106,7 +106,7 @@ fn recovered(site: &Site, load: &Load) -> io::Result<()> {
     site.until(
         "the application is whole, and nothing needs attention",
         || {
-            site.quorate("status --check")?;
+            site.quorate("status --check >&2")?;
             for service in SERVICES {
                 if !site.runs_exactly(&ADDRESSES, service)? {
                     return Ok(false);

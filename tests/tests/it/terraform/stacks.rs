@@ -87,7 +87,16 @@ async fn a_production_stack_from_aws_serves_is_updated_without_a_failed_request_
     let (folder, page) = (folder.path(), page(&hosts));
     fs::copy(client("terraform/stack/main.tf"), folder.join("main.tf")).unwrap();
     tofu(&judge, folder, 1, &["init"]);
-    let before = footprint(&hosts);
+    let before = eventually(
+        "the agent's first check of its machine has ended",
+        TASK_LIMIT,
+        || async {
+            let first = footprint(&hosts);
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            (first.starts_with("lo\n") && first == footprint(&hosts)).then_some(first)
+        },
+    )
+    .await;
     check::apply(&judge, folder, 1);
     assert_eq!(page(), "release 1");
     tofu(&judge, folder, 1, &["plan", "-detailed-exitcode"]);
