@@ -1,5 +1,6 @@
 """`quorate launch`: a directory, changes under load, mistakes, and an image with a volume."""
 
+import json
 import subprocess
 import threading
 import time
@@ -53,13 +54,14 @@ run(QUORATE, "up")
 
 
 def deletion(instance):
-    words = [QUORATE, "volume", "delete", "busybox_data", "--instance", instance]
+    words = [QUORATE, "volume", "delete", volume, "--instance", instance]
     done = subprocess.run(words, capture_output=True, text=True, check=False)
     assert done.returncode != 0
     return done.stderr
 
 
 # Both agents see the volume in their one engine.
+volume = json.loads(run(QUORATE, "volume", "ls", "-o", "json"))["volumes"][0]["name"]
 instances = boto3.client("ecs").list_container_instances()["containerInstanceArns"]
 until(lambda: all("current copy" in deletion(it) for it in instances), True)
 assert "OLD" not in run(QUORATE, "volume", "ls")

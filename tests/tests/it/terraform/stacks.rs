@@ -71,10 +71,10 @@ async fn until_printed(operator: &Operator, command: &str, expected: &str) {
     .await;
 }
 
-/// Containers that run, links, firewall rules and listening ports.
+/// Containers that run, links, firewall rules and listening ports. An agent that is killed during a probe leaves its container until the next probe.
 fn footprint(hosts: &Hosts) -> String {
     let script = format!(
-        "docker --host {} ps -q; ip -br link | cut -d' ' -f1; nft -s list ruleset; ss -Hltn 'sport = 80'",
+        "docker --host {} ps --format '{{{{.ID}}}} {{{{.Labels}}}}' | grep -v org.quorate.probe; ip -br link | cut -d' ' -f1; nft -s list ruleset; ss -Hltn 'sport = 80'",
         hosts.docker_host("a1")
     );
     hosts.on("a1", &script).unwrap()
@@ -87,16 +87,7 @@ async fn a_production_stack_from_aws_serves_is_updated_without_a_failed_request_
     let (folder, page) = (folder.path(), page(&hosts));
     fs::copy(client("terraform/stack/main.tf"), folder.join("main.tf")).unwrap();
     tofu(&judge, folder, 1, &["init"]);
-    let before = eventually(
-        "the agent's first check of its machine has ended",
-        TASK_LIMIT,
-        || async {
-            let first = footprint(&hosts);
-            tokio::time::sleep(Duration::from_secs(3)).await;
-            (first.starts_with("lo\n") && first == footprint(&hosts)).then_some(first)
-        },
-    )
-    .await;
+    let before = footprint(&hosts);
     check::apply(&judge, folder, 1);
     assert_eq!(page(), "release 1");
     tofu(&judge, folder, 1, &["plan", "-detailed-exitcode"]);
