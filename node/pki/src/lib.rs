@@ -4,6 +4,7 @@
 
 mod authority;
 mod key;
+mod listener;
 mod message_signature;
 mod server_certificate;
 #[cfg(test)]
@@ -15,6 +16,7 @@ mod web;
 
 pub use self::authority::{Authorities, Subject};
 pub use self::key::{PrivateKey, PublicKey, Seed};
+pub use self::listener::ServerConfigs;
 pub use self::server_certificate::{
     CertificateError, ServerCertificate, is_reserved_name, to_pem, validity,
 };

@@ -36,8 +36,13 @@ const UNTRUSTED: &str = "is not trusted";
     reason = "ring has no post-quantum key exchange, but aws-lc-rs adds a long C build to the gate"
 )]
 pub fn provider() -> Arc<CryptoProvider> {
-    static PROVIDER: LazyLock<Arc<CryptoProvider>> =
-        LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
+    static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
+        Arc::new(CryptoProvider {
+            // A client sends a key share for the first.
+            kx_groups: vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1],
+            ..rustls::crypto::ring::default_provider()
+        })
+    });
     Arc::clone(&PROVIDER)
 }
 

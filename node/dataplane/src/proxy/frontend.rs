@@ -103,7 +103,7 @@ pub(super) struct Frontend {
     pub(super) port: u16,
     pub(super) is_http: bool,
     pub(super) has_http2: bool,
-    pub(super) tls: Option<tls::ServerConfigs>,
+    pub(super) tls: Option<quorate_pki::ServerConfigs>,
     pub(super) is_tls13_only: bool,
     /// Zero is none, for all three.
     pub(super) idle_limit: Duration,

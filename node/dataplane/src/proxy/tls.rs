@@ -2,31 +2,19 @@
 
 use std::sync::{Arc, LazyLock};
 
+use quorate_pki::{ServerConfigs, provider};
 use quorate_proto::agent as wire;
 use quorate_resources::elbv2::{TLS12_CIPHERS, TLS13_CIPHERS};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{
-    ClientConfig, DigitallySignedStruct, Error, ProtocolVersion, ServerConfig, ServerConnection,
+    ClientConfig, DigitallySignedStruct, Error, ProtocolVersion, ServerConnection,
     SignatureAlgorithm, SignatureScheme,
 };
 use tokio_rustls::TlsConnector;
-
-#[expect(
-    deprecated,
-    reason = "the provider of the whole project: see quorate-pki"
-)]
-static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
-    Arc::new(CryptoProvider {
-        kx_groups: vec![X25519, SECP256R1, SECP384R1],
-        ..rustls::crypto::ring::default_provider()
-    })
-});
 
 pub(super) const HTTP1: &[u8] = b"http/1.1";
 pub(super) const HTTP2: &[u8] = b"h2";
@@ -51,7 +39,7 @@ impl Certificate {
             CertifiedKey::from_der(
                 chain,
                 PrivateKeyDer::from_pem_slice(given.key_pem.as_bytes()).ok()?,
-                &PROVIDER,
+                &provider(),
             )
             .ok()
         };
@@ -137,19 +125,6 @@ impl ResolvesServerCert for BySni {
     }
 }
 
-/// rustls chooses P-384 whenever it can, which costs most clients a round trip, and the proxy 2 ms. So only the second has it.
-pub(super) struct ServerConfigs([Arc<ServerConfig>; 2]);
-
-impl ServerConfigs {
-    pub(super) fn choose(&self, hello: &ClientHello<'_>) -> Arc<ServerConfig> {
-        let offered = hello.named_groups().unwrap_or_default();
-        let has_fast_group = [X25519, SECP256R1]
-            .iter()
-            .any(|it| offered.contains(&it.name()));
-        Arc::clone(&self.0[usize::from(!has_fast_group)])
-    }
-}
-
 pub(super) fn server_config(
     certificates: Vec<Certificate>,
     is_tls13_only: bool,
@@ -160,27 +135,14 @@ pub(super) fn server_config(
     } else {
         rustls::ALL_VERSIONS
     };
-    let certificates: Arc<dyn ResolvesServerCert> = Arc::new(BySni(certificates));
-    ServerConfigs([vec![X25519, SECP256R1], vec![SECP384R1]].map(|kx_groups| {
-        let builder = ServerConfig::builder_with_provider(Arc::new(CryptoProvider {
-            kx_groups,
-            ..CryptoProvider::clone(&PROVIDER)
-        }))
-        .with_protocol_versions(versions)
-        .expect("ring has both versions");
-        let mut config = builder
-            .with_no_client_auth()
-            .with_cert_resolver(Arc::clone(&certificates));
-        config.alpn_protocols = alpn.iter().map(|protocol| protocol.to_vec()).collect();
-        Arc::new(config)
-    }))
+    ServerConfigs::new(Arc::new(BySni(certificates)), versions, alpn)
 }
 
 /// Like ELB, it encrypts without verifying the target's certificate, which cannot name an address that the scheduler chooses.
 pub(super) fn connector(is_http2: bool) -> TlsConnector {
     static CONFIGS: LazyLock<[Arc<ClientConfig>; 2]> = LazyLock::new(|| {
         [None, Some(HTTP2)].map(|alpn| {
-            let builder = ClientConfig::builder_with_provider(Arc::clone(&PROVIDER))
+            let builder = ClientConfig::builder_with_provider(provider())
                 .with_safe_default_protocol_versions()
                 .expect("ring has both versions");
             let mut config = builder
@@ -229,7 +191,7 @@ impl ServerCertVerifier for AnyCertificate {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        let mut schemes = PROVIDER
+        let mut schemes = provider()
             .signature_verification_algorithms
             .supported_schemes();
         schemes.extend([

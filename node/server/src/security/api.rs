@@ -4,12 +4,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate_pki::{Authorities, Credential, PrivateKey, Subject};
+use quorate_pki::{Authorities, Credential, PrivateKey, ServerConfigs, Subject};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{Acceptor, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{NamedGroup, ServerConfig};
 use tokio::net::TcpStream;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -28,7 +27,7 @@ pub(crate) enum ApiIdentity {
 
 pub(crate) struct ApiCertificate {
     identity: ApiIdentity,
-    config: Mutex<Configs>,
+    config: Mutex<ServerConfigs>,
     /// The content of the files in use.
     loaded: Mutex<[Vec<u8>; 2]>,
 }
@@ -50,10 +49,7 @@ impl ApiCertificate {
 
     pub(crate) async fn accept(&self, stream: TcpStream) -> std::io::Result<TlsStream<TcpStream>> {
         let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
-        let config = self
-            .config
-            .lock()
-            .choose(start.client_hello().named_groups());
+        let config = self.config.lock().choose(&start.client_hello());
         start.into_stream(config).await
     }
 
@@ -109,14 +105,14 @@ impl ApiCertificate {
     }
 }
 
-fn issued(names: &[String], authorities: &Authorities) -> Configs {
+fn issued(names: &[String], authorities: &Authorities) -> ServerConfigs {
     let key = PrivateKey::from_seed(&PrivateKey::random_seed());
     let chain = authorities.issue(
         &key.public(),
         Subject::Api(names),
         since_epoch(clock::wall()),
     );
-    Configs::new(Credential::new(chain, &key).resolver())
+    configs(Credential::new(chain, &key).resolver())
 }
 
 fn read(paths: &[PathBuf; 2]) -> Result<[Vec<u8>; 2], String> {
@@ -127,7 +123,7 @@ fn read(paths: &[PathBuf; 2]) -> Result<[Vec<u8>; 2], String> {
     Ok([chain?, key?])
 }
 
-fn parsed([chain, key]: &[Vec<u8>; 2]) -> Result<Configs, String> {
+fn parsed([chain, key]: &[Vec<u8>; 2]) -> Result<ServerConfigs, String> {
     let chain = CertificateDer::pem_slice_iter(chain)
         .collect::<Result<Vec<_>, _>>()
         .ok()
@@ -136,48 +132,10 @@ fn parsed([chain, key]: &[Vec<u8>; 2]) -> Result<Configs, String> {
     let key = PrivateKeyDer::from_pem_slice(key)
         .map_err(|_| "tls-key holds no unencrypted private key in PEM")?;
     CertifiedKey::from_der(chain, key, &quorate_pki::provider())
-        .map(|it| Configs::new(Arc::new(SingleCertAndKey::from(it))))
+        .map(|it| configs(Arc::new(SingleCertAndKey::from(it))))
         .map_err(|error| format!("it cannot be used with tls-key: {error}"))
 }
 
-/// rustls would choose P-384 for most clients, at the cost of a round trip and 2 ms. So only a client with no other group gets it.
-struct Configs {
-    without_p384: Arc<ServerConfig>,
-    with_p384: Arc<ServerConfig>,
-}
-
-impl Configs {
-    fn new(certificate: Arc<dyn ResolvesServerCert>) -> Self {
-        let config = |has_p384: bool, certificate| {
-            let mut provider = Arc::unwrap_or_clone(quorate_pki::provider());
-            provider
-                .kx_groups
-                .retain(|it| has_p384 || it.name() != NamedGroup::secp384r1);
-            let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
-                .with_safe_default_protocol_versions()
-                .expect("the provider has the default versions")
-                .with_no_client_auth()
-                .with_cert_resolver(certificate);
-            config.alpn_protocols = vec![b"http/1.1".to_vec(), b"h2".to_vec()];
-            Arc::new(config)
-        };
-        Self {
-            without_p384: config(false, Arc::clone(&certificate)),
-            with_p384: config(true, certificate),
-        }
-    }
-
-    fn choose(&self, offered: Option<&[NamedGroup]>) -> Arc<ServerConfig> {
-        let has_other = self
-            .without_p384
-            .crypto_provider()
-            .kx_groups
-            .iter()
-            .any(|it| offered.unwrap_or_default().contains(&it.name()));
-        Arc::clone(if has_other {
-            &self.without_p384
-        } else {
-            &self.with_p384
-        })
-    }
+fn configs(certificate: Arc<dyn ResolvesServerCert>) -> ServerConfigs {
+    ServerConfigs::new(certificate, rustls::ALL_VERSIONS, &[b"http/1.1", b"h2"])
 }

@@ -40,7 +40,10 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
             "quorate-volumes",
         ],
     ),
-    ("quorate-dataplane", &["quorate-proto", "quorate-resources"]),
+    (
+        "quorate-dataplane",
+        &["quorate-pki", "quorate-proto", "quorate-resources"],
+    ),
     ("quorate-logstore", &["quorate-proto"]),
     ("quorate-volumes", &["quorate-proto"]),
     (
