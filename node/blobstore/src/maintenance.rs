@@ -17,8 +17,9 @@ use tokio::time::{Instant, sleep};
 use crate::{Blob, BlobError, BlobStore, Bucket, Digest, Directory, records};
 
 const RAFT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Without a change to the table, only one pass in this many looks at the files.
-const IDLE_PASSES: u32 = 10;
+/// Without a change to the table, only one pass in this many looks at the files: the more files, the rarer.
+const IDLE_PASSES: (usize, usize) = (10, 200);
+const FILES_PER_IDLE_PASS: usize = 20;
 /// A comparison takes at most one part in this many of the node's time, and so does rehashing.
 const DUTY_CYCLE: u32 = 20;
 /// A file that is being pulled is rehashed this often, and any other at most that often.
@@ -87,25 +88,32 @@ impl BlobStore {
 
     async fn keep_comparing(&self) {
         let (mut revision, mut skipped, mut unknown_since) = (None, 0, BTreeMap::new());
+        let mut idle_passes = IDLE_PASSES.0;
         loop {
             sleep(self.settings.timing.pass).await;
             let now = Some(self.consensus.state().table().revision());
             skipped += 1;
-            if revision == now && skipped < IDLE_PASSES {
+            if revision == now && skipped < idle_passes {
                 continue;
             }
             (revision, skipped) = (now, 0);
-            if let Err(error) = self.compare(&mut unknown_since).await {
+            let compared = self.compare(&mut unknown_since).await;
+            idle_passes = compared
+                .as_ref()
+                .map_or(0, |files| files / FILES_PER_IDLE_PASS)
+                .clamp(IDLE_PASSES.0, IDLE_PASSES.1);
+            if let Err(error) = compared {
                 counter!("quorate_blob_repair_failures_total").increment(1);
                 tracing::warn!(%error, "some blobs could not be repaired or removed, which will be retried");
             }
         }
     }
 
+    /// Returns the number of files.
     async fn compare(
         &self,
         unknown_since: &mut BTreeMap<Digest, Instant>,
-    ) -> Result<(), BlobError> {
+    ) -> Result<usize, BlobError> {
         let (began, state) = (Instant::now(), self.consensus.state());
         let role = Role {
             node: self.consensus.node(),
@@ -136,7 +144,7 @@ impl BlobStore {
             result = result.and(Box::pin(self.carry_out(repair, &digest)).await);
         }
         sleep(took * DUTY_CYCLE).await;
-        result
+        result.map(|()| files.len())
     }
 
     async fn carry_out(&self, repair: Repair, digest: &Digest) -> Result<(), BlobError> {
