@@ -383,7 +383,7 @@ impl Client {
         let shared = &self.shared;
         let count = shared.endpoints.len();
         let first = shared.preferred.load(Ordering::Relaxed);
-        let mut last = None;
+        let mut last: Option<ClientError> = None;
         // One that takes the connection and says nothing must not take the time of the others.
         let share = shared.timeout / u32::try_from(count).unwrap_or(u32::MAX);
         for index in (first..first + count).map(|at| at % count) {
@@ -393,6 +393,8 @@ impl Client {
                     shared.preferred.store(index, Ordering::Relaxed);
                     return Ok((body, index));
                 }
+                Err(ClientError::Unreachable { source, .. })
+                    if last.is_some() && is_down(&*source) => {}
                 Err(error) if error.is_passing() || others_may(&error) => {
                     // A node's word says more than that another is not there.
                     if last.as_ref().is_none_or(ClientError::is_passing) {
