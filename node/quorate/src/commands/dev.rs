@@ -63,14 +63,12 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
     let home = Home::open(args.data_dir.as_deref())?;
     let program = std::env::current_exe()
         .map_err(|error| Failure::new(Exit::Failed, "find this executable").because(error))?;
+    let layout_with =
+        |runtime| Layout::new(&home.path, args.base_port, args.nodes, args.agents, runtime);
+    // Before the runtime is chosen, which may build the sample's image.
+    layout_with("process")?.check_ports()?;
     let chosen = runtime::choose(args.runtime, &program, !args.empty).await?;
-    let mut layout = Layout::new(
-        &home.path,
-        args.base_port,
-        args.nodes,
-        args.agents,
-        chosen.name(),
-    )?;
+    let mut layout = layout_with(chosen.name())?;
     if let Some(span) = args.healthy_after {
         for node in &mut layout.nodes {
             node.member
@@ -83,7 +81,6 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), Failure> {
             .arguments
             .push(format!("--task-network={}", args.task_network));
     }
-    layout.check_ports()?;
     Keychain::load_or_make(&home.path.join(KEY_FILE))
         .map_err(|error| Failure::new(Exit::DataDir, "make the nodes' key file").because(error))?;
     let client = cluster::client(&layout)?;

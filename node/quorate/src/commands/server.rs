@@ -62,11 +62,11 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "DIR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     data_dir: Option<String>,
-    /// Listener of the API (ECS, STS) [default: 127.0.0.1:6570]
+    /// Listener of the API (ECS, STS) [default: 127.0.0.1:6570; for `init` and `join`, 0.0.0.0:6570]
     #[arg(long, value_name = "ADDR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     api: Option<String>,
-    /// Listener for nodes and agents [default: 127.0.0.1:6571]
+    /// Listener for nodes and agents [default: 127.0.0.1:6571; for `init` and `join`, 0.0.0.0:6571]
     #[arg(long, value_name = "ADDR")]
     #[serde(skip_serializing_if = "Option::is_none")]
     peer: Option<String>,

@@ -373,6 +373,7 @@ async fn network_of(client: &Client, cluster: &str, service: &str) -> Result<Val
     found
         .services
         .pop()
+        .filter(|it| it.status != "INACTIVE")
         .map(|mut it| it.json["networkConfiguration"].take())
         .filter(|it| !it.is_null())
         .ok_or_else(|| {
