@@ -26,8 +26,8 @@ pub(crate) fn interval(state: &State) -> Duration {
 }
 
 /// A session keeps its interval when the fleet shrinks, so a long one has to be safe without [`allow_for_interval`].
-pub(crate) fn longest(lost_after_ms: u64) -> Duration {
-    Duration::from_millis(lost_after_ms / 10).max(USUAL_LONGEST)
+pub(crate) fn limited(interval: Duration, lost_after_ms: u64) -> Duration {
+    interval.min(Duration::from_millis(lost_after_ms / 10).max(USUAL_LONGEST))
 }
 
 /// How long both ends of a session wait for a heartbeat.
@@ -45,4 +45,21 @@ pub(crate) fn allow_for_interval(mut heard: Liveness, state: &State) -> Liveness
             .for_each(|ms| *ms = ms.saturating_sub(extra_ms));
     }
     heard
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_lost_after_limits_only_long_intervals() {
+        for (interval_s, lost_after_ms, expected_s) in
+            [(6, 60_000, 6), (6, 40_000, 4), (6, 5_000, 3), (1, 5_000, 1)]
+        {
+            assert_eq!(
+                limited(Duration::from_secs(interval_s), lost_after_ms).as_secs(),
+                expected_s
+            );
+        }
+    }
 }

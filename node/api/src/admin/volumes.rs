@@ -75,22 +75,29 @@ fn location(
     }
 }
 
-/// Agents on one machine, as under `dev`, see each other's Docker volumes. Returns the other instance whose current copy this one is.
-fn holder_on_same_machine<'a>(
-    cx: &Context<'a>,
+/// Agents on one machine, as under `dev`, see each other's Docker volumes.
+fn is_current_copy_of_another_agent(
+    cx: &Context<'_>,
     instance: &Instance,
     copy: &VolumeCopy,
-) -> Option<&'a Instance> {
-    let holder = cx.state.volume_holder(&instance.cluster, &copy.name)?;
+) -> bool {
+    let Some(holder) = cx.state.volume_holder(&instance.cluster, &copy.name) else {
+        return false;
+    };
+    let address = instance.attribute(ADDRESS_ATTRIBUTE);
     let is_same_machine = holder.hostname == instance.hostname
-        && holder.attribute(ADDRESS_ATTRIBUTE)? == instance.attribute(ADDRESS_ATTRIBUTE)?;
-    let is_same_copy = holder.sticky_volumes.get(&copy.name)?.generation == copy.generation
+        && address.is_some()
+        && holder.attribute(ADDRESS_ATTRIBUTE) == address;
+    let is_same_copy = holder
+        .sticky_volumes
+        .get(&copy.name)
+        .is_some_and(|it| it.generation == copy.generation)
         && holder
             .volume_copies
             .iter()
             .filter(|it| it.is(&copy.name, copy.generation) && !it.runtime_name.is_empty())
             .all(|it| it.runtime_name == copy.runtime_name);
-    (holder.id != instance.id && is_same_machine && is_same_copy).then_some(holder)
+    holder.connected && holder.id != instance.id && is_same_machine && is_same_copy
 }
 
 /// The current copies, whether or not the agent has reported them, and the others that are on the disk.
@@ -136,7 +143,7 @@ fn copies_on(cx: &Context<'_>, instance: &Instance) -> Vec<admin::VolumeCopy> {
             .sticky_volumes
             .get(&copy.name)
             .is_some_and(|it| it.generation == copy.generation)
-            || holder_on_same_machine(cx, instance, copy).is_some_and(|it| it.connected)
+            || is_current_copy_of_another_agent(cx, instance, copy)
     };
     let others = recorded().filter(|copy| !is_current(copy)).map(|copy| {
         let status = if copy.status == CopyStatus::Deleting {

@@ -163,7 +163,7 @@ impl Session {
         self.subscribe(&state);
         self.nodes = nodes(&state);
         let heartbeat =
-            heartbeats::interval(&state).min(heartbeats::longest(self.dispatcher.lost_after_ms));
+            heartbeats::limited(heartbeats::interval(&state), self.dispatcher.lost_after_ms);
         self.silence = SILENCE.max(heartbeats::silence(heartbeat));
         let instance = state.instance(&self.me.instance);
         let network = instance.and_then(|one| one.network.as_ref());
