@@ -202,8 +202,6 @@ impl Dataplane {
         command
             .args(&self.arguments)
             .env_clear()
-            // hyper allocates its largest number of headers for each message. The allocator's thread cache has to cover that size.
-            .env("_RJEM_MALLOC_CONF", "tcache_max:262144")
             .current_dir("/")
             .process_group(0);
         let mut child = command

@@ -249,8 +249,6 @@ impl Setup {
             "Quorate",
             ports,
             Command::new(binary)
-                // As the agent starts it.
-                .env("_RJEM_MALLOC_CONF", "tcache_max:262144")
                 .arg("dataplane")
                 .arg(&self.directory)
                 .arg("1")
