@@ -46,6 +46,8 @@ const AT: HeaderName = HeaderName::from_static("x-quorate-at");
 const NODES: HeaderName = HeaderName::from_static("x-quorate-nodes");
 /// From one address.
 const FAILED_SIGN_INS_PER_MINUTE: u32 = 20;
+/// How long a node tries to catch up before it calls an access key unknown.
+const NEW_KEY_WAIT: Duration = Duration::from_secs(1);
 /// Of a refusal, which may quote the request.
 const LOGGED_BYTES_MAX: usize = 1024;
 /// How long a handler may run past its deadline before it is abandoned.
@@ -189,10 +191,10 @@ impl ApiService {
         request_id: &str,
         started: Instant,
     ) -> Response<Outgoing> {
-        let call = || {
+        let call = async {
             check_size(parts)?;
             Ok::<_, Refusal>(Call {
-                principal: self.authenticate(parts, &[], request_id)?.principal,
+                principal: self.authenticate(parts, &[], request_id).await?.principal,
                 service: Service::Quorate,
                 operation: targets::OPERATION.to_owned(),
                 body: targets::input(parts)?.to_string().into(),
@@ -201,7 +203,7 @@ impl ApiService {
                 deadline: started + self.call_time,
             })
         };
-        let mut answer = match (self.calls.try_acquire(), call()) {
+        let mut answer = match (self.calls.try_acquire(), call.await) {
             (Ok(_room), Ok(call)) => self.handle(call, request_id).await,
             (Err(full), _) => busy(full).into(),
             (_, Err(refusal)) => refusal.into(),
@@ -234,7 +236,7 @@ impl ApiService {
         let told = async {
             check_size(parts)?;
             let body = self.bodies.read(body, deadline).await?;
-            let verified = self.authenticate(parts, &body.bytes, request_id)?;
+            let verified = self.authenticate(parts, &body.bytes, request_id).await?;
             let cluster = if is_backup {
                 None
             } else {
@@ -317,7 +319,7 @@ impl ApiService {
                 service: Service::Sts.signing_name(),
             }
         } else {
-            self.authenticate(parts, &body.bytes, request_id)?
+            self.authenticate(parts, &body.bytes, request_id).await?
         };
         let service = Service::named(verified.service)
             .expect("the verifier accepts only the registry's names");
@@ -378,7 +380,7 @@ impl ApiService {
     }
 
     /// Checks the transport and the signature. A refusal goes into the audit log.
-    fn authenticate(
+    async fn authenticate(
         &self,
         parts: &Parts,
         body: &[u8],
@@ -386,15 +388,28 @@ impl ApiService {
     ) -> Result<Verified, Exception> {
         let origin = origin(parts);
         let plain = self.security.as_ref().filter(|_| !origin.is_tls);
-        let verified = self.check_transport(parts).and_then(|()| {
-            match targets::is_asked(parts)
-                .then(|| targets::basic_credentials(parts))
-                .flatten()
-            {
-                Some((id, secret)) => self.sign_in(parts, &id, &secret),
+        let basic = targets::is_asked(parts)
+            .then(|| targets::basic_credentials(parts))
+            .flatten();
+        let verify = || {
+            self.check_transport(parts).and_then(|()| match &basic {
+                Some((id, secret)) => self.sign_in(parts, id, secret),
                 None => self.verifier.verify(&Head::of(parts), body, now()),
-            }
-        });
+            })
+        };
+        let mut verified = verify();
+        // Another node may have just created the key.
+        if let Some(consensus) = &self.consensus
+            && basic.is_none()
+            && verified
+                .as_ref()
+                .is_err_and(|it| it.kind() == Kind::UnrecognizedClient)
+            && Box::pin(consensus.barrier(Instant::now() + NEW_KEY_WAIT))
+                .await
+                .is_ok()
+        {
+            verified = verify();
+        }
         let mut verified = verified.inspect_err(|error| {
             if let Some(security) = &self.security {
                 let (access_key_id, action) = claimed_call(parts, body);
