@@ -360,9 +360,8 @@ impl Session {
         say: &mpsc::Sender<wire::FromAgent>,
         inbound: &mut Streaming<wire::ToAgent>,
     ) -> End {
-        let silence = millis_or(welcome.silence_ms, SILENCE);
-        let mut beat = interval(millis_or(welcome.heartbeat_ms, HEARTBEAT));
-        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut silence = millis_or(welcome.silence_ms, SILENCE);
+        let mut beat = ticks(millis_or(welcome.heartbeat_ms, HEARTBEAT));
         let began = Instant::now();
         let mut heard_at = began;
         let mut stream = InFlight {
@@ -403,8 +402,15 @@ impl Session {
                 }
             };
             heard_at = Instant::now();
-            if matches!(&word.body, Some(Hear::Heartbeat(it)) if it.expects_volume_step) {
-                beat.reset_after(crate::volumes::HEARTBEAT);
+            if let Some(Hear::Heartbeat(reply)) = &word.body {
+                if reply.heartbeat_ms > 0 {
+                    beat = ticks(Duration::from_millis(reply.heartbeat_ms));
+                    silence = millis_or(reply.silence_ms, silence);
+                    self.reconnect_spread = reconnect_spread(beat.period());
+                }
+                if reply.expects_volume_step {
+                    beat.reset_after(crate::volumes::HEARTBEAT);
+                }
             }
             if let Some(end) = self.take(word, &mut stream).await {
                 return end;
@@ -540,6 +546,12 @@ fn refusal(refused: wire::Refused) -> End {
         wire::refused::Code::Superseded => End::Superseded(refused.message),
         wire::refused::Code::Inactive => End::Inactive(refused.message),
     }
+}
+
+fn ticks(period: Duration) -> tokio::time::Interval {
+    let mut ticks = interval(period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
 }
 
 fn millis_or(millis: u64, default: Duration) -> Duration {

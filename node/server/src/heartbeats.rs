@@ -1,5 +1,6 @@
 //! How often agents send heartbeats. They are most of an idle node's work, so a larger fleet sends fewer.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_core::Liveness;
@@ -25,8 +26,35 @@ pub(crate) fn interval(state: &State) -> Duration {
         .map_or(SHORTEST, |(_, seconds)| Duration::from_secs(*seconds))
 }
 
+/// The interval of the agent that connected last. Those that connected to a smaller fleet slow down to it.
+pub(crate) struct FleetInterval {
+    lost_after_ms: u64,
+    latest_ms: AtomicU64,
+}
+
+impl FleetInterval {
+    pub(crate) fn new(lost_after_ms: u64) -> Self {
+        Self {
+            lost_after_ms,
+            latest_ms: AtomicU64::new(0),
+        }
+    }
+
+    /// Counts the fleet for an agent that connects.
+    pub(crate) fn update(&self, state: &State) -> Duration {
+        let latest = limited(interval(state), self.lost_after_ms);
+        self.latest_ms
+            .store(latest.as_millis() as u64, Ordering::Relaxed);
+        latest
+    }
+
+    pub(crate) fn latest(&self) -> Duration {
+        Duration::from_millis(self.latest_ms.load(Ordering::Relaxed))
+    }
+}
+
 /// A session keeps its interval when the fleet shrinks, so a long one has to be safe without [`allow_for_interval`].
-pub(crate) fn limited(interval: Duration, lost_after_ms: u64) -> Duration {
+fn limited(interval: Duration, lost_after_ms: u64) -> Duration {
     interval.min(Duration::from_millis(lost_after_ms / 10).max(USUAL_LONGEST))
 }
 

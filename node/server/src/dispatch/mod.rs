@@ -70,7 +70,7 @@ struct Dispatcher {
     node: NodeId,
     roster: Roster,
     network: NetworkSettings,
-    lost_after_ms: u64,
+    heartbeat: crate::heartbeats::FleetInterval,
     endpoints: endpoints::Feed,
     streams: Arc<Semaphore>,
     /// Where conversations run: not where they are served from, which is where Raft runs.
@@ -106,7 +106,7 @@ impl Dispatch {
             node,
             roster: Roster::default(),
             network: policy.network,
-            lost_after_ms: policy.lost_after_ms,
+            heartbeat: crate::heartbeats::FleetInterval::new(policy.lost_after_ms),
             endpoints: endpoints::Feed::default(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             runtime: Handle::current(),

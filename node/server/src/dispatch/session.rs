@@ -80,8 +80,8 @@ pub(super) struct Session {
     mint: IdGenerator,
     /// The last sign of life: a message from the agent, or its taking one that had to wait.
     heard_at: Instant,
-    /// How long the agent may be silent.
-    silence: Duration,
+    /// The interval that the agent was told.
+    heartbeat: Duration,
     responses: FuturesUnordered<BoxFuture<'static, Response>>,
     /// The heartbeat's report that is being committed: the machine's health, its volumes, or a network check.
     health_update: Fuse<BoxFuture<'static, ()>>,
@@ -103,7 +103,7 @@ impl Session {
             reports: Reports::default(),
             mint: entropy::mint(),
             heard_at: Instant::now(),
-            silence: SILENCE,
+            heartbeat: heartbeats::SHORTEST,
             responses: FuturesUnordered::new(),
             health_update: Fuse::terminated(),
             endpoints: None,
@@ -133,13 +133,13 @@ impl Session {
         let (dispatcher, say) = (Arc::clone(&self.dispatcher), self.say.clone());
         let mut leaving = pin!(dispatcher.stop.cancelled());
         let mut parting = pin!(say.closed());
-        let mut silence = pin!(sleep_until(self.heard_at + self.silence));
+        let mut silence = pin!(sleep_until(self.heard_at + self.silence()));
         loop {
             tokio::select! {
                 () = &mut leaving => return Err(Ending::Leaving),
                 () = &mut parting => return Err(Ending::Parted),
                 () = &mut silence => {
-                    let due = self.heard_at + self.silence;
+                    let due = self.heard_at + self.silence();
                     if due <= Instant::now() {
                         return Err(Ending::Silent);
                     }
@@ -162,9 +162,7 @@ impl Session {
         let state = self.dispatcher.consensus.state();
         self.subscribe(&state);
         self.nodes = nodes(&state);
-        let heartbeat =
-            heartbeats::limited(heartbeats::interval(&state), self.dispatcher.lost_after_ms);
-        self.silence = SILENCE.max(heartbeats::silence(heartbeat));
+        self.heartbeat = self.dispatcher.heartbeat.update(&state);
         let instance = state.instance(&self.me.instance);
         let network = instance.and_then(|one| one.network.as_ref());
         let (arn_scope, me) = (&self.dispatcher.arn_scope, &self.me);
@@ -173,8 +171,8 @@ impl Session {
             instance_arn: arn_scope.instance(&me.cluster, me.instance),
             cluster_arn: arn_scope.cluster(&me.cluster),
             incarnation: me.incarnation,
-            heartbeat_ms: as_ms(heartbeat),
-            silence_ms: as_ms(self.silence),
+            heartbeat_ms: as_ms(self.heartbeat),
+            silence_ms: as_ms(self.silence()),
             nodes: Some(self.nodes.clone()),
             raft_cluster_id: self.dispatcher.consensus.cluster_id().to_owned(),
             superseded: super::identity::proofs(&self.dispatcher),
@@ -293,6 +291,21 @@ impl Session {
         }
     }
 
+    /// How long the agent may be silent.
+    fn silence(&self) -> Duration {
+        SILENCE.max(heartbeats::silence(self.heartbeat))
+    }
+
+    /// A reply with the fleet's interval, if that has become longer than the agent's.
+    fn slow_down(&mut self) -> Heartbeat {
+        let (mut reply, latest) = (Heartbeat::default(), self.dispatcher.heartbeat.latest());
+        if latest > self.heartbeat {
+            self.heartbeat = latest;
+            (reply.heartbeat_ms, reply.silence_ms) = (as_ms(latest), as_ms(self.silence()));
+        }
+        reply
+    }
+
     fn note_sign_of_life(&mut self) {
         self.heard_at = Instant::now();
         self.dispatcher.consensus.hear(&self.me.instance);
@@ -352,13 +365,14 @@ impl Session {
         if self.reports.acknowledged < self.reports.committed {
             self.acknowledge().await?;
         }
+        let reply = self.slow_down();
         self.say(Heartbeat {
             sent_ms: heartbeat.sent_ms,
             hook,
             volume_orders: machine::volume_orders(&state, id),
             volume_steps: jobs.steps,
             expects_volume_step: jobs.expects_step,
-            ..Heartbeat::default()
+            ..reply
         })
         .await
     }
