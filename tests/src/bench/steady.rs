@@ -49,6 +49,11 @@ impl Arena {
             .serving(SERVING_LIMIT)
             .await
             .context("quorate does not serve")?;
+        let quota = json!({"name": "ecs:task-definition", "value": 2_000_000});
+        quorate
+            .client(&["n1"], CALL_LIMIT)?
+            .call_quorate("SetQuota", quota)
+            .await?;
         let deployer = if options.tls {
             Some(deployer(&quorate).await?)
         } else {
