@@ -6,6 +6,7 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use quorate_aws::arn;
 use quorate_aws::policy::{Decision, Keys, Policy, PolicyKind, Request, evaluate};
+use quorate_aws::sigv4::{PROVIDER_PREFIX, TASK_PREFIX};
 use quorate_core::state::{AccessKey, KeyStatus};
 use quorate_core::table::RowKey;
 use quorate_core::{ArnScope, State};
@@ -214,6 +215,20 @@ impl Identity {
     }
 }
 
+/// Whether the key that began a role's session is gone or inactive. The node that verified the session may have been behind.
+fn is_key_revoked(cx: &Context<'_>) -> bool {
+    let id = &cx.caller.access_key_id;
+    let is_stored = !(cx.caller.context.is_static
+        || id.is_empty()
+        || id.starts_with(TASK_PREFIX)
+        || id.starts_with(PROVIDER_PREFIX));
+    is_stored
+        && cx
+            .state
+            .access_key(id)
+            .is_none_or(|key| key.status != KeyStatus::Active)
+}
+
 /// A caller: an identity, narrowed by the policies of its session if it has any.
 pub(crate) struct Subject {
     identity: Identity,
@@ -224,6 +239,7 @@ impl Subject {
     pub(crate) fn of(cx: &Context<'_>) -> Self {
         let (caller, session) = (cx.caller, &cx.caller.context.session);
         let identity = match &session.role_id {
+            Some(_) if is_key_revoked(cx) => Identity::Nobody,
             Some(id) => {
                 let name = caller.arn.split('/').nth(1).unwrap_or_default();
                 let rights = cx.rights.get(cx, EntityKind::Role.key(name));
