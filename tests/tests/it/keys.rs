@@ -88,6 +88,28 @@ fn holds(folder: &Path, bytes: &[u8]) -> bool {
 }
 
 #[tokio::test]
+async fn a_new_key_is_accepted_by_every_node_at_once() {
+    let cluster = TestCluster::start(|options| options.agents = 0).await;
+    let leader = cluster.ecs(&[&cluster.the_leader().await]);
+    for (number, endpoint) in endpoints(&cluster).iter().cycle().take(30).enumerate() {
+        let made = leader
+            .client()
+            .call_quorate("CreateAccessKey", json!({"userName": format!("u{number}")}))
+            .await
+            .unwrap();
+        let key = &made["accessKey"];
+        client(
+            endpoint,
+            text(&key["accessKeyId"]),
+            text(&key["secretAccessKey"]),
+        )
+        .call("ListClusters", json!({}))
+        .await
+        .unwrap();
+    }
+}
+
+#[tokio::test]
 async fn a_key_is_good_at_every_node_until_it_is_switched_off() {
     let mut cluster = TestCluster::start(|options| options.agents = 0).await;
     let endpoints = endpoints(&cluster);

@@ -48,6 +48,8 @@ const NODES: HeaderName = HeaderName::from_static("x-quorate-nodes");
 const FAILED_SIGN_INS_PER_MINUTE: u32 = 20;
 /// How long a node tries to catch up before it calls an access key unknown.
 const NEW_KEY_WAIT: Duration = Duration::from_secs(1);
+/// Anyone can cause such a wait, so they get only a few of the places for calls and reads.
+const NEW_KEY_WAITS_MAX: usize = 64;
 /// Of a refusal, which may quote the request.
 const LOGGED_BYTES_MAX: usize = 1024;
 /// How long a handler may run past its deadline before it is abandoned.
@@ -62,6 +64,7 @@ pub(super) struct ApiService {
     data_channels: Option<DataChannels>,
     call_time: Duration,
     calls: Semaphore,
+    new_key_waits: Semaphore,
     pub(super) bodies: Bodies,
     console: Option<Console>,
     pub(super) gateway: Option<Gateway>,
@@ -105,6 +108,7 @@ impl ApiService {
             data_channels: config.monitor.map(DataChannels::new),
             call_time,
             calls: Semaphore::new(CALLS),
+            new_key_waits: Semaphore::new(NEW_KEY_WAITS_MAX),
             bodies: Bodies::default(),
             gateway: config.console.clone(),
             transfers: Arc::new(Semaphore::new(registry::TRANSFERS_MAX)),
@@ -404,6 +408,7 @@ impl ApiService {
             && verified
                 .as_ref()
                 .is_err_and(|it| it.kind() == Kind::UnrecognizedClient)
+            && let Ok(_room) = self.new_key_waits.try_acquire()
             && Box::pin(consensus.barrier(Instant::now() + NEW_KEY_WAIT))
                 .await
                 .is_ok()
