@@ -55,7 +55,8 @@ impl FleetInterval {
 
 /// A session keeps its interval when the fleet shrinks, so a long one has to be safe without [`allow_for_interval`].
 fn limited(interval: Duration, lost_after_ms: u64) -> Duration {
-    interval.min(Duration::from_millis(lost_after_ms / 10).max(USUAL_LONGEST))
+    let lost_after = Duration::from_millis(lost_after_ms);
+    interval.min((lost_after / 10).max((lost_after / 4).clamp(SHORTEST, USUAL_LONGEST)))
 }
 
 /// How long both ends of a session wait for a heartbeat.
@@ -80,10 +81,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_short_lost_after_limits_only_long_intervals() {
-        for (interval_s, lost_after_ms, expected_s) in
-            [(6, 60_000, 6), (6, 40_000, 4), (6, 5_000, 3), (1, 5_000, 1)]
-        {
+    fn a_short_lost_after_limits_the_interval() {
+        for (interval_s, lost_after_ms, expected_s) in [
+            (6, 60_000, 6),
+            (6, 40_000, 4),
+            (6, 20_000, 3),
+            (3, 8_000, 2),
+            (2, 2_000, 1),
+            (1, 5_000, 1),
+        ] {
             assert_eq!(
                 limited(Duration::from_secs(interval_s), lost_after_ms).as_secs(),
                 expected_s

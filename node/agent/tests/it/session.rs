@@ -151,6 +151,28 @@ async fn an_agent_leaves_a_node_that_falls_silent() {
 }
 
 #[tokio::test]
+async fn an_agent_takes_a_longer_interval_and_silence_from_a_heartbeat() {
+    let mut first = Node::start();
+    let mut second = Node::start_for(first.instance.clone());
+    let _home = home(&[&first]);
+    let talk = first.visit().await;
+    first.fall_silent();
+    let since = Instant::now();
+    talk.welcome(&[first.address, second.address]);
+    talk.say(wire::to_agent::Body::Heartbeat(wire::Heartbeat {
+        heartbeat_ms: 1000,
+        silence_ms: 3100,
+        ..wire::Heartbeat::default()
+    }));
+    second.visit().await;
+    assert!(
+        since.elapsed() >= Duration::from_secs(4),
+        "{:?}",
+        since.elapsed()
+    );
+}
+
+#[tokio::test]
 async fn reports_go_on_while_none_is_acknowledged() {
     let mut node = Node::start();
     let _home = home(&[&node]);

@@ -185,6 +185,30 @@ async fn an_agent_that_comes_back_finds_its_instance_and_its_tasks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_connected_agent_is_told_once_that_the_fleet_has_grown() {
+    let node = Node::start().await;
+    let (mut first, _) = registered(&node, 1, "").await;
+    let mut told = Vec::new();
+    for size in 2..=253 {
+        let register = wire::Register {
+            registration_token: size.to_string(),
+            ..registration(size, "")
+        };
+        Agent::connect(&node, register).await.welcome().await;
+        first
+            .say(Outbox::Heartbeat(wire::Heartbeat::default()))
+            .await;
+        match first.next_but_nodes().await {
+            Some(Hear::Heartbeat(reply)) if reply.heartbeat_ms == 0 => {}
+            Some(Hear::Heartbeat(reply)) => told.push((size, reply.heartbeat_ms, reply.silence_ms)),
+            other => panic!("{other:?}"),
+        }
+    }
+    assert_eq!(told, [(251, 2000, 6000)]);
+    node.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refusals_say_what_to_do() {
     let node = Node::start().await;
     let refusal = async |register| Agent::connect(&node, register).await.refused().await;
