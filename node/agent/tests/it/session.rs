@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_agent::RuntimeChoice;
+use quorate_proto::agent as wire;
 use quorate_proto::agent::refused::Code;
 use tokio::time::Instant;
 

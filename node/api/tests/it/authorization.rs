@@ -320,6 +320,34 @@ fn a_trust_policy_decides_who_assumes_a_role() {
 }
 
 #[test]
+fn a_verified_session_has_no_rights_once_its_key_is_inactive() {
+    let mut api = TestApi::new();
+    let trust = document(
+        json!({"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"AWS": "arn:aws:iam::000000000000:root"}}),
+    );
+    let role = api.iam(
+        "CreateRole",
+        json!({"RoleName": "ops", "AssumeRolePolicyDocument": trust}),
+    );
+    api.iam(
+        "AttachRolePolicy",
+        json!({"RoleName": "ops", "PolicyArn": "arn:aws:iam::aws:policy/AdministratorAccess"}),
+    );
+    api.sign_in("other");
+    let key = api.sign_in("ada");
+    api.caller.arn = "arn:aws:sts::000000000000:assumed-role/ops/test".to_owned();
+    api.caller.context.session.role_id = Some(role["Role"]["RoleId"].as_str().unwrap().to_owned());
+    api.own_ok(
+        "UpdateAccessKey",
+        json!({"accessKeyId": key, "status": "Inactive"}),
+    );
+    let refused = api
+        .call_service("ecs", "ListClusters", json!({}))
+        .unwrap_err();
+    assert_eq!(refused.kind().name(), "AccessDeniedException");
+}
+
+#[test]
 fn a_key_for_one_cluster_cannot_take_a_definition_away_from_the_others() {
     let mut api = TestApi::with_room();
     api.ok("CreateCluster", json!({"clusterName": "own"}));
