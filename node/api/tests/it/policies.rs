@@ -277,6 +277,7 @@ fn a_session_is_revoked_by_its_time_and_chains_for_an_hour_at_most() {
             sts::Session::open(&api.keychain, made["Credentials"]["SessionToken"].as_str()?)?;
         let context = CallContext {
             session: session.scope,
+            is_static: api.caller.context.is_static,
             ..CallContext::default()
         };
         Some(Caller {
