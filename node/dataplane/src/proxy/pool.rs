@@ -25,8 +25,8 @@ const STREAMS_MAX: usize = 100;
 pub(super) const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// Bounds the head of a message, and what is buffered of a body in each direction.
 pub(super) const BUFFER_BYTES: usize = 64 << 10;
-/// hyper allocates 32 bytes for each of these in every message, and jemalloc's thread cache ends at 32 KiB.
-pub(super) const HEADERS_MAX: usize = 1024;
+/// hyper needs a count as well. So many of the shortest lines that occur fill the buffer.
+pub(super) const HEADERS_MAX: usize = BUFFER_BYTES / "a-1: 1\r\n".len();
 /// HTTP/2 adds 32 bytes to the size of each header.
 pub(super) const HEADER_LIST_BYTES: u32 = 2 * BUFFER_BYTES as u32;
 
