@@ -1,7 +1,7 @@
 //! Ties a session or a token to an access key, so that it ends for good when the key is disabled or deleted, or expires.
 
-use quorate_aws::sigv4::PROVIDER_PREFIX;
-use quorate_core::state::{AccessKey, KeyStatus};
+use quorate_aws::sigv4::{PROVIDER_PREFIX, TASK_PREFIX};
+use quorate_core::state::{AccessKey, KeyStatus, Task};
 use quorate_core::{Millis, State};
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +31,16 @@ impl KeyStamp {
             .filter(|_| !is_expired(state, &self.0, now));
         key.is_some_and(|key| key.status == KeyStatus::Active && changed_at(key) <= self.1)
             || provider_created_at(state, &self.0) == Some(self.1)
+    }
+}
+
+/// Whether this stored key, task or provider can have sessions now.
+pub(crate) fn is_active(state: &State, begun_by: &str, now: Millis) -> bool {
+    match begun_by.strip_prefix(TASK_PREFIX) {
+        Some(task) => task
+            .parse()
+            .is_ok_and(|id| state.task(&id).is_some_and(Task::holds_resources)),
+        None => KeyStamp::of(state, begun_by).is_some_and(|it| it.is_current(state, now)),
     }
 }
 

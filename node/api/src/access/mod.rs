@@ -18,6 +18,7 @@ use serde_json::{Map, Value};
 pub use self::administrators::{check_administrator_remains, may_remove_administrator};
 pub(crate) use self::author::Author;
 pub use self::key_stamp::KeyStamp;
+pub(crate) use self::key_stamp::is_active;
 pub use self::needs::Need;
 pub(crate) use self::needs::{by_template, each_named, texts, values_at};
 pub(crate) use self::rights::Rights;

@@ -6,12 +6,11 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use quorate_aws::arn;
 use quorate_aws::policy::{Decision, Keys, Policy, PolicyKind, Request, evaluate};
-use quorate_aws::sigv4::{PROVIDER_PREFIX, TASK_PREFIX};
 use quorate_core::state::{AccessKey, KeyStatus};
 use quorate_core::table::RowKey;
 use quorate_core::{ArnScope, State};
 
-use super::Need;
+use super::{Need, is_active};
 use crate::context::Context;
 use crate::identity::rows::preset_supplement;
 use crate::identity::rows::{DENY_ALL, Entity, EntityKind, default_document};
@@ -215,18 +214,11 @@ impl Identity {
     }
 }
 
-/// Whether the key that began a role's session is gone or inactive. The node that verified the session may have been behind.
-fn is_key_revoked(cx: &Context<'_>) -> bool {
-    let id = &cx.caller.access_key_id;
-    let is_stored = !(cx.caller.context.is_static
-        || id.is_empty()
-        || id.starts_with(TASK_PREFIX)
-        || id.starts_with(PROVIDER_PREFIX));
-    is_stored
-        && cx
-            .state
-            .access_key(id)
-            .is_none_or(|key| key.status != KeyStatus::Active)
+/// Whether the key, task or provider that began a role's session is gone. The node that verified the session may have been behind.
+fn is_revoked(cx: &Context<'_>) -> bool {
+    let begun_by = &cx.caller.access_key_id;
+    let is_in_state = !cx.caller.context.is_static && !begun_by.is_empty();
+    is_in_state && !is_active(cx.state, begun_by, cx.now)
 }
 
 /// A caller: an identity, narrowed by the policies of its session if it has any.
@@ -239,7 +231,7 @@ impl Subject {
     pub(crate) fn of(cx: &Context<'_>) -> Self {
         let (caller, session) = (cx.caller, &cx.caller.context.session);
         let identity = match &session.role_id {
-            Some(_) if is_key_revoked(cx) => Identity::Nobody,
+            Some(_) if is_revoked(cx) => Identity::Nobody,
             Some(id) => {
                 let name = caller.arn.split('/').nth(1).unwrap_or_default();
                 let rights = cx.rights.get(cx, EntityKind::Role.key(name));

@@ -6,13 +6,12 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use quorate_aws::arn;
 use quorate_aws::sigv4::{PROVIDER_PREFIX, SessionScope, TASK_PREFIX};
-use quorate_core::state::Task;
 use quorate_core::{ArnScope, Millis, State};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 
 use crate::TaskRoles;
-use crate::access::KeyStamp;
+use crate::access::{KeyStamp, is_active};
 use crate::admin::access_keys;
 use crate::context::Context;
 use crate::keychain::Keychain;
@@ -72,10 +71,8 @@ impl Session {
     /// Whether the stored key, the task or the provider that began it is still there.
     #[must_use]
     pub fn has_origin(&self, state: &State, now: Millis) -> bool {
-        if let Some(task) = self.begun_by.strip_prefix(TASK_PREFIX) {
-            return task
-                .parse()
-                .is_ok_and(|id| state.task(&id).is_some_and(Task::holds_resources));
+        if self.begun_by.starts_with(TASK_PREFIX) {
+            return is_active(state, &self.begun_by, now);
         }
         if self.begun_by.starts_with(PROVIDER_PREFIX) && self.key.is_none() {
             return false;

@@ -4,6 +4,7 @@
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::Input;
 use quorate_aws::sigv4::CallContext;
+use quorate_core::state::TaskStatus;
 use serde_json::{Value, json};
 
 use super::TestApi;
@@ -319,9 +320,9 @@ fn a_trust_policy_decides_who_assumes_a_role() {
     assert_eq!(assumable(&mut api, "agreed"), [false, true, false]);
 }
 
-#[test]
-fn a_verified_session_has_no_rights_once_its_key_is_inactive() {
-    let mut api = TestApi::new();
+/// Makes the caller a verified session of a role that may do everything.
+fn begin_session(api: &mut TestApi, begun_by: &str) {
+    api.become_administrator();
     let trust = document(
         json!({"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"AWS": "arn:aws:iam::000000000000:root"}}),
     );
@@ -333,18 +334,49 @@ fn a_verified_session_has_no_rights_once_its_key_is_inactive() {
         "AttachRolePolicy",
         json!({"RoleName": "ops", "PolicyArn": "arn:aws:iam::aws:policy/AdministratorAccess"}),
     );
-    api.sign_in("other");
-    let key = api.sign_in("ada");
+    api.caller.access_key_id = begun_by.to_owned();
+    api.caller.context.is_static = false;
     api.caller.arn = "arn:aws:sts::000000000000:assumed-role/ops/test".to_owned();
     api.caller.context.session.role_id = Some(role["Role"]["RoleId"].as_str().unwrap().to_owned());
+}
+
+#[test]
+fn a_verified_session_has_no_rights_once_its_key_is_inactive() {
+    let mut api = TestApi::new();
+    api.sign_in("other");
+    let key = api.sign_in("ada");
+    begin_session(&mut api, &key);
     api.own_ok(
         "UpdateAccessKey",
         json!({"accessKeyId": key, "status": "Inactive"}),
     );
-    let refused = api
-        .call_service("ecs", "ListClusters", json!({}))
-        .unwrap_err();
-    assert_eq!(refused.kind().name(), "AccessDeniedException");
+    assert!(!api.allows("ecs:ListClusters", &json!({})));
+}
+
+#[test]
+fn a_verified_session_has_no_rights_once_its_provider_is_deleted() {
+    let mut api = TestApi::new();
+    let made = api.iam(
+        "CreateOpenIDConnectProvider",
+        json!({"Url": "https://ci.example.com"}),
+    );
+    begin_session(&mut api, "oidc/ci.example.com");
+    api.iam(
+        "DeleteOpenIDConnectProvider",
+        json!({"OpenIDConnectProviderArn": made["OpenIDConnectProviderArn"]}),
+    );
+    assert!(!api.allows("ecs:ListClusters", &json!({})));
+}
+
+#[test]
+fn a_verified_session_has_no_rights_once_its_task_has_stopped() {
+    let mut api = TestApi::with_room();
+    let task = api.ok("RunTask", json!({"taskDefinition": "web"}))["tasks"][0].take();
+    begin_session(&mut api, &format!("task/{}", TestApi::id(&task)));
+    api.ok("StopTask", json!({"task": task["taskArn"]}));
+    assert!(api.allows("ecs:ListClusters", &json!({})));
+    api.observe(TestApi::id(&task), TaskStatus::Stopped, Some(0));
+    assert!(!api.allows("ecs:ListClusters", &json!({})));
 }
 
 #[test]

@@ -120,6 +120,12 @@ pub const TASK_PREFIX: &str = "task/";
 /// The same for a session from AssumeRoleWithWebIdentity, with the id of its provider.
 pub const PROVIDER_PREFIX: &str = "oidc/";
 
+/// Whether an access key began a session, and not a task or a provider.
+#[must_use]
+pub fn is_access_key(begun_by: &str) -> bool {
+    !begun_by.starts_with(TASK_PREFIX) && !begun_by.starts_with(PROVIDER_PREFIX)
+}
+
 /// An access key that may sign, and whose it is.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KnownKey {

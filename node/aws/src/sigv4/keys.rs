@@ -12,7 +12,7 @@ use quorate_resources::Millis;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
-use super::{AccessKey, CallContext, KeyFinder, PROVIDER_PREFIX, Principal, TASK_PREFIX};
+use super::{AccessKey, CallContext, KeyFinder, Principal, is_access_key};
 
 /// Derived keys kept per access key: two services, on the two days that a time window can touch.
 const DERIVED_KEPT: usize = 4;
@@ -106,8 +106,7 @@ impl KeyRing {
 
     /// Whether somebody has the key now. A session ends with the key that it was begun by; the finder checks those of tasks and providers.
     fn is_good(&self, key_id: &str) -> bool {
-        key_id.starts_with(TASK_PREFIX)
-            || key_id.starts_with(PROVIDER_PREFIX)
+        !is_access_key(key_id)
             || self.known.contains_key(key_id)
             || (self.finder)(key_id, None).is_some()
     }

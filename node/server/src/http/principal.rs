@@ -3,7 +3,7 @@
 use http::request::Parts;
 use quorate_api::sts::Session;
 use quorate_aws::codec::query;
-use quorate_aws::sigv4::{PROVIDER_PREFIX, TASK_PREFIX};
+use quorate_aws::sigv4::is_access_key;
 
 use super::api_service::{ApiService, origin};
 use crate::gateway::{CallContext, Principal};
@@ -39,9 +39,8 @@ impl ApiService {
             gateway.consensus().state(),
             gateway.consensus().clock().wall(),
         );
-        let has_key = !session.begun_by.starts_with(TASK_PREFIX)
-            && !session.begun_by.starts_with(PROVIDER_PREFIX);
-        let is_static = has_key && self.verifier.holder(&session.begun_by)?.context.is_static;
+        let is_static = is_access_key(&session.begun_by)
+            && self.verifier.holder(&session.begun_by)?.context.is_static;
         (now < session.expires_at && session.has_origin(&state, now)).then(|| Principal {
             arn: session.arn,
             account: gateway.executor().arn_scope().account.clone(),
