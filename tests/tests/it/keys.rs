@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_chaos::cluster::REGION;
-use quorate_client::{Client, ClientConfig};
+use quorate_client::{Client, ClientConfig, EventQuery};
 use quorate_tests::harness::{TestCluster, eventually, quorate_binary};
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
@@ -107,6 +107,29 @@ async fn a_new_key_is_accepted_by_every_node_at_once() {
         .await
         .unwrap();
     }
+}
+
+#[tokio::test]
+async fn an_open_event_stream_ends_when_its_key_is_disabled() {
+    let cluster = TestCluster::start(|options| options.agents = 0).await;
+    let endpoint = &endpoints(&cluster)[0];
+    let made = key(&["create", "reader"], &cluster, endpoint).await["accessKey"].take();
+    let id = text(&made["accessKeyId"]);
+    let mut events = client(endpoint, id, text(&made["secretAccessKey"])).events(EventQuery {
+        kind: Some("task".to_owned()),
+        follows: true,
+        ..EventQuery::default()
+    });
+    let (next, _) = tokio::join!(
+        tokio::time::timeout(2 * HEARD_LIMIT, events.next()),
+        async {
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            key(&["disable", id], &cluster, endpoint).await
+        }
+    );
+    assert!(events.point().is_some(), "the stream was open");
+    let error = next.expect("the stream ends").unwrap_err().to_string();
+    assert!(error.contains("UnrecognizedClient"), "{error}");
 }
 
 #[tokio::test]

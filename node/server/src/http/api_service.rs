@@ -258,7 +258,7 @@ impl ApiService {
                 at: None,
                 deadline,
             };
-            let permission = self.handle(call, request_id).await;
+            let permission = self.handle(call.clone(), request_id).await;
             if permission.status != 200 {
                 return Err(permission);
             }
@@ -271,7 +271,8 @@ impl ApiService {
             } else if is_backup {
                 self.backups.send(deadline).await
             } else {
-                self.events.stream(parts, deadline).await
+                let refused = events::until_refused(Arc::clone(&self.handler), call);
+                self.events.stream(parts, deadline, refused).await
             };
             told.map_err(Answer::from)
         };
@@ -365,12 +366,15 @@ impl ApiService {
     }
 
     /// Checks a key's id and secret, unless too many attempts from the client's address have failed.
-    pub(super) fn sign_in(
+    pub(super) async fn sign_in(
         &self,
         parts: &Parts,
         id: &str,
         secret: &str,
     ) -> Result<Verified, Exception> {
+        if self.verifier.holder(id).is_none() {
+            self.learn_new_keys().await;
+        }
         let (address, now) = (origin(parts).address, clock::wall());
         if self.failed_sign_ins.is_exhausted(&address, now) {
             return Err(Exception::new(
@@ -381,6 +385,15 @@ impl ApiService {
         self.verifier
             .verify_secret(id, secret, Service::Quorate.signing_name())
             .inspect_err(|_| _ = self.failed_sign_ins.admits(address, now))
+    }
+
+    /// Tries to catch up before a key is called unknown: another node may have just created it.
+    async fn learn_new_keys(&self) {
+        if let Some(consensus) = &self.consensus
+            && let Ok(_room) = self.new_key_waits.try_acquire()
+        {
+            _ = Box::pin(consensus.barrier(Instant::now() + NEW_KEY_WAIT)).await;
+        }
     }
 
     /// Checks the transport and the signature. A refusal goes into the audit log.
@@ -395,26 +408,18 @@ impl ApiService {
         let basic = targets::is_asked(parts)
             .then(|| targets::basic_credentials(parts))
             .flatten();
-        let verify = || {
-            self.check_transport(parts).and_then(|()| match &basic {
-                Some((id, secret)) => self.sign_in(parts, id, secret),
-                None => self.verifier.verify(&Head::of(parts), body, now()),
-            })
+        let verify = || self.verifier.verify(&Head::of(parts), body, now());
+        let verified = match (self.check_transport(parts), &basic) {
+            (Err(refusal), _) => Err(refusal),
+            (Ok(()), Some((id, secret))) => self.sign_in(parts, id, secret).await,
+            (Ok(()), None) => match verify() {
+                Err(error) if error.kind() == Kind::UnrecognizedClient => {
+                    self.learn_new_keys().await;
+                    verify()
+                }
+                verified => verified,
+            },
         };
-        let mut verified = verify();
-        // Another node may have just created the key.
-        if let Some(consensus) = &self.consensus
-            && basic.is_none()
-            && verified
-                .as_ref()
-                .is_err_and(|it| it.kind() == Kind::UnrecognizedClient)
-            && let Ok(_room) = self.new_key_waits.try_acquire()
-            && Box::pin(consensus.barrier(Instant::now() + NEW_KEY_WAIT))
-                .await
-                .is_ok()
-        {
-            verified = verify();
-        }
         let mut verified = verified.inspect_err(|error| {
             if let Some(security) = &self.security {
                 let (access_key_id, action) = claimed_call(parts, body);

@@ -16,13 +16,14 @@ use quorate_aws::exception::Exception;
 use quorate_aws::sigv4::{canonical_path, single};
 use quorate_core::events::{Kind, Point};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::Handler;
 use super::body::busy;
 use super::outgoing::{Outgoing, Streaming};
-use crate::gateway::{From, Seen, WatchAsk};
+use crate::gateway::{Call, From, Seen, WatchAsk};
 
 /// Opens a stream of events; in a node, the gateway.
 pub type Watcher = Arc<
@@ -39,6 +40,8 @@ const READERS: usize = 256;
 const FRAMES: usize = 16;
 /// A reader who takes nothing for so long is gone.
 const READER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a stream can outlive its reader's rights.
+const PERMISSION_CHECK: Duration = Duration::from_secs(5);
 
 /// Whether the request is for the stream.
 pub(super) fn is_asked(parts: &Parts) -> bool {
@@ -62,11 +65,12 @@ impl Events {
         }
     }
 
-    /// The stream that a request, whose signature was checked, asks for.
+    /// The stream that a request, whose signature was checked, asks for. It ends when `refused` does.
     pub(super) async fn stream(
         &self,
         parts: &Parts,
         deadline: Instant,
+        refused: impl Future<Output = ()> + Send + 'static,
     ) -> Result<Response<Outgoing>, Exception> {
         let ask = read(parts, deadline)?;
         let room = Arc::clone(&self.readers)
@@ -82,6 +86,7 @@ impl Events {
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = left.closed() => {}
+                () = refused => {}
                 () = send_all(seen, stream) => {}
             }
         };
@@ -95,6 +100,17 @@ impl Events {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         Ok(response)
+    }
+}
+
+/// Repeats the call that allowed a stream until it is refused. The reader learns the reason when it connects again.
+pub(super) async fn until_refused(handler: Handler, mut call: Call) {
+    loop {
+        sleep(PERMISSION_CHECK).await;
+        call.deadline = Instant::now() + PERMISSION_CHECK;
+        if handler(call.clone()).await.status != 200 {
+            return;
+        }
     }
 }
 

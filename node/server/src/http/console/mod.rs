@@ -165,7 +165,7 @@ impl Console {
                 ))
                 .await;
             }
-            ("sign-in", Some(form)) => return self.sign_in(api, parts, form),
+            ("sign-in", Some(form)) => return self.sign_in(api, parts, form).await,
             ("enter", None) if parts.method == Method::GET => {
                 return self.enter(api, parts, query.get("code")).await;
             }

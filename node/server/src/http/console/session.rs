@@ -183,9 +183,9 @@ impl Console {
         )
     }
 
-    pub(super) fn sign_in(&self, api: &ApiService, parts: &Parts, form: &Params) -> Response {
+    pub(super) async fn sign_in(&self, api: &ApiService, parts: &Parts, form: &Params) -> Response {
         let (key_id, next) = (form.get("key").trim(), form.get("next"));
-        match api.sign_in(parts, key_id, form.get("secret").trim()) {
+        match api.sign_in(parts, key_id, form.get("secret").trim()).await {
             Ok(verified) => self.start(api, parts, &verified.principal, next),
             Err(error) => {
                 // An unknown id is not logged: it may be a secret in the wrong field.
