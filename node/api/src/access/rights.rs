@@ -296,7 +296,10 @@ impl Subject {
         match &self.identity {
             Identity::Administrator => {}
             Identity::Nobody => {
-                return Err("because its access key, user or role no longer exists".to_owned());
+                return Err(
+                    "because its credentials were revoked, or its user or role no longer exists"
+                        .to_owned(),
+                );
             }
             Identity::Limited(rights) => {
                 match evaluate(rights.policies(), &request(need, keys, &[])) {

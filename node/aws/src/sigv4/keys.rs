@@ -7,11 +7,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use hmac::{Hmac, KeyInit, Mac};
+use jiff::Timestamp;
 use parking_lot::RwLock;
 use quorate_resources::Millis;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
+use super::is_over;
 use super::{AccessKey, CallContext, KeyFinder, Principal, is_access_key};
 
 /// Derived keys kept per access key: two services, on the two days that a time window can touch.
@@ -123,6 +125,11 @@ impl KeyRing {
 
     pub(super) fn holder(&self, key_id: &str) -> Option<Principal> {
         Some(self.signer(key_id, None)?.principal.clone())
+    }
+
+    pub(super) fn is_valid(&self, key_id: &str, token: Option<&str>, now: Timestamp) -> bool {
+        self.signer(key_id, token)
+            .is_some_and(|signer| !signer.expires_at.is_some_and(|end| is_over(end, now)))
     }
 
     pub(super) fn region(&self) -> &str {

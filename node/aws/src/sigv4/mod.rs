@@ -104,18 +104,25 @@ impl Verifier {
                 .sign(who, (claim.day, claim.region), service, &string_to_sign);
         let is_equal = bool::from(expected.ct_eq(&claim.signature));
 
-        let is_over = |at: &Millis| now.as_millisecond() >= i64::try_from(at.0).unwrap_or(i64::MAX);
         match found {
             None => Err(Exception::new(
                 Kind::UnrecognizedClient,
                 "The security token included in the request is invalid.",
             )),
             Some(_) if !is_equal => Err(invalid(MISMATCH)),
-            Some((_, Some(end))) if is_over(&end) => Err(Exception::new(
+            Some((_, Some(end))) if is_over(end, now) => Err(Exception::new(
                 Kind::ExpiredToken,
                 "The security token included in the request is expired",
             )),
             Some((principal, _)) => Ok(Verified { principal, service }),
+        }
+    }
+
+    /// Whether the credentials of a request that was verified earlier are neither revoked nor expired. The signature is not checked again.
+    pub fn is_still_valid(&self, head: &Head<'_>, now: Timestamp) -> bool {
+        match (Claim::parse(head), single(head.headers, &SECURITY_TOKEN)) {
+            (Ok(claim), Ok(token)) => self.keys.is_valid(claim.key_id, token, now),
+            _ => false,
         }
     }
 
@@ -140,6 +147,10 @@ impl Verifier {
         })?;
         Ok(Verified { principal, service })
     }
+}
+
+fn is_over(end: Millis, now: Timestamp) -> bool {
+    now.as_millisecond() >= i64::try_from(end.0).unwrap_or(i64::MAX)
 }
 
 fn check_scope(

@@ -16,7 +16,7 @@ use quorate_aws::sigv4::{Head, Verified, Verifier, canonical_path, single};
 use quorate_core::history::At;
 use serde_json::json;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{Instrument, debug, debug_span, error, info};
 
 use super::backup::{self, Backups};
@@ -50,6 +50,8 @@ const FAILED_SIGN_INS_PER_MINUTE: u32 = 20;
 const NEW_KEY_WAIT: Duration = Duration::from_secs(1);
 /// Anyone can cause such a wait, so they get only a few of the places for calls and reads.
 const NEW_KEY_WAITS_MAX: usize = 64;
+/// How long an event stream can outlive its reader's rights.
+const STREAM_CHECK: Duration = Duration::from_secs(5);
 /// Of a refusal, which may quote the request.
 const LOGGED_BYTES_MAX: usize = 1024;
 /// How long a handler may run past its deadline before it is abandoned.
@@ -225,7 +227,7 @@ impl ApiService {
 
     /// Answers with the stream of events or a backup, or says why not.
     async fn stream(
-        &self,
+        self: &Arc<Self>,
         parts: &Parts,
         body: Incoming,
         request_id: &str,
@@ -271,7 +273,7 @@ impl ApiService {
             } else if is_backup {
                 self.backups.send(deadline).await
             } else {
-                let refused = events::until_refused(Arc::clone(&self.handler), call);
+                let refused = Arc::clone(self).until_refused(parts.clone(), call);
                 self.events.stream(parts, deadline, refused).await
             };
             told.map_err(Answer::from)
@@ -284,6 +286,19 @@ impl ApiService {
             Err(answer) => {
                 self.record(operation, &answer, request_id, started);
                 WireFormat::Json.render(None, None, answer, request_id, now())
+            }
+        }
+    }
+
+    /// Repeats the checks that allowed a stream until one fails. The reader learns the reason when it connects again.
+    async fn until_refused(self: Arc<Self>, parts: Parts, mut call: Call) {
+        loop {
+            sleep(STREAM_CHECK).await;
+            call.deadline = Instant::now() + self.call_time;
+            if !self.verifier.is_still_valid(&Head::of(&parts), now())
+                || self.handle(call.clone(), &call.request_id).await.status != 200
+            {
+                return;
             }
         }
     }

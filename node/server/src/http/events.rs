@@ -16,14 +16,13 @@ use quorate_aws::exception::Exception;
 use quorate_aws::sigv4::{canonical_path, single};
 use quorate_core::events::{Kind, Point};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::Handler;
 use super::body::busy;
 use super::outgoing::{Outgoing, Streaming};
-use crate::gateway::{Call, From, Seen, WatchAsk};
+use crate::gateway::{From, Seen, WatchAsk};
 
 /// Opens a stream of events; in a node, the gateway.
 pub type Watcher = Arc<
@@ -40,8 +39,6 @@ const READERS: usize = 256;
 const FRAMES: usize = 16;
 /// A reader who takes nothing for so long is gone.
 const READER_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a stream can outlive its reader's rights.
-const PERMISSION_CHECK: Duration = Duration::from_secs(5);
 
 /// Whether the request is for the stream.
 pub(super) fn is_asked(parts: &Parts) -> bool {
@@ -100,17 +97,6 @@ impl Events {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         Ok(response)
-    }
-}
-
-/// Repeats the call that allowed a stream until it is refused. The reader learns the reason when it connects again.
-pub(super) async fn until_refused(handler: Handler, mut call: Call) {
-    loop {
-        sleep(PERMISSION_CHECK).await;
-        call.deadline = Instant::now() + PERMISSION_CHECK;
-        if handler(call.clone()).await.status != 200 {
-            return;
-        }
     }
 }
 

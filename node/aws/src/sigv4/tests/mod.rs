@@ -68,3 +68,25 @@ fn a_signed_call_is_its_signers() {
     );
     assert_eq!(verified.principal.account, ACCOUNT);
 }
+
+#[test]
+fn verified_credentials_stay_valid_until_they_expire_or_are_revoked() {
+    let key = KnownKey {
+        secret: SECRET.into(),
+        begun_by: KEY.into(),
+        arn: String::new(),
+        user_id: String::new(),
+        expires_at: Some(Millis(u64::try_from(NOW + 3600).unwrap() * 1000)),
+        session: SessionScope::default(),
+    };
+    let (parts, _) = signed_call().into_parts();
+    let is_valid = |key: Option<KnownKey>, after_s| {
+        let finder: KeyFinder = std::sync::Arc::new(move |_, _| key.clone());
+        let at = Timestamp::from_second(NOW + after_s).unwrap();
+        Verifier::new(REGION.into(), ACCOUNT.into(), &[], finder, ["ecs"])
+            .is_still_valid(&Head::of(&parts), at)
+    };
+    assert!(is_valid(Some(key.clone()), 3599));
+    assert!(!is_valid(Some(key), 3600));
+    assert!(!is_valid(None, 0));
+}
