@@ -11,15 +11,26 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The nodes, and what has been seen of each since the last time.
 pub(super) struct Memory {
-    nodes: Vec<(String, i32)>,
+    nodes: Vec<Node>,
     looks: Vec<Vec<f64>>,
+}
+
+struct Node {
+    name: String,
+    pid: i32,
+    /// The most that it has had. The kernel drops unused pages of the program at will, which would hide growth.
+    file_pages: u64,
 }
 
 impl Memory {
     pub(super) fn of(cluster: &Cluster) -> Result<Self> {
         let nodes = cluster.living_nodes().map(|(member, _)| {
             let process = member.process.context("a node has a process")?;
-            Ok((member.name.clone(), process.pid))
+            Ok(Node {
+                name: member.name.clone(),
+                pid: process.pid,
+                file_pages: 0,
+            })
         });
         Ok(Self {
             nodes: nodes.collect::<Result<_>>()?,
@@ -31,11 +42,10 @@ impl Memory {
     pub(super) async fn watch(&mut self, until: Instant) -> Result<()> {
         while Instant::now() + LOOK_EVERY <= until {
             sleep(LOOK_EVERY).await;
-            let look = self.nodes.iter().map(|(name, pid)| {
-                let resident = resident_mib(*pid).with_context(|| format!("look at {name}"))?;
-                ensure!(resident > 0.0, "{name} has ended");
-                Ok(resident)
-            });
+            let look = self
+                .nodes
+                .iter_mut()
+                .map(|node| resident_mib(node).with_context(|| format!("look at {}", node.name)));
             self.looks.push(look.collect::<Result<_>>()?);
         }
         Ok(())
@@ -47,14 +57,18 @@ impl Memory {
         let mean = |at: usize| looks.iter().map(|look| look[at]).sum::<f64>() / looks.len() as f64;
         let nodes = self.nodes.iter().enumerate();
         nodes
-            .map(|(at, (name, _))| (name.clone(), mean(at)))
+            .map(|(at, node)| (node.name.clone(), mean(at)))
             .collect()
     }
 }
 
-fn resident_mib(pid: i32) -> Result<f64> {
-    let text = fs::read_to_string(format!("/proc/{pid}/statm"))?;
-    let pages = text.split_ascii_whitespace().nth(1);
-    let pages: u64 = pages.context("statm has a second field")?.parse()?;
+fn resident_mib(node: &mut Node) -> Result<f64> {
+    let text = fs::read_to_string(format!("/proc/{}/statm", node.pid))?;
+    let mut fields = text.split_ascii_whitespace().skip(1).map(str::parse::<u64>);
+    let resident = fields.next().context("statm has a second field")??;
+    let of_files = fields.next().context("statm has a third field")??;
+    ensure!(resident > 0, "it has ended");
+    node.file_pages = node.file_pages.max(of_files);
+    let pages = resident - of_files + node.file_pages;
     Ok((pages * rustix::param::page_size() as u64) as f64 / f64::from(1 << 20))
 }

@@ -7,7 +7,7 @@ use super::load::Calls;
 
 /// From here on a node's memory has to stay as it is: what it keeps for a while (its log, its history) has come to its bounds.
 const SETTLED_MINUTE: usize = 5;
-/// By how many percent it may grow from then on.
+/// By how many percent it may grow from then on. Stopped tasks, which stay for an hour, take half of that.
 const GROWTH_MAX: f64 = 5.0;
 /// A short soak, whose nodes settle earlier, begins to compare after a third of its time. A minute's mean is a few percent off, by what has just been freed
 /// or not; what a node would keep without bounds, from the second minute to the fourth, is more than this.
@@ -109,12 +109,13 @@ impl Report {
         };
         let mut facts: Vec<Fact> = (0..self.nodes.len())
             .map(|node| {
-                let (then, now) = (self.memory[from - 1][node], self.memory[minutes - 1][node]);
+                let settled = Vec::from_iter(self.memory[from - 1..].iter().map(|it| it[node]));
+                let (then, now) = trend_ends(&settled);
                 let growth = (now / then - 1.0) * 100.0;
                 let name = &self.nodes[node];
                 Fact {
                     text: format!(
-                        "{name}: {then:.1} MiB in minute {from}, {now:.1} in minute {minutes}: {growth:+.1} % (at most {at_most} %)"
+                        "{name}, trend: {then:.1} MiB in minute {from}, {now:.1} in minute {minutes}: {growth:+.1} % (at most {at_most} %)"
                     ),
                     holds: growth <= at_most,
                 }
@@ -148,6 +149,17 @@ impl Report {
     }
 }
 
+/// The first and the last value of the least-squares line. One minute can be 5 % off it.
+fn trend_ends(values: &[f64]) -> (f64, f64) {
+    let count = values.len() as f64;
+    let (mean, middle) = (values.iter().sum::<f64>() / count, (count - 1.0) / 2.0);
+    let moment: f64 = (values.iter().enumerate())
+        .map(|(at, value)| (at as f64 - middle) * value)
+        .sum();
+    let half_rise = 6.0 * moment / (count * (count + 1.0));
+    (mean - half_rise, mean + half_rise)
+}
+
 #[cfg(test)]
 mod tests {
     use std::path::PathBuf;
@@ -178,8 +190,19 @@ mod tests {
         };
         assert!(growth_holds(&hour(100.0, 104.0)));
         assert!(!growth_holds(&hour(100.0, 106.0)));
+        for (trend_end, last_minute, holds) in [(102.0, 107.0, true), (107.0, 102.0, false)] {
+            let mut memory = hour(100.0, trend_end);
+            memory[59] = last_minute;
+            assert_eq!(growth_holds(&memory), holds);
+        }
         assert!(growth_holds(&[50.0, 100.0, 105.0, 110.0]));
         assert!(!growth_holds(&[50.0, 100.0, 110.0, 120.0]));
+    }
+
+    #[test]
+    fn the_trend_of_a_line_is_that_line() {
+        assert_eq!(trend_ends(&[1.0, 3.0, 5.0, 7.0]), (1.0, 7.0));
+        assert_eq!(trend_ends(&[4.0]), (4.0, 4.0));
     }
 
     #[test]
