@@ -340,6 +340,13 @@ fn begin_session(api: &mut TestApi, begun_by: &str) {
     api.caller.context.session.role_id = Some(role["Role"]["RoleId"].as_str().unwrap().to_owned());
 }
 
+fn assert_session_is_denied(api: &mut TestApi) {
+    let refused = api
+        .call_service("ecs", "ListClusters", json!({}))
+        .unwrap_err();
+    assert_eq!(refused.kind().name(), "AccessDeniedException");
+}
+
 #[test]
 fn a_verified_session_has_no_rights_once_its_key_is_inactive() {
     let mut api = TestApi::new();
@@ -350,7 +357,7 @@ fn a_verified_session_has_no_rights_once_its_key_is_inactive() {
         "UpdateAccessKey",
         json!({"accessKeyId": key, "status": "Inactive"}),
     );
-    assert!(!api.allows("ecs:ListClusters", &json!({})));
+    assert_session_is_denied(&mut api);
 }
 
 #[test]
@@ -365,7 +372,7 @@ fn a_verified_session_has_no_rights_once_its_provider_is_deleted() {
         "DeleteOpenIDConnectProvider",
         json!({"OpenIDConnectProviderArn": made["OpenIDConnectProviderArn"]}),
     );
-    assert!(!api.allows("ecs:ListClusters", &json!({})));
+    assert_session_is_denied(&mut api);
 }
 
 #[test]
@@ -376,7 +383,7 @@ fn a_verified_session_has_no_rights_once_its_task_has_stopped() {
     api.ok("StopTask", json!({"task": task["taskArn"]}));
     assert!(api.allows("ecs:ListClusters", &json!({})));
     api.observe(TestApi::id(&task), TaskStatus::Stopped, Some(0));
-    assert!(!api.allows("ecs:ListClusters", &json!({})));
+    assert_session_is_denied(&mut api);
 }
 
 #[test]
