@@ -1,6 +1,9 @@
 //! Recently applied entries, with a few base states. Any state in between is rebuilt by replay, for point-in-time reads and `quorate why`.
 //!
 //! Each node keeps its own history in memory. It starts with what the node replayed from its log, and nothing depends on it.
+//!
+//! Base states lack the replies that are kept for retries: request ids are random, so each would soon hold its own copy of their index. A replay
+//! leaves out the repeated requests instead.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,13 +12,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use crate::apply::earlier_reply;
 use crate::{Change, Entry, Millis, State, apply};
 
 /// Stretches of history, each with the state that it begins with. More would make looking back quicker, and each state of the past keeps what has
 /// been replaced since.
 const STRETCHES: usize = 4;
 /// What an entry takes besides its bytes.
-const ENTRY_OVERHEAD_BYTES: usize = 64;
+const ENTRY_OVERHEAD_BYTES: usize = size_of::<Passed>();
 
 /// How far back history reaches: whichever ends first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +69,7 @@ pub struct Gone {
 pub struct Passage {
     /// The state at the first.
     pub before: State,
-    /// The entries from then until the second, with their indexes.
+    /// The entries from then until the second, with their indexes, and without requests that an earlier entry executed.
     pub entries: Vec<(u64, Entry)>,
 }
 
@@ -90,7 +94,7 @@ struct Stretch {
 pub struct Cause {
     /// The object.
     pub change: Change,
-    /// The item's place in its entry.
+    /// The item's place in [`Passed::read`].
     pub item: usize,
     /// Whether the item is an API call.
     pub is_call: bool,
@@ -107,13 +111,23 @@ pub struct Passed {
     now: Millis,
     /// Encoded: decoded, it is several times as large, and it is seldom asked for.
     entry: Bytes,
+    /// The places of items that an earlier entry executed, in ascending order.
+    repeats: Box<[usize]>,
 }
 
 impl Passed {
-    /// Decodes it.
+    /// Decodes it, with its repeated requests, which a past state would execute again.
     #[must_use]
     pub fn read(&self) -> Entry {
         Entry::decode(&self.entry).expect("it was decoded before it was applied")
+    }
+
+    fn without_repeats(&self) -> Entry {
+        let mut entry = self.read();
+        for place in self.repeats.iter().rev() {
+            entry.items.remove(*place);
+        }
+        entry
     }
 }
 
@@ -128,13 +142,15 @@ impl History {
     }
 
     /// Keeps an entry that is about to be applied to the state `before` it.
-    pub fn keep(&self, before: &State, index: u64, at: Millis, entry: &Bytes) {
+    pub fn keep(&self, before: &State, index: u64, entry: &Entry, encoded: &[u8]) {
+        let is_repeat = |place: &usize| earlier_reply(before, &entry.items[*place]).is_some();
         let passed = Passed {
             index,
             causes: Arc::default(),
-            now: before.now().max(at),
+            now: before.now().max(entry.at),
             // It may be a small part of a large message, which would stay with it.
-            entry: Bytes::copy_from_slice(entry),
+            entry: Bytes::copy_from_slice(encoded),
+            repeats: (0..entry.items.len()).filter(is_repeat).collect(),
         };
         let mut gone = Vec::new();
         let mut ring = self.ring.lock();
@@ -148,13 +164,13 @@ impl History {
                 gone.push(oldest);
             }
             ring.push_back(Stretch {
-                before: before.clone(),
+                before: before.without_replies(),
                 passed: Vec::new(),
                 bytes: 0,
             });
         }
         let last = ring.back_mut().expect("it was just looked at or made");
-        last.bytes += passed.entry.len() + ENTRY_OVERHEAD_BYTES;
+        last.bytes += passed.entry.len() + size_of_val(&*passed.repeats) + ENTRY_OVERHEAD_BYTES;
         last.passed.push(passed);
         drop(ring);
         if !gone.is_empty() {
@@ -211,7 +227,7 @@ impl History {
             .map(|one| (one.before.applied_index(), one.before.now()))
     }
 
-    /// The state at a moment. Costs applying what passed since the stretch began.
+    /// The state at a moment, except for its remembered replies. Costs applying what passed since the stretch began.
     pub fn state(&self, at: At) -> Result<State, Gone> {
         Ok(self.between(at, at)?.before)
     }
@@ -229,11 +245,14 @@ impl History {
         let (before, passed) = self.encoded_between(from, to)?;
         Ok(Passage {
             before,
-            entries: passed.iter().map(|one| (one.index, one.read())).collect(),
+            entries: passed
+                .iter()
+                .map(|one| (one.index, one.without_repeats()))
+                .collect(),
         })
     }
 
-    /// The same, without decoding the entries.
+    /// The state at `from`, and the entries until `to` as the log has them.
     pub fn encoded_between(&self, from: At, to: At) -> Result<(State, Vec<Passed>), Gone> {
         let (mut before, mut passed) = self.entries_since_base(from, to)?;
         let since = passed.partition_point(|one| from.is_behind(one.index, one.now));
@@ -245,7 +264,7 @@ impl History {
             (before, applied) = (rebuilt, last + 1);
         }
         for one in &passed[applied..since] {
-            apply(&mut before, one.index, &one.read());
+            apply(&mut before, one.index, &one.without_repeats());
         }
         if applied < since {
             let replaced = self.rebuilt.lock().replace(before.clone());
@@ -299,9 +318,9 @@ mod tests {
                     by: None,
                 }],
             };
-            history.keep(&state, 2 * number, entry.at, &entry.encode());
+            history.keep(&state, 2 * number, &entry, &entry.encode());
             apply(&mut state, 2 * number, &entry);
-            states.push(state.clone());
+            states.push(state.without_replies());
         }
         states
     }
@@ -323,11 +342,15 @@ mod tests {
                 At::Time(Millis(number * 1000)),
                 At::Time(Millis(number * 1000 + 999)),
             ] {
-                assert_eq!(&history.state(at).unwrap(), state, "{at:?}");
+                assert_eq!(
+                    &history.state(at).unwrap().without_replies(),
+                    state,
+                    "{at:?}"
+                );
             }
             let (before, entry) = history.entry(2 * number).unwrap();
             assert_eq!(
-                (&before, entry.at),
+                (&before.without_replies(), entry.at),
                 (&states[number as usize - 1], Millis(number * 1000))
             );
             assert!(history.entry(2 * number + 1).is_none());
@@ -335,12 +358,54 @@ mod tests {
         let passage = history
             .between(At::Index(10), At::Time(Millis(25_000)))
             .unwrap();
-        assert_eq!(passage.before, states[5]);
+        assert_eq!(passage.before.without_replies(), states[5]);
         let indexes: Vec<u64> = passage.entries.iter().map(|(index, _)| *index).collect();
         assert_eq!(
             indexes,
             (6..=25).map(|number| 2 * number).collect::<Vec<_>>()
         );
+    }
+
+    #[test]
+    fn a_replay_executes_a_repeated_request_only_where_the_log_did() {
+        let history = History::new(HistoryLimits {
+            span: Duration::from_secs(800),
+            bytes: 1 << 20,
+        });
+        let item = |request: u64, index: u64| Item {
+            request: RequestId::from_u128(request.into()),
+            command: Command::PutSetting {
+                principal: None,
+                name: request.to_string(),
+                value: Some(index.to_string()),
+            },
+            by: None,
+        };
+        let (mut state, mut states) = (State::default(), Vec::new());
+        for index in 1..=70 {
+            // Requests are repeated within a stretch, across stretches, and after their replies have expired.
+            let requests = [index - 1, index, index / 2, index, 0];
+            let entry = Entry {
+                at: Millis(index * 10_000),
+                items: requests.map(|request| item(request, index)).into(),
+            };
+            history.keep(&state, index, &entry, &entry.encode());
+            apply(&mut state, index, &entry);
+            states.push((index, state.without_replies()));
+        }
+        let replies = Vec::from_iter(
+            history
+                .ring
+                .lock()
+                .iter()
+                .map(|it| it.before.requests.len()),
+        );
+        assert_eq!(replies, [0; STRETCHES]);
+        for (index, state) in states.iter().chain(states.iter().rev()) {
+            let (mut rebuilt, entry) = history.entry(*index).unwrap();
+            apply(&mut rebuilt, *index, &entry);
+            assert_eq!(&rebuilt.without_replies(), state, "entry {index}");
+        }
     }
 
     #[test]

@@ -186,7 +186,7 @@ impl Machine {
                     .map_err(|error| unknown(index, error.cause()))?;
                 self.check(index, version::needed(&entry.items))?;
                 let history = &self.view.history;
-                history.keep(&self.state, index, entry.at, &command.0);
+                history.keep(&self.state, index, &entry, &command.0);
                 let reached = self.state.now();
                 let state = &mut self.state;
                 // A broken invariant of core panics. The node stops on it with the index in its log, rather than lose its apply task in silence.

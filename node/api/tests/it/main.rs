@@ -183,7 +183,7 @@ impl TestApi {
             items,
         };
         let encoded = entry.encode();
-        self.history.keep(&self.state, index, entry.at, &encoded);
+        self.history.keep(&self.state, index, &entry, &encoded);
         let before = self.state.clone();
         let mut applied = apply(&mut self.state, index, &entry);
         self.history.keep_causes(applied.causes);

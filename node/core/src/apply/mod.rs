@@ -86,6 +86,12 @@ fn forget(state: &mut State) {
     state.table.expire(state.now, FORGET_PER_ENTRY);
 }
 
+/// The first reply, if the item repeats a request that was executed.
+pub(crate) fn earlier_reply<'a>(state: &'a State, item: &Item) -> Option<&'a Reply> {
+    let reply = is_worth_remembering(&item.command).then(|| state.remembered(item.request))?;
+    reply.filter(|_| !is_seeded(Bug::RequestsForgotten))
+}
+
 /// Starts tasks in a planning view. They were placed on that view, so they fit.
 pub(crate) fn foresee(view: &mut State, tasks: &[NewTask]) {
     let mut applier = Applier::of(view);
@@ -141,15 +147,11 @@ impl<'a> Applier<'a> {
 
 impl Applier<'_> {
     fn take(&mut self, item: &Item) -> Outcome {
-        let is_remembered = is_worth_remembering(&item.command);
-        if is_remembered
-            && let Some(reply) = self.state.remembered(item.request)
-            && !is_seeded(Bug::RequestsForgotten)
-        {
+        if let Some(reply) = earlier_reply(self.state, item) {
             return Ok(reply.clone());
         }
         let reply = self.execute(&item.command)?;
-        if is_remembered {
+        if is_worth_remembering(&item.command) {
             let at = self.state.lived;
             self.state.requests.put(item.request, at, reply.clone());
         }

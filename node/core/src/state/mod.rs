@@ -414,6 +414,14 @@ impl State {
         self.requests.get(&request)
     }
 
+    /// A copy that remembers no replies.
+    pub(crate) fn without_replies(&self) -> Self {
+        Self {
+            requests: Dated::default(),
+            ..self.clone()
+        }
+    }
+
     /// Why a request that started tasks started no more of them, while it is remembered. `token` is its client's, if it gave one.
     #[must_use]
     pub fn missed(
