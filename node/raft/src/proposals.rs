@@ -431,9 +431,9 @@ mod tests {
 
         let passed = node
             .history()
-            .between(At::Index(begun), At::Index(u64::MAX));
-        let entries = passed.unwrap().entries;
-        let logged = entries.iter().flat_map(|(_, entry)| &entry.items);
+            .encoded_between(At::Index(begun), At::Index(u64::MAX));
+        let (_, entries) = passed.unwrap();
+        let logged = entries.iter().flat_map(|entry| entry.read().items);
         let logged: Vec<u128> = logged.map(|item| item.request.as_u128()).collect();
         for from in [Side::Callers, Side::Cluster] {
             let is_theirs = |number: &u128| *number <= PROPOSALS && side(*number) == from;
