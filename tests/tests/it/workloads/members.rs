@@ -135,9 +135,10 @@ async fn the_containers_of_a_task_share_its_limits_and_namespaces() {
         "named 1"
     );
 
-    // Each container would fit into the limit alone.
-    let hold = "dd if=/dev/zero bs=40M count=1 | sleep 20";
-    let script = format!("set -o pipefail; {hold} & sleep 2; pidof dd || exit 9; wait");
+    // Each container would fit into the limit alone. dd ends with 137 if it is killed, and otherwise when its pipe closes.
+    let hold = "{ dd if=/dev/zero bs=40M count=1; echo $? >/tmp/end; } | sleep 20";
+    let script =
+        format!("{hold} & until [ -s /tmp/end ]; do sleep 0.2; done; grep 137 /tmp/end && exit 9");
     let containers = ["one", "two"]
         .map(|name| container(name, &script, json!({"memory": null, "stopTimeout": 1})));
     let task = stopped(
