@@ -12,6 +12,8 @@
 //! place on iN KEY=VALUE ...      the same, on one instance
 //! place why KEY=VALUE ...        the same: why the next goes where it goes
 //! at MS lead office=MS iN=MS     the same, done, until nothing is owed
+//! at MS propose office=MS iN=MS  one pass of the leader, whose commands are not applied yet
+//! at MS commit                   applies them, after whatever came in between
 //! at MS report VERB tN ...       agents see tasks `running`, `steady` (after `healthy-after`), `failed` (before they ran), `refused` (by
 //!                                the runtime), `ended` (after they ran) or `stopped` (as told); `all VERB` means all whom it may concern
 //! at MS plan COMMAND             what would come of a change, or of `[COMMAND, ...]`
@@ -62,6 +64,7 @@ pub(crate) fn run(name: &str, text: &str, seen: &mut Seen) -> String {
         mint: IdGenerator::counting(MINTED),
         out: String::new(),
         decided: Vec::new(),
+        proposed: Vec::new(),
     };
     for (number, line) in text.lines().enumerate() {
         if line.starts_with(' ') {
@@ -85,6 +88,7 @@ struct Stage {
     mint: IdGenerator,
     out: String,
     decided: Vec<tell::Decided>,
+    proposed: Vec<Command>,
 }
 
 impl Stage {
@@ -103,9 +107,11 @@ impl Stage {
                     ("apply", what) => self.apply(at, what, seen, place),
                     ("duties", what) => self.reconcile(at, what),
                     ("lead", what) => self.lead(at, what, seen),
+                    ("propose", what) => self.proposed = self.owed(at, what),
+                    ("commit", "") => self.commit(at, seen),
                     ("report", what) => self.report(at, what),
                     ("plan", what) => self.plan(at, what, place),
-                    _ => panic!("{place}: at MS apply | duties | lead | report | plan ..."),
+                    (other, _) => panic!("{place}: at MS {other} is no step"),
                 }
             }
             "place" => self.place(rest, seen),
@@ -202,6 +208,16 @@ impl Stage {
                 let outcome = self.apply_one(now, command, seen);
                 assert_eq!(outcome.err(), None, "a duty is refused");
                 self.say(&said);
+            }
+        }
+    }
+
+    fn commit(&mut self, at: Millis, seen: &mut Seen) {
+        for command in std::mem::take(&mut self.proposed) {
+            let said = step::of(&command);
+            match self.apply_one(at, command, seen) {
+                Ok(_) => self.say(&said),
+                Err(rejection) => self.say(&format!("rejected {}", short(&rejection))),
             }
         }
     }

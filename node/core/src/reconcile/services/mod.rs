@@ -73,11 +73,23 @@ pub(super) fn append_due(
                 break;
             };
             step.lost = lost.get(&key).cloned().unwrap_or_default();
-            let command = Command::StepService(Box::new(step));
+            let mut command = Command::StepService(Box::new(step));
             apply_locally(&mut view, &command, now, mint);
+            if let Command::StepService(step) = &mut command
+                && assumes_changes(state, step)
+            {
+                step.look_at = Some(now);
+            }
             due_commands.push(command);
         }
     }
+}
+
+/// Whether the step counts changes that earlier commands of the pass have yet to make. If one of those has no effect and another change
+/// takes its place, `apply` finds the expected count and misses that change. So the service has to stay due.
+fn assumes_changes(state: &State, step: &ServiceStep) -> bool {
+    let service = state.service(&step.key);
+    service.is_none_or(|service| service.changes != step.seen_changes)
 }
 
 /// By service, the instances with tasks of it that are to be given up.
