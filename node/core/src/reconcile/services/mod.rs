@@ -31,7 +31,7 @@ use crate::command::{Command, Entry, Item, ServiceStep};
 use crate::documents::{Controller, Scheduling};
 use crate::ids::{InstanceId, ServiceKey};
 use crate::mint::IdGenerator;
-use crate::state::{Service, ServiceStatus, State, Task};
+use crate::state::{Crowd, Service, ServiceStatus, State, Task};
 use crate::time::Millis;
 
 use plan::Plan;
@@ -65,6 +65,10 @@ pub(super) fn append_due(
     let due: Vec<ServiceKey> = due.iter().map(|service| service.key.clone()).collect();
     let before = due_commands.len();
     for key in due {
+        // An earlier command has ended a hook. `apply` could not tell that from another outcome of the hook, so the next pass decides.
+        if view.service(&key).map(|it| it.steps) != state.service(&key).map(|it| it.steps) {
+            continue;
+        }
         for _ in 0..STEPS_PER_SERVICE {
             if due_commands.len() - before >= STEPS_PER_PASS {
                 return;
@@ -76,7 +80,7 @@ pub(super) fn append_due(
             let mut command = Command::StepService(Box::new(step));
             apply_locally(&mut view, &command, now, mint);
             if let Command::StepService(step) = &mut command
-                && assumes_changes(state, step)
+                && may_miss_a_change(state, step)
             {
                 step.look_at = Some(now);
             }
@@ -85,11 +89,16 @@ pub(super) fn append_due(
     }
 }
 
-/// Whether the step counts changes that earlier commands of the pass have yet to make. If one of those has no effect and another change
-/// takes its place, `apply` finds the expected count and misses that change. So the service has to stay due.
-fn assumes_changes(state: &State, step: &ServiceStep) -> bool {
-    let service = state.service(&step.key);
-    service.is_none_or(|service| service.changes != step.seen_changes)
+/// Whether a concurrent change could go unnoticed when the step is applied, so that the service has to stay due.
+fn may_miss_a_change(state: &State, step: &ServiceStep) -> bool {
+    state.service(&step.key).is_none_or(|service| {
+        // An earlier command of the pass may have no effect, and another change may bring the count to the same number.
+        let assumes_changes = service.changes != step.seen_changes;
+        // A new instance counts as a change only for services that already wait for one.
+        let begins_to_wait = step.crowd != Crowd::None
+            && (step.crowd != service.balance.crowd || service.balance.is_stirred);
+        assumes_changes || begins_to_wait
+    })
 }
 
 /// By service, the instances with tasks of it that are to be given up.
