@@ -278,6 +278,7 @@ async fn founded(gate: &Gate) -> Result<(), Breach> {
 async fn rest(cluster: &Cluster, patience: Duration) -> Result<(), Breach> {
     let deadline = Instant::now() + patience;
     loop {
+        operator::stop_removed_nodes_without_peers(cluster);
         cluster.looking().unbroken_for(REST_CHECK).await?;
         match cluster.is_at_rest() {
             Ok(()) => return Ok(()),

@@ -221,6 +221,28 @@ pub(super) async fn finish_upgrade(cluster: &Cluster) {
     }
 }
 
+/// Stops each removed node whose known peers have all been removed and have exited, because it has nobody to ask about its removal.
+/// Any other removed node has to exit by itself.
+pub(super) fn stop_removed_nodes_without_peers(cluster: &Cluster) {
+    let (nodes, views) = (cluster.nodes(), cluster.moment().nodes);
+    let is_removed = |id: NodeId| {
+        let mut records = views.values().filter_map(|view| view.state.node(id));
+        records.any(|record| record.removed_at.is_some())
+    };
+    for (id, node) in nodes.iter().filter(|(id, _)| is_removed(**id)) {
+        let Some(view) = views.get(id) else { continue };
+        let members = view.status.members.iter().map(|member| member.node);
+        let peers: Vec<NodeId> = members.filter(|peer| peer != id).collect();
+        let has_left = |peer: &NodeId| is_removed(*peer) && !nodes.contains_key(peer);
+        if !peers.is_empty() && peers.iter().all(has_left) {
+            let trace = cluster.trace();
+            trace.note(format_args!("the operator stops the removed node n{id}"));
+            node.hold();
+            node.abandon();
+        }
+    }
+}
+
 /// Asks one node after the other until one says yes or no.
 async fn ask(cluster: &Cluster, operation: &'static str, body: Value) -> Value {
     let gate = Gate::new(cluster.clone());
