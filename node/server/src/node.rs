@@ -356,11 +356,7 @@ impl Node {
         ));
         node.found(config, keychain);
         node.spawn_background_tasks(config, keychain);
-        let checks = checks(
-            node.services.consensus().clone(),
-            config.data_dir.clone(),
-            Arc::clone(keychain),
-        );
+        let checks = checks(&node, config.data_dir.clone(), Arc::clone(keychain));
         node.last.spawn(health::serve(
             listeners.health,
             metrics.with(Arc::clone(&node.monitor)),
@@ -550,7 +546,8 @@ fn consensus_config(
 }
 
 /// What `/readyz` looks at. A follower is as ready as a leader: any node takes any call.
-fn checks(consensus: Consensus, data_dir: PathBuf, keychain: Arc<Keychain>) -> Checks {
+fn checks(node: &Node, data_dir: PathBuf, keychain: Arc<Keychain>) -> Checks {
+    let (consensus, monitor) = (node.services.consensus().clone(), Arc::clone(&node.monitor));
     Arc::new(move || {
         let status = consensus.status();
         let leaderless = consensus.leaderless().borrow().clone();
@@ -589,6 +586,7 @@ fn checks(consensus: Consensus, data_dir: PathBuf, keychain: Arc<Keychain>) -> C
                 status.stopped.is_none(),
                 "consensus has stopped",
             ),
+            Check::new("metrics", monitor.is_ready(), "history is being copied"),
         ]
     })
 }

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ::metrics::{counter, gauge};
@@ -148,14 +149,23 @@ impl Monitor {
             .leadership()
             .wait_for(|now| now.leader.is_some())
             .await;
-        for member in self.others() {
+        // Concurrently, so that a node that is down does not delay readiness.
+        let copies = self.others().into_iter().map(|member| async move {
             for _ in 0..RESTORE_TRIES {
                 if self.restore_from(&member).await.is_ok() {
+                    self.is_restoring.store(false, Ordering::Relaxed);
                     break;
                 }
                 sleep(SHARE_EVERY).await;
             }
-        }
+        });
+        futures::future::join_all(copies).await;
+        self.is_restoring.store(false, Ordering::Relaxed);
+    }
+
+    /// A rolling restart waits for `/readyz`, and must not stop the next node before this one has the series.
+    pub(crate) fn is_ready(&self) -> bool {
+        !self.is_restoring.load(Ordering::Relaxed)
     }
 
     async fn restore_from(self: &Arc<Self>, member: &Member) -> Result<(), Status> {

@@ -13,7 +13,7 @@ mod sessions;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
@@ -76,6 +76,8 @@ pub struct Monitor {
     unsent: Mutex<Points>,
     /// When series were last copied from another node. The copy may include points that are still on their way.
     restored_at: Mutex<Option<tokio::time::Instant>>,
+    /// Until one node's series have been copied whole, or no node has answered any try.
+    is_restoring: AtomicBool,
     /// The newest report of each agent that reports here.
     usage: Mutex<BTreeMap<InstanceId, InstanceUsage>>,
     /// By peer address.
@@ -105,6 +107,7 @@ impl Monitor {
             series: RwLock::default(),
             unsent: Mutex::default(),
             restored_at: Mutex::default(),
+            is_restoring: AtomicBool::new(true),
             usage: Mutex::default(),
             wires: Mutex::default(),
             suspects: Mutex::default(),

@@ -118,6 +118,7 @@ async fn a_revision_that_burns_cpu_is_rolled_back_and_its_metrics_survive_every_
     eventually("the history is there", LIMIT, || async {
         cloudwatch(&cluster, "GetMetricStatistics", query.clone())
             .await
+            .inspect(|after| eprintln!("before: {before}, after: {after}"))
             .filter(|after| *after == before)
     })
     .await;
