@@ -78,6 +78,12 @@ pub fn next(state: &State, members: &Members) -> Option<Step> {
     retiring.or_else(|| state.nodes().find(is_new).map(|new| Step::Learn(new.node)))
 }
 
+/// Whether `node` still votes, although it is being removed or replaced.
+#[must_use]
+pub fn is_leaving(state: &State, members: &Members, node: NodeId) -> bool {
+    members.voters.contains(&node) && !voters(state, members).contains(&node)
+}
+
 /// The intended voters. Never empty.
 fn voters(state: &State, members: &Members) -> BTreeSet<NodeId> {
     let there = |nodes: &BTreeSet<NodeId>| {

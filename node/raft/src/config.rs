@@ -159,6 +159,9 @@ fn as_ms(span: Duration) -> u64 {
 /// The period of the background checks in `tick`.
 pub(crate) const TICK: Duration = Duration::from_secs(1);
 
+/// How long a node that shuts down waits for a change of voters to finish. Without a quorum it never would.
+pub(crate) const MEMBERSHIP_WAIT: Duration = Duration::from_secs(5);
+
 /// A leader that shuts down hands over first; the others would notice its absence by themselves, only later.
 pub(crate) const TRANSFER_WAIT: Duration = Duration::from_secs(1);
 

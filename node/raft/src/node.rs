@@ -266,9 +266,18 @@ impl Consensus {
         stop_for(&self.shared.stopped, reason);
     }
 
-    /// Leaves in order: hands leadership over, ends what runs, closes the log.
+    /// Leaves in order: lets a change of voters finish, hands leadership over, ends what runs, closes the log.
     pub async fn shutdown(&self) {
         let shared = &self.shared;
+        let finished = timeout(config::MEMBERSHIP_WAIT, shared.finish_membership_change());
+        let _no_new_change = tokio::select! {
+            biased;
+            // A node that was removed or has failed cannot help.
+            _ = self.stopped() => None,
+            guard = finished => guard.inspect_err(|_| {
+                tracing::warn!("stopping during a membership change; start this node again if the others have no quorum");
+            }).ok(),
+        };
         let _ = timeout(config::TRANSFER_WAIT, shared.hand_over(None)).await;
         stop_for(&shared.stopped, StopReason::Shutdown);
         shared.stop.cancel();

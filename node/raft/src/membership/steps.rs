@@ -8,7 +8,7 @@ use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::raft::Precondition;
-use openraft::{ChangeMembers, Instant as _};
+use openraft::{ChangeMembers, Instant as _, RaftMetrics};
 use quorate_core::command::NodeChange;
 use quorate_core::ids::{NodeId, RequestId};
 use quorate_core::members::{self, Members, Step};
@@ -64,6 +64,25 @@ impl Consensus {
 }
 
 impl Shared {
+    /// Waits until no change of voters is in progress, and keeps this node from beginning another. A joint configuration needs a majority of the
+    /// old voters too, which may be impossible without this node.
+    pub(crate) async fn finish_membership_change(&self) -> MutexGuard<'_, ()> {
+        let mut metrics = self.raft.metrics();
+        loop {
+            let guard = self.changing_membership.lock().await;
+            // The replacement of a sole voter takes two changes, and both nodes vote between them.
+            let is_leaving = members::is_leaving(&self.view.state(), &self.members(), self.me.node);
+            if !is_leaving && !is_joint(&metrics.borrow_watched()) {
+                return guard;
+            }
+            // If this node leads, it needs the lock for the next step.
+            drop(guard);
+            if metrics.changed().await.is_err() {
+                return self.changing_membership.lock().await;
+            }
+        }
+    }
+
     fn members(&self) -> Members {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
@@ -104,6 +123,16 @@ impl Shared {
         let changed = self.raft.change_membership_if(change, false, [unmoved]);
         changed.await.map(drop)
     }
+}
+
+/// Whether a joint configuration is in effect, or the entry that ends it is not known to be committed.
+fn is_joint(metrics: &RaftMetrics<Types>) -> bool {
+    [
+        &metrics.membership_config,
+        &metrics.committed_membership_config,
+    ]
+    .iter()
+    .any(|stored| stored.membership().get_joint_config().len() > 1)
 }
 
 /// Goes on until dropped.

@@ -1,6 +1,7 @@
 //! Membership changes while the cluster runs; a node's identity does not.
 #![allow(clippy::unwrap_used)]
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
@@ -9,6 +10,7 @@ use quorate_core::ids::NodeId;
 use tokio::time::Instant;
 
 use super::cluster::{Cluster, change_node, create, deadline, eventually, has};
+use super::files::Watched;
 use crate::{Consensus, ConsensusConfig, EngineKind, StopReason};
 
 /// Who votes; nobody while that is being changed, for until then those of before are needed as well.
@@ -186,5 +188,43 @@ async fn without_a_majority_no_node_leaves() {
     })
     .await;
     cluster.stop(node.0).await;
+    cluster.end().await;
+}
+
+/// Until the joint configuration has ended, the new voters have no quorum without the founder.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_shuts_down_finishes_the_change_of_voters_first() {
+    let mut cluster = Cluster::start(1, EngineKind::Segments).await;
+    cluster.write(1, "before", 1).await;
+    // Slow disks on the new nodes keep the joint configuration uncommitted for a while.
+    cluster.adjust(|config| config.files = Arc::new(Watched::new(|| Duration::from_millis(200))));
+    cluster.join(None).await;
+    cluster.join(None).await;
+    eventually("the change has begun", || {
+        cluster.on(1).status().voters.len() == 3
+    })
+    .await;
+    cluster.stop(1).await;
+    assert!(
+        [2, 3]
+            .iter()
+            .any(|node| voters(cluster.on(*node)) == [1, 2, 3])
+    );
+    cluster.write(3, "after", 2).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sole_voter_that_shuts_down_lets_its_replacement_finish_first() {
+    let mut cluster = Cluster::start(1, EngineKind::Segments).await;
+    cluster.write(1, "before", 1).await;
+    cluster.join(Some(1)).await;
+    eventually("the new node votes", || {
+        cluster.on(1).status().voters.contains(&NodeId(2))
+    })
+    .await;
+    cluster.stop(1).await;
+    cluster.write(2, "after", 2).await;
+    assert_eq!(voters(cluster.on(2)), [2]);
     cluster.end().await;
 }
