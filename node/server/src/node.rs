@@ -452,6 +452,7 @@ impl Node {
 
     async fn close(self) {
         close(&self.api_stop, &self.api).await;
+        self.monitor.flush_points().await;
         let consensus = self.services.consensus().clone();
         self.services.close().await;
         self.security.audit.flush(&consensus).await;

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ::metrics::{counter, gauge};
+use futures::future::join_all;
 use quorate_api::cloudwatch::{Points, UsageLabels};
 use quorate_core::ids::InstanceId;
 use quorate_proto::monitoring::node_request::Kind;
@@ -13,7 +14,7 @@ use quorate_proto::monitoring::{
     InstanceUsage, Series, SeriesList, SeriesQuery, TaskUsage, UsageReport,
 };
 use quorate_raft::Member;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tonic::Status;
 
 use super::Monitor;
@@ -26,6 +27,10 @@ const USAGE_KEPT_MS: i64 = 15_000;
 /// Series in one call when a node copies another's.
 const RESTORE_PAGE: u32 = 100;
 const RESTORE_TRIES: u32 = 5;
+const BARRIER_WAIT: Duration = Duration::from_secs(5);
+const BARRIER_PAUSE: Duration = Duration::from_millis(100);
+/// How long a node that does not answer may delay this one's shutdown.
+const FLUSH_WAIT: Duration = Duration::from_secs(1);
 
 type TaskGauge = (
     &'static str,
@@ -132,9 +137,8 @@ impl Monitor {
         let share = async {
             loop {
                 sleep(SHARE_EVERY).await;
-                let series = std::mem::take(&mut *self.unsent.lock()).into_series();
-                if !series.is_empty() {
-                    let (this, points) = (Arc::clone(self), Kind::AddPoints(SeriesList { series }));
+                if let Some(points) = self.take_unsent() {
+                    let this = Arc::clone(self);
                     self.spawn(async move { drop(this.ask_each(this.others(), &points).await) });
                 }
             }
@@ -142,13 +146,31 @@ impl Monitor {
         tokio::join!(share, self.restore_series());
     }
 
+    fn take_unsent(&self) -> Option<Kind> {
+        let series = std::mem::take(&mut *self.unsent.lock()).into_series();
+        (!series.is_empty()).then_some(Kind::AddPoints(SeriesList { series }))
+    }
+
+    /// Sends the points that only this node has, before it stops.
+    pub(crate) async fn flush_points(self: &Arc<Self>) {
+        if let Some(points) = self.take_unsent() {
+            let others = self.others();
+            let sent = others.iter().map(|member| self.ask(member, points.clone()));
+            let _ = timeout(FLUSH_WAIT, join_all(sent)).await;
+        }
+    }
+
     /// Copies the series of the other nodes after a start, so that history survives a rolling restart.
     async fn restore_series(self: &Arc<Self>) {
-        let _ = self
+        // A restarted node names its last leader even if its network is not up yet. A barrier shows that it reaches the others.
+        while self
             .consensus
-            .leadership()
-            .wait_for(|now| now.leader.is_some())
-            .await;
+            .barrier(Instant::now() + BARRIER_WAIT)
+            .await
+            .is_err()
+        {
+            sleep(BARRIER_PAUSE).await;
+        }
         // Concurrently, so that a node that is down does not delay readiness.
         let copies = self.others().into_iter().map(|member| async move {
             for _ in 0..RESTORE_TRIES {
@@ -159,8 +181,10 @@ impl Monitor {
                 sleep(SHARE_EVERY).await;
             }
         });
-        futures::future::join_all(copies).await;
-        self.is_restoring.store(false, Ordering::Relaxed);
+        let has_peers = !join_all(copies).await.is_empty();
+        if self.is_restoring.swap(false, Ordering::Relaxed) && has_peers {
+            tracing::warn!("no node gave a copy of its metrics; this node starts without history");
+        }
     }
 
     /// A rolling restart waits for `/readyz`, and must not stop the next node before this one has the series.

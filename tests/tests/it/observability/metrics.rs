@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use quorate_chaos::cluster::Runtime;
+use quorate_chaos::cluster::{Runtime, ask};
 use quorate_tests::harness::{TestCluster, eventually};
 use quorate_tests::tools::{Operator, python};
 use serde_json::{Value, json};
@@ -122,6 +122,52 @@ async fn a_revision_that_burns_cpu_is_rolled_back_and_its_metrics_survive_every_
             .filter(|after| *after == before)
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_node_is_ready_only_when_it_has_the_history_of_the_others() {
+    let mut cluster = TestCluster::start(|options| options.agents = 0).await;
+    let point = json!({"Namespace": "shop", "MetricData": [{"MetricName": "orders", "Value": 7}]});
+    let ecs = cluster.ecs(&["n1"]);
+    let put = ecs
+        .client()
+        .call_service("monitoring", "PutMetricData", point);
+    put.await.expect("the point is stored");
+    let health = |node| {
+        let addresses = cluster.member(node).expect("a member").addresses.clone();
+        addresses.expect("a node").health
+    };
+    let (first, second) = (health("n1"), health("n2"));
+    let series = async |address: &str| {
+        let page = ask(address, "/metrics").await.ok()?.body;
+        let count = page
+            .lines()
+            .find_map(|line| line.strip_prefix("quorate_metric_series "));
+        count.map(str::to_owned)
+    };
+    cluster.stop("n1").expect("the node stops");
+    eventually("it sent the point before it stopped", LIMIT, || async {
+        series(&second).await.filter(|count| count == "1")
+    })
+    .await;
+
+    for node in ["n2", "n3"] {
+        cluster.pause(node).expect("the node pauses");
+    }
+    cluster.start("n1").expect("the node starts");
+    let readiness = || async { ask(&first, "/readyz?verbose").await.ok() };
+    let alone = eventually("the node answers", LIMIT, readiness).await;
+    assert!(alone.body.contains("[-]metrics"), "{}", alone.body);
+    assert_eq!(series(&first).await.as_deref(), Some("0"));
+
+    // One peer is enough.
+    cluster.resume("n2").expect("the node resumes");
+    eventually("the node is ready", LIMIT, || async {
+        readiness().await.filter(|ready| ready.status == 200)
+    })
+    .await;
+    assert_eq!(series(&first).await.as_deref(), Some("1"));
+    cluster.resume("n3").expect("the node resumes");
 }
 
 #[tokio::test]
