@@ -140,6 +140,8 @@ def run():
     pathlib.Path("compose.yaml").write_text(blocks("docs/postgresql.md", "yaml")[0])
     sh(blocks("docs/postgresql.md", "sh")[0])
     until(lambda: described()["backups"] and not described().get("job"))
+    # A debug build on a busy machine can need more than the default to read the busy files. `tests/bench volumes` measures the pause.
+    volume(f"configure {VOLUME} pause-limit=600")
     inside(f"{CLIENTS[1]} 'pragma journal_mode=wal'" + "".join(f"; echo 'create table rows (n int primary key, t text);' | {client}" for client in CLIENTS))
     for arguments in zip(CLIENTS, acknowledged, strict=True):
         threading.Thread(target=write, args=arguments, daemon=True).start()
