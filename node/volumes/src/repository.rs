@@ -87,7 +87,7 @@ impl Repository {
         }
         if !may_create || !self.volume.kept_snapshots.is_empty() {
             return Err(io::Error::other(format!(
-                "the repository of {} is missing at its destination; check the URL in `quorate volume destination ls`",
+                "the repository of {} is missing at its destination; check the URL in `quorate volume destination ls`, or for `cluster` copy its blobs into a node's blob-dir",
                 self.volume.name
             )));
         }

@@ -3,6 +3,7 @@
 usage: files.py CHECK
 """
 
+import json
 import os
 import pathlib
 import subprocess
@@ -127,6 +128,44 @@ def failures():
     sh(f"docker rmi localhost:1/{NAME}")
     refused(f"move {VOLUME}", "do not start")
     assert directory() == copy
+
+
+def lost_blobs():
+    serve()
+    inside("head -c 3000000 /dev/urandom >/data/file")
+    old = volume(f"backup {VOLUME}")["id"]
+    sh("quorate backup save cluster.backup --blobs saved")
+    restore = "quorate backup restore cluster.backup --output json --data-dir"
+    assert json.loads(sh(f"{restore} whole --blobs saved"))["blobs"]["missingVolumeBackups"] == []
+    assert json.loads(sh(f"{restore} bare"))["blobs"]["missingVolumeBackups"] == [f"default/{VOLUME}"]
+
+    def while_nodes_are_down(script):
+        for node in ("n1", "n2", "n3"):
+            harness("kill", node)
+        sh(script)
+        for node in ("n1", "n2", "n3"):
+            harness("start", node)
+        harness("leader")
+        until(lambda: sh("quorate instance ls | grep -c 'ACTIVE *yes' || true") == "2")
+
+    while_nodes_are_down("find n?/blobs -type f -delete")
+    until(lambda: described()["status"] == "Backup missing")
+    assert "Backup missing" in sh("quorate status")
+    assert VOLUME in sh("quorate backup save later.backup --blobs later", fails=True)
+
+    inside("mv /data/file /data/renamed; echo later >/data/new")
+    refused(f"backup {VOLUME}", "all else is done")
+    assert [one["missing"] for one in described()["backups"]] == [False, True]
+    volume(f"verify {VOLUME}")
+
+    while_nodes_are_down("cp -r saved/. n1/blobs")
+    until(lambda: not any(one["missing"] for one in described()["backups"]))
+    volume(f"backup {VOLUME}")
+    assert described()["status"] == "Backed up"
+    volume(f"restore {VOLUME} --backup {old} --as {NAME}_copy")
+    assert (directory(f"{NAME}_copy") / "file").read_bytes() == (directory() / "renamed").read_bytes()
+    volume(f"export {VOLUME} exported")
+    restic("-r exported check --read-data")
 
 
 def bucket():

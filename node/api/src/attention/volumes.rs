@@ -25,7 +25,7 @@ pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
             cx,
             users,
             name,
-            &Volume::record(cx.state, cluster, name).ok()?.data,
+            &Volume::record(cx.state, cluster, name).ok()?,
         );
         condition
             .needs_attention

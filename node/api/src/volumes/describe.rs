@@ -9,6 +9,7 @@ use quorate_responses::admin;
 use serde::Deserialize;
 
 use super::policy::Policy;
+use super::repository::is_missing;
 use super::rows::{Job, Step, Volume};
 use super::start::not_found;
 use super::users::Users;
@@ -126,13 +127,11 @@ fn shown(
     name: String,
     count: usize,
 ) -> Result<admin::BackedUpVolume, Exception> {
-    let (volume, holder) = (
-        existing(cx.state, cluster, &name)?.data,
-        cx.state.volume_holder(cluster, &name),
-    );
-    let policy = users.policy(&name, &volume).ok();
+    let record = existing(cx.state, cluster, &name)?;
+    let (volume, holder) = (&record.data, cx.state.volume_holder(cluster, &name));
+    let policy = users.policy(&name, volume).ok();
     let condition = holder.map_or(Condition::fine("Released"), |_| {
-        condition(cx, users, &name, &volume)
+        condition(cx, users, &name, &record)
     });
     let backups = volume
         .backups
@@ -149,6 +148,7 @@ fn shown(
             added_bytes: it.saved.added_bytes,
             consistency: json::name(it.consistency),
             pinned: it.is_pinned,
+            missing: is_missing(cx.state, &record, it),
         });
     Ok(admin::BackedUpVolume {
         hostname: holder.map(|it| it.hostname.to_string()),
@@ -158,12 +158,13 @@ fn shown(
         settings: policy.as_ref().map(Policy::shown).unwrap_or_default(),
         next_backup_at: holder
             .and(policy)
-            .and_then(|it| it.due_at(&volume, cx.wall))
+            .and_then(|it| it.due_at(volume, cx.wall))
             .map(Millis::as_epoch_seconds),
         backups: backups.collect(),
         job: volume
             .job
-            .and_then(|id| Some(shown_job(cx.state, &Job::find(cx.state, &id)?))),
+            .as_ref()
+            .and_then(|id| Some(shown_job(cx.state, &Job::find(cx.state, id)?))),
         name,
     })
 }
@@ -173,8 +174,9 @@ pub(crate) fn condition(
     cx: &Context<'_>,
     users: &Users<'_>,
     name: &str,
-    volume: &Volume,
+    record: &Record<Volume>,
 ) -> Condition {
+    let volume = &record.data;
     // It is empty.
     if name.ends_with(quorate_resources::extensions::COLOCATION_SUFFIX) {
         return Condition::fine("Backups off");
@@ -188,6 +190,18 @@ pub(crate) fn condition(
     };
     if let Some(why) = &volume.failure {
         return Condition::problem("Backup failed", why);
+    }
+    if volume
+        .backups
+        .iter()
+        .any(|it| is_missing(cx.state, record, it))
+    {
+        return Condition::problem(
+            "Backup missing",
+            format!(
+                "No node has the files of the backups that `quorate volume backups {name}` marks as missing. Copy their blobs into a node's blob-dir, or make a new backup and forget those."
+            ),
+        );
     }
     if let Some(why) = volume
         .backups

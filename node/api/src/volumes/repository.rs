@@ -12,7 +12,7 @@ use quorate_responses::admin;
 use serde::{Deserialize, Serialize};
 
 use super::policy::BLOB_STORE;
-use super::rows::Volume;
+use super::rows::{Backup, Volume};
 use super::{describe, destinations};
 use crate::blobs;
 use crate::context::Context;
@@ -164,6 +164,49 @@ impl StoredFiles {
     pub fn remove(&self, path: &str, changes: &mut Changes) {
         changes.delete_key(self.key(path));
     }
+}
+
+/// The paths of the files without which a backup cannot be found.
+fn entry_files(backup: &Backup) -> [String; 2] {
+    [
+        CONFIG.to_owned(),
+        format!("snapshots/{}", backup.saved.snapshot),
+    ]
+}
+
+/// Whether the blob store has lost a backup, as after a restore without blobs. Only a verification finds a single lost data file.
+pub(super) fn is_missing(state: &State, volume: &Record<Volume>, backup: &Backup) -> bool {
+    let files = StoredFiles(path_of(volume));
+    backup.destination == BLOB_STORE
+        && entry_files(backup)
+            .iter()
+            .any(|path| files.get(state, path).is_none())
+}
+
+/// The volumes, as `CLUSTER/NAME`, whose backups in the blob store need a blob that a copy of the store lacks.
+pub fn incomplete_volumes(state: &State, has_blob: impl Fn(&str) -> bool) -> Vec<String> {
+    let is_incomplete = |volume: &Record<Volume>| {
+        let files = StoredFiles(path_of(volume));
+        let stored = volume
+            .data
+            .backups
+            .iter()
+            .filter(|it| it.destination == BLOB_STORE);
+        let needed = Vec::from_iter(stored.flat_map(entry_files));
+        let has_file = |path: &String| {
+            Record::<File>::at(state, &files.key(path))
+                .is_some_and(|file| has_blob(file.data.digest.as_str()))
+        };
+        !needed.is_empty()
+            && !needed
+                .iter()
+                .chain(files.list(state, "").keys())
+                .all(has_file)
+    };
+    Record::<Volume>::list(state, "")
+        .filter(is_incomplete)
+        .map(|volume| volume.id().to_owned())
+        .collect()
 }
 
 /// Backups leave a twentieth of the quota, for pruning and for images.

@@ -7,7 +7,7 @@ use quorate_proto::agent::{RepositoryFile, StepVolume, VolumeStep, VolumeStepRep
 use quorate_resources::elbv2::TargetGroup;
 
 use super::policy::Consistency;
-use super::repository::{Location, password};
+use super::repository::{Location, is_missing, password};
 use super::rows::{Job, JobKind, JobVolume, Phase, Saved, Step, Volume};
 use crate::keychain::Keychain;
 use crate::records::{Changes, Record};
@@ -109,6 +109,8 @@ fn wire_step(state: &State, keychain: &Keychain, record: &Record<Job>) -> Option
                 .backups
                 .iter()
                 .filter(|it| it.destination == *destination)
+                // A lost repository is created again. Pruning waits, since it would delete the data of a backup that is being copied back.
+                .filter(|it| action == Action::Prune || !is_missing(state, &row, it))
                 .map(|it| it.saved.snapshot.clone()),
         );
         Some(StepVolume {

@@ -72,7 +72,10 @@ pub(crate) async fn detail(cx: &Context, name: &str) -> Result<Page> {
         .with("Size", Kind::Text, |it| bytes(it.bytes))
         .with("Added", Kind::Text, |it| bytes(it.added_bytes))
         .with("Consistency", Kind::Text, |it| &it.consistency)
-        .with("Destination", Kind::Text, |it| &it.destination);
+        .with("Destination", Kind::Text, |it| match it.missing {
+            true => format!("{} (missing)", it.destination),
+            false => it.destination.clone(),
+        });
     let settings = Vec::from_iter(
         volume
             .settings

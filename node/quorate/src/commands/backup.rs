@@ -170,13 +170,23 @@ async fn save(
     told["bytes"] = bytes.into();
     told["encrypted"] = key_file.is_some().into();
     if let Some(copied) = copied {
-        if !copied.missing_images.is_empty() {
+        let kinds = [
+            ("these images", &copied.missing_images),
+            (
+                "the backups of these volumes",
+                &copied.missing_volume_backups,
+            ),
+        ];
+        let missing = kinds.iter().filter(|(_, names)| !names.is_empty());
+        let missing =
+            Vec::from_iter(missing.map(|(kind, names)| format!("{kind}: {}", names.join(", "))));
+        if !missing.is_empty() {
             return Err(Failure::new(
                 Exit::Failed,
                 format!(
-                    "{} was saved, but without all blobs of these images: {}",
+                    "{} was saved, but without all blobs of {}",
                     path.display(),
-                    copied.missing_images.join(", ")
+                    missing.join("; and of ")
                 ),
             ));
         }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_api::ecr::summaries::incomplete_images;
+use quorate_api::volumes::repository::incomplete_volumes;
 use quorate_blobstore::{Blob, BlobError, Digest, Directory, records};
 use quorate_client::Client;
 use quorate_raft::files::Fs;
@@ -24,6 +25,8 @@ pub(super) struct Copied {
     copied: usize,
     copied_bytes: u64,
     pub(super) missing_images: Vec<String>,
+    /// The volumes, as `CLUSTER/NAME`.
+    pub(super) missing_volume_backups: Vec<String>,
 }
 
 impl Copied {
@@ -72,12 +75,14 @@ pub(super) async fn save(
         }
         copied.count(&digest, blob.size, result);
     }
-    copied.missing_images = incomplete_images(&state, |digest| {
+    let has_blob = |digest: &str| {
         state
             .table()
             .read(digest)
             .is_some_and(|blob| has(&target, digest, &blob))
-    });
+    };
+    copied.missing_images = incomplete_images(&state, has_blob);
+    copied.missing_volume_backups = incomplete_volumes(&state, has_blob);
     Ok(copied)
 }
 
@@ -107,11 +112,13 @@ pub(super) fn restore(
             copied.count(&digest, blob.size, target.copy_from(&source, &digest));
         }
     }
-    copied.missing_images = incomplete_images(state, |digest| {
+    let has_blob = |digest: &str| {
         state
             .table()
             .read(digest)
             .is_some_and(|blob| has(&target, digest, &blob) || blob.is_in_bucket())
-    });
+    };
+    copied.missing_images = incomplete_images(state, has_blob);
+    copied.missing_volume_backups = incomplete_volumes(state, has_blob);
     copied
 }

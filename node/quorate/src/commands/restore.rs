@@ -30,7 +30,7 @@ pub(crate) struct RestoreArgs {
     /// The key file of the deployment that was saved [default: secret.key in the data directory]
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
-    /// The directory of `backup save --blobs`, or of backup-blobs. Without it, images must be pushed again
+    /// The directory of `backup save --blobs`, or of backup-blobs. Without it, images must be pushed and volumes backed up again
     #[arg(long, value_name = "DIR")]
     blobs: Option<PathBuf>,
     /// Id of the new node [default: the one that had this machine's address; with --data-dir, the first]
@@ -63,6 +63,9 @@ pub(crate) fn run(args: &RestoreArgs, output: Format) -> Result<(), Failure> {
     told["restored"] = json!({"clusterId": restored.cluster_id, "nodeId": restored.node.node.0, "peerAddress": restored.node.peer_address});
     if quorate_blobstore::records(&restored.state).next().is_some() {
         told["blobs"] = json!(copied);
+    }
+    if !copied.missing_volume_backups.is_empty() {
+        next.insert_str(0, "The missing volume backups cannot be restored. Back those volumes up again, or copy their blobs into the node's blob-dir.\n");
     }
     if !copied.missing_images.is_empty() {
         next.insert_str(0, "The missing images cannot be pulled. Push them again, or copy their blobs into the node's blob-dir.\n");

@@ -34,6 +34,8 @@ responses! {
         pub consistency: String,
         /// It never expires.
         pub pinned: bool,
+        /// The cluster's blob store has lost it.
+        pub missing: bool,
     }
 
     pub struct VolumeJob {

@@ -295,7 +295,8 @@ fn details(list: &VolumeBackupList) -> String {
             it.consistency,
             it.destination,
             format!("{:.8}", it.snapshot),
-            it.pinned
+            it.pinned,
+            it.missing
         ]
     });
     format!(
@@ -310,7 +311,8 @@ fn details(list: &VolumeBackupList) -> String {
                 "CONSISTENCY",
                 "DESTINATION",
                 "SNAPSHOT",
-                "PINNED"
+                "PINNED",
+                "MISSING"
             ],
             rows
         )
