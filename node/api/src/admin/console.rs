@@ -138,7 +138,7 @@ pub(super) fn create_link(
 ) -> Result<admin::ConsoleLink, Exception> {
     if !cx.caller.arn.starts_with("arn:aws:iam:") {
         return Err(Exception::invalid_parameter(
-            "The console does not accept temporary credentials. Use an access key.",
+            "The console does not accept temporary credentials. Use an access key, or open a node's address and sign in with your provider.",
         ));
     }
     let code = Token::issue(

@@ -1,6 +1,6 @@
 //! Point-in-time reads: parses the time or log index that a caller names.
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::{Span, SpanRelativeTo, Timestamp};
 use quorate_aws::exception::Exception;
 use quorate_aws::time;
 use quorate_core::Millis;
@@ -58,7 +58,11 @@ pub fn moment(text: &str, now: Millis) -> Result<At, Exception> {
 }
 
 fn ago(text: &str) -> Option<u64> {
-    let span: SignedDuration = text.parse().ok()?;
+    let span = text
+        .parse::<Span>()
+        .ok()?
+        .to_duration(SpanRelativeTo::days_are_24_hours())
+        .ok()?;
     u64::try_from(span.as_millis()).ok()
 }
 
@@ -88,6 +92,7 @@ mod tests {
         let read = |text| moment(text, now);
         assert_eq!(read("17").unwrap(), At::Index(17));
         assert_eq!(read("10m").unwrap(), At::Time(now.minus_ms(600_000)));
+        assert_eq!(read("3d").unwrap(), At::Time(now.minus_ms(259_200_000)));
         assert_eq!(read("1h 30s").unwrap(), At::Time(now.minus_ms(3_630_000)));
         assert_eq!(
             read("2026-09-21T14:13:20Z").unwrap(),

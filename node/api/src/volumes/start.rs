@@ -382,7 +382,7 @@ _ => why })?.clone();
                 ))
             }
             (JobKind::Recover, Some(holder)) if holder.is_reporting() => Err(format!(
-                "container instance {} still reports; use `quorate volume move` or `restore`",
+                "container instance {} still reports; use `quorate volume move` or `restore`. If its machine has just died, try again in a minute",
                 holder.id
             )),
             (JobKind::Recover, _) | (_, None) => other().map(|id| (id, Some(id))),

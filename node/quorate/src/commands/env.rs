@@ -14,7 +14,7 @@ pub(crate) struct EnvArgs {
     /// Form of the output; auto looks at SHELL
     #[arg(long, value_enum, default_value_t)]
     shell: Shell,
-    /// Print a provider block for Terraform and OpenTofu instead
+    /// Print a provider block for Terraform and OpenTofu instead. Without --endpoint, it is for `quorate dev`
     #[arg(long, conflicts_with = "shell")]
     terraform: bool,
     /// Which node of `quorate dev` to point at

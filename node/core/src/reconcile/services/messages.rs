@@ -301,7 +301,9 @@ fn waits_for_volume(service_view: &ServiceView<'_>, refused: &[Refused]) -> Opti
             ));
         }
         None => "is deregistered.".to_owned(),
-        Some(Refusal::NotActive) => "is draining.".to_owned(),
+        Some(Refusal::NotActive) => {
+            format!("is draining. To keep the data, run `quorate volume move {name}`.")
+        }
         Some(Refusal::AgentDisconnected) => "is disconnected.".to_owned(),
         Some(other) => in_the_way(other),
     };
