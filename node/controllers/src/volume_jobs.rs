@@ -5,7 +5,8 @@
 
 use quorate_api::Context;
 use quorate_api::records::{Changes, Record};
-use quorate_api::volumes::policy::Consistency;
+use quorate_api::volumes::policy::{BLOB_STORE, Consistency};
+use quorate_api::volumes::repository::{is_missing, remove_lost_files};
 use quorate_api::volumes::rows::{self, Backup, Job, JobKind, JobVolume, Phase, Saved, Volume};
 use quorate_api::volumes::start::check_stop;
 use quorate_api::volumes::users::Users;
@@ -337,7 +338,11 @@ impl<'a> Pass<'a> {
             }
             Phase::Verifying => self.note_damage(None),
             Phase::Pruning => {
+                let is_whole = !self.has_missing_backups();
                 for (row, volume) in self.volumes.iter_mut().zip(&self.job.volumes) {
+                    if is_whole && volume.policy.destination == BLOB_STORE {
+                        remove_lost_files(self.cx.state, row, &mut self.changes);
+                    }
                     row.data
                         .forgotten
                         .retain(|(destination, _)| *destination != volume.policy.destination);
@@ -363,7 +368,7 @@ impl<'a> Pass<'a> {
         };
         let mut expired = None;
         for (
-            Record { data: row, .. },
+            record,
             JobVolume {
                 policy,
                 saved,
@@ -372,6 +377,7 @@ impl<'a> Pass<'a> {
             },
         ) in self.volumes.iter_mut().zip(&job.volumes)
         {
+            let row = &mut record.data;
             let generation = from.map_or(0, |(_, generation)| generation);
             if std::mem::replace(&mut row.generation, generation) != generation
                 && let Some(last) = row.backups.last_mut()
@@ -387,10 +393,13 @@ impl<'a> Pass<'a> {
                 is_of_companion: expired.is_some(),
                 ..Backup::default()
             });
-            for id in expired
-                .get_or_insert_with(|| policy.expired(&row.backups))
-                .iter()
-            {
+            let expired = expired.get_or_insert_with(|| {
+                policy.expired(&record.data.backups, |it| {
+                    is_missing(self.cx.state, record, it)
+                })
+            });
+            let row = &mut record.data;
+            for id in expired.iter() {
                 if row
                     .backups
                     .iter()
@@ -460,8 +469,27 @@ impl<'a> Pass<'a> {
         }
     }
 
+    /// In the repositories that the job uses.
+    fn has_missing_backups(&self) -> bool {
+        self.volumes
+            .iter()
+            .zip(&self.job.volumes)
+            .any(|(row, volume)| {
+                volume.policy.destination == BLOB_STORE
+                    && row
+                        .data
+                        .backups
+                        .iter()
+                        .any(|it| is_missing(self.cx.state, row, it))
+            })
+    }
+
     fn enter_next(&mut self) {
         (self.job.at, self.job.since) = (self.job.at + 1, self.cx.wall);
+        // Pruning would fail, and the hourly retries of a failed backup would expire the missing ones early.
+        if self.job.phase() == Some(Phase::Pruning) && self.has_missing_backups() {
+            self.job.at += 1;
+        }
         let (phase, force) = (self.job.phase(), self.job.kind == JobKind::Recover);
         match phase {
             Some(Phase::Stopping | Phase::Returning) => self.set_holding(true),

@@ -148,24 +148,37 @@ def lost_blobs():
         harness("leader")
         until(lambda: sh("quorate instance ls | grep -c 'ACTIVE *yes' || true") == "2")
 
-    while_nodes_are_down("find n?/blobs -type f -delete")
+    def lose_blobs():
+        while_nodes_are_down("find n?/blobs -type f -delete")
+        # Nodes report one blob at a time. An export fails while a listed file cannot be read.
+        until(lambda: sh(f"if quorate volume export {VOLUME} $(mktemp -up .) >&2; then echo done; fi"))
+
+    lose_blobs()
     until(lambda: described()["status"] == "Backup missing")
     assert "Backup missing" in sh("quorate status")
     assert VOLUME in sh("quorate backup save later.backup --blobs later", fails=True)
 
     inside("mv /data/file /data/renamed; echo later >/data/new")
-    refused(f"backup {VOLUME}", "all else is done")
+    volume(f"backup {VOLUME}")
     assert [one["missing"] for one in described()["backups"]] == [False, True]
     volume(f"verify {VOLUME}")
 
     while_nodes_are_down("cp -r saved/. n1/blobs")
-    until(lambda: not any(one["missing"] for one in described()["backups"]))
+    until(lambda: sh(f"if quorate volume verify {VOLUME} --backup {old} >&2; then echo done; fi"))
     volume(f"backup {VOLUME}")
     assert described()["status"] == "Backed up"
     volume(f"restore {VOLUME} --backup {old} --as {NAME}_copy")
     assert (directory(f"{NAME}_copy") / "file").read_bytes() == (directory() / "renamed").read_bytes()
     volume(f"export {VOLUME} exported")
     restic("-r exported check --read-data")
+
+    lose_blobs()
+    until(lambda: all(one["missing"] for one in described()["backups"]))
+    for one in described()["backups"]:
+        volume(f"forget {VOLUME} --backup {one['id']}")
+    volume(f"backup {VOLUME}")
+    volume(f"verify {VOLUME}")
+    until(lambda: "warning" not in sh("rm -f last.backup; quorate backup save last.backup --blobs last 2>&1"), 2)
 
 
 def bucket():

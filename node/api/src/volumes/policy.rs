@@ -163,14 +163,21 @@ impl Policy {
     }
 
     /// The ids of those at its destination that are neither among the last, nor the last of one of the last days that have any.
-    pub fn expired(&self, oldest_first: &[Backup]) -> Vec<String> {
+    pub fn expired(
+        &self,
+        oldest_first: &[Backup],
+        is_missing: impl Fn(&Backup) -> bool,
+    ) -> Vec<String> {
         let (mut expired, mut days, mut newer) = (Vec::new(), Vec::new(), 0);
         for backup in oldest_first
             .iter()
             .rev()
             .filter(|it| it.destination == self.destination && !it.is_pinned && !it.is_of_companion)
         {
-            let (day, is_intact) = (backup.started_at.0 / DAY_MS, backup.damage.is_none());
+            let (day, is_intact) = (
+                backup.started_at.0 / DAY_MS,
+                backup.damage.is_none() && !is_missing(backup),
+            );
             if is_intact && days.len() < self.keep_daily && !days.contains(&day) {
                 days.push(day);
             } else if newer >= self.keep {
@@ -245,7 +252,7 @@ mod tests {
                 keep_daily: 2,
                 ..Policy::default()
             }
-            .expired(&all),
+            .expired(&all, |_| false),
             ["240", "25", "1"]
         );
         (all[1].is_pinned, all[2].is_of_companion, all[5].damage) =
@@ -255,9 +262,14 @@ mod tests {
                 keep: 2,
                 ..Policy::default()
             }
-            .expired(&all),
+            .expired(&all, |_| false),
             ["26"]
         );
+        let policy = Policy {
+            keep: 2,
+            ..Policy::default()
+        };
+        assert!(policy.expired(&all, |it| it.id == "240").is_empty());
     }
 
     #[test]

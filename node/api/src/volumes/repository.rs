@@ -22,6 +22,8 @@ use crate::records::{Changes, Record, Resource};
 
 pub const CONFIG: &str = "config";
 pub const DIRECTORIES: [&str; 4] = ["data", "index", "keys", "snapshots"];
+/// Keeps the log entry small. The next backup removes more.
+const REMOVED_AT_ONCE: usize = 100;
 
 /// Its id is that of its [`StoredFiles`], and its path.
 #[derive(Serialize, Deserialize)]
@@ -127,6 +129,11 @@ impl StoredFiles {
         Some((digest, blob.size))
     }
 
+    /// Whether it was stored, and no node has its blob now.
+    fn is_lost(&self, state: &State, path: &str) -> bool {
+        self.get(state, path).is_none() && Record::<File>::at(state, &self.key(path)).is_some()
+    }
+
     /// The sizes of those whose paths start with `prefix`.
     pub fn list(&self, state: &State, prefix: &str) -> BTreeMap<String, u64> {
         let prefix = self.key(prefix).id;
@@ -175,12 +182,27 @@ fn entry_files(backup: &Backup) -> [String; 2] {
 }
 
 /// Whether the blob store has lost a backup, as after a restore without blobs. Only a verification finds a single lost data file.
-pub(super) fn is_missing(state: &State, volume: &Record<Volume>, backup: &Backup) -> bool {
+pub fn is_missing(state: &State, volume: &Record<Volume>, backup: &Backup) -> bool {
     let files = StoredFiles(path_of(volume));
     backup.destination == BLOB_STORE
         && entry_files(backup)
             .iter()
-            .any(|path| files.get(state, path).is_none())
+            .any(|path| files.is_lost(state, path))
+}
+
+/// Deletes the records of lost files, which pruning does not see. Call it only after pruning has shown that no backup needs them.
+pub fn remove_lost_files(state: &State, volume: &Record<Volume>, changes: &mut Changes) {
+    let files = StoredFiles(path_of(volume));
+    let prefix = files.key("").id;
+    let paths = state
+        .table()
+        .resources(File::KIND, &prefix)
+        .map(|row| &row.key.id[prefix.len()..]);
+    let lost = Vec::from_iter(paths.filter(|path| files.is_lost(state, path)));
+    // Snapshots sort last, and must go before their data.
+    for path in lost.into_iter().rev().take(REMOVED_AT_ONCE) {
+        files.remove(path, changes);
+    }
 }
 
 /// The volumes, as `CLUSTER/NAME`, whose backups in the blob store need a blob that a copy of the store lacks.

@@ -188,7 +188,7 @@ async fn save(
                     path.display(),
                     missing.join("; and of ")
                 ),
-            ));
+            ).next("save again, in case blobs were deleted meanwhile; `quorate status` names what the cluster has lost"));
         }
         told["blobs"] = json!(copied);
     }
