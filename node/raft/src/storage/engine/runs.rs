@@ -1,7 +1,7 @@
 //! The sparse index of a log: which consecutive records lie together, and where. An engine keeps one in memory instead of an
 //! entry for every record.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 
 use parking_lot::RwLock;
 
@@ -20,13 +20,13 @@ pub(super) struct Run<P> {
 /// The runs of a log by their first index; consecutive, without overlap.
 #[derive(Clone, Debug)]
 pub(super) struct Runs<P> {
-    by_first: BTreeMap<u64, Run<P>>,
+    by_first: VecDeque<Run<P>>,
 }
 
 impl<P> Default for Runs<P> {
     fn default() -> Self {
         Runs {
-            by_first: BTreeMap::new(),
+            by_first: VecDeque::new(),
         }
     }
 }
@@ -34,7 +34,7 @@ impl<P> Default for Runs<P> {
 impl<P: Copy> Runs<P> {
     /// The index the next record must have; `None` if the log is empty and any will do.
     pub(super) fn next(&self) -> Option<u64> {
-        self.by_first.last_key_value().map(|(_, run)| run.last + 1)
+        self.by_first.back().map(|run| run.last + 1)
     }
 
     /// The index that the first record of a new batch must have: `next` once the batch has truncated and purged.
@@ -53,13 +53,13 @@ impl<P: Copy> Runs<P> {
 
     /// The first run.
     pub(super) fn first(&self) -> Option<Run<P>> {
-        self.by_first.first_key_value().map(|(_, run)| *run)
+        self.by_first.front().copied()
     }
 
     /// The first index from which on the records take at most `bytes`, to the run.
     pub(super) fn within(&self, bytes: u64) -> u64 {
         let mut taken = 0;
-        let newest = self.by_first.values().rev();
+        let newest = self.by_first.iter().rev();
         let light = newest.take_while(|run| {
             taken += run.bytes;
             taken <= bytes
@@ -75,16 +75,16 @@ impl<P: Copy> Runs<P> {
             self.next().is_none_or(|next| next == run.first),
             "runs are consecutive"
         );
-        self.by_first.insert(run.first, run);
+        self.by_first.push_back(run);
     }
 
     /// The run that holds `index`.
     pub(super) fn holding(&self, index: u64) -> Option<Run<P>> {
+        let at = self.by_first.partition_point(|run| run.last < index);
         self.by_first
-            .range(..=index)
-            .next_back()
-            .map(|(_, run)| *run)
-            .filter(|run| run.last >= index)
+            .get(at)
+            .copied()
+            .filter(|run| run.first <= index)
     }
 
     /// Does what a batch does to the log; its records lie at `place`, in so many `bytes`.
@@ -107,27 +107,17 @@ impl<P: Copy> Runs<P> {
 
     /// Forgets every record from `from` on.
     fn truncate_from(&mut self, from: u64) {
-        self.by_first.split_off(&from);
-        if let Some(cut) = self.holding(from) {
-            self.by_first.insert(
-                cut.first,
-                Run {
-                    last: from - 1,
-                    ..cut
-                },
-            );
+        let kept = self.by_first.partition_point(|run| run.first < from);
+        self.by_first.truncate(kept);
+        if let Some(run) = self.by_first.back_mut() {
+            run.last = run.last.min(from - 1);
         }
     }
 
     /// Forgets the runs that lie wholly at or below `upto`. One that reaches beyond stays whole.
     fn purge(&mut self, upto: u64) {
-        while let Some(first) = self
-            .by_first
-            .first_entry()
-            .filter(|run| run.get().last <= upto)
-        {
-            first.remove();
-        }
+        let purged = self.by_first.partition_point(|run| run.last <= upto);
+        self.by_first.drain(..purged);
     }
 }
 
