@@ -486,7 +486,8 @@ impl<'a> Pass<'a> {
 
     fn enter_next(&mut self) {
         (self.job.at, self.job.since) = (self.job.at + 1, self.cx.wall);
-        // Pruning would fail, and the hourly retries of a failed backup would expire the missing ones early.
+        // Pruning would delete the data of a backup that is being copied back, or fail.
+        // The hourly retries of a failed backup would then expire the missing ones early.
         if self.job.phase() == Some(Phase::Pruning) && self.has_missing_backups() {
             self.job.at += 1;
         }

@@ -34,7 +34,7 @@ pub use self::access_keys::{fresh as fresh_access_key, user_id};
 pub use self::members::Welcome;
 pub(crate) use self::network::problem_of as network_problem;
 pub use self::network::record_check as record_network_check;
-pub use self::past::{gone, moment};
+pub use self::past::{gone, moment, parse_span};
 use crate::context::Context;
 use crate::ecr;
 use crate::ecs::unsupported;

@@ -1,6 +1,6 @@
 //! Point-in-time reads: parses the time or log index that a caller names.
 
-use jiff::{Span, SpanRelativeTo, Timestamp};
+use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
 use quorate_aws::exception::Exception;
 use quorate_aws::time;
 use quorate_core::Millis;
@@ -43,7 +43,9 @@ pub fn moment(text: &str, now: Millis) -> Result<At, Exception> {
     }
     let time = match text.parse::<Timestamp>() {
         Ok(time) => u64::try_from(time.as_millisecond()).ok(),
-        Err(_) => ago(text).map(|ms| now.minus_ms(ms).0),
+        Err(_) => parse_span(text)
+            .and_then(|span| u64::try_from(span.as_millis()).ok())
+            .map(|ms| now.minus_ms(ms).0),
     };
     match time.map(Millis) {
         Some(time) if time > now => Err(Exception::invalid_parameter(format!(
@@ -57,13 +59,13 @@ pub fn moment(text: &str, now: Millis) -> Result<At, Exception> {
     }
 }
 
-fn ago(text: &str) -> Option<u64> {
-    let span = text
-        .parse::<Span>()
+/// Parses a span such as `90s` or `3d`. A day has 24 hours.
+#[must_use]
+pub fn parse_span(text: &str) -> Option<SignedDuration> {
+    text.parse::<Span>()
         .ok()?
         .to_duration(SpanRelativeTo::days_are_24_hours())
-        .ok()?;
-    u64::try_from(span.as_millis()).ok()
+        .ok()
 }
 
 /// What a caller is told who looks too far back.

@@ -119,9 +119,23 @@ impl StoredFiles {
         RowKey::new(File::KIND, &format!("{}/{path}", self.0))
     }
 
+    fn digest(&self, state: &State, path: &str) -> Option<Digest> {
+        Some(Record::<File>::at(state, &self.key(path))?.data.digest)
+    }
+
+    /// The recorded paths that start with `prefix`, including those of lost files.
+    fn paths<'a>(&self, state: &'a State, prefix: &str) -> Vec<&'a str> {
+        let prefix = self.key(prefix).id;
+        state
+            .table()
+            .resources(File::KIND, &prefix)
+            .map(|row| &row.key.id[self.0.len() + 1..])
+            .collect()
+    }
+
     /// With its size; `None` also if no node has its blob.
     pub fn get(&self, state: &State, path: &str) -> Option<(Digest, u64)> {
-        let digest = Record::<File>::at(state, &self.key(path))?.data.digest;
+        let digest = self.digest(state, path)?;
         let blob = state
             .table()
             .read(digest.as_str())
@@ -131,17 +145,13 @@ impl StoredFiles {
 
     /// Whether it was stored, and no node has its blob now.
     fn is_lost(&self, state: &State, path: &str) -> bool {
-        self.get(state, path).is_none() && Record::<File>::at(state, &self.key(path)).is_some()
+        self.get(state, path).is_none() && self.digest(state, path).is_some()
     }
 
     /// The sizes of those whose paths start with `prefix`.
     pub fn list(&self, state: &State, prefix: &str) -> BTreeMap<String, u64> {
-        let prefix = self.key(prefix).id;
-        let paths = state
-            .table()
-            .resources(File::KIND, &prefix)
-            .map(|row| &row.key.id[self.0.len() + 1..]);
-        paths
+        self.paths(state, prefix)
+            .into_iter()
             .filter_map(|path| Some((path.to_owned(), self.get(state, path)?.1)))
             .collect()
     }
@@ -193,14 +203,10 @@ pub fn is_missing(state: &State, volume: &Record<Volume>, backup: &Backup) -> bo
 /// Deletes the records of lost files, which pruning does not see. Call it only after pruning has shown that no backup needs them.
 pub fn remove_lost_files(state: &State, volume: &Record<Volume>, changes: &mut Changes) {
     let files = StoredFiles(path_of(volume));
-    let prefix = files.key("").id;
-    let paths = state
-        .table()
-        .resources(File::KIND, &prefix)
-        .map(|row| &row.key.id[prefix.len()..]);
-    let lost = Vec::from_iter(paths.filter(|path| files.is_lost(state, path)));
+    let paths = files.paths(state, "").into_iter();
+    let lost = paths.filter(|path| files.is_lost(state, path));
     // Snapshots sort last, and must go before their data.
-    for path in lost.into_iter().rev().take(REMOVED_AT_ONCE) {
+    for path in lost.rev().take(REMOVED_AT_ONCE) {
         files.remove(path, changes);
     }
 }
@@ -216,8 +222,9 @@ pub fn incomplete_volumes(state: &State, has_blob: impl Fn(&str) -> bool) -> Vec
             .filter(|it| it.destination == BLOB_STORE);
         let needed = Vec::from_iter(stored.flat_map(entry_files));
         let has_file = |path: &String| {
-            Record::<File>::at(state, &files.key(path))
-                .is_some_and(|file| has_blob(file.data.digest.as_str()))
+            files
+                .digest(state, path)
+                .is_some_and(|digest| has_blob(digest.as_str()))
         };
         !needed.is_empty()
             && !needed

@@ -8,7 +8,7 @@ use quorate_resources::elbv2::TargetGroup;
 
 use super::policy::Consistency;
 use super::repository::{Location, is_missing, password};
-use super::rows::{Job, JobKind, JobVolume, Phase, Saved, Step, Volume};
+use super::rows::{Backup, Job, JobKind, JobVolume, Phase, Saved, Step, Volume};
 use crate::keychain::Keychain;
 use crate::records::{Changes, Record};
 
@@ -104,15 +104,12 @@ fn wire_step(state: &State, keychain: &Keychain, record: &Record<Job>) -> Option
             Volume::record(state, &job.cluster, &volume.name).ok()?,
             &volume.policy.destination,
         );
-        let mut kept = Vec::from_iter(
-            row.data
-                .backups
-                .iter()
-                .filter(|it| it.destination == *destination)
-                // A lost repository is created again. Pruning waits, since it would delete the data of a backup that is being copied back.
-                .filter(|it| action == Action::Prune || !is_missing(state, &row, it))
-                .map(|it| it.saved.snapshot.clone()),
-        );
+        let mut backups = row
+            .data
+            .backups
+            .iter()
+            .filter(|it| it.destination == *destination);
+        let snapshot = |backup: &Backup| backup.saved.snapshot.clone();
         Some(StepVolume {
             name: volume.copy_name.clone(),
             generation: if action == Action::Load {
@@ -131,9 +128,14 @@ fn wire_step(state: &State, keychain: &Keychain, record: &Record<Job>) -> Option
                     .any(|it| it.destination == *destination && it.damage.is_some()),
             loaded_tree: volume.loaded_tree.clone(),
             kept_snapshots: if action == Action::Prune {
-                kept
+                backups.map(snapshot).collect()
             } else {
-                Vec::from_iter(kept.pop())
+                // With none, the agent creates a lost repository again.
+                Vec::from_iter(
+                    backups
+                        .rfind(|it| !is_missing(state, &row, it))
+                        .map(snapshot),
+                )
             },
             forgotten_jobs: row
                 .data

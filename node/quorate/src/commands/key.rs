@@ -119,12 +119,8 @@ pub(crate) async fn run(command: KeyCommand, client_args: &ClientArgs) -> Result
 }
 
 fn seconds(text: &str) -> Result<u64, String> {
-    let span = text.parse::<jiff::Span>().ok();
-    let span = span.and_then(|span| {
-        span.to_duration(jiff::SpanRelativeTo::days_are_24_hours())
-            .ok()
-    });
-    span.and_then(|span| u64::try_from(span.as_secs()).ok())
+    quorate_api::admin::parse_span(text)
+        .and_then(|span| u64::try_from(span.as_secs()).ok())
         .ok_or_else(|| "expected a span such as 12h or 90d".to_owned())
 }
 

@@ -4,7 +4,8 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 
 use clap::Args;
-use jiff::{Span, SpanRelativeTo, Timestamp};
+use jiff::Timestamp;
+use quorate_api::admin::parse_span;
 use quorate_client::Client;
 use quorate_responses::{admin, ecs};
 use serde_json::{Value, json};
@@ -45,17 +46,7 @@ pub(crate) struct LogsArgs {
 
 /// Unix milliseconds.
 pub(super) fn since(text: &str) -> Result<i64, String> {
-    let ago = || {
-        Timestamp::now()
-            .checked_sub(
-                text.parse::<Span>()
-                    .ok()?
-                    .to_duration(SpanRelativeTo::days_are_24_hours())
-                    .ok()?
-                    .abs(),
-            )
-            .ok()
-    };
+    let ago = || Timestamp::now().checked_sub(parse_span(text)?.abs()).ok();
     text.parse()
         .ok()
         .or_else(ago)
