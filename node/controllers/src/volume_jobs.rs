@@ -6,7 +6,7 @@
 use quorate_api::Context;
 use quorate_api::records::{Changes, Record};
 use quorate_api::volumes::policy::{BLOB_STORE, Consistency};
-use quorate_api::volumes::repository::{is_missing, remove_lost_files};
+use quorate_api::volumes::repository::{is_missing, lost_files, remove_lost_files};
 use quorate_api::volumes::rows::{self, Backup, Job, JobKind, JobVolume, Phase, Saved, Volume};
 use quorate_api::volumes::start::check_stop;
 use quorate_api::volumes::users::Users;
@@ -338,14 +338,15 @@ impl<'a> Pass<'a> {
             }
             Phase::Verifying => self.note_damage(None),
             Phase::Pruning => {
-                let is_whole = !self.has_missing_backups();
-                for (row, volume) in self.volumes.iter_mut().zip(&self.job.volumes) {
-                    if is_whole && volume.policy.destination == BLOB_STORE {
-                        remove_lost_files(self.cx.state, row, &mut self.changes);
+                for (row, volume) in self.volumes.iter_mut().zip(&mut self.job.volumes) {
+                    let lost = std::mem::take(&mut volume.lost_files);
+                    remove_lost_files(self.cx.state, row, &lost, &mut self.changes);
+                    // The lost snapshot of a forgotten backup may come back.
+                    if lost.is_empty() {
+                        row.data
+                            .forgotten
+                            .retain(|(destination, _)| *destination != volume.policy.destination);
                     }
-                    row.data
-                        .forgotten
-                        .retain(|(destination, _)| *destination != volume.policy.destination);
                 }
             }
             Phase::Copying | Phase::Starting | Phase::Returning => {}
@@ -366,7 +367,7 @@ impl<'a> Pass<'a> {
         } else {
             job.volumes[0].policy.consistency
         };
-        let mut expired = None;
+        let (mut expired, missing) = (None, self.missing_backups());
         for (
             record,
             JobVolume {
@@ -393,12 +394,8 @@ impl<'a> Pass<'a> {
                 is_of_companion: expired.is_some(),
                 ..Backup::default()
             });
-            let expired = expired.get_or_insert_with(|| {
-                policy.expired(&record.data.backups, |it| {
-                    is_missing(self.cx.state, record, it)
-                })
-            });
-            let row = &mut record.data;
+            let expired = expired
+                .get_or_insert_with(|| policy.expired(&row.backups, |it| missing.contains(&it.id)));
             for id in expired.iter() {
                 if row
                     .backups
@@ -469,31 +466,39 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// In the repositories that the job uses.
-    fn has_missing_backups(&self) -> bool {
-        self.volumes
-            .iter()
-            .zip(&self.job.volumes)
-            .any(|(row, volume)| {
-                volume.policy.destination == BLOB_STORE
-                    && row
-                        .data
-                        .backups
-                        .iter()
-                        .any(|it| is_missing(self.cx.state, row, it))
-            })
+    /// Their ids, in the repositories that the job uses.
+    fn missing_backups(&self) -> Vec<String> {
+        let mut ids = Vec::new();
+        for (row, volume) in self.volumes.iter().zip(&self.job.volumes) {
+            for backup in &row.data.backups {
+                if backup.destination == volume.policy.destination
+                    && is_missing(self.cx.state, row, backup)
+                {
+                    ids.push(backup.id.clone());
+                }
+            }
+        }
+        ids
     }
 
     fn enter_next(&mut self) {
         (self.job.at, self.job.since) = (self.job.at + 1, self.cx.wall);
         // Pruning would delete the data of a backup that is being copied back, or fail.
         // The hourly retries of a failed backup would then expire the missing ones early.
-        if self.job.phase() == Some(Phase::Pruning) && self.has_missing_backups() {
+        if self.job.phase() == Some(Phase::Pruning) && !self.missing_backups().is_empty() {
             self.job.at += 1;
         }
         let (phase, force) = (self.job.phase(), self.job.kind == JobKind::Recover);
         match phase {
             Some(Phase::Stopping | Phase::Returning) => self.set_holding(true),
+            Some(Phase::Pruning) => {
+                self.set_holding(false);
+                for (row, volume) in self.volumes.iter().zip(&mut self.job.volumes) {
+                    if volume.policy.destination == BLOB_STORE {
+                        volume.lost_files = lost_files(self.cx.state, row, self.volumes.len());
+                    }
+                }
+            }
             Some(Phase::Starting) => {
                 self.transfer(|it| {
                     Some(Transfer::Switch {
@@ -513,7 +518,7 @@ impl<'a> Pass<'a> {
                     is_draining: true,
                 }));
             }
-            Some(Phase::Pruning) | None => self.set_holding(false),
+            None => self.set_holding(false),
             _ => {}
         }
         if phase.is_none() {

@@ -163,7 +163,19 @@ impl Policy {
     }
 
     /// The ids of those at its destination that are neither among the last, nor the last of one of the last days that have any.
+    /// A missing backup displaces no other, and stays as long as it would if it were present.
     pub fn expired(
+        &self,
+        oldest_first: &[Backup],
+        is_missing: impl Fn(&Backup) -> bool,
+    ) -> Vec<String> {
+        let if_present = self.surplus(oldest_first, |_| false);
+        let mut expired = self.surplus(oldest_first, is_missing);
+        expired.retain(|id| if_present.contains(id));
+        expired
+    }
+
+    fn surplus(
         &self,
         oldest_first: &[Backup],
         is_missing: impl Fn(&Backup) -> bool,
@@ -270,6 +282,12 @@ mod tests {
             ..Policy::default()
         };
         assert!(policy.expired(&all, |it| it.id == "240").is_empty());
+        let daily = Policy {
+            keep: 1,
+            keep_daily: 2,
+            ..policy
+        };
+        assert_eq!(daily.expired(&all, |it| it.id != "242"), ["241", "240"]);
     }
 
     #[test]

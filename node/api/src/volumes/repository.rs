@@ -200,14 +200,31 @@ pub fn is_missing(state: &State, volume: &Record<Volume>, backup: &Backup) -> bo
             .any(|path| files.is_lost(state, path))
 }
 
-/// Deletes the records of lost files, which pruning does not see. Call it only after pruning has shown that no backup needs them.
-pub fn remove_lost_files(state: &State, volume: &Record<Volume>, changes: &mut Changes) {
+/// The paths of lost files, which pruning does not see, as many as a job of so many `volumes` may remove for one of them.
+pub fn lost_files(state: &State, volume: &Record<Volume>, volumes: usize) -> Vec<String> {
     let files = StoredFiles(path_of(volume));
-    let paths = files.paths(state, "").into_iter();
-    let lost = paths.filter(|path| files.is_lost(state, path));
     // Snapshots sort last, and must go before their data.
-    for path in lost.rev().take(REMOVED_AT_ONCE) {
-        files.remove(path, changes);
+    let paths = files.paths(state, "").into_iter().rev();
+    paths
+        .filter(|path| files.is_lost(state, path))
+        .take(REMOVED_AT_ONCE.div_ceil(volumes))
+        .map(str::to_owned)
+        .collect()
+}
+
+/// Deletes the records of files that were lost before a successful pruning, which shows that no backup needs them.
+/// If one has come back, all stay: it may be a snapshot that needs the others.
+pub fn remove_lost_files(
+    state: &State,
+    volume: &Record<Volume>,
+    paths: &[String],
+    changes: &mut Changes,
+) {
+    let files = StoredFiles(path_of(volume));
+    if paths.iter().all(|path| files.is_lost(state, path)) {
+        for path in paths {
+            files.remove(path, changes);
+        }
     }
 }
 

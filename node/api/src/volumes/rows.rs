@@ -173,6 +173,9 @@ pub struct JobVolume {
     pub saved: Saved,
     /// What the new copy holds.
     pub loaded_tree: String,
+    /// Files of its repository that were lost when pruning began.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_files: Vec<String>,
 }
 
 impl Job {

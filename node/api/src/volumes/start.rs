@@ -278,6 +278,7 @@ impl Order {
             policy: Default::default(),
             saved: Default::default(),
             loaded_tree: String::new(),
+            lost_files: Vec::new(),
             name,
             copy_name,
         };

@@ -1,11 +1,14 @@
 //! Backups and moves of sticky volumes, with the leader's decisions applied in process.
 
+use quorate_api::records::{Changes, Record};
+use quorate_api::volumes::repository::Location;
 use quorate_api::volumes::steps;
 use quorate_controllers::rolls::Rolls;
 use quorate_controllers::volume_jobs::VolumeJobs;
 use quorate_controllers::{Controller as _, Observations};
 use quorate_proto::agent::volume_step::Action;
 use quorate_proto::agent::{RepositoryFile, SavedVolume, VolumeStep, VolumeStepReport};
+use quorate_resources::blobs::{Blob, Digest};
 
 use super::*;
 
@@ -255,4 +258,57 @@ fn a_roll_moves_the_volume_off_each_instance_before_its_hook() {
         site.api.own_ok("DescribeInstanceRoll", json!({}))["roll"]["status"],
         "COMPLETED"
     );
+}
+
+#[test]
+fn pruning_removes_only_the_files_that_were_lost_throughout() {
+    for (is_lost_before, is_lost_after, can_return) in [
+        (true, true, false),
+        (false, true, true),
+        (true, false, true),
+    ] {
+        let mut site = Site::new();
+        site.start("BackUpVolume");
+        let (agent, step) = site.next_step().unwrap();
+        let file = RepositoryFile {
+            job: step.job.clone(),
+            step: step.number,
+            ..RepositoryFile::default()
+        };
+        let Some((Location::BlobStore(files), _)) =
+            steps::access(&site.api.state, &site.api.keychain, agent, &file)
+        else {
+            panic!("the default destination is the blob store");
+        };
+        let hash = "a".repeat(64);
+        let (path, mut changes) = (format!("data/{hash}"), Changes::default());
+        let digest: Digest = format!("sha256:{hash}").parse().unwrap();
+        files
+            .record(
+                &site.api.state,
+                &path,
+                (&digest, &Blob::default()),
+                &mut changes,
+            )
+            .unwrap();
+        site.api.apply(changes.into_command()).unwrap();
+        let set_lost = |site: &mut Site, is_lost| {
+            let blob = Blob {
+                object: Some(hash.clone()),
+                is_object_missing: is_lost,
+                ..Blob::default()
+            };
+            let mut changes = Changes::default();
+            changes.put(&Record::upsert(&site.api.state, digest.as_str(), blob));
+            site.api.apply(changes.into_command()).unwrap();
+        };
+
+        set_lost(&mut site, is_lost_before);
+        site.end_step((agent, step), "");
+        assert_eq!(site.next_step().unwrap().1.action(), Action::Prune);
+        set_lost(&mut site, is_lost_after);
+        site.finish();
+        set_lost(&mut site, false);
+        assert_eq!(files.get(&site.api.state, &path).is_some(), can_return);
+    }
 }
