@@ -150,8 +150,8 @@ def lost_blobs():
 
     def lose_blobs():
         while_nodes_are_down("find n?/blobs -type f -delete")
-        # Nodes report one blob at a time. An export fails while a listed file cannot be read.
-        until(lambda: sh(f"if quorate volume export {VOLUME} $(mktemp -up .) >&2; then echo done; fi"))
+        # Nodes report one blob at a time. An export has another error while a listed file cannot be read.
+        until(lambda: "the export lacks" in sh(f"quorate volume export {VOLUME} $(mktemp -up .) 2>&1 || true"))
 
     lose_blobs()
     until(lambda: described()["status"] == "Backup missing")
@@ -161,6 +161,8 @@ def lost_blobs():
     inside("mv /data/file /data/renamed; echo later >/data/new")
     volume(f"backup {VOLUME}")
     assert [one["missing"] for one in described()["backups"]] == [False, True]
+    refused(f"export {VOLUME} partial", f"lacks the backups {old},")
+    refused(f"restore {VOLUME} --backup {old}", "is missing; choose another")
     volume(f"verify {VOLUME}")
 
     while_nodes_are_down("cp -r saved/. n1/blobs")

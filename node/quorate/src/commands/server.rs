@@ -199,7 +199,7 @@ pub(crate) struct ServerArgs {
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     backup_encrypt: bool,
-    /// Also copy new layers of images, into `blobs` in that directory
+    /// Also copy new image layers and volume backups, into `blobs` in that directory
     #[arg(long)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     backup_blobs: bool,

@@ -216,6 +216,10 @@ async fn export(client: &Client, volume: &Named, directory: &Path) -> Result<u64
             .await?
             .typed::<VolumeRepositoryFiles>()
     };
+    let list = client
+        .call_quorate("DescribeVolumeBackups", volume.with(json!({})))
+        .await?
+        .typed::<VolumeBackupList>()?;
     let sizes = read(json!({})).await?.sizes;
     for (stored, size) in &sizes {
         let (path, mut data) = (directory.join(stored), Vec::new());
@@ -239,6 +243,15 @@ async fn export(client: &Client, volume: &Named, directory: &Path) -> Result<u64
             .and_then(|()| fs::write(&path, data))
             .map_err(failed)?;
     }
+    let backups = list.volumes.iter().flat_map(|it| &it.backups);
+    let missing = Vec::from_iter(backups.filter(|it| it.missing).map(|it| it.id.as_str()));
+    if !missing.is_empty() {
+        return Err(failed(io::Error::other(format!(
+            "the export lacks the backups {}, whose files no node has. See: quorate volume backups {}",
+            missing.join(", "),
+            volume.name
+        ))));
+    }
     Ok(sizes.values().sum())
 }
 
@@ -248,7 +261,10 @@ fn overview(list: &VolumeBackupList) -> String {
             it.name,
             it.status,
             it.settings.get("schedule").cloned(),
-            it.backups.first().map(|it| it.age.clone()),
+            it.backups
+                .iter()
+                .find(|it| !it.missing)
+                .map(|it| it.age.clone()),
             time(it.next_backup_at),
             it.job.as_ref().map(progress)
         ]
