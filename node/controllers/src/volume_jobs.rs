@@ -367,19 +367,9 @@ impl<'a> Pass<'a> {
         } else {
             job.volumes[0].policy.consistency
         };
-        let (mut expired, missing) = (None, self.missing_backups());
-        for (
-            record,
-            JobVolume {
-                policy,
-                saved,
-                from,
-                ..
-            },
-        ) in self.volumes.iter_mut().zip(&job.volumes)
-        {
+        for (at, (record, volume)) in self.volumes.iter_mut().zip(&job.volumes).enumerate() {
             let row = &mut record.data;
-            let generation = from.map_or(0, |(_, generation)| generation);
+            let generation = volume.from.map_or(0, |(_, generation)| generation);
             if std::mem::replace(&mut row.generation, generation) != generation
                 && let Some(last) = row.backups.last_mut()
             {
@@ -388,12 +378,22 @@ impl<'a> Pass<'a> {
             row.backups.push(Backup {
                 id: self.record.id().to_owned(),
                 started_at: job.since,
-                destination: policy.destination.clone(),
+                destination: volume.policy.destination.clone(),
                 consistency,
-                saved: saved.clone(),
-                is_of_companion: expired.is_some(),
+                saved: volume.saved.clone(),
+                is_of_companion: at > 0,
                 ..Backup::default()
             });
+            row.failure = None;
+        }
+        self.expire_backups();
+    }
+
+    /// The first volume's policy decides for all. The new backup must be recorded first, because it too can be missing.
+    fn expire_backups(&mut self) {
+        let (mut expired, missing) = (None, self.missing_backups());
+        for (record, JobVolume { policy, .. }) in self.volumes.iter_mut().zip(&self.job.volumes) {
+            let row = &mut record.data;
             let expired = expired
                 .get_or_insert_with(|| policy.expired(&row.backups, |it| missing.contains(&it.id)));
             for id in expired.iter() {
@@ -405,7 +405,6 @@ impl<'a> Pass<'a> {
                     row.forget(&policy.destination, id);
                 }
             }
-            row.failure = None;
         }
     }
 

@@ -1,7 +1,7 @@
 //! Backups and moves of sticky volumes, with the leader's decisions applied in process.
 
 use quorate_api::records::{Changes, Record};
-use quorate_api::volumes::repository::Location;
+use quorate_api::volumes::repository::{Location, StoredFiles};
 use quorate_api::volumes::steps;
 use quorate_controllers::rolls::Rolls;
 use quorate_controllers::volume_jobs::VolumeJobs;
@@ -62,6 +62,10 @@ fn serve(api: &mut TestApi, name: &str, before: &str) {
     );
     api.wait(0);
     api.all_well();
+}
+
+fn snapshot_of(step: &VolumeStep) -> String {
+    format!("{:0>64.64}", hex::encode(&step.job))
 }
 
 impl Site {
@@ -132,16 +136,65 @@ impl Site {
             Action::Copy | Action::BackUp | Action::BackUpStopped
         );
         let report = VolumeStepReport {
-            job: step.job,
+            job: step.job.clone(),
             number: step.number,
             has_ended: true,
             error: error.into(),
-            saved: Vec::from_iter(saves.then(SavedVolume::default)),
+            saved: Vec::from_iter(saves.then(|| SavedVolume {
+                snapshot: snapshot_of(&step),
+                ..SavedVolume::default()
+            })),
             ..VolumeStepReport::default()
         };
         self.api
             .apply(self.exchange(agent, &[report]).command.unwrap())
             .unwrap();
+    }
+
+    /// Records a file as if the step's agent had uploaded it.
+    fn store(
+        &mut self,
+        (agent, step): &(InstanceId, VolumeStep),
+        path: &str,
+        hash: &str,
+    ) -> StoredFiles {
+        let file = RepositoryFile {
+            job: step.job.clone(),
+            step: step.number,
+            ..RepositoryFile::default()
+        };
+        let Some((Location::BlobStore(files), _)) =
+            steps::access(&self.api.state, &self.api.keychain, *agent, &file)
+        else {
+            panic!("the default destination is the blob store");
+        };
+        let digest: Digest = format!("sha256:{hash}").parse().unwrap();
+        let mut changes = Changes::default();
+        files
+            .record(
+                &self.api.state,
+                path,
+                (&digest, &Blob::default()),
+                &mut changes,
+            )
+            .unwrap();
+        self.api.apply(changes.into_command()).unwrap();
+        files
+    }
+
+    fn set_lost(&mut self, hash: &str, is_lost: bool) {
+        let blob = Blob {
+            object: Some(hash.to_owned()),
+            is_object_missing: is_lost,
+            ..Blob::default()
+        };
+        let mut changes = Changes::default();
+        changes.put(&Record::upsert(
+            &self.api.state,
+            &format!("sha256:{hash}"),
+            blob,
+        ));
+        self.api.apply(changes.into_command()).unwrap();
     }
 
     fn finish(&mut self) {
@@ -269,46 +322,46 @@ fn pruning_removes_only_the_files_that_were_lost_throughout() {
     ] {
         let mut site = Site::new();
         site.start("BackUpVolume");
-        let (agent, step) = site.next_step().unwrap();
-        let file = RepositoryFile {
-            job: step.job.clone(),
-            step: step.number,
-            ..RepositoryFile::default()
-        };
-        let Some((Location::BlobStore(files), _)) =
-            steps::access(&site.api.state, &site.api.keychain, agent, &file)
-        else {
-            panic!("the default destination is the blob store");
-        };
+        let step = site.next_step().unwrap();
         let hash = "a".repeat(64);
-        let (path, mut changes) = (format!("data/{hash}"), Changes::default());
-        let digest: Digest = format!("sha256:{hash}").parse().unwrap();
-        files
-            .record(
-                &site.api.state,
-                &path,
-                (&digest, &Blob::default()),
-                &mut changes,
-            )
-            .unwrap();
-        site.api.apply(changes.into_command()).unwrap();
-        let set_lost = |site: &mut Site, is_lost| {
-            let blob = Blob {
-                object: Some(hash.clone()),
-                is_object_missing: is_lost,
-                ..Blob::default()
-            };
-            let mut changes = Changes::default();
-            changes.put(&Record::upsert(&site.api.state, digest.as_str(), blob));
-            site.api.apply(changes.into_command()).unwrap();
-        };
+        let path = format!("data/{hash}");
+        let files = site.store(&step, &path, &hash);
 
-        set_lost(&mut site, is_lost_before);
-        site.end_step((agent, step), "");
+        site.set_lost(&hash, is_lost_before);
+        site.end_step(step, "");
         assert_eq!(site.next_step().unwrap().1.action(), Action::Prune);
-        set_lost(&mut site, is_lost_after);
+        site.set_lost(&hash, is_lost_after);
         site.finish();
-        set_lost(&mut site, false);
+        site.set_lost(&hash, false);
         assert_eq!(files.get(&site.api.state, &path).is_some(), can_return);
+    }
+}
+
+#[test]
+fn a_backup_that_is_lost_at_once_does_not_expire_the_one_before() {
+    for (is_lost, missing) in [(false, &[false][..]), (true, &[true, false])] {
+        let mut site = Site::new();
+        site.api.own_ok(
+            "ConfigureVolumeBackups",
+            json!({"name": "data", "settings": {"keep": "1", "keep-daily": "0"}}),
+        );
+        site.start("BackUpVolume");
+        site.finish();
+
+        site.start("BackUpVolume");
+        let step = site.next_step().unwrap();
+        let hash = snapshot_of(&step.1);
+        site.store(&step, &format!("snapshots/{hash}"), &hash);
+        site.set_lost(&hash, is_lost);
+        site.finish();
+
+        let list = site
+            .api
+            .own_ok("DescribeVolumeBackups", json!({"name": "data"}));
+        let backups = list["volumes"][0]["backups"].as_array().unwrap();
+        assert_eq!(
+            Vec::from_iter(backups.iter().map(|it| it["missing"] == true)),
+            missing
+        );
     }
 }
