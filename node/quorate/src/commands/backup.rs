@@ -32,7 +32,7 @@ pub(crate) enum BackupCommand {
         /// Encrypt the backup with this key file, which must be the cluster's
         #[arg(long, value_name = "FILE")]
         key_file: Option<PathBuf>,
-        /// Also copy the image layers and volume backups that this directory lacks. They are not encrypted
+        /// Also copy the image layers and volume backups that this directory lacks. Image layers are not encrypted
         #[arg(long, value_name = "DIR")]
         blobs: Option<PathBuf>,
     },
