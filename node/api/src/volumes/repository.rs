@@ -318,17 +318,27 @@ pub(crate) fn get_password(
 /// ReadVolumeRepository: the list of files, or one of them from `start` on.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct ReadRequest {
+struct ReadRequest {
     cluster: Option<String>,
     name: String,
-    pub path: Option<String>,
+    path: Option<String>,
     #[serde(default)]
-    pub start: u32,
+    start: u32,
 }
 
-impl ReadRequest {
-    pub fn of(cx: &Context<'_>, input: Input) -> Result<(Self, StoredFiles), Exception> {
-        let request: Self = input.read()?;
+/// The answer to ReadVolumeRepository, or the file that the node must read for it.
+pub enum Read {
+    List(admin::VolumeRepositoryFiles),
+    File {
+        files: StoredFiles,
+        path: String,
+        start: u64,
+    },
+}
+
+impl Read {
+    pub fn of(cx: &Context<'_>, input: Input) -> Result<Self, Exception> {
+        let request: ReadRequest = input.read()?;
         let cluster = &clusters::existing(cx, request.cluster.as_deref())?.name;
         let volume = describe::existing(cx.state, cluster, &request.name)?;
         if volume
@@ -341,9 +351,25 @@ impl ReadRequest {
                 "The volume has no backup in the cluster's own store. restic reads other destinations directly; see `quorate volume password`.",
             ));
         }
-        if request.path.is_none() {
-            super::start::check_idle(cx.state, cluster, &request.name)?;
+        let files = StoredFiles(path_of(&volume));
+        if let Some(stored) = request.path {
+            let path = from_layout(&stored).filter(|path| files.get(cx.state, path).is_some());
+            let path = path.ok_or_else(|| Exception::client(format!("The repository has no file {stored:.80}. It may have been pruned meanwhile; try again.")))?;
+            let start = request.start.into();
+            return Ok(Self::File { files, path, start });
         }
-        Ok((request, StoredFiles(path_of(&volume))))
+        super::start::check_idle(cx.state, cluster, &request.name)?;
+        let sizes = files.list(cx.state, "").into_iter();
+        let backups = volume.data.backups.iter();
+        Ok(Self::List(admin::VolumeRepositoryFiles {
+            sizes: sizes
+                .filter_map(|(path, size)| Some((layout(&path)?, size)))
+                .collect(),
+            missing_backups: backups
+                .filter(|it| is_missing(cx.state, &volume, it))
+                .map(|it| it.id.clone())
+                .collect(),
+            data: String::new(),
+        }))
     }
 }

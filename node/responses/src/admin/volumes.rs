@@ -67,6 +67,8 @@ responses! {
     pub struct VolumeRepositoryFiles {
         /// By path, in restic's layout.
         pub sizes: BTreeMap<String, u64>,
+        /// With `sizes`: the ids of the backups that the blob store has lost.
+        pub missing_backups: Vec<String>,
         /// Base64.
         pub data: String,
     }

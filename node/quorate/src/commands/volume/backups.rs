@@ -216,12 +216,8 @@ async fn export(client: &Client, volume: &Named, directory: &Path) -> Result<u64
             .await?
             .typed::<VolumeRepositoryFiles>()
     };
-    let list = client
-        .call_quorate("DescribeVolumeBackups", volume.with(json!({})))
-        .await?
-        .typed::<VolumeBackupList>()?;
-    let sizes = read(json!({})).await?.sizes;
-    for (stored, size) in &sizes {
+    let list = read(json!({})).await?;
+    for (stored, size) in &list.sizes {
         let (path, mut data) = (directory.join(stored), Vec::new());
         while (data.len() as u64) < *size {
             let piece = STANDARD
@@ -243,16 +239,14 @@ async fn export(client: &Client, volume: &Named, directory: &Path) -> Result<u64
             .and_then(|()| fs::write(&path, data))
             .map_err(failed)?;
     }
-    let backups = list.volumes.iter().flat_map(|it| &it.backups);
-    let missing = Vec::from_iter(backups.filter(|it| it.missing).map(|it| it.id.as_str()));
-    if !missing.is_empty() {
+    if !list.missing_backups.is_empty() {
         return Err(failed(io::Error::other(format!(
             "the export lacks the backups {}, whose files no node has. See: quorate volume backups {}",
-            missing.join(", "),
+            list.missing_backups.join(", "),
             volume.name
         ))));
     }
-    Ok(sizes.values().sum())
+    Ok(list.sizes.values().sum())
 }
 
 fn overview(list: &VolumeBackupList) -> String {

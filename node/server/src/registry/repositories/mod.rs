@@ -12,8 +12,7 @@ use futures::TryStreamExt as _;
 use parking_lot::Mutex;
 use quorate_api::security::Machine;
 use quorate_api::volumes::repository::{
-    BucketAccess, CONFIG, DIRECTORIES, Location, ReadRequest, StoredFiles, check_room, from_layout,
-    layout,
+    BucketAccess, CONFIG, DIRECTORIES, Location, Read, StoredFiles, check_room, from_layout, layout,
 };
 use quorate_api::volumes::rows::Phase;
 use quorate_api::volumes::steps;
@@ -351,27 +350,17 @@ impl Registry {
         operation: &Operation,
         request: &crate::executor::Request,
     ) -> Result<Bytes, Exception> {
-        let ((request, files), mut response) = (
-            self.executor
-                .authorized(operation, request, ReadRequest::of)?,
-            VolumeRepositoryFiles::default(),
-        );
-        let (state, start) = (self.consensus.state(), u64::from(request.start));
-        if let Some(stored) = request.path {
-            let path = from_layout(&stored).filter(|path| files.get(&state, path).is_some());
-            let path = path.ok_or_else(|| Exception::client(format!("The repository has no file {stored:.80}. It may have been pruned meanwhile; try again.")))?;
-            response.data = base64::engine::general_purpose::STANDARD.encode(
-                self.read_stored(&files, &path, start..start + READ_MAX_BYTES)
-                    .await
-                    .map_err(exception)?,
-            );
-        } else {
-            response.sizes = files
-                .list(&state, "")
-                .iter()
-                .filter_map(|(path, size)| Some((layout(path)?, *size)))
-                .collect();
-        }
+        let response = match self.executor.authorized(operation, request, Read::of)? {
+            Read::List(list) => list,
+            Read::File { files, path, start } => VolumeRepositoryFiles {
+                data: base64::engine::general_purpose::STANDARD.encode(
+                    self.read_stored(&files, &path, start..start + READ_MAX_BYTES)
+                        .await
+                        .map_err(exception)?,
+                ),
+                ..VolumeRepositoryFiles::default()
+            },
+        };
         Ok(quorate_api::json_body(&response))
     }
 }
