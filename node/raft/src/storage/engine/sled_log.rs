@@ -70,8 +70,6 @@ struct Tail {
     journal: Journal,
     /// All that was said but where the records lie.
     head: Head,
-    /// The first slot that is needed: of frames before it the records are purged, and all else is noted.
-    needed: u64,
 }
 
 impl SledLog {
@@ -118,7 +116,6 @@ impl SledLog {
                 slots,
                 journal,
                 head: head.clone(),
-                needed,
             }),
         };
         engine.sync()?;
@@ -170,14 +167,16 @@ impl SledLog {
     /// After a purge: notes from which frame on the log is needed, and all that those before it said besides records. A crash may come between any two steps.
     fn give_up(&self, tail: &mut Tail) -> Result<(), EngineError> {
         let first = self.runs.read().first();
-        tail.needed = match first.map(|run| (run.first, run.place)) {
+        let needed = match first.map(|run| (run.first, run.place)) {
             // As long as there are chunks all frames are needed: they may say where chunks were cut.
             Some((first, Place::Chunk(_))) => return chunks::remove_before(&self.db, first),
             Some((_, Place::Frame(span))) => span.first,
             None => tail.slots.next(),
         };
         chunks::remove_before(&self.db, u64::MAX)?;
-        notes::write(&self.db, &tail.head, tail.needed)
+        notes::write(&self.db, &tail.head, needed)?;
+        tail.slots.release_before(needed);
+        Ok(())
     }
 }
 
@@ -192,14 +191,15 @@ impl LogEngine for SledLog {
         tail.head.absorb(batch);
         let bytes = frame.len() as u64;
         self.runs.write().apply(batch, Place::Frame(span), bytes);
-        if batch.purged.is_none() && tail.journal.has_room(frame.len()) {
+        if batch.purged.is_none() && !tail.slots.is_removing() && tail.journal.has_room(frame.len())
+        {
             return tail.journal.append(span.first, &frame);
         }
         self.hand_over(&mut tail.slots)?;
         if batch.purged.is_some() {
             self.give_up(tail)?;
         }
-        tail.slots.remove_before(&self.db, tail.needed)?;
+        tail.slots.remove_some(&self.db)?;
         self.sync()?;
         tail.journal.start_over();
         Ok(())

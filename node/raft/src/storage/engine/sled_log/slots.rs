@@ -44,6 +44,8 @@ impl Span {
 pub(super) struct Slots {
     /// The oldest.
     first: u64,
+    /// The slots before this one are being removed.
+    kept: u64,
     /// Where the next frame goes. All before it hold frames, or did; all from here on are empty.
     next: u64,
     /// Behind the last.
@@ -92,6 +94,7 @@ impl Slots {
             return Err(EngineError::damaged("the last frame is cut short"));
         }
         slots.next = next.unwrap_or(slots.end);
+        slots.release_before(needed);
         Ok(slots)
     }
 
@@ -150,10 +153,24 @@ impl Slots {
         Ok(())
     }
 
-    /// Removes some of the slots before `needed`, if there are any. Their values are cleared first, so that sled does not copy them when it merges
+    /// Starts to remove the slots before `needed` once they are a third of all.
+    ///
+    /// sled copies what is left of a segment when half of it is unused. Removing a few slots every second would make it copy half of every
+    /// segment, which doubles its writes. When many go at once, a segment is often empty before sled looks.
+    pub(super) fn release_before(&mut self, needed: u64) {
+        if needed.saturating_sub(self.first) * 3 >= self.next - self.first {
+            self.kept = needed;
+        }
+    }
+
+    pub(super) fn is_removing(&self) -> bool {
+        self.first < self.kept
+    }
+
+    /// Removes some of the released slots, if there are any. Their values are cleared first, so that sled does not copy them when it merges
     /// nearly empty leaves.
-    pub(super) fn remove_before(&mut self, db: &sled::Db, needed: u64) -> Result<(), EngineError> {
-        let end = needed.min(self.first + REMOVED_AT_ONCE);
+    pub(super) fn remove_some(&mut self, db: &sled::Db) -> Result<(), EngineError> {
+        let end = self.kept.min(self.first + REMOVED_AT_ONCE);
         if end <= self.first {
             return Ok(());
         }

@@ -64,6 +64,33 @@ fn a_record_is_written_once_and_removed_without_a_copy() {
     assert!(written < limit, "{written} bytes written, at most {limit}");
 }
 
+#[test]
+fn purged_frames_are_removed_together_once_they_are_a_third_of_the_log() {
+    let dir = TempDir::new().unwrap();
+    let (log, _) = SledLog::open(dir.path()).unwrap();
+    for index in 1..=3_300 {
+        log.commit(&appending([record(1, index, 10)])).unwrap();
+    }
+    log.commit(&purging(1_000)).unwrap();
+    assert_eq!(full_values(&log, b'S'), 3_301);
+    drop(log);
+
+    let (log, head) = SledLog::open(dir.path()).unwrap();
+    assert_eq!(head.first, Some(1_001));
+    log.commit(&purging(1_200)).unwrap();
+    assert_eq!(full_values(&log, b'S'), 3_302 - 1_024);
+    log.commit(&voting(1)).unwrap();
+    assert_eq!(full_values(&log, b'S'), 3_303 - 1_200);
+    // The next commit goes to the journal again.
+    log.commit(&voting(2)).unwrap();
+    assert_eq!(full_values(&log, b'S'), 3_303 - 1_200);
+    drop(log);
+
+    let (_, head) = SledLog::open(dir.path()).unwrap();
+    assert_eq!((head.first, head.last.unwrap().index), (Some(1_201), 3_300));
+    assert_eq!(head.vote.unwrap().term, 2);
+}
+
 fn voting(term: u64) -> Batch {
     let vote = Some(peer::Vote {
         term,
