@@ -1,7 +1,5 @@
 //! Metrics from agents to CloudWatch's clients, and a deployment that an alarm rolls back.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use quorate_chaos::cluster::{Runtime, ask};
 use quorate_tests::harness::{TestCluster, eventually};
 use quorate_tests::tools::{Operator, python};
@@ -88,29 +86,21 @@ async fn a_revision_that_burns_cpu_is_rolled_back_and_its_metrics_survive_every_
             .is_some_and(|arn| arn.ends_with("web:1"))
     );
 
-    let (now, mut query) = (
-        SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .expect("after 1970")
-            .as_secs(),
-        cpu_of_web(),
-    );
-    (query["StartTime"], query["EndTime"], query["Statistics"]) = (
-        (now - 300).into(),
-        (now / 10 * 10 - 10).into(),
-        json!(["Maximum"]),
-    );
-    let before = cloudwatch(&cluster, "GetMetricStatistics", query.clone())
-        .await
-        .expect("it answers");
-    assert!(
-        before["Datapoints"]
-            .as_array()
-            .expect("a list")
-            .iter()
-            .any(|one| one["Maximum"].as_f64() > Some(50.0)),
-        "{before}"
-    );
+    // Only periods that ended ten seconds ago are read, so that no late sample changes them. The alarm can fire before that.
+    let (query, before) = eventually("the history shows the high CPU", LIMIT, || async {
+        let now = jiff::Timestamp::now().as_second();
+        let mut query = cpu_of_web();
+        query["StartTime"] = json!(now - 300);
+        query["EndTime"] = json!(now / 10 * 10 - 10);
+        query["Statistics"] = json!(["Maximum"]);
+        let history = cloudwatch(&cluster, "GetMetricStatistics", query.clone())
+            .await
+            .expect("it answers");
+        let points = history["Datapoints"].as_array().expect("a list");
+        let is_high = |point: &Value| point["Maximum"].as_f64() > Some(50.0);
+        points.iter().any(is_high).then_some((query, history))
+    })
+    .await;
     for node in ["n1", "n2", "n3"] {
         cluster.restart(node).expect("the node restarts");
         cluster.serve().await;
