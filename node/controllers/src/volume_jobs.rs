@@ -424,7 +424,7 @@ impl<'a> Pass<'a> {
                 "all else is done, but unused data was not deleted from the repository: {why}"
             ),
             (Some(id), _) if self.missing_backups().contains(id) => format!(
-                "backup {id} of {} is missing; choose another with --backup, or copy its blobs into a node's blob-dir ({why})",
+                "backup {id} of {} is missing; choose another with --backup, or copy its blobs into a node's blob-dir",
                 self.job.volumes[0].name
             ),
             (Some(id), _) => format!("backup {id} of {}: {why}", self.job.volumes[0].name),

@@ -241,7 +241,7 @@ async fn export(client: &Client, volume: &Named, directory: &Path) -> Result<u64
     }
     if !list.missing_backups.is_empty() {
         return Err(failed(io::Error::other(format!(
-            "the export lacks the backups {}, whose files no node has. See: quorate volume backups {}",
+            "the export was written but lacks the backups {}, whose files no node has. See: quorate volume backups {}",
             list.missing_backups.join(", "),
             volume.name
         ))));

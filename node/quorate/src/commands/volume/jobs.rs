@@ -57,7 +57,7 @@ pub(crate) enum JobCommand {
     },
     /// Read a backup back, and check every byte
     Verify(FromBackup),
-    /// Delete a backup, and the data that only it has
+    /// Delete a backup. Its unused data is removed too, though some can stay
     Forget {
         #[command(flatten)]
         job: JobArgs,
