@@ -151,7 +151,7 @@ def lost_blobs():
     def lose_blobs():
         while_nodes_are_down("find n?/blobs -type f -delete")
         # Nodes report one blob at a time. An export has another error while a listed file cannot be read.
-        until(lambda: "the export lacks" in sh(f"quorate volume export {VOLUME} $(mktemp -up .) 2>&1 || true"))
+        until(lambda: "lacks the backups" in sh(f"quorate volume export {VOLUME} $(mktemp -up .) 2>&1 || true"))
 
     lose_blobs()
     until(lambda: described()["status"] == "Backup missing")
