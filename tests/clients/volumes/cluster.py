@@ -41,8 +41,8 @@ def refused(arguments, text):
     assert text in said, said
 
 
-def until(look, pause=0.2):
-    deadline = time.time() + 300
+def until(look, pause=0.2, limit=300):
+    deadline = time.time() + limit
     while not (seen := look()):
         assert time.time() < deadline, sh("quorate status; quorate volume ls; quorate volume backups")
         time.sleep(pause)

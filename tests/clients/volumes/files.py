@@ -114,7 +114,8 @@ def failures():
     refused(f"backup {VOLUME}", "pause limit")
     volume(f"configure {VOLUME} pause-limit=600")
     agent, job = holder(), volume(f"backup {VOLUME} --detach")["id"]
-    until(lambda: state(first)["Paused"])
+    # The large file is read before the pause, at about 20 MiB a second on a slow, busy machine.
+    until(lambda: state(first)["Paused"], limit=750)
     harness("kill", agent)
     until(lambda: not state(first)["Paused"])
     inside("rm /data/large")
