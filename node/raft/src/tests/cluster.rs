@@ -341,8 +341,13 @@ impl Cluster {
                 .is_me;
             (is_same && leads).then_some(first.1)
         };
-        eventually("a leader all agree on", || agreed().is_some()).await;
-        agreed().expect("it was agreed a moment ago")
+        let mut leader = None;
+        eventually("a leader all agree on", || {
+            leader = agreed();
+            leader.is_some()
+        })
+        .await;
+        leader.unwrap()
     }
 
     /// A node that does not lead.
@@ -362,16 +367,22 @@ impl Cluster {
     /// Waits until all have applied as much as any has, and compares what came of it.
     pub(super) async fn expect_equal_states(&self) {
         let applied = |running: &Running| *running.consensus.applied().borrow();
+        let mut states = Vec::new();
         eventually("all nodes at one index", || {
             let indexes: Vec<_> = self.nodes.values().map(applied).collect();
+            // Nodes propose entries of their own, so a state can be ahead of the index that was just read.
+            states = self
+                .nodes
+                .values()
+                .map(|running| running.consensus.state())
+                .collect();
             indexes.iter().all(|index| *index == indexes[0])
+                && states
+                    .iter()
+                    .all(|state| state.applied_index() == states[0].applied_index())
         })
         .await;
-        let digests: Vec<_> = self
-            .nodes
-            .values()
-            .map(|running| running.consensus.state().digest())
-            .collect();
+        let digests: Vec<_> = states.iter().map(|state| state.digest()).collect();
         assert!(
             digests.iter().all(|digest| *digest == digests[0]),
             "equal indexes, different states: {digests:?}"
