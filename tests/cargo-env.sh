@@ -12,3 +12,10 @@ if [ -z "${RUSTC_WRAPPER:-}" ] && unshare --mount mount --bind . "$cache/checkou
     QUORATE_CHECKOUT=$(pwd -P)
     export QUORATE_CHECKOUT QUORATE_BUILD_PATH="$cache/checkout" RUSTC_WRAPPER="$QUORATE_CHECKOUT/tests/rustc-wrapper"
 fi
+
+# Cargo does not rebuild when CARGO_MANIFEST_DIR changes, so tests that another checkout compiled would read that checkout's files.
+if [ "$(cat "$CARGO_TARGET_DIR/last-checkout" 2>/dev/null)" != "$(pwd -P)" ]; then
+    grep -rlZ --include='*.rs' --exclude-dir=target CARGO_MANIFEST_DIR node tests | xargs -0 touch
+    mkdir -p "$CARGO_TARGET_DIR"
+    pwd -P >"$CARGO_TARGET_DIR/last-checkout"
+fi
