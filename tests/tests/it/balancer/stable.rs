@@ -279,7 +279,7 @@ async fn slow_an_alias_wins_over_a_search_domain_and_passes_over_a_failing_task(
     let ecs = hosts.ecs();
     hosts.stable_name("api").await;
     let script = r#"mkdir /tmp/cgi-bin; cd /tmp/cgi-bin; echo '#!/bin/sh
-        body=$(cat); if [ -e /bad ]; then echo >>/bad; echo HTTP/1.0 503 No; echo; else echo HTTP/1.0 200 OK; echo; echo $body; fi' >x; chmod +x x"#;
+        body=$(cat); if [ -e /bad ]; then echo >>/bad; echo HTTP/1.0 503 No; echo; else echo HTTP/1.0 200 OK; echo; sleep 0.15; echo $body; fi' >x; chmod +x x"#;
     let more = json!({"dnsSearchDomains": ["shop.local"], "portMappings": [{"containerPort": PORT, "name": "http", "appProtocol": "http"}]});
     hosts
         .register("own", "awsvpc", &format!("{script}; {SERVER}"), more)
@@ -296,7 +296,8 @@ async fn slow_an_alias_wins_over_a_search_domain_and_passes_over_a_failing_task(
     )
     .await;
     hosts.exec(&task, "touch /bad").unwrap();
-    let put = r"(printf 'PUT /cgi-bin/x HTTP/1.0\r\nContent-Length: 4\r\n\r\nsent'; until [ -s /out ]; do sleep 0.05; done) | nc api 80 >/out; mv /out /seen; grep sent /seen";
+    // The proxy takes a half-close for a client that has left, so the input stays open until the body or an error has arrived.
+    let put = r"(printf 'PUT /cgi-bin/x HTTP/1.0\r\nContent-Length: 4\r\n\r\nsent'; until grep -qsE 'sent|^HTTP/1.. [^2]' /out; do sleep 0.05; done) | nc api 80 >/out; mv /out /seen; grep sent /seen";
     until_steady(&ecs, "api").await;
     eventually("the second task answers", TASK_LIMIT, || async {
         hosts.exec(&task, put)
