@@ -46,7 +46,8 @@ pub(super) fn full_set(
     messages.collect()
 }
 
-/// What changed, in messages of bounded size.
+/// What changed, in messages of bounded size. The first names the forgotten tasks: an agent acts on each message, and holds a new task back from a
+/// sticky volume only if it knows that the old one must stop.
 pub(super) fn deltas(
     state: &State,
     arn_scope: &ArnScope,
@@ -54,22 +55,17 @@ pub(super) fn deltas(
     accepts_pieces: bool,
 ) -> Vec<wire::Delta> {
     let applied_index = state.applied_index();
-    let told = pieces(state, arn_scope, &delta.told, accepts_pieces)
-        .into_iter()
-        .map(|assignments| wire::Delta {
-            applied_index,
-            assignments,
-            forgotten_task_ids: Vec::new(),
-        });
-    let mut deltas: Vec<_> = told.collect();
-    if !delta.forgotten.is_empty() {
-        deltas.push(wire::Delta {
-            applied_index,
-            assignments: Vec::new(),
-            forgotten_task_ids: delta.forgotten.iter().map(TaskId::to_string).collect(),
-        });
+    let mut forgotten: Vec<_> = delta.forgotten.iter().map(TaskId::to_string).collect();
+    let mut pieces = pieces(state, arn_scope, &delta.told, accepts_pieces);
+    if pieces.is_empty() && !forgotten.is_empty() {
+        pieces.push(Vec::new());
     }
-    deltas
+    let messages = pieces.into_iter().map(|assignments| wire::Delta {
+        applied_index,
+        assignments,
+        forgotten_task_ids: std::mem::take(&mut forgotten),
+    });
+    messages.collect()
 }
 
 /// The assignments in groups of about [`PIECE_BYTES`]. With `deduplicates`, tasks of one definition follow each other and only the first carries it.

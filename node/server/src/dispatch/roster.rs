@@ -115,6 +115,8 @@ impl Entered {
     pub(super) async fn news(&self) -> PendingChanges {
         loop {
             self.mailbox.came.notified().await;
+            // `notify` holds this for a whole entry, so the end of a task and its replacement are taken together.
+            let _list = self.roster.0.lock();
             let news = std::mem::take(&mut *self.mailbox.news.lock());
             if news != PendingChanges::default() {
                 return news;

@@ -103,6 +103,25 @@ fn a_task_is_assigned_once_stopped_once_and_forgotten_once() {
 }
 
 #[test]
+fn no_assignment_is_sent_before_the_forgotten_tasks() {
+    let mut world = World::new();
+    world.apply(start(2, instance(1))).unwrap();
+    for count in [0, 1, 400] {
+        let changed = AssignmentDelta {
+            told: vec![(task(2), false); count],
+            forgotten: vec![task(1)],
+        };
+        let messages = deltas(&world.state, &arn_scope(), &changed, false);
+        assert_eq!(messages[0].forgotten_task_ids, [task(1).to_string()]);
+        assert!(
+            messages[1..]
+                .iter()
+                .all(|one| one.forgotten_task_ids.is_empty())
+        );
+    }
+}
+
+#[test]
 fn an_agent_s_own_report_is_not_sent_back() {
     let mut world = World::new();
     let is_told = |world: &mut World, command| {
