@@ -76,6 +76,12 @@ impl Arguments {
         if self.schedules {
             like.push_str(" --schedules");
         }
+        if self.controllers {
+            like.push_str(" --controllers");
+        }
+        if self.application {
+            like.push_str(" --application");
+        }
         if self.permanent_faults {
             like.push_str(" --permanent-faults");
         }
