@@ -109,7 +109,7 @@ def failures():
     finally:
         sh(f"umount {small} || true")
 
-    inside("truncate -s 4G /data/large")
+    inside("truncate -s 1G /data/large")
     volume(f"configure {VOLUME} pause-limit=1")
     refused(f"backup {VOLUME}", "pause limit")
     volume(f"configure {VOLUME} pause-limit=600")
