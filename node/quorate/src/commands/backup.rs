@@ -40,7 +40,7 @@ pub(crate) enum BackupCommand {
     Inspect {
         /// The backup
         file: PathBuf,
-        /// The key file, for an encrypted backup
+        /// The key file. An encrypted backup needs it; for any other, a warning says if it does not fit
         #[arg(long, value_name = "FILE")]
         key_file: Option<PathBuf>,
     },
@@ -215,6 +215,9 @@ fn inspect(path: &Path, key_file: Option<&Path>) -> Result<Value, Failure> {
     let read = read_backup(file);
     let (about, state, digest) =
         read.map_err(|error| Failure::new(Exit::Failed, failed()).because(error))?;
+    if let Some(why) = key_file.and_then(|key_file| key_file_mismatch(key_file, &about)) {
+        writeln!(io::stderr(), "quorate: warning: {}", escape::lines(&why))?;
+    }
     let mut told = shown(&about, &digest.to_string());
     told["contents"] = json!({
         "clusters": state.clusters().count(),
@@ -225,6 +228,19 @@ fn inspect(path: &Path, key_file: Option<&Path>) -> Result<Value, Failure> {
         "accessKeys": state.access_keys().count(),
     });
     Ok(told)
+}
+
+/// Why a restore could not use this key file.
+fn key_file_mismatch(path: &Path, about: &About) -> Option<String> {
+    match Keychain::load(path) {
+        Ok(keychain) if about.key_file.is_empty() || keychain.has(&about.key_file) => None,
+        Ok(_) => Some(format!(
+            "{} is not the key file of this backup, {}",
+            path.display(),
+            about.key_file
+        )),
+        Err(error) => Some(error.to_string()),
+    }
 }
 
 pub(super) fn shown(about: &About, digest: &str) -> Value {

@@ -97,8 +97,14 @@ async fn the_key_file_is_rotated_under_load_and_the_old_one_opens_only_old_backu
     assert!(!works("inspect", &new_backup, &old_key) && works("inspect", &new_backup, &new_key));
     assert!(works("inspect", &old_backup, &old_key) && works("inspect", &old_backup, &new_key));
 
-    // Restored with the old file, the node must not start, let alone open.
     let _ = site.operator.ok(&["backup", "save", &plain_backup]);
+    for (key, warns) in [(&old_key, true), (&new_key, false)] {
+        let inspect = ["backup", "inspect", &plain_backup, "--key-file", key];
+        let (code, _, said) = site.operator.run(&inspect);
+        assert_eq!((code, said.contains("is not the key file")), (0, warns));
+    }
+
+    // Restored with the old file, the node must not start, let alone open.
     let _ = site.operator.ok(&[
         "backup",
         "restore",
