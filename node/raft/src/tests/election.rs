@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use quorate_core::ids::NodeId;
 use quorate_proto::peer;
+use tempfile::TempDir;
 use tokio::time::timeout;
+use tonic::Code;
 
-use super::cluster::{Cluster, TIMEOUT, eventually};
+use super::cluster::{Cluster, TIMEOUT, eventually, has};
 use super::files::Watched;
 use crate::read_index::{Requester, read_index};
 use crate::{ConsensusConfig, EngineKind, StopReason};
@@ -90,27 +92,78 @@ async fn an_emptied_founder_stops_although_the_other_founders_are_gone() {
     cluster.end().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_of_an_earlier_cluster_with_the_same_settings_stops_only_itself() {
+/// Node 3 runs on its disk of an earlier cluster with the same settings and a shorter log. Also returns the earlier disk of node 1.
+async fn cluster_with_an_earlier_disk() -> (Cluster, TempDir) {
     let mut cluster = Cluster::start(3, EngineKind::Segments).await;
     wait_for_voters(&cluster, &[1, 2, 3]).await;
+    cluster.write(1, "earlier", 1).await;
+    cluster.expect_equal_states().await;
     for node in 1..=3 {
         cluster.stop(node).await;
     }
-    let earlier = cluster.copy(3);
+    let (first, third) = (cluster.copy(1), cluster.copy(3));
     (1..=3).for_each(|node| cluster.wipe(node));
     for node in 1..=3 {
         cluster.restart(node).await;
     }
     wait_for_voters(&cluster, &[1, 2, 3]).await;
+    for at in 1..=20 {
+        cluster.write(1, &format!("later-{at}"), at).await;
+    }
+    eventually("both peers know node 3's longer log", || {
+        [1, 2].into_iter().all(|node| {
+            let held = cluster.on(node).shared.peer_watermarks.held();
+            held.get(&NodeId(3)).is_some_and(|index| *index > 20)
+        })
+    })
+    .await;
     cluster.stop(3).await;
-    cluster.put_back(3, earlier);
+    cluster.put_back(3, third);
     cluster.restart(3).await;
+    (cluster, first)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_disk_of_an_earlier_cluster_with_the_same_settings_stops_only_itself() {
+    let (cluster, _) = cluster_with_an_earlier_disk().await;
     expect_refusal(&cluster, 3).await;
-    cluster.write(1, "after", 1).await;
+    let outdated = &cluster.on(3).shared;
+    let (calls, promised) = (&outdated.submitter.calls, outdated.log.promised());
+    for node in [1, 2] {
+        let to = &cluster.on(node).shared.me;
+        let errors = [
+            calls.digest(to, 2, TIMEOUT).await.err(),
+            calls.vitals(to, TIMEOUT).await.err(),
+            calls.heard(to, &[], TIMEOUT).await.err(),
+            calls.propose(to, Vec::new(), TIMEOUT).await.err(),
+            calls.read_barrier(to, 1, None, TIMEOUT).await.err(),
+            calls.peer_watermarks(to, &promised, TIMEOUT).await.err(),
+        ];
+        let codes = errors.map(|error| error.map(|status| status.code()));
+        assert_eq!(codes, [Some(Code::FailedPrecondition); 6]);
+    }
+    cluster.write(1, "after", 100).await;
     for node in [1, 2] {
         assert_eq!(cluster.on(node).status().stopped, None);
     }
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_disk_that_a_later_cluster_refused_still_works_in_its_own() {
+    let (mut cluster, first) = cluster_with_an_earlier_disk().await;
+    expect_refusal(&cluster, 3).await;
+    for node in [3, 2, 1] {
+        cluster.stop(node).await;
+    }
+    cluster.put_back(1, first);
+    cluster.restart(1).await;
+    cluster.restart(3).await;
+    tokio::select! {
+        reason = cluster.on(3).stopped() => panic!("{reason}"),
+        _ = cluster.write(3, "after", 100) => {}
+    }
+    assert!(has(cluster.on(3), "earlier"));
     cluster.end().await;
 }
 

@@ -27,7 +27,8 @@ pub(crate) struct Calls {
 
 impl Calls {
     fn client(&self, to: &Member, channel_kind: ChannelKind) -> RaftClient<Wire> {
-        RaftClient::new(self.channels.to(to.node.0, &to.peer_address, channel_kind))
+        let channels = &self.channels;
+        RaftClient::new(channels.to_recorded_store(to.node.0, &to.peer_address, channel_kind))
             .max_decoding_message_size(MESSAGE_BYTES)
     }
 
@@ -116,10 +117,7 @@ impl Calls {
             end: found.end,
             peer_address: self.peer_address.clone(),
         };
-        let wire =
-            self.channels
-                .to_recorded_store(to.node.0, &to.peer_address, ChannelKind::Urgent);
-        RaftClient::new(wire)
+        self.client(to, ChannelKind::Urgent)
             .admit(Self::request(message, timeout_after))
             .await
             .map(Response::into_inner)

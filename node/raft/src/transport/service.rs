@@ -38,6 +38,12 @@ impl RaftService {
         Self { shared }
     }
 
+    /// The message of a request, unless it is meant for another disk of this node.
+    fn message<T>(&self, request: Request<T>) -> Result<T, Status> {
+        store_check::check(&self.shared, request.metadata())?;
+        Ok(request.into_inner())
+    }
+
     /// Refuses what is meant for others, and all of Raft until this node may vote.
     fn check_raft(&self, cluster: &str, target: u64) -> Result<(), Status> {
         self.shared.address.check(cluster, target)?;
@@ -53,9 +59,9 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<Streaming<peer::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
-        store_check::check(&self.shared, request.metadata())?;
+        let incoming = self.message(request)?;
         self.shared.gate.check()?;
-        let replies = follower::replies(Arc::clone(&self.shared), request.into_inner());
+        let replies = follower::replies(Arc::clone(&self.shared), incoming);
         Ok(Response::new(replies))
     }
 
@@ -63,8 +69,7 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<peer::VoteRequest>,
     ) -> Result<Response<peer::VoteReply>, Status> {
-        store_check::check(&self.shared, request.metadata())?;
-        let request = request.into_inner();
+        let request = self.message(request)?;
         self.check_raft(&request.cluster_id, request.target)?;
         let rpc = VoteRequest {
             vote: required(request.vote)?,
@@ -91,8 +96,7 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<Streaming<peer::SnapshotChunk>>,
     ) -> Result<Response<peer::SnapshotReply>, Status> {
-        store_check::check(&self.shared, request.metadata())?;
-        let mut pieces = request.into_inner();
+        let mut pieces = self.message(request)?;
         let Some(peer::SnapshotChunk {
             part: Some(Part::Header(header)),
         }) = pieces.message().await?
@@ -147,7 +151,7 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<peer::SnapshotHeader>,
     ) -> Result<Response<peer::SnapshotHeldReply>, Status> {
-        let header = request.into_inner();
+        let header = self.message(request)?;
         self.check_raft(&header.cluster_id, header.target)?;
         let held = self.shared.snapshots.held(header.last.map(to_log_id));
         Ok(Response::new(held.await?))
@@ -157,7 +161,7 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<peer::TransferLeaderRequest>,
     ) -> Result<Response<peer::TransferLeaderReply>, Status> {
-        let request = request.into_inner();
+        let request = self.message(request)?;
         self.check_raft(&request.cluster_id, request.target)?;
         let transfer = TransferLeaderRequest::new(
             required(request.from)?,
@@ -189,7 +193,7 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<peer::ReadBarrierRequest>,
     ) -> Result<Response<peer::ReadBarrierReply>, Status> {
-        let request = request.into_inner();
+        let request = self.message(request)?;
         self.check_raft(&request.cluster_id, request.target)?;
         let leadership = self.shared.leadership.borrow().clone();
         let reply = if leadership.is_me {
@@ -217,7 +221,7 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<peer::ProposeRequest>,
     ) -> Result<Response<peer::ProposeReply>, Status> {
-        let request = request.into_inner();
+        let request = self.message(request)?;
         self.check_raft(&request.cluster_id, request.target)?;
         // What no node could read must not become an entry.
         let readable = request.items.iter().map(|bytes| Item::decode(bytes));
@@ -254,7 +258,7 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<peer::HeardRequest>,
     ) -> Result<Response<peer::HeardReply>, Status> {
-        let request = request.into_inner();
+        let request = self.message(request)?;
         self.check_raft(&request.cluster_id, request.target)?;
         let is_leader = self.shared.leadership.borrow().is_me;
         if is_leader {
@@ -278,11 +282,12 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<peer::AdmitRequest>,
     ) -> Result<Response<peer::AdmitReply>, Status> {
-        match store_check::check(&self.shared, request.metadata()) {
+        let names_another_store = match store_check::check(&self.shared, request.metadata()) {
+            Ok(()) => false,
             // The answer tells the caller that it is the one out of date.
-            Ok(()) | Err(store_check::Mismatch::OutdatedCaller(_)) => {}
+            Err(store_check::Mismatch::OutdatedCaller(_)) => true,
             Err(mismatch) => return Err(mismatch.into()),
-        }
+        };
         let request = request.into_inner();
         if let Some(reply) = admission::superseded(&self.shared, &request.cluster_id) {
             return Ok(Response::new(reply));
@@ -319,6 +324,9 @@ impl RaftRpc for RaftService {
         let copy = duplicate_node.is_some();
         let witnessed = shared.peer_watermarks.of(candidate.node);
         let held = witnessed.as_ref().and_then(|known| Some(known.held?.index));
+        let followed = status.followed(candidate.node).max(held);
+        let recorded = state.node(candidate.node).and_then(|record| record.store);
+        let is_of_another_cluster = names_another_store && recorded != Some(store);
         let objection = removal_reason
             .or(duplicate_node)
             .or_else(|| admission::objection(&state, witnessed.as_ref(), &candidate));
@@ -335,7 +343,8 @@ impl RaftRpc for RaftService {
             removed,
             region: shared.config.realm.region.clone(),
             account: shared.config.realm.account.clone(),
-            followed: status.followed(candidate.node).max(held),
+            // A refused caller stores this index. One of another log would keep it out of its own cluster.
+            followed: followed.filter(|_| !is_of_another_cluster),
             copy,
         }))
     }
@@ -344,7 +353,7 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<peer::WitnessRequest>,
     ) -> Result<Response<peer::WitnessReply>, Status> {
-        let request = request.into_inner();
+        let request = self.message(request)?;
         self.check_raft(&request.cluster_id, request.target)?;
         let promised = request
             .promised
@@ -359,7 +368,7 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<peer::DigestRequest>,
     ) -> Result<Response<peer::DigestReply>, Status> {
-        let request = request.into_inner();
+        let request = self.message(request)?;
         self.check_raft(&request.cluster_id, request.target)?;
         let digest = self.shared.view.digests().at(request.index);
         Ok(Response::new(peer::DigestReply {
@@ -372,7 +381,7 @@ impl RaftRpc for RaftService {
         &self,
         request: Request<peer::VitalsRequest>,
     ) -> Result<Response<peer::VitalsReply>, Status> {
-        let request = request.into_inner();
+        let request = self.message(request)?;
         self.check_raft(&request.cluster_id, request.target)?;
         Ok(Response::new(self.shared.vitals()))
     }

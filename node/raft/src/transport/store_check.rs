@@ -1,4 +1,4 @@
-//! Detects a node whose disk was replaced by an empty one. Appends, votes and admission requests name the store that their sender has on record
+//! Detects a node whose disk was replaced by an empty one. All calls of the Raft service name the store that their sender has on record
 //! for the target. A target with another store answers none of them, so it counts in no quorum.
 
 use std::time::Duration;
