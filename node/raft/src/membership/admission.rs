@@ -65,6 +65,7 @@ pub(crate) struct Candidate {
 /// The questions of a node that starts, and who has answered them.
 pub(crate) struct AdmissionCheck<'a> {
     calls: &'a Calls,
+    view: &'a View,
     peer_watermarks: &'a PeerWatermarks,
     found: Watermarks,
     store: StoreId,
@@ -77,6 +78,7 @@ impl<'a> AdmissionCheck<'a> {
     pub(crate) fn of(shared: &'a Shared, found: Watermarks, others: Vec<Member>) -> Self {
         Self {
             calls: &shared.submitter.calls,
+            view: &shared.view,
             peer_watermarks: &shared.peer_watermarks,
             found,
             store: shared.store_id,
@@ -112,11 +114,17 @@ impl<'a> AdmissionCheck<'a> {
             (member, reply)
         });
         let mut answered = Vec::new();
+        let mut other_cluster_refusal = None;
         for (member, reply) in join_all(asked).await {
             let node = member.node;
             match reply {
                 // Another one has its address now.
                 Ok(reply) if reply.node != node.0 => {}
+                // Its watermark is of another log, so it is not stored.
+                Ok(reply) if !reply.admitted && self.is_from_another_store(&reply) => {
+                    tracing::warn!(%node, "this peer has the disk of another cluster with the same settings");
+                    other_cluster_refusal = Some(reply.why);
+                }
                 Ok(reply) if reply.removed => return Err(StopReason::Removed(reply.why)),
                 Ok(reply) if reply.copy => return Err(StopReason::Copy(reply.why)),
                 Ok(reply) if !reply.admitted => {
@@ -136,7 +144,20 @@ impl<'a> AdmissionCheck<'a> {
                 }
             }
         }
-        Ok(answered)
+        // Nodes of two clusters refuse each other. The one that has a majority of its own goes on.
+        let has_majority = 2 * (self.answers.len() + 1) > self.count() + 1;
+        match other_cluster_refusal {
+            Some(why) if !has_majority => Err(StopReason::Refused(why)),
+            _ => Ok(answered),
+        }
+    }
+
+    /// Whether this node's state records another store for the peer that answered.
+    fn is_from_another_store(&self, reply: &peer::AdmitReply) -> bool {
+        let state = self.view.state();
+        let recorded = state.node(NodeId(reply.node)).and_then(|node| node.store);
+        let stores = recorded.zip(reply.store_id.parse::<StoreId>().ok());
+        stores.is_some_and(|(recorded, answering)| recorded != answering)
     }
 
     /// For an empty disk: asks until enough have answered, or one refuses.

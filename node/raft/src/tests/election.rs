@@ -125,7 +125,7 @@ async fn cluster_with_an_earlier_disk() -> (Cluster, TempDir) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_of_an_earlier_cluster_with_the_same_settings_stops_only_itself() {
-    let (cluster, _) = cluster_with_an_earlier_disk().await;
+    let (mut cluster, _) = cluster_with_an_earlier_disk().await;
     expect_refusal(&cluster, 3).await;
     let outdated = &cluster.on(3).shared;
     let (calls, promised) = (&outdated.submitter.calls, outdated.log.promised());
@@ -141,7 +141,15 @@ async fn a_disk_of_an_earlier_cluster_with_the_same_settings_stops_only_itself()
         ];
         let codes = errors.map(|error| error.map(|status| status.code()));
         assert_eq!(codes, [Some(Code::FailedPrecondition); 6]);
+
+        let mut unknown = calls.clone();
+        unknown.from.node = 4;
+        let reply = unknown.admit(to, outdated.store_id, outdated.found, TIMEOUT);
+        assert!(!reply.await.unwrap().admitted);
     }
+    // Node 3 still answers, as a process does until it has exited.
+    cluster.stop(1).await;
+    cluster.restart(1).await;
     cluster.write(1, "after", 100).await;
     for node in [1, 2] {
         assert_eq!(cluster.on(node).status().stopped, None);
@@ -156,6 +164,18 @@ async fn a_disk_that_a_later_cluster_refused_still_works_in_its_own() {
     for node in [3, 2, 1] {
         cluster.stop(node).await;
     }
+    // One refusal is enough for a node without a majority of its own.
+    cluster.restart(2).await;
+    eventually("node 2 has asked its peers", || {
+        cluster.on(2).shared.gate.check().is_ok()
+    })
+    .await;
+    cluster.restart(3).await;
+    expect_refusal(&cluster, 3).await;
+    for node in [3, 2] {
+        cluster.stop(node).await;
+    }
+
     cluster.put_back(1, first);
     cluster.restart(1).await;
     cluster.restart(3).await;

@@ -324,11 +324,12 @@ impl RaftRpc for RaftService {
         let copy = duplicate_node.is_some();
         let witnessed = shared.peer_watermarks.of(candidate.node);
         let held = witnessed.as_ref().and_then(|known| Some(known.held?.index));
-        let followed = status.followed(candidate.node).max(held);
         let recorded = state.node(candidate.node).and_then(|record| record.store);
-        let is_of_another_cluster = names_another_store && recorded != Some(store);
+        let unknown = (names_another_store && recorded.is_none())
+            .then(|| format!("node {} has the disk of another cluster", candidate.node));
         let objection = removal_reason
             .or(duplicate_node)
+            .or(unknown)
             .or_else(|| admission::objection(&state, witnessed.as_ref(), &candidate));
         if objection.is_none() {
             let channels = &shared.channels;
@@ -343,8 +344,7 @@ impl RaftRpc for RaftService {
             removed,
             region: shared.config.realm.region.clone(),
             account: shared.config.realm.account.clone(),
-            // A refused caller stores this index. One of another log would keep it out of its own cluster.
-            followed: followed.filter(|_| !is_of_another_cluster),
+            followed: status.followed(candidate.node).max(held),
             copy,
         }))
     }
