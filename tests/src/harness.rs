@@ -201,6 +201,23 @@ impl TestCluster {
             .unwrap_or_else(|error| panic!("the cluster does not serve: {error}"));
     }
 
+    /// Kills these agents, and waits until the API shows none as connected. Before that, [`Self::serve`] would count their old connections.
+    ///
+    /// # Panics
+    /// If the cluster has other connected agents.
+    pub async fn kill_all_agents(&mut self, agents: &[&str]) {
+        for agent in agents {
+            self.cluster.kill(agent).expect("an agent can be killed");
+        }
+        let ecs = self.any();
+        eventually("no agent is connected", SERVING_LIMIT, || async {
+            let instances = ecs.instances().await;
+            let is_connected = instances.iter().any(|one| one["agentConnected"] == true);
+            (!is_connected).then_some(())
+        })
+        .await;
+    }
+
     /// The name of the leader, once there is one that every living node agrees on.
     ///
     /// # Panics

@@ -29,7 +29,7 @@ async fn a_killed_agent_adopts_its_processes_and_starts_none_twice() {
     assert_eq!(processes.len(), 3);
 
     // One ends while nobody looks: its exit code must be known all the same.
-    cluster.kill("a1").expect("the agent can be killed");
+    cluster.kill_all_agents(&["a1"]).await;
     end(processes[0]);
     cluster.start("a1").expect("the agent starts again");
     cluster.serve().await;
@@ -80,7 +80,8 @@ async fn a_killed_agent_adopts_its_containers_and_starts_none_twice() {
     any.running(&tasks).await;
     let before: Vec<String> = tasks.iter().map(|task| containers(task)).collect();
 
-    cluster.restart("a1").expect("the agent starts again");
+    cluster.kill_all_agents(&["a1"]).await;
+    cluster.start("a1").expect("the agent starts again");
     cluster.serve().await;
     // A task that is placed and runs shows that the agent has worked through what it found.
     let another = any.run(&definition, 1).await;

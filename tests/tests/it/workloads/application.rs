@@ -150,9 +150,7 @@ fn define(aws: &Aws, registry: &Registry, volume: &SharedVolume, journal: &Path)
 }
 
 async fn restart_agents(cluster: &mut TestCluster, meanwhile: impl Future<Output = ()>) {
-    for agent in AGENTS {
-        cluster.kill(agent).expect("an agent can be killed");
-    }
+    cluster.kill_all_agents(&AGENTS).await;
     meanwhile.await;
     for agent in AGENTS {
         cluster.start(agent).expect("an agent starts again");

@@ -21,7 +21,7 @@ fn definition(registry: &Registry, script: &str) -> Value {
 async fn restart_agent_with(cluster: &mut TestCluster, variables: &str) {
     let wrapper = cluster.directory().join("agent-with-variables");
     let binary = quorate_tests::harness::quorate_binary();
-    cluster.kill("a1").expect("the agent can be killed");
+    cluster.kill_all_agents(&["a1"]).await;
     write_script(
         &wrapper,
         &format!("{variables} exec {} \"$@\"", binary.display()),
