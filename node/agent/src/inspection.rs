@@ -1,18 +1,19 @@
-//! What heartbeats say of the machine itself: its faults, and the copies of sticky volumes on its disk. It also deletes the copies that an
-//! operator has deleted.
+//! What heartbeats say of the machine itself: its faults, and the copies of sticky volumes on its disk. It also carries out the
+//! node's orders for those copies.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_bugs::{Bug, is_seeded};
 use quorate_proto::agent::{MachineHealth, VolumeCopy, VolumeOrders, VolumeReport};
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
-use crate::runtime::{Runtime, with_causes};
+use crate::runtime::{Runtime, RuntimeError, with_causes};
 
 const CHECK_EVERY: Duration = Duration::from_secs(10);
 const LIST_EVERY: Duration = Duration::from_secs(30);
@@ -25,6 +26,8 @@ pub(crate) struct Inspection {
     known: Mutex<Known>,
     /// The orders or the volumes in use have changed.
     volumes_changed: Notify,
+    /// The copies were listed after such a change.
+    listing_changed: Notify,
 }
 
 #[derive(Default)]
@@ -34,9 +37,27 @@ struct Known {
     /// `None` until a node has said which volumes it knows here.
     orders: Option<VolumeOrders>,
     copies: Option<Vec<VolumeCopy>>,
-    deletion_error: Option<String>,
+    /// The bytes and the last modification of each copy, by its name in the runtime.
+    sizes: BTreeMap<String, (u64, i64)>,
+    /// Why an order could not be carried out.
+    order_error: Option<String>,
     /// The index through which the assignments are known, and the sticky volumes that containers use.
     usage: Option<(u64, BTreeSet<String>)>,
+}
+
+/// No task starts with these volumes, and a running task that has one is kept even if the control plane does not know that task.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct UndecidedVolumes {
+    pub(crate) are_all: bool,
+    pub(crate) names: Vec<String>,
+}
+
+impl UndecidedVolumes {
+    pub(crate) fn has_any(&self, volumes: &[String]) -> bool {
+        volumes
+            .iter()
+            .any(|name| self.are_all || self.names.contains(name))
+    }
 }
 
 impl Inspection {
@@ -44,7 +65,7 @@ impl Inspection {
         let known = self.known.lock();
         let mut health = known.health.clone()?;
         if health.warning.is_empty() {
-            health.warning = known.deletion_error.clone().unwrap_or_default();
+            health.warning = known.order_error.clone().unwrap_or_default();
         }
         Some(health)
     }
@@ -57,14 +78,39 @@ impl Inspection {
         (is_expected || !copies.is_empty()).then(|| VolumeReport {
             assignments_index: *index,
             in_use: in_use.iter().cloned().collect(),
-            copies: copies.clone(),
+            copies: copies
+                .iter()
+                .map(|copy| {
+                    let (bytes, written_ms) = known.sizes.get(&copy.runtime_name).copied().unzip();
+                    VolumeCopy {
+                        bytes,
+                        written_ms,
+                        ..copy.clone()
+                    }
+                })
+                .collect(),
         })
+    }
+
+    /// The volumes whose newest copy a restored control plane has not determined yet.
+    pub(crate) fn undecided(&self) -> UndecidedVolumes {
+        match &self.known.lock().orders {
+            Some(orders) => UndecidedVolumes {
+                are_all: orders.awaits_report,
+                names: orders.undecided.clone(),
+            },
+            None => UndecidedVolumes::default(),
+        }
     }
 
     /// Takes what the last heartbeat of the node said.
     pub(crate) fn take_orders(&self, orders: Option<VolumeOrders>) {
         let mut known = self.known.lock();
         if known.orders != orders {
+            // A restored control plane must not get a listing from before the last change of a mark.
+            known
+                .copies
+                .take_if(|_| orders.as_ref().is_some_and(|it| it.awaits_report));
             known.orders = orders;
             self.volumes_changed.notify_one();
         }
@@ -92,6 +138,7 @@ impl Inspection {
         tokio::select! {
             never = self.check_machine(&*runtime) => never,
             never = self.follow_volumes(&*runtime) => never,
+            never = self.measure_volumes(&*runtime) => never,
         }
     }
 
@@ -110,7 +157,6 @@ impl Inspection {
     }
 
     async fn follow_volumes(&self, runtime: &impl Runtime) -> Infallible {
-        let mut measure_at = Instant::now();
         loop {
             let has_changed = timeout(LIST_EVERY, self.volumes_changed.notified())
                 .await
@@ -118,46 +164,94 @@ impl Inspection {
             let Some(orders) = self.known.lock().orders.clone() else {
                 continue;
             };
-            self.delete(runtime, &orders).await;
-            let mut copies = match runtime.volume_copies(&orders.names).await {
-                Ok(copies) => copies,
-                Err(error) => {
-                    debug!(error = with_causes(&error), "volumes not listed");
-                    continue;
+            let order_error = carry_out(runtime, &orders).await;
+            self.known.lock().order_error = order_error;
+            match runtime.volume_copies(&orders.names).await {
+                Ok(copies) => {
+                    let before = self.known.lock().copies.replace(copies.clone());
+                    if has_changed || before != Some(copies) {
+                        self.listing_changed.notify_one();
+                    }
                 }
-            };
-            let is_due = has_changed || Instant::now() >= measure_at;
-            if is_due {
-                measure_at = Instant::now() + MEASURE_EVERY;
+                Err(error) => debug!(error = with_causes(&error), "volumes not listed"),
             }
-            let before = self.known.lock().copies.clone().unwrap_or_default();
-            for copy in &mut copies {
-                let measured = before
-                    .iter()
-                    .find(|one| one.runtime_name == copy.runtime_name);
-                (copy.bytes, copy.written_ms) = match measured.filter(|_| !is_due) {
-                    Some(measured) => (measured.bytes, measured.written_ms),
-                    None => runtime.measure_volume(&copy.runtime_name).await.unzip(),
-                };
-            }
-            self.known.lock().copies = Some(copies);
         }
     }
 
-    async fn delete(&self, runtime: &impl Runtime, orders: &VolumeOrders) {
-        let mut failure = None;
-        for copy in &orders.delete {
-            let (name, generation) = (&copy.name, copy.generation);
-            match runtime.delete_volume_copy(name, generation).await {
-                Ok(()) => info!(name, generation, "a copy of a sticky volume was deleted"),
-                Err(error) => {
-                    let error = with_causes(&error);
-                    failure = Some(format!(
-                        "Generation {generation} of the volume {name} cannot be deleted: {error}"
-                    ));
-                }
+    /// Measuring can take minutes, and must not delay a mark for which a move waits.
+    async fn measure_volumes(&self, runtime: &impl Runtime) -> Infallible {
+        loop {
+            let _ = timeout(MEASURE_EVERY, self.listing_changed.notified()).await;
+            let copies = self.known.lock().copies.clone().unwrap_or_default();
+            let mut sizes = BTreeMap::new();
+            for VolumeCopy { runtime_name, .. } in copies {
+                let size = runtime.measure_volume(&runtime_name).await;
+                sizes.extend(size.map(|size| (runtime_name, size)));
             }
+            self.known.lock().sizes = sizes;
         }
-        self.known.lock().deletion_error = failure;
     }
+}
+
+/// Stores the node's decisions and deletes copies. Returns the last failure.
+async fn carry_out(runtime: &impl Runtime, orders: &VolumeOrders) -> Option<String> {
+    let mut failure = None;
+    let mut note = |copy: &VolumeCopy, verb: &str, result: Result<(), RuntimeError>| {
+        if let Err(error) = result {
+            failure = Some(format!(
+                "Generation {} of the volume {} cannot be {verb}: {}",
+                copy.generation,
+                copy.name,
+                with_causes(&error)
+            ));
+        }
+    };
+    for copy in &orders.decisions {
+        let decision = copy.mark.unwrap_or_default();
+        let is_superseded = decision.is_superseded && !is_seeded(Bug::SupersededNotMarked);
+        let marked = runtime.update_copy_mark(&copy.name, copy.generation, move |mark| {
+            mark.with_decision(decision.epoch, is_superseded)
+        });
+        note(copy, "marked", marked.await.map(drop));
+    }
+    for copy in &orders.discard {
+        note(copy, "deleted", delete_if_unwritten(runtime, copy).await);
+    }
+    for copy in &orders.delete {
+        note(copy, "deleted", delete(runtime, copy).await);
+    }
+    failure
+}
+
+async fn delete_if_unwritten(
+    runtime: &impl Runtime,
+    copy: &VolumeCopy,
+) -> Result<(), RuntimeError> {
+    match runtime
+        .update_copy_mark(&copy.name, copy.generation, |mark| mark)
+        .await?
+    {
+        Some(mark) if mark.is_written && !is_seeded(Bug::WrittenCopyDiscarded) => {
+            warn!(
+                name = copy.name,
+                generation = copy.generation,
+                "a copy of a sticky volume is kept, because a task may have written to it"
+            );
+            Ok(())
+        }
+        Some(_) => delete(runtime, copy).await,
+        None => Ok(()),
+    }
+}
+
+async fn delete(runtime: &impl Runtime, copy: &VolumeCopy) -> Result<(), RuntimeError> {
+    runtime
+        .delete_volume_copy(&copy.name, copy.generation)
+        .await?;
+    info!(
+        name = copy.name,
+        generation = copy.generation,
+        "a copy of a sticky volume was deleted"
+    );
+    Ok(())
 }

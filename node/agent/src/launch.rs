@@ -64,12 +64,35 @@ impl<R: Runtime> Launcher<R> {
                 })?);
             }
         }
+        self.mark_copies_written(&spec).await?;
         let started = self.runtime.start(&spec, cancel).await?;
         Ok(Started {
             image_digest: pulled.digest,
             pull_ms: pulled.pull_ms,
             ..started
         })
+    }
+
+    /// Refuses a copy of a sticky volume that was superseded after the node's state chose it.
+    async fn mark_copies_written(&self, spec: &ContainerSpec) -> Result<(), StartError> {
+        for (name, &generation) in &spec.task.volume_generations {
+            let cannot =
+                |why: String| StartError::CannotInitialize(format!("volume {name}: {why}"));
+            let epoch = spec.task.volume_epochs.get(name).copied().unwrap_or(0);
+            let mark = self
+                .runtime
+                .update_copy_mark(name, generation, move |mark| mark.before_start(epoch))
+                .await;
+            if mark
+                .map_err(|error| cannot(runtime::with_causes(&error)))?
+                .is_some_and(|it| it.is_superseded)
+            {
+                return Err(cannot(format!(
+                    "generation {generation} on this machine was replaced by a newer copy. See: quorate volume ls"
+                )));
+            }
+        }
+        Ok(())
     }
 
     async fn prepare(&self, spec: &mut ContainerSpec) -> Result<Pulled, StartError> {

@@ -264,6 +264,9 @@ impl Session {
                 welcome.has_network || welcome.has_table,
             );
         }
+        if welcome.volume_orders.is_some() {
+            self.inspection.take_orders(welcome.volume_orders.clone());
+        }
         let instance_id = welcome.instance_id.clone();
         let first = Heard::Welcome {
             session,

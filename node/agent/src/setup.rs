@@ -32,6 +32,7 @@ pub(crate) fn parse(
         memory_mib: u64::try_from(assignment.memory_mib).unwrap_or(0),
         container_count: containers.len(),
         existing_volumes: assignment.existing_volumes.clone(),
+        volume_epochs: assignment.volume_epochs.clone(),
         volume_generations: assignment.volume_generations.clone(),
         shared_network: shared_network(assignment, &containers),
         firelens,

@@ -23,6 +23,7 @@ pub mod monitoring;
 pub mod notifications;
 pub mod outbound;
 pub mod quotas;
+pub mod restoration;
 pub mod security;
 pub mod sns;
 pub mod sts;

@@ -100,7 +100,7 @@ pub enum Handler {
     Upgrade,
     /// `DescribeAttention`: an expensive read, for which the server first asks every node.
     Attention,
-    /// `BatchGetImage`, `PutImage`, `ReadVolumeRepository` and `CheckBackupDestination`, for which the called node uses its storage.
+    /// `BatchGetImage`, `PutImage`, `ReadVolumeRepository`, `RefreshVolumeBackups` and `CheckBackupDestination`, for which the called node uses its storage.
     Manifests,
     /// `AssumeRoleWithWebIdentity`, which is not signed. The called node first fetches the provider's keys.
     WebIdentity,

@@ -250,6 +250,11 @@ impl Changes {
             .map(|(key, _)| key)
     }
 
+    /// Whether nothing is written or deleted.
+    pub fn is_empty(&self) -> bool {
+        self.0.puts.is_empty() && self.0.deletes.is_empty()
+    }
+
     /// For a change that no request waits for.
     pub fn into_command(self) -> Command {
         Command::Transact(Box::new(self.0))

@@ -13,7 +13,7 @@ use http_body_util::BodyExt as _;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::{Client, connect};
 use hyper_util::rt::TokioExecutor;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
     HttpResponse, HttpResponseBody, HttpService,
@@ -65,6 +65,8 @@ impl Bucket {
             .with_endpoint(endpoint)
             .with_allow_http(true)
             .with_disable_bulk_delete(true)
+            // A bucket with Object Lock refuses an upload without a checksum.
+            .with_checksum_algorithm(Checksum::SHA256)
             .with_bucket_name(name)
             .with_region(settings.region)
             .with_access_key_id(settings.access_key.0)
@@ -104,15 +106,28 @@ impl Bucket {
             .collect())
     }
 
-    /// The range may end beyond the object, and start at its end.
+    /// The names of the folders directly below `path`.
+    pub async fn folders(&self, path: &str) -> Result<Vec<String>, BlobError> {
+        let found = self.objects.list_with_delimiter(Some(&path.into())).await?;
+        Ok(found
+            .common_prefixes
+            .iter()
+            .filter_map(|it| Some(it.filename()?.to_owned()))
+            .collect())
+    }
+
+    /// The range may lie beyond the object's end.
     pub async fn get(&self, object: &str, range: Range<u64>) -> Result<Bytes, BlobError> {
-        // S3 refuses a range that holds no byte.
-        let extra = range.start.min(1);
-        let bytes = self
-            .objects
-            .get_range(&object.into(), range.start - extra..range.end)
-            .await?;
-        Ok(bytes.slice(bytes.len().min(extra as usize)..))
+        let path = object.into();
+        match self.objects.get_range(&path, range.clone()).await {
+            // S3 refuses a range that holds no byte.
+            Err(object_store::Error::Generic { .. })
+                if self.objects.head(&path).await?.size <= range.start =>
+            {
+                Ok(Bytes::new())
+            }
+            other => Ok(other?),
+        }
     }
 
     /// In one request.
@@ -124,11 +139,12 @@ impl Bucket {
             .map(drop)?)
     }
 
-    /// It may be absent.
-    pub async fn remove(&self, object: &str) -> Result<(), BlobError> {
+    /// The object may be absent. Returns false if the key may not delete it.
+    pub async fn remove(&self, object: &str) -> Result<bool, BlobError> {
         match self.objects.delete(&object.into()).await {
-            Err(object_store::Error::NotFound { .. }) => Ok(()),
-            other => Ok(other?),
+            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(true),
+            Err(object_store::Error::PermissionDenied { .. }) => Ok(false),
+            Err(other) => Err(other.into()),
         }
     }
 
@@ -199,15 +215,10 @@ impl From<object_store::Error> for BlobError {
 impl BlobStore {
     /// Nodes that found a cluster again with the same settings get the same id, but have other stores.
     pub(crate) fn own_folder(&self) -> String {
-        let state = self.consensus.state();
-        let first = state
-            .nodes()
-            .filter_map(|node| Some((node.recorded_at, node.store?.to_string())))
-            .min();
         format!(
-            "{}-{:.8}",
+            "{}-{}",
             self.consensus.cluster_id(),
-            first.unwrap_or_default().1
+            self.consensus.state().origin()
         )
     }
 
@@ -314,7 +325,7 @@ impl BlobStore {
             if now - *unrecorded_since.entry(name.clone()).or_insert(now)
                 > self.settings.timing.unknown_kept
             {
-                bucket.objects.delete(&name.into()).await?;
+                bucket.remove(&name).await?;
             }
         }
         Ok(())

@@ -12,6 +12,10 @@ use sha2::{Digest as _, Sha256, Sha512};
 use crate::{BlobError, CHUNK_BYTES, Digest};
 
 const UNFINISHED: &str = "unfinished-";
+/// Holds the files whose content differs from their digest. Only an operator deletes them.
+const DAMAGED: &str = "damaged";
+/// An empty directory with this prefix names the cluster that may delete files which its state does not know.
+const OWNER: &str = "owner-";
 /// On a shared disk, Raft's fsync can wait for this many of a blob's bytes.
 const SYNC_EVERY_BYTES: u64 = 32 << 20;
 
@@ -88,6 +92,47 @@ impl Directory {
 
     pub(crate) fn remove(&self, digest: &Digest) -> io::Result<()> {
         self.files.remove_file(&self.path_of(digest))
+    }
+
+    /// The directory of the files that were set aside.
+    pub(crate) fn damaged(&self) -> Self {
+        Self {
+            path: self.path.join(DAMAGED),
+            ..self.clone()
+        }
+    }
+
+    /// Keeps a damaged file, because it may be the only copy and most of it is readable.
+    pub(crate) fn set_aside(&self, digest: &Digest) -> io::Result<()> {
+        self.files.metadata(&self.path_of(digest))?;
+        let damaged = self.damaged();
+        self.files.create_dir_all(&damaged.path)?;
+        self.files
+            .rename(&self.path_of(digest), &damaged.path_of(digest))?;
+        damaged.sync()
+    }
+
+    /// Whether `cluster` owns the directory. It becomes the owner if `may_claim` agrees, given whether another cluster is the owner.
+    pub(crate) fn claim(
+        &self,
+        cluster: &str,
+        may_claim: impl FnOnce(bool) -> bool,
+    ) -> io::Result<bool> {
+        let own = format!("{OWNER}{cluster}");
+        let present = self
+            .files
+            .list(&self.path)?
+            .into_iter()
+            .find(|name| name.starts_with(OWNER));
+        match present {
+            Some(name) if name == own => {}
+            _ if !may_claim(present.is_some()) => return Ok(false),
+            Some(other) => self
+                .files
+                .rename(&self.path.join(other), &self.path.join(own))?,
+            None => self.files.create_dir_all(&self.path.join(own))?,
+        }
+        Ok(true)
     }
 
     /// Whether the file exists, and has the content that its name says.

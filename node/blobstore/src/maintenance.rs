@@ -8,6 +8,7 @@ use metrics::{counter, gauge};
 use quorate_bugs::{Bug, is_seeded};
 use quorate_core::documents::Document;
 use quorate_core::ids::NodeId;
+use quorate_core::restoration::{Mode, Restoration};
 use quorate_core::table::{RowKey, RowValue, Transaction};
 use quorate_core::{Command, Item, State};
 use quorate_raft::entropy;
@@ -117,7 +118,8 @@ impl BlobStore {
         let (began, state) = (Instant::now(), self.consensus.state());
         let role = Role {
             node: self.consensus.node(),
-            is_leader: self.consensus.status().leadership.is_me,
+            // A drill only reads the original cluster's objects.
+            is_leader: self.consensus.status().leadership.is_me && state.mode() != Mode::Drill,
             folder: self.settings.bucket.as_ref().map(|_| self.own_folder()),
         };
         // Files are listed after the state is read, so the list has each file that a record counts on.
@@ -180,7 +182,7 @@ impl BlobStore {
     ) -> Result<(), BlobError> {
         let (folder, size) = (self.own_folder(), blob.size);
         if !is_in_folder(blob, &folder) {
-            self.remove_if_damaged(digest).await?;
+            self.set_aside_if_damaged(digest).await?;
             if !self.has_file(digest, size).await? {
                 self.save(
                     self.settings.directory.clone(),
@@ -267,11 +269,33 @@ impl BlobStore {
         Ok(self.consensus.state())
     }
 
+    /// Whether this cluster may delete files that it has never had a record of. They may be another cluster's, or newer than a restored state.
+    async fn owns_directory(&self) -> Result<bool, BlobError> {
+        let state = self.consensus.state();
+        // Until then, the cluster's name is not final.
+        if state.node(self.consensus.node()).is_none() {
+            return Ok(false);
+        }
+        let has_taken_over = Restoration::of(&state).map(|it| it.taken_over_at.is_some());
+        let name = self.own_folder();
+        self.on_disk(move |directory| {
+            directory.claim(&name, |has_owner| has_taken_over.unwrap_or(!has_owner))
+        })
+        .await
+    }
+
     async fn remove_unrecorded(
         &self,
         files: &BTreeMap<Digest, u64>,
         unknown_since: &mut BTreeMap<Digest, Instant>,
     ) -> Result<(), BlobError> {
+        // The original cluster may use the same directory.
+        if self.consensus.state().mode() != Mode::Active {
+            return Ok(());
+        }
+        if !files.is_empty() && !self.owns_directory().await? {
+            unknown_since.clear();
+        }
         let (now, timing, state) = (Instant::now(), self.settings.timing, self.consensus.state());
         self.kept_until
             .lock()
@@ -337,7 +361,7 @@ impl BlobStore {
                 .collect();
             for digest in served.into_iter().chain(remaining.pop()) {
                 let began = Instant::now();
-                if let Err(error) = self.remove_if_damaged(&digest).await {
+                if let Err(error) = self.set_aside_if_damaged(&digest).await {
                     tracing::warn!(%digest, %error, "a blob cannot be read, and is fetched again; check the disk");
                     let _ = Box::pin(self.carry_out(Repair::Fetch, &digest)).await;
                 }
@@ -348,19 +372,19 @@ impl BlobStore {
     }
 
     /// The next pass then fetches the blob.
-    async fn remove_if_damaged(&self, digest: &Digest) -> Result<(), BlobError> {
+    async fn set_aside_if_damaged(&self, digest: &Digest) -> Result<(), BlobError> {
         let (lock, name) = (self.lock(digest).await, digest.clone());
-        let is_removed = self
+        let is_set_aside = self
             .on_disk(move |directory| {
                 directory
                     .is_intact(&name)
-                    .map(|is_intact| !is_intact && directory.remove(&name).is_ok())
+                    .map(|is_intact| !is_intact && directory.set_aside(&name).is_ok())
             })
             .await?;
         drop(lock);
-        if is_removed {
+        if is_set_aside {
             counter!("quorate_blobs_damaged_total").increment(1);
-            tracing::error!(%digest, "a blob's file was damaged, and is fetched again; check the disk");
+            tracing::error!(%digest, "a blob's file was damaged. It was moved to the folder `damaged`, and is fetched again if another node has it; check the disk");
             self.update(digest, |blob| {
                 _ = blob.holders.remove(&self.consensus.node());
             })

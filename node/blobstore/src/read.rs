@@ -76,6 +76,32 @@ impl BlobStore {
         }
     }
 
+    /// The sizes of the damaged files that this node has set aside.
+    pub async fn damaged_files(
+        &self,
+    ) -> Result<std::collections::BTreeMap<Digest, u64>, BlobError> {
+        self.on_disk(|directory| directory.damaged().list()).await
+    }
+
+    /// A range of a damaged file that this node has set aside. The range may end beyond the file.
+    pub async fn read_damaged(
+        &self,
+        digest: Digest,
+        range: Range<u64>,
+    ) -> Result<Bytes, BlobError> {
+        self.on_disk(move |directory| {
+            let file = directory
+                .damaged()
+                .open(&digest)
+                .map_err(|error| BlobError::NotFound(error.to_string()))?;
+            let mut buffer =
+                vec![0; range.end.min(file.len()?).saturating_sub(range.start) as usize];
+            file.read_exact_at(&mut buffer, range.start)?;
+            Ok::<_, BlobError>(buffer.into())
+        })
+        .await
+    }
+
     fn record(&self, digest: &Digest) -> Option<Blob> {
         self.consensus.state().table().read(digest.as_str())
     }

@@ -109,6 +109,10 @@ bugs! {
     MoveWithoutHold = "move-without-hold",
     /// A delivery is deleted when it is attempted, not when it has succeeded.
     DeliveryForgotten = "delivery-forgotten",
+    /// A restored cluster discards the new copy of an unfinished move, and the agent does not check whether that copy was written to.
+    WrittenCopyDiscarded = "written-copy-discarded",
+    /// An agent does not record that a copy was superseded.
+    SupersededNotMarked = "superseded-not-marked",
 }
 
 #[cfg(feature = "seeded")]

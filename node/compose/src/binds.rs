@@ -7,6 +7,7 @@ use std::io::Read as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use quorate_resources::host_paths::is_system_path;
 use serde_json::{Value, json};
 
 use super::item::{Item, Result};
@@ -18,19 +19,6 @@ use super::{Reader, unique};
 pub const SOURCE_LABEL: &str = "quorate.compose.source";
 /// Files that programs write, although they may hold text.
 const DATA_ENDINGS: [&str; 6] = [".db", ".sqlite", ".sqlite3", ".log", ".rdb", "acme.json"];
-/// What is below these is on every machine, and is no data.
-const SYSTEM_PATHS: [&str; 10] = [
-    "/dev",
-    "/etc/localtime",
-    "/etc/timezone",
-    "/lib/modules",
-    "/proc",
-    "/run",
-    "/sys",
-    "/tmp/.X11-unix",
-    "/var/lib/docker",
-    "/var/run",
-];
 
 /// The first content of a volume.
 #[derive(Clone, Default)]
@@ -47,14 +35,6 @@ pub struct Seed {
 
 impl Seed {
     pub const FILE: &str = "file";
-}
-
-pub(super) fn is_system_path(path: &Path) -> bool {
-    let holds_data = path.starts_with("/run/media")
-        || path
-            .parent()
-            .is_some_and(|it| it.starts_with("/var/lib/docker/volumes"));
-    !holds_data && SYSTEM_PATHS.iter().any(|it| path.starts_with(it))
 }
 
 fn has_content(path: &Path) -> bool {

@@ -8,10 +8,10 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
-use super::binds::is_system_path;
 use super::mounts::STICKY_LABEL;
 use super::{Service, push};
 use quorate_presentation::{list, text};
+use quorate_resources::host_paths::is_system_path;
 
 const PATH: &str = "/.quorate-colocation";
 

@@ -44,6 +44,7 @@ impl Controller for Alerts {
     const NAME: &'static str = "alerts";
     const CLOCK: ClockTrust = ClockTrust::Jumped;
     const GATHER_MS: u64 = 1000;
+    const RUNS_ON_STANDBY: bool = false;
 
     fn query(&mut self, cx: &Context<'_>, _: u64) -> Query {
         Query {

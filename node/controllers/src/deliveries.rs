@@ -70,6 +70,7 @@ impl Controller for Deliveries {
     const NAME: &'static str = "deliveries";
     const CLOCK: ClockTrust = ClockTrust::Jumped;
     const GATHER_MS: u64 = 100;
+    const RUNS_ON_STANDBY: bool = false;
     const CALLS_MAX: usize = 256;
 
     fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut IdGenerator) -> Step {

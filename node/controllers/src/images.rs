@@ -11,6 +11,7 @@ use quorate_api::ecr::lifecycle::LifecyclePolicy;
 use quorate_api::ecr::rows::{self, Image, Layer, Repository};
 use quorate_api::ecr::usage::{Usage, while_unused};
 use quorate_api::records::{Changes, Record};
+use quorate_core::restoration::{Mode, Restoration};
 use quorate_core::{Command, IdGenerator, StateVersion};
 use quorate_resources::Resource as _;
 use quorate_resources::blobs::Blob;
@@ -22,6 +23,8 @@ use super::{ClockTrust, Controller, Observations, Step, Wake};
 const UNUSED_KEPT_MS: u64 = 3_600_000;
 /// Images age, and their users go, without a change to the table.
 const AGAIN_MS: u64 = 60_000;
+/// After a restore, nothing expires for this long. The state may not know the deployments that use an image.
+const AFTER_RESTORE_MS: u64 = 86_400_000;
 /// In one pass.
 const COMMANDS_MAX: usize = 2000;
 /// A pass expires no further image once it has deleted this many images and tags.
@@ -42,13 +45,16 @@ impl Controller for Images {
         if table.count(Blob::KIND) == 0 {
             return Step::waiting_for(Wake::Table);
         }
+        let is_trusted = Restoration::of(cx.state)
+            .is_none_or(|it| it.mode == Mode::Active && cx.wall.since_ms(it.at) > AFTER_RESTORE_MS);
         if cx.state.version() >= StateVersion::ZONES
+            && is_trusted
             && let Some(step) = expire(cx)
         {
             return step;
         }
         let mut commands = Vec::new();
-        for repository in Record::<Repository>::list(cx.state, "") {
+        for repository in Record::<Repository>::list(cx.state, "").filter(|_| is_trusted) {
             commands.extend(
                 rows::all(cx.state, repository.id()).filter_map(|layer| collect(cx, layer)),
             );

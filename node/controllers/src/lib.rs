@@ -12,6 +12,7 @@ pub mod autoscaling;
 pub mod certificates;
 pub mod defaults;
 pub mod deliveries;
+pub mod destinations;
 pub mod images;
 pub mod machines;
 pub mod rolls;
@@ -22,6 +23,7 @@ pub mod volume_jobs;
 pub mod volume_schedules;
 
 pub(crate) mod fleet_change;
+pub(crate) mod volume_findings;
 
 use quorate_api::Context;
 use quorate_core::events::{Event, Point};
@@ -38,6 +40,8 @@ pub trait Controller: Send + 'static {
     const GATHER_MS: u64;
     /// Outside calls in flight. It has to ask again for a call beyond that.
     const CALLS_MAX: usize = 0;
+    /// Whether it runs in a drill, and in a restored cluster on standby. The runner makes no [outward](Call::is_outward) call there in any case.
+    const RUNS_ON_STANDBY: bool = true;
 
     /// What it has to observe. [`reconcile`](Self::reconcile) follows, with the same state.
     fn query(&mut self, _cx: &Context<'_>, _uptime_ms: u64) -> Query {
@@ -168,9 +172,22 @@ pub enum Call {
     Deliver(Box<quorate_api::notifications::outgoing::Outgoing>),
     /// Generates the key that signs the messages of topics.
     GenerateSigningKey,
+    /// Reads or writes a destination of backups.
+    Destination(destinations::Work),
 }
 
 impl Call {
+    /// Whether the call changes something outside the cluster, which the original of a restored cluster may be using.
+    #[must_use]
+    pub fn is_outward(&self) -> bool {
+        !matches!(
+            self,
+            Self::GenerateKey(_)
+                | Self::GenerateSigningKey
+                | Self::Destination(destinations::Work::List(_))
+        )
+    }
+
     /// The id of the row that it is made for.
     #[must_use]
     pub fn key(&self) -> &str {
@@ -181,6 +198,7 @@ impl Call {
                 quorate_api::notifications::queue::recipient_of(&outgoing.id)
             }
             Self::GenerateSigningKey => "signing key",
+            Self::Destination(work) => work.key(),
             Self::Provider(call) => &call.key,
             Self::PlaceOrder(order) | Self::FinishOrder(order, _) | Self::GenerateKey(order) => {
                 &order.id
@@ -202,4 +220,6 @@ pub enum Finished {
     Delivery(String, deliveries::Outcome),
     /// `None` if the machine could not generate it.
     SigningKey(Option<quorate_pki::PrivateKey>),
+    /// The work has committed its own results, because they can fill many log entries.
+    Destination(destinations::Work),
 }

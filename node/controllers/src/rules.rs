@@ -49,6 +49,7 @@ impl Controller for Rules {
     const NAME: &'static str = "rules";
     const CLOCK: ClockTrust = ClockTrust::New;
     const GATHER_MS: u64 = 100;
+    const RUNS_ON_STANDBY: bool = false;
 
     fn query(&mut self, cx: &Context<'_>, _: u64) -> Query {
         let revision = cx.state.table().revision();

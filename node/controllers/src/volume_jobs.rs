@@ -2,18 +2,22 @@
 //!
 //! One writer: tasks are held off a volume from before they are stopped until one atomic command makes the new copy current. A failure before that
 //! only lifts the hold. After it, the old copy comes back only if no container has had the new one.
+//!
+//! The old copy is marked as superseded on its machine before that command, so no restored state can start a task on the old copy.
 
 use quorate_api::Context;
 use quorate_api::records::{Changes, Record};
-use quorate_api::volumes::policy::{BLOB_STORE, Consistency};
+use quorate_api::volumes::ownership::identity;
+use quorate_api::volumes::policy::BLOB_STORE;
 use quorate_api::volumes::repository::{is_missing, lost_files, remove_lost_files};
-use quorate_api::volumes::rows::{self, Backup, Job, JobKind, JobVolume, Phase, Saved, Volume};
+use quorate_api::volumes::retention::record_backup;
+use quorate_api::volumes::rows::{self, Job, JobKind, JobVolume, Phase, Saved, Volume};
 use quorate_api::volumes::start::check_stop;
 use quorate_api::volumes::users::Users;
 use quorate_core::command::{Transfer, VolumeAction, VolumeChange};
 use quorate_core::ids::InstanceId;
 use quorate_core::state::{DesiredStatus, InstanceStatus, StopCode, Task, TaskStatus};
-use quorate_core::{Command, IdGenerator};
+use quorate_core::{Command, IdGenerator, StateVersion};
 
 use crate::{ClockTrust, Controller, Observations, Step, Wake};
 
@@ -81,7 +85,16 @@ impl<'a> Pass<'a> {
                     .iter()
                     .map(|it| Volume::record(self.cx.state, &self.job.cluster, &it.name).ok())
                     .collect::<Option<_>>()?;
-                if let Err(why) = result.and_then(|saved| self.complete(phase, saved)) {
+                let step = rows::Step::of(self.cx.state, &self.record)
+                    .map(|it| it.data)
+                    .unwrap_or_default();
+                crate::volume_findings::record(
+                    &mut self.job,
+                    &step,
+                    &mut self.volumes,
+                    self.cx.wall,
+                );
+                if let Err(why) = result.and_then(|saved| self.complete(phase, saved, &step)) {
                     self.fail(phase, &why);
                 }
                 self.enter_next();
@@ -219,7 +232,8 @@ impl<'a> Pass<'a> {
             let Some(holder) = state.volume_holder(&self.job.cluster, name) else {
                 continue;
             };
-            have_stopped &= holder.sticky_volumes[name].unconfirmed_stop.is_none();
+            have_stopped &= holder.sticky_volumes[name].unconfirmed_stop.is_none()
+                && !holder.awaits_fence(name);
             for task in state.tasks_mounting(holder, name) {
                 have_stopped = false;
                 self.commands
@@ -298,7 +312,12 @@ impl<'a> Pass<'a> {
     }
 
     /// Takes the result of a phase. It fails if the next cannot begin.
-    fn complete(&mut self, phase: Phase, saved: Vec<Saved>) -> Result<(), String> {
+    fn complete(
+        &mut self,
+        phase: Phase,
+        saved: Vec<Saved>,
+        step: &rows::Step,
+    ) -> Result<(), String> {
         for (volume, saved) in self.job.volumes.iter_mut().zip(saved) {
             volume.saved = Saved {
                 added_bytes: saved.added_bytes.saturating_add(volume.saved.added_bytes),
@@ -319,7 +338,12 @@ impl<'a> Pass<'a> {
                 }
                 self.transfer(|it| it.to.map(Transfer::Reserve));
             }
-            Phase::BackingUp => self.record_backup(),
+            Phase::BackingUp => record_backup(
+                self.cx.state,
+                self.record.id(),
+                &self.job,
+                &mut self.volumes,
+            ),
             Phase::Loading => self
                 .job
                 .volumes
@@ -336,20 +360,8 @@ impl<'a> Pass<'a> {
                 });
                 self.job.switched_after = None;
             }
-            Phase::Verifying => self.note_damage(None),
-            Phase::Pruning => {
-                for (row, volume) in self.volumes.iter_mut().zip(&mut self.job.volumes) {
-                    let lost = std::mem::take(&mut volume.lost_files);
-                    remove_lost_files(self.cx.state, row, &lost, &mut self.changes);
-                    // The lost snapshot of a forgotten backup may come back.
-                    if lost.is_empty() {
-                        row.data
-                            .forgotten
-                            .retain(|(destination, _)| *destination != volume.policy.destination);
-                    }
-                }
-            }
-            Phase::Copying | Phase::Starting | Phase::Returning => {}
+            Phase::Pruning => self.complete_pruning(step)?,
+            Phase::Verifying | Phase::Copying | Phase::Starting | Phase::Returning => {}
         }
         match self.job.phases.get(self.job.at + 1) {
             Some(Phase::Starting) if self.job.target.is_some_and(|id| !self.is_reporting(id)) => {
@@ -360,61 +372,42 @@ impl<'a> Pass<'a> {
         }
     }
 
-    fn record_backup(&mut self) {
-        let job = &self.job;
-        let consistency = if job.is_holding {
-            Consistency::Stop
-        } else {
-            job.volumes[0].policy.consistency
-        };
-        for (at, (record, volume)) in self.volumes.iter_mut().zip(&job.volumes).enumerate() {
-            let row = &mut record.data;
-            let generation = volume.from.map_or(0, |(_, generation)| generation);
-            if std::mem::replace(&mut row.generation, generation) != generation
-                && let Some(last) = row.backups.last_mut()
-            {
-                last.is_pinned = true;
-            }
-            row.backups.push(Backup {
-                id: self.record.id().to_owned(),
-                started_at: job.since,
-                destination: volume.policy.destination.clone(),
-                consistency,
-                saved: volume.saved.clone(),
-                is_of_companion: at > 0,
-                ..Backup::default()
-            });
-            row.failure = None;
-        }
-        self.expire_backups();
-    }
-
-    /// The first volume's policy decides for all. The new backup must be recorded first, because it too can be missing.
-    fn expire_backups(&mut self) {
-        let (mut expired, missing) = (None, self.missing_backups());
-        for (record, JobVolume { policy, .. }) in self.volumes.iter_mut().zip(&self.job.volumes) {
-            let row = &mut record.data;
-            let expired = expired
-                .get_or_insert_with(|| policy.expired(&row.backups, |it| missing.contains(&it.id)));
-            for id in expired.iter() {
-                if row
-                    .backups
-                    .iter()
-                    .any(|it| it.id == *id && !it.is_pinned && it.destination == policy.destination)
-                {
-                    row.forget(&policy.destination, id);
-                }
-            }
-        }
-    }
-
-    fn note_damage(&mut self, damage: Option<&String>) {
-        let all = self
+    fn complete_pruning(&mut self, step: &rows::Step) -> Result<(), String> {
+        let me = identity(self.cx.state);
+        for (at, (row, volume)) in self
             .volumes
             .iter_mut()
-            .flat_map(|row| &mut row.data.backups);
-        all.filter(|it| Some(&it.id) == self.job.backup.as_ref())
-            .for_each(|it| it.damage = damage.cloned());
+            .zip(&mut self.job.volumes)
+            .enumerate()
+        {
+            let lost = std::mem::take(&mut volume.lost_files);
+            if step
+                .findings
+                .get(at)
+                .is_some_and(|it| it.is_pruning_postponed)
+            {
+                continue;
+            }
+            remove_lost_files(self.cx.state, row, &lost, &mut self.changes);
+            let is_own = row.data.repository_at(volume.repository)
+                == row.data.own_repository(&me, &volume.policy.destination);
+            // The lost snapshot of a forgotten backup may come back.
+            if lost.is_empty() {
+                row.data.forgotten.retain(|(destination, id)| {
+                    *destination != volume.policy.destination
+                        || !is_own && Some(id) != self.job.backup.as_ref()
+                });
+            }
+        }
+        match self.job.kind == JobKind::Delete
+            && step.findings.iter().any(|it| it.is_pruning_denied)
+        {
+            true => Err(
+                "the destination's key may not delete, so the backup was only taken off the list"
+                    .to_owned(),
+            ),
+            false => Ok(()),
+        }
     }
 
     /// Replaces the remaining phases with those that clean up.
@@ -424,18 +417,13 @@ impl<'a> Pass<'a> {
                 "all else is done, but unused data was not deleted from the repository: {why}"
             ),
             (Some(id), _) if self.missing_backups().contains(id) => format!(
-                "backup {id} of {} is missing; choose another with --backup, or copy its blobs into a node's blob-dir",
+                "backup {id} of {} is missing; choose another with --backup, or put its files back at the destination",
                 self.job.volumes[0].name
             ),
             (Some(id), _) => format!("backup {id} of {}: {why}", self.job.volumes[0].name),
             (None, _) => why.to_owned(),
         };
-        if phase == Phase::Verifying
-            && rows::Step::of(self.cx.state, &self.record)
-                .is_some_and(|it| matches!(it.data.result, Some(Err(_))))
-        {
-            self.note_damage(Some(&text));
-        }
+
         // The next backup prunes again.
         if phase != Phase::Pruning || self.job.kind != JobKind::Move {
             self.job.failure.get_or_insert(text);
@@ -474,9 +462,7 @@ impl<'a> Pass<'a> {
         let mut ids = Vec::new();
         for (row, volume) in self.volumes.iter().zip(&self.job.volumes) {
             for backup in &row.data.backups {
-                if backup.destination == volume.policy.destination
-                    && is_missing(self.cx.state, row, backup)
-                {
+                if volume.has(backup) && is_missing(self.cx.state, row, backup) {
                     ids.push(backup.id.clone());
                 }
             }
@@ -548,6 +534,11 @@ impl<'a> Pass<'a> {
     fn set_holding(&mut self, is_holding: bool) {
         if std::mem::replace(&mut self.job.is_holding, is_holding) != is_holding {
             self.transfer(|_| Some(Transfer::Hold(is_holding)));
+            if matches!(self.job.kind, JobKind::Move | JobKind::Restore)
+                && self.cx.state.version() >= StateVersion::RESTORES
+            {
+                self.transfer(|_| Some(Transfer::Fence(is_holding)));
+            }
             self.job.stopped_ms = self
                 .job
                 .stopped_ms

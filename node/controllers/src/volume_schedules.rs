@@ -1,12 +1,17 @@
-//! Starts the backups of sticky volumes that are due.
+//! Starts the backups, verifications and deletions of sticky volumes that are due, follows their labels, and adopts copies that are newer than a restored state.
 
 use std::collections::BTreeMap;
 
 use quorate_api::Context;
 use quorate_api::records::{Changes, Record, Resource as _};
-use quorate_api::volumes::rows::Volume;
+use quorate_api::volumes::destinations;
+use quorate_api::volumes::off_site::OffSite;
+use quorate_api::volumes::ownership::identity;
+use quorate_api::volumes::rows::{JobKind, JobOptions, Volume};
 use quorate_api::volumes::start::Order;
 use quorate_api::volumes::users::Users;
+use quorate_core::command::{VolumeAction, VolumeChange};
+use quorate_core::restoration::Mode;
 use quorate_core::state::{ClusterStatus, Instance};
 use quorate_core::{Command, IdGenerator, StateVersion};
 
@@ -14,6 +19,9 @@ use crate::{ClockTrust, Controller, Observations, Step};
 
 /// A volume gets a schedule by a deployment or by its first task, without a change to the table.
 const AGAIN_MS: u64 = 10_000;
+
+/// An original cluster that still runs has this long after a take-over to show itself, before any of its backups is deleted.
+const TAKE_OVER_GRACE_MS: u64 = 7 * 86_400_000;
 
 /// The controller.
 pub struct VolumeSchedules;
@@ -25,9 +33,13 @@ impl Controller for VolumeSchedules {
 
     fn reconcile(&mut self, cx: &Context<'_>, _: Observations, mint: &mut IdGenerator) -> Step {
         let mut users = BTreeMap::new();
+        let is_scheduling =
+            cx.state.mode() != Mode::Drill && destinations::unlisted(cx.state).is_none();
         let holders = cx.state.instances().filter(|it| {
             !it.sticky_volumes.is_empty()
                 && it.is_reporting()
+                && !it.awaits_volume_report
+                && is_scheduling
                 && cx.state.version() >= StateVersion::VOLUME_BACKUPS
         });
         let commands = holders.filter_map(|holder| {
@@ -40,8 +52,77 @@ impl Controller for VolumeSchedules {
                 mint,
             )
         });
-        Step::periodic(commands.chain(remove_orphans(cx)).collect(), AGAIN_MS)
+        Step::periodic(
+            commands
+                .chain(remove_orphans(cx))
+                .chain(adoptions(cx))
+                .collect(),
+            AGAIN_MS,
+        )
     }
+}
+
+fn adoptions(cx: &Context<'_>) -> impl Iterator<Item = Command> {
+    let tied = cx.state.instances().flat_map(|it| {
+        it.sticky_volumes
+            .iter()
+            .filter(|(_, volume)| volume.is_restored)
+            .map(|(name, _)| (&it.cluster, name))
+    });
+    tied.filter(|(cluster, name)| cx.state.adoptable_copy(cluster, name).is_some())
+        .map(|(cluster, name)| {
+            Command::ChangeVolume(Box::new(VolumeChange {
+                cluster: cluster.clone(),
+                name: name.clone(),
+                action: VolumeAction::Adopt,
+            }))
+        })
+}
+
+/// The job that is due for a volume.
+fn due_order(cx: &Context<'_>, users: &Users<'_>, name: &str, volume: &Volume) -> Option<Order> {
+    let policy = users.policy(name, volume).ok()?;
+    let order = Order {
+        names: vec![name.to_owned()],
+        ..Order::default()
+    };
+    let is_requested =
+        OffSite::of(cx.state).is_some_and(|it| it.data.wants_backup(volume, &policy));
+    if is_requested
+        || policy
+            .due_at(volume, cx.wall)
+            .is_some_and(|at| at <= cx.wall)
+    {
+        return Some(order);
+    }
+    let newest = volume
+        .history()
+        .rfind(|it| !it.is_absent)
+        .filter(|_| cx.state.version() >= StateVersion::RESTORES)?;
+    if policy.is_verification_due(volume, cx.wall) {
+        let options = JobOptions {
+            verifies_all: true,
+            ..JobOptions::default()
+        };
+        return Some(Order {
+            kind: JobKind::Verify,
+            backup: Some(newest.id.clone()),
+            options,
+            ..order
+        });
+    }
+    let me = identity(cx.state);
+    me.taken_over_at
+        .filter(|at| cx.wall.since_ms(*at) > TAKE_OVER_GRACE_MS)?;
+    let expired = volume
+        .backups
+        .iter()
+        .find(|it| it.is_expired && volume.check_deletion(&me, it).is_ok())?;
+    Some(Order {
+        kind: JobKind::Delete,
+        backup: Some(expired.id.clone()),
+        ..order
+    })
 }
 
 /// An agent copies one volume at a time, so this is the one that has waited longest.
@@ -52,32 +133,41 @@ fn start(
     mint: &mut IdGenerator,
 ) -> Option<Command> {
     let used = holder.sticky_volumes.iter().filter(|(_, it)| it.has_data);
-    let all = Vec::from_iter(used.filter_map(|(name, _)| {
+    let mut all = Vec::from_iter(used.filter_map(|(name, _)| {
         Some((name, Volume::record(cx.state, &holder.cluster, name).ok()?))
     }));
     if all.iter().any(|(_, row)| row.data.job.is_some()) {
         return None;
     }
-    let is_due = |name, volume: &Volume| {
-        users
-            .policy(name, volume)
-            .ok()
-            .and_then(|it| it.due_at(volume, cx.wall))
-            .is_some_and(|at| at <= cx.wall)
+    let mut changes = Changes::default();
+    let due = all
+        .iter()
+        .filter_map(|(name, row)| Some((due_order(cx, users, name, &row.data)?, row.clone())));
+    let Some((order, mut row)) =
+        due.min_by_key(|(order, row)| (order.kind != JobKind::Backup, row.data.attempted_at))
+    else {
+        for (name, row) in &mut all {
+            if row.data.follow_labels(users, name, cx.wall) {
+                changes.put(row);
+            }
+        }
+        return (!changes.is_empty()).then(|| changes.into_command());
     };
-    let (name, mut row) = all
-        .into_iter()
-        .filter(|(name, row)| is_due(name, &row.data))
-        .min_by_key(|(_, row)| row.data.attempted_at)?;
-    let (order, mut changes) = (
-        Order {
-            names: vec![name.clone()],
-            ..Order::default()
-        },
-        Changes::default(),
-    );
+    let kind = order.kind;
     if let Err(why) = order.start(cx, &holder.cluster, mint.request(), &mut changes) {
-        (row.data.attempted_at, row.data.failure) = (Some(cx.wall), Some(why.message().to_owned()));
+        let why = Some(why.message().to_owned());
+        match kind {
+            JobKind::Backup => (row.data.attempted_at, row.data.failure) = (Some(cx.wall), why),
+            JobKind::Verify => {
+                (row.data.verify_from, row.data.verify_failure) = (Some(cx.wall), why);
+            }
+            // The next backup expires them again.
+            _ => row
+                .data
+                .backups
+                .iter_mut()
+                .for_each(|it| it.is_expired = false),
+        }
         changes.put(&row);
     }
     Some(changes.into_command())
@@ -98,11 +188,16 @@ fn remove_orphans(cx: &Context<'_>) -> Option<Command> {
             .filter(|row| !has_cluster(&row.key.id)),
         None::<Changes>,
     );
-    for row in orphans
+    for mut row in orphans
         .filter_map(Record::<Volume>::of)
         .filter(|it| it.data.backups.is_empty() && it.data.job.is_none())
     {
-        changes.get_or_insert_default().delete(&row);
+        if row.data.forgotten_through == quorate_core::Millis(0) {
+            changes.get_or_insert_default().delete(&row);
+        } else if row.data.reset() {
+            // A destination may still have the forgotten backups, which the next cluster of that name must not get.
+            changes.get_or_insert_default().put(&row);
+        }
     }
     changes.map(Changes::into_command)
 }

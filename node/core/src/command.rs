@@ -409,6 +409,8 @@ pub enum Command {
     ChangeVolume(Box<VolumeChange>),
     /// Changes nothing, and rejects its atomic group if one of the images may be in use.
     ExpectUnusedImages(Box<UnusedImages>),
+    /// Begins a restored cluster: ends holds and deletions of sticky volumes, and waits for every instance to report its copies.
+    DistrustVolumes,
 }
 
 impl Command {

@@ -20,6 +20,7 @@ pub mod network;
 pub mod node_health;
 pub mod placement;
 pub mod reconcile;
+pub mod restoration;
 pub mod run_request;
 #[doc(hidden)]
 pub mod samples;

@@ -48,8 +48,10 @@ impl StateVersion {
     pub const NOTIFICATIONS: Self = Self(14);
     /// What Compose asks of containers, names and ports, and Express services.
     pub const COMPOSE: Self = Self(15);
+    /// Adds the epochs and marks of volume copies, the owners of repositories, and the off-site backup.
+    pub const RESTORES: Self = Self(16);
     /// The newest that this program knows.
-    pub const NEWEST: Self = Self(Self::COMPOSE.0 + cfg!(feature = "next-version") as u32);
+    pub const NEWEST: Self = Self(Self::RESTORES.0 + cfg!(feature = "next-version") as u32);
 }
 
 impl Default for StateVersion {

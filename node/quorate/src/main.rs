@@ -316,7 +316,7 @@ enum Command {
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Save the cluster's state to a file, look into such a file, begin a new cluster with it
+    /// Back up the cluster off-site or to a file, and restore it
     Backup {
         #[command(subcommand)]
         command: backup::BackupCommand,

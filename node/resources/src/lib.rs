@@ -63,6 +63,7 @@ pub mod blobs;
 pub mod cloudmap;
 #[expect(missing_docs, reason = "AWS documents the members")]
 pub mod cloudwatch;
+pub mod copy_mark;
 mod document;
 #[expect(missing_docs, reason = "AWS documents the members")]
 pub mod ec2;
@@ -71,6 +72,7 @@ pub mod elbv2;
 #[expect(missing_docs, reason = "AWS documents the members")]
 pub mod events;
 pub mod extensions;
+pub mod host_paths;
 pub mod ids;
 #[expect(missing_docs, reason = "AWS documents the members")]
 pub mod route53;

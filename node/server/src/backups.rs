@@ -1,8 +1,8 @@
-//! Backups by the clock: each node writes the state as it has it into a directory, and keeps the newest few.
+//! Backups by the clock: each node writes the state into a directory, and keeps the newest few.
 //!
-//! Every node does so, because any machine may be the one that survives a disaster. It needs no other node, so a partitioned one keeps saving what it
-//! has. If nothing has changed since the last backup, none is written and no older one is deleted. A failure is logged and counted; it never stops
-//! the node.
+//! Every node does so, because any machine may be the one that survives a disaster. A backup follows a read barrier, so a node that is behind never
+//! gives an old state the newest date. If nothing has changed since the last backup, none is written and no older one is deleted. A failure is logged
+//! and counted; it never stops the node.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,19 +12,24 @@ use std::time::Duration;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
-use quorate_api::keychain::{Encryptor, Keychain};
+use quorate_api::keychain::{Encryptor, Keychain, decrypted_with};
 use quorate_blobstore::{BlobStore, Directory};
+use quorate_core::restoration::Mode;
 use quorate_core::snapshot::Digest;
 use quorate_proto::peer::BackupStatus;
-use quorate_raft::{Backup, Consensus};
+use quorate_raft::{About, Backup, Consensus};
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::clock;
 use crate::files::{Files, Fs, Open, Sequential};
 
 /// A backup that failed is tried again after this long, or sooner where they are made more often.
 const TRY_AGAIN: Duration = Duration::from_secs(300);
+/// The longest wait for a read barrier, and the pause before the next attempt.
+const BARRIER_WAIT: Duration = Duration::from_secs(2);
+/// A drill, and a restored cluster on standby, write to this subdirectory. Their state must not pass for the newest state of the original cluster.
+const STANDBY: &str = "standby";
 /// The time in a name; such names sort by it.
 const TIME: &str = "%Y%m%dT%H%M%SZ";
 const SUFFIX: &str = ".backup";
@@ -35,8 +40,9 @@ pub(crate) struct Schedule {
     pub(crate) directory: PathBuf,
     pub(crate) every: Duration,
     pub(crate) keep: usize,
-    /// Backups are encrypted with it.
-    pub(crate) keychain: Option<Arc<Keychain>>,
+    pub(crate) keychain: Arc<Keychain>,
+    /// Whether new backups are encrypted as a whole.
+    pub(crate) encrypts: bool,
     /// Set if new blobs are copied too, and where to.
     pub(crate) blobs: Option<(Arc<BlobStore>, Directory)>,
 }
@@ -62,9 +68,8 @@ pub(crate) async fn keep(
     schedule: Schedule,
     published: watch::Sender<Option<BackupStatus>>,
 ) {
-    let node = consensus.status().node.0;
     let last = schedule
-        .kept(&Fs, node)
+        .kept(&Fs, consensus.backup().about())
         .ok()
         .and_then(|kept| kept.last().cloned());
     let mut status = BackupStatus {
@@ -88,9 +93,18 @@ pub(crate) async fn keep(
         return;
     }
     loop {
-        let (backup, round) = (consensus.backup(), schedule.clone());
-        // The records of blobs outlast their images, so this slightly later state has all that the backup needs.
-        let state = consensus.state();
+        while consensus
+            .barrier(Instant::now() + BARRIER_WAIT)
+            .await
+            .is_err()
+        {
+            sleep(BARRIER_WAIT).await;
+        }
+        let backup = consensus.backup();
+        let state = Arc::clone(backup.state());
+        let mut round = schedule.clone();
+        let is_active = state.mode() == Mode::Active;
+        round.directory.extend((!is_active).then_some(STANDBY));
         let done = consensus
             .spawn_blocking(move || round.save(&Fs, &backup, now()))
             .await;
@@ -116,7 +130,11 @@ pub(crate) async fn keep(
             Ok(()) => schedule.every,
             Err(()) => schedule.every.min(TRY_AGAIN),
         };
-        sleep(pause).await;
+        let mut applied = consensus.applied();
+        tokio::select! {
+            () = sleep(pause) => {}
+            Ok(_) = applied.wait_for(|_| consensus.state().mode() == Mode::Active), if !is_active => {}
+        }
     }
 }
 
@@ -147,24 +165,28 @@ impl Schedule {
     fn save(&self, files: &dyn Files, backup: &Backup, now: Timestamp) -> io::Result<Done> {
         let (directory, about) = (&self.directory, backup.about());
         files.create_dir_all(directory)?;
-        let kept = self.kept(files, about.node)?;
+        let kept = self.kept(files, about)?;
         if kept.last().is_some_and(|last| last.index == about.index) {
             return Ok(Done::Unchanged);
         }
-        let unfinished = directory.join(format!("{}unfinished", prefix(about.node)));
-        let digest = match &self.keychain {
-            Some(keychain) => write_encrypted(files, &unfinished, backup, keychain)?,
-            None => backup.write_file(files, &unfinished)?,
+        let unfinished = directory.join(format!(
+            "{}{}.unfinished",
+            prefix(about.node),
+            about.cluster_id
+        ));
+        let digest = match self.encrypts {
+            true => write_encrypted(files, &unfinished, backup, &self.keychain)?,
+            false => backup.write_file(files, &unfinished)?,
         };
         let path = directory.join(name(about.node, now, about.index));
         files.rename(&unfinished, &path)?;
         files.sync_dir(directory)?;
-        self.forget_old(files, about.node)?;
+        self.forget_old(files, about)?;
         Ok(Done::Saved { path, digest })
     }
 
-    fn forget_old(&self, files: &dyn Files, node: u64) -> io::Result<()> {
-        let kept = self.kept(files, node)?;
+    fn forget_old(&self, files: &dyn Files, own: &About) -> io::Result<()> {
+        let kept = self.kept(files, own)?;
         let surplus = kept.len().saturating_sub(self.keep);
         for old in &kept[..surplus] {
             files.remove_file(&self.directory.join(&old.name))?;
@@ -172,10 +194,31 @@ impl Schedule {
         Ok(())
     }
 
-    /// The backups of this node, oldest first. Others may keep theirs in the same directory.
-    fn kept(&self, files: &dyn Files, node: u64) -> io::Result<Vec<Kept>> {
+    /// Whether the file's header says that this cluster wrote it. A damaged file belongs to no cluster, and so stays.
+    fn is_own(&self, files: &dyn Files, name: &str, own: &About) -> bool {
+        let open = || {
+            files
+                .open(&self.directory.join(name), Open::Read)
+                .map(Sequential::new)
+                .ok()
+        };
+        let plain = open().and_then(|file| About::read(file).ok());
+        let about =
+            plain.or_else(|| About::read(decrypted_with(open()?, &self.keychain).ok()?).ok());
+        about.is_some_and(|it| {
+            it.cluster_id == own.cluster_id
+                && (it.key_file.is_empty() || self.keychain.has(&it.key_file))
+        })
+    }
+
+    /// The backups of this node, oldest first. Other nodes and other clusters may use the same directory.
+    fn kept(&self, files: &dyn Files, own: &About) -> io::Result<Vec<Kept>> {
         let names = files.list(&self.directory)?;
-        let mut kept: Vec<Kept> = names.iter().filter_map(|name| parse(node, name)).collect();
+        let mut kept: Vec<Kept> = names
+            .iter()
+            .filter_map(|name| parse(own.node, name))
+            .filter(|it| self.is_own(files, &it.name, own))
+            .collect();
         kept.sort_unstable_by_key(|kept| (kept.at, kept.index));
         Ok(kept)
     }
@@ -227,7 +270,8 @@ mod tests {
             directory,
             every: Duration::from_secs(60),
             keep: 2,
-            keychain: None,
+            keychain: Arc::new(Keychain::new([7; 32])),
+            encrypts: false,
             blobs: None,
         }
     }
@@ -240,24 +284,45 @@ mod tests {
         assert_eq!(schedule.due(Some(at(100)), at(1000)), Duration::ZERO);
     }
 
-    #[test]
-    fn the_newest_of_a_node_stay_and_those_of_others_are_not_its_business() {
-        let folder = tempfile::tempdir().unwrap();
+    /// The backup of a newly founded cluster.
+    async fn backup_of(cluster: &str, node: u64, directory: &Path) -> Backup {
+        let node = quorate_core::ids::NodeId(node);
+        let member = quorate_raft::Member {
+            node,
+            peer_address: "n:6571".into(),
+            api_address: "n:6570".into(),
+        };
+        let mut config =
+            quorate_raft::ConsensusConfig::new(node, vec![member], directory.join(cluster));
+        config.is_new_cluster = true;
+        let consensus = quorate_raft::start(config).await.unwrap();
+        let backup = consensus.backup();
+        consensus.shutdown().await;
+        backup
+    }
+
+    #[tokio::test]
+    async fn a_node_deletes_only_its_own_old_backups() {
+        let [folder, disks] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let schedule = schedule(folder.path().to_owned());
-        let names = [
-            name(1, at(1000), 7),
-            name(1, at(2000), 8),
-            name(1, at(3000), 9),
-            name(11, at(1), 1),
-            "notes.txt".to_owned(),
+        let own = backup_of("own", 1, disks.path()).await;
+        let other = backup_of("other", 1, disks.path()).await;
+        let path = |node, second, index| folder.path().join(name(node, at(second), index));
+        write_encrypted(&Fs, &path(1, 1000, 7), &own, &schedule.keychain).unwrap();
+        let staying = [
+            (&own, path(1, 2000, 8)),
+            (&own, path(1, 3000, 9)),
+            (&own, path(11, 1, 1)),
+            (&other, path(1, 1, 1)),
+            (&own, folder.path().join("notes.txt")),
         ];
-        for name in &names {
-            Fs.open(&folder.path().join(name), Open::Create).unwrap();
+        for (backup, path) in &staying {
+            backup.write_file(&Fs, path).unwrap();
         }
-        schedule.forget_old(&Fs, 1).unwrap();
-        let kept = schedule.kept(&Fs, 1).unwrap();
+        schedule.forget_old(&Fs, own.about()).unwrap();
+        let kept = schedule.kept(&Fs, own.about()).unwrap();
         let kept: Vec<_> = kept.iter().map(|kept| (kept.at, kept.index)).collect();
         assert_eq!(kept, [(at(2000), 8), (at(3000), 9)]);
-        assert_eq!(Fs.list(folder.path()).unwrap().len(), 4);
+        assert_eq!(Fs.list(folder.path()).unwrap().len(), staying.len());
     }
 }

@@ -6,6 +6,7 @@
 pub mod clock;
 pub mod config;
 pub mod controllers;
+pub mod destination;
 pub mod disaster;
 pub mod dispatch;
 pub mod executor;
@@ -36,6 +37,7 @@ pub use first_key::FILE as FIRST_ACCESS_KEY;
 pub use founding::FIRST_TOKENS;
 pub use joining::{JoinError, arrive};
 pub use listeners::BeginError;
+pub use listeners::address_toward;
 pub use members_file::last_known_peers;
 pub use node::{ServerError, run};
 pub use quorate_api::keychain::{self, KeyFileError, Keychain};

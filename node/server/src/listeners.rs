@@ -81,7 +81,7 @@ pub(crate) fn open_many_files() {
 
 /// The address of this machine by which packets leave for the first of `hosts` that has a way there: what others reach it by, as a rule. Nothing is
 /// sent.
-pub(crate) fn address_toward(hosts: &[String]) -> Option<IpAddr> {
+pub fn address_toward(hosts: &[String]) -> Option<IpAddr> {
     let way = |host: &String| {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
         socket.connect(host.as_str()).ok()?;

@@ -425,7 +425,8 @@ impl Node {
                 directory,
                 every: config.backup_every.duration(),
                 keep: usize::try_from(config.backup_keep).unwrap_or(usize::MAX),
-                keychain: config.backup_encrypt.then(|| Arc::clone(keychain)),
+                keychain: Arc::clone(keychain),
+                encrypts: config.backup_encrypt,
             };
             let status = self.services.gateway().executor().backup_status.clone();
             self.spawn(backups::keep(consensus.clone(), schedule, status));

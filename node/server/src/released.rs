@@ -73,6 +73,7 @@ pub mod reconciler {
                 groups: Default::default(),
             });
             let runner = Runner {
+                registry: Default::default(),
                 consensus: self.0,
                 executor,
                 outside,

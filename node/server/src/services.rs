@@ -78,6 +78,7 @@ impl NodeServices {
             consensus: consensus.clone(),
             executor: gateway.executor().clone(),
             outside: outside(gateway.executor()),
+            registry: Arc::clone(&gateway.registry),
         };
         leader.spawn(
             leader_stop

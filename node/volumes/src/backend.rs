@@ -1,11 +1,12 @@
-//! Adapts a [`Storage`] to `rustic_core`.
+//! Adapts a [`Storage`] to `rustic_core`. Damaged files are left out of listings, so the library neither builds on them nor deletes them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_proto::agent::Findings;
 use rustic_core::{
     BytesList, ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend,
 };
@@ -18,19 +19,38 @@ const PIECES_KEPT: usize = 24;
 /// One chunk and its header. The library panics on less.
 const PACK_MIN_BYTES: u64 = 100;
 
-/// The snapshot of the last pass stays here until it is published, so that a repository never has an inconsistent one. It is the parent of the next pass.
+const DAMAGED: &str = "damaged";
+
+/// What the steps of one job know about a repository beyond its files.
 #[derive(Default)]
-pub struct Draft(Mutex<Option<(Id, Bytes)>>);
+pub struct Draft {
+    /// The snapshot of the last pass stays here until it is published, so that a repository never has an inconsistent one. It is the parent of the next pass.
+    snapshot: Mutex<Option<(Id, Bytes)>>,
+    /// The paths of damaged files. A destination may not allow moving them.
+    pub(crate) damaged: Mutex<BTreeSet<String>>,
+    /// The paths of index files that were replaced and could not be deleted.
+    replaced: Mutex<BTreeSet<String>>,
+    pub(crate) findings: Mutex<Findings>,
+}
 
 pub(crate) struct Backend {
-    storage: Box<dyn Storage>,
-    draft: Arc<Draft>,
+    storage: Arc<dyn Storage>,
+    pub(crate) draft: Arc<Draft>,
+    /// If set, the repository seems to have only this pack with this size, and no index.
+    only_pack: Option<(Id, u32)>,
+    /// The packs that were read since the last call of [`Self::take_read_packs`], the newest last.
+    read_packs: Mutex<Vec<Id>>,
     pub(crate) progress: Arc<Progress>,
     /// By pack and number, the last used first.
     pieces: Mutex<VecDeque<((Id, usize), Bytes)>>,
 }
 
-fn path(kind: FileType, id: &Id) -> String {
+/// Where a file is once it has been set aside.
+fn damaged_path(path: &str) -> String {
+    format!("{DAMAGED}/{}", path.replace('/', "-"))
+}
+
+pub(crate) fn path(kind: FileType, id: &Id) -> String {
     match kind {
         FileType::Config => kind.dirname().to_owned(),
         _ => format!("{}/{}", kind.dirname(), id.to_hex().as_str()),
@@ -39,7 +59,7 @@ fn path(kind: FileType, id: &Id) -> String {
 
 impl Backend {
     pub(crate) fn new(
-        storage: Box<dyn Storage>,
+        storage: Arc<dyn Storage>,
         draft: Arc<Draft>,
         progress: Arc<Progress>,
     ) -> Self {
@@ -47,12 +67,62 @@ impl Backend {
             storage,
             draft,
             progress,
+            only_pack: None,
+            read_packs: Mutex::default(),
             pieces: Mutex::default(),
         }
     }
 
+    /// Learns which files earlier jobs have set aside. Returns their sizes, by their original paths.
+    pub(crate) fn list_damaged(&self) -> RusticResult<BTreeMap<String, u64>> {
+        let stored = self.call(|storage| storage.list(DAMAGED))?;
+        let sizes =
+            BTreeMap::from_iter(stored.into_iter().filter_map(|(path, size)| {
+                Some((path.split_once('/')?.1.replace('-', "/"), size))
+            }));
+        self.draft.damaged.lock().extend(sizes.keys().cloned());
+        Ok(sizes)
+    }
+
+    /// A view of each damaged pack alone, from which its intact chunks can be read.
+    pub(crate) fn of_damaged_packs(&self) -> RusticResult<Vec<Self>> {
+        let mut sizes = self.call(|storage| storage.list(FileType::Pack.dirname()))?;
+        sizes.extend(self.list_damaged()?);
+        let view = |path: &String| {
+            Some(Self {
+                only_pack: Some((
+                    path.strip_prefix("data/")?.parse().ok()?,
+                    *sizes.get(path).filter(|size| **size >= PACK_MIN_BYTES)? as u32,
+                )),
+                ..Self::new(
+                    Arc::clone(&self.storage),
+                    Arc::clone(&self.draft),
+                    Arc::clone(&self.progress),
+                )
+            })
+        };
+        Ok(self.draft.damaged.lock().iter().filter_map(view).collect())
+    }
+
+    /// Has a suspect file hashed, and set aside if it is damaged.
+    pub(crate) fn inspect(&self, kind: FileType, id: &Id) -> RusticResult<()> {
+        let path = path(kind, id);
+        let is_known = self.draft.damaged.lock().contains(&path);
+        if !is_known && self.call(|storage| storage.set_aside(&path))? {
+            self.draft.damaged.lock().insert(path);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn take_read_packs(&self) -> Vec<Id> {
+        std::mem::take(&mut self.read_packs.lock())
+    }
+
     /// The library goes on after some errors, so the first one aborts the work.
-    fn call<T>(&self, call: impl FnOnce(&dyn Storage) -> io::Result<T>) -> RusticResult<T> {
+    pub(crate) fn call<T>(
+        &self,
+        call: impl FnOnce(&dyn Storage) -> io::Result<T>,
+    ) -> RusticResult<T> {
         self.progress
             .check()
             .and_then(|()| call(&*self.storage))
@@ -63,7 +133,7 @@ impl Backend {
     }
 
     pub(crate) fn last_draft(&self) -> Option<Id> {
-        self.draft.0.lock().as_ref().map(|it| it.0)
+        self.draft.snapshot.lock().as_ref().map(|it| it.0)
     }
 
     pub(crate) fn publish(&self, id: &Id) -> RusticResult<()> {
@@ -73,17 +143,33 @@ impl Backend {
 
     fn fetch(&self, kind: FileType, id: &Id, number: usize) -> RusticResult<Bytes> {
         let start = (number * PIECE_BYTES) as u64;
-        self.call(|storage| {
-            storage
-                .read(&path(kind, id), start..start + PIECE_BYTES as u64)
-                .map_err(|error| {
-                    io::Error::other(format!("cannot read the file {}: {error}", path(kind, id)))
-                })
+        let path = path(kind, id);
+        // A file that is gone spoils only what needs that file, so it does not abort the work.
+        let read = |path: &str| {
+            self.call(
+                |storage| match storage.read(path, start..start + PIECE_BYTES as u64) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+                    other => other.map(Some).map_err(|error| {
+                        io::Error::other(format!("cannot read the file {path}: {error}"))
+                    }),
+                },
+            )
+        };
+        let is_damaged = self.draft.damaged.lock().contains(&path);
+        let found = match read(&path)? {
+            None if is_damaged => read(&damaged_path(&path))?,
+            found => found,
+        };
+        found.ok_or_else(|| {
+            RusticError::new(ErrorKind::Backend, format!("The file {path} is missing."))
         })
     }
 
     fn piece(&self, kind: FileType, id: &Id, number: usize) -> RusticResult<Bytes> {
         let key = (*id, number);
+        if self.read_packs.lock().last() != Some(id) {
+            self.read_packs.lock().push(*id);
+        }
         let known = self
             .pieces
             .lock()
@@ -94,7 +180,7 @@ impl Backend {
         let mut pieces = self.pieces.lock();
         pieces.retain(|it| it.0 != key);
         pieces.push_front((key, piece.clone()));
-        pieces.truncate(PIECES_KEPT);
+        pieces.truncate(self.only_pack.map_or(PIECES_KEPT, |_| 1));
         Ok(piece)
     }
 }
@@ -109,7 +195,15 @@ impl ReadBackend for Backend {
             path.split_once('/')
                 .map_or(Some(Id::default()), |(_, hash)| hash.parse().ok())
         };
-        let stored = self.call(|storage| storage.list(kind.dirname()))?;
+        if self.only_pack.is_some() && kind != FileType::Config {
+            return Ok(Vec::from_iter(
+                self.only_pack.filter(|_| kind == FileType::Pack),
+            ));
+        }
+        let mut stored = self.call(|storage| storage.list(kind.dirname()))?;
+        for hidden in [&self.draft.damaged, &self.draft.replaced] {
+            stored.retain(|path, _| !hidden.lock().contains(path));
+        }
         let mut all = BTreeMap::from_iter(
             stored
                 .iter()
@@ -119,7 +213,7 @@ impl ReadBackend for Backend {
         if kind == FileType::Snapshot {
             all.extend(
                 self.draft
-                    .0
+                    .snapshot
                     .lock()
                     .iter()
                     .map(|(id, draft)| (*id, draft.len() as u32)),
@@ -129,7 +223,7 @@ impl ReadBackend for Backend {
     }
 
     fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
-        if let Some((_, draft)) = self.draft.0.lock().as_ref().filter(|it| it.0 == *id) {
+        if let Some((_, draft)) = self.draft.snapshot.lock().as_ref().filter(|it| it.0 == *id) {
             return Ok(draft.clone());
         }
         let mut all = Vec::new();
@@ -137,17 +231,14 @@ impl ReadBackend for Backend {
             let piece = self.fetch(kind, id, all.len() / PIECE_BYTES)?;
             all.extend_from_slice(&piece);
             if piece.len() < PIECE_BYTES {
-                let is_intact = kind == FileType::Config || crate::id_of(&all) == *id;
-                return self.call(|_| {
-                    if is_intact {
-                        Ok(all.into())
-                    } else {
-                        Err(io::Error::other(format!(
-                            "the file {} is damaged; delete it",
-                            path(kind, id)
-                        )))
-                    }
-                });
+                if kind == FileType::Config || crate::id_of(&all) == *id {
+                    return Ok(all.into());
+                }
+                self.inspect(kind, id)?;
+                return Err(RusticError::new(
+                    ErrorKind::Backend,
+                    format!("The file {} is damaged.", path(kind, id)),
+                ));
             }
         }
     }
@@ -193,13 +284,21 @@ impl WriteBackend for Backend {
     ) -> RusticResult<()> {
         let data = Bytes::from(content.into_vec().concat());
         if kind == FileType::Snapshot {
-            *self.draft.0.lock() = Some((*id, data));
+            *self.draft.snapshot.lock() = Some((*id, data));
             return Ok(());
         }
         self.call(|storage| storage.write(&path(kind, id), data))
     }
 
     fn remove(&self, kind: FileType, id: &Id, _: bool) -> RusticResult<()> {
-        self.call(|storage| storage.remove(&path(kind, id)))
+        self.call(|storage| match storage.remove(&path(kind, id)) {
+            Err(error)
+                if error.kind() == io::ErrorKind::PermissionDenied && kind == FileType::Index =>
+            {
+                self.draft.replaced.lock().insert(path(kind, id));
+                Ok(())
+            }
+            other => other,
+        })
     }
 }

@@ -4,12 +4,17 @@
 //! error may be skipped, and a move has to write only what has changed.
 
 mod backend;
+mod blobs;
+mod encryption;
+mod lock;
 mod metadata;
+mod prune;
 mod repository;
 mod restore;
 mod source;
 #[cfg(test)]
 mod tests;
+mod verify;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,6 +26,8 @@ use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 
 pub use self::backend::Draft;
+pub use self::encryption::read_snapshot;
+pub use self::lock::Lock;
 pub use self::repository::{Pass, Repository};
 
 /// Databases change pages in place, so chunks have a fixed size. Smaller ones would make the index and the trees too large for memory.
@@ -30,7 +37,9 @@ const ROOT: &str = "volume";
 /// Levels of directories in a volume.
 const DEPTH_MAX: usize = 200;
 
-/// The files of one repository. A path is `config`, or a directory and a hash.
+/// The files of one repository. A path is `config`, a directory and a hash, or `damaged/DIRECTORY-HASH`.
+///
+/// An absent file gives `NotFound`, and a change that the destination does not allow gives `PermissionDenied`.
 pub trait Storage: Send + Sync + 'static {
     /// The sizes of `config`, or of the files in a directory, by path.
     fn list(&self, path: &str) -> io::Result<BTreeMap<String, u64>>;
@@ -40,6 +49,16 @@ pub trait Storage: Send + Sync + 'static {
     fn write(&self, path: &str, data: Bytes) -> io::Result<()>;
     /// It may be absent.
     fn remove(&self, path: &str) -> io::Result<()>;
+    /// Returns whether the file's content differs from its hash. Such a file is moved to `damaged`, where that is allowed.
+    fn set_aside(&self, path: &str) -> io::Result<bool>;
+
+    /// Whether files in a directory can be deleted. It asks to delete a file that does not exist.
+    fn may_remove(&self, directory: &str) -> io::Result<bool> {
+        match self.remove(&format!("{directory}/{:064}", 0)) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(false),
+            other => other.map(|()| true),
+        }
+    }
 }
 
 /// Shared by some work and whoever waits for it.

@@ -1,4 +1,4 @@
-//! What can be done with the repository of one volume. Nothing else may use it meanwhile.
+//! Opens the repository of one volume, and copies a directory into it or out of it.
 
 use std::fs::File;
 use std::io;
@@ -6,20 +6,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use jiff::{Span, Timestamp};
-use quorate_proto::agent::{SavedVolume, StepVolume};
-use rustic_core::repofile::{Chunker, KeyId, MasterKey, SnapshotFile, SnapshotId};
+use jiff::Timestamp;
+use quorate_proto::agent::{Findings, SavedVolume, StepVolume};
+use rustic_core::repofile::{Chunker, KeyId, SnapshotFile, SnapshotId};
 use rustic_core::{
-    BackupOptions, ConfigOptions, Credentials, IndexedFullStatus, IndexedIdsStatus, KeyOptions,
-    LimitOption, LsOptions, OpenStatus, PruneOptions, RepairIndexOptions, RepositoryBackends,
-    RepositoryOptions, RusticResult,
+    BackupOptions, ConfigOptions, Credentials, FileType, IndexedIdsStatus, KeyOptions, LsOptions,
+    OpenStatus, RepairIndexOptions, RepositoryBackends, RepositoryOptions, RusticResult,
 };
-use serde_json::json;
-use sha2::{Digest as _, Sha512};
 
 use crate::backend::{Backend, Draft};
+use crate::blobs::Blobs;
+use crate::encryption::{master_key, summary};
 use crate::restore::Reader;
 use crate::source::{Reading, Source};
 use crate::{CHUNK_BYTES, Progress, ROOT, Storage, failed};
@@ -32,8 +29,8 @@ const SETTLING: Duration = Duration::from_secs(2);
 /// It is opened anew for each operation.
 #[derive(Clone)]
 pub struct Repository {
-    backend: Arc<Backend>,
-    volume: StepVolume,
+    pub(crate) backend: Arc<Backend>,
+    pub(crate) volume: StepVolume,
 }
 
 /// One copy of a directory, ready to begin.
@@ -45,15 +42,6 @@ pub struct Pass {
     settled_before: Timestamp,
 }
 
-/// The password is random, so the key can follow from it. That saves the 128 MiB of scrypt at every start.
-fn master_key(password: &str) -> MasterKey {
-    let bytes = Sha512::digest(format!("restic master key {password}"));
-    let [encrypt, k, r] =
-        [&bytes[..32], &bytes[32..48], &bytes[48..]].map(|part| STANDARD.encode(part));
-    serde_json::from_value(json!({"encrypt": encrypt, "mac": {"k": k, "r": r}}))
-        .expect("it is restic's form of a key")
-}
-
 impl Repository {
     /// Reads nothing yet.
     pub fn new(
@@ -63,17 +51,59 @@ impl Repository {
         progress: Arc<Progress>,
     ) -> Self {
         Self {
-            backend: Arc::new(Backend::new(Box::new(storage), draft, progress)),
+            backend: Arc::new(Backend::new(Arc::new(storage), draft, progress)),
             volume,
         }
     }
 
+    /// What the operations since the last call have found out, whether or not they succeeded.
+    #[must_use]
+    pub fn take_findings(&self) -> Findings {
+        std::mem::take(&mut self.backend.draft.findings.lock())
+    }
+
+    /// Repeats `work` as long as each failure sets another damaged file aside. It is repeated once in any case, because a program that prunes
+    /// may have replaced an index file.
+    pub(crate) fn past_damage<T>(&self, work: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        let mut damaged_before = None;
+        loop {
+            let result = work();
+            if result.is_ok() || self.backend.progress.check().is_err() {
+                return result;
+            }
+            let damaged = self.backend.draft.damaged.lock().len();
+            if damaged_before.replace(damaged) == Some(damaged) {
+                return result;
+            }
+        }
+    }
+
+    /// Makes the index list exactly the packs that are present and not known to be damaged.
+    pub(crate) fn repair_index(
+        &self,
+        open: &rustic_core::Repository<OpenStatus>,
+    ) -> io::Result<()> {
+        let repair = || {
+            self.past_damage(|| {
+                self.checked(open.repair_index(&RepairIndexOptions::default(), false))
+            })
+        };
+        self.backend.take_read_packs();
+        repair()?;
+        // The library reads the packs that the index lacks or misdescribes. Pruning would delete one whose header is unreadable.
+        let read = self.backend.take_read_packs();
+        for pack in &read {
+            self.checked(self.backend.inspect(FileType::Pack, pack))?;
+        }
+        if read.is_empty() { Ok(()) } else { repair() }
+    }
+
     /// The reason of an abort is the better error, and there may be no other.
-    fn checked<T>(&self, result: RusticResult<T>) -> io::Result<T> {
+    pub(crate) fn checked<T>(&self, result: RusticResult<T>) -> io::Result<T> {
         self.backend.progress.check().and(result.map_err(failed))
     }
 
-    fn open(&self, may_create: bool) -> io::Result<rustic_core::Repository<OpenStatus>> {
+    pub(crate) fn open(&self, may_create: bool) -> io::Result<rustic_core::Repository<OpenStatus>> {
         let (backends, key) = (
             RepositoryBackends::new(self.backend.clone(), None),
             Credentials::Masterkey(master_key(&self.volume.password)),
@@ -83,6 +113,7 @@ impl Repository {
             &backends,
         ))?;
         if self.checked(closed.config_id())?.is_some() {
+            self.checked(self.backend.list_damaged())?;
             return self.checked(closed.open(&key));
         }
         if !may_create || !self.volume.kept_snapshots.is_empty() {
@@ -109,7 +140,7 @@ impl Repository {
         }
         let draft = self.backend.last_draft().map(|id| id.to_hex().to_string());
         if draft.is_none() {
-            self.checked(open.repair_index(&RepairIndexOptions::default(), false))?;
+            self.repair_index(&open)?;
         }
         let indexed = self.checked(open.to_indexed_ids())?;
         // The library takes a parent's trees for present. Without a parent, every file is read.
@@ -154,99 +185,15 @@ impl Repository {
         self.checked(self.backend.publish(&id))
     }
 
-    fn read<T>(
-        &self,
-        indexed: rustic_core::Repository<IndexedFullStatus>,
-        read: impl FnOnce(Reader<'_>) -> io::Result<T>,
-    ) -> io::Result<T> {
-        let result = read(Reader::new(&indexed, &self.backend.progress));
-        self.backend.progress.check().and(result)
-    }
-
     /// Makes the directory equal to the volume's `tree`, durably. Nothing else may write there. It can be repeated after an interruption.
     pub fn load(&self, directory: &Path, needs_reserve: bool) -> io::Result<()> {
-        // The first needs no index files, and the second tolerates a truncated pack of another backup.
-        let indexed = self
-            .open(false)?
-            .to_indexed_checked()
-            .or_else(|_| self.checked(self.open(false)?.to_indexed()))?;
-        self.read(indexed, |reader| {
-            reader.load(&self.volume, directory, needs_reserve)
-        })
-    }
-
-    /// Reads all of the volume's `tree`, and what plain restic needs to find it.
-    pub fn verify(&self) -> io::Result<()> {
-        let open = self.open(false)?;
-        let snapshots = self.checked(open.get_all_snapshots())?;
-        if !snapshots
-            .iter()
-            .any(|it| it.tree.to_hex().as_str() == self.volume.tree)
-            || self.checked(open.list::<KeyId>())?.next().is_none()
-        {
-            return Err(io::Error::other(
-                "its snapshot or the repository's key is missing",
-            ));
+        let blobs = Blobs::open(self)?;
+        let result = Reader::new(&blobs, directory).load(needs_reserve);
+        self.backend.progress.check()?;
+        if blobs.has_failed() {
+            self.find_incomplete_snapshots()?;
         }
-        self.read(self.checked(open.to_indexed())?, |reader| {
-            reader.verify(&self.volume.tree)
-        })
-    }
-
-    /// Reads the last pass back, if the repository is known to have a damaged file.
-    pub fn verify_if_damaged(&self) -> io::Result<()> {
-        let Some(draft) = self.backend.last_draft().filter(|_| self.volume.has_damage) else {
-            return Ok(());
-        };
-        let open = self.open(false)?;
-        let tree = self
-            .checked(open.get_snapshot_from_str(&draft.to_hex(), |_| true))?
-            .tree;
-        self.read(self.checked(open.to_indexed())?, |reader| {
-            reader.verify(&tree.to_hex())
-        })
-    }
-
-    /// Deletes the snapshots of the forgotten jobs, and the data that no other snapshot has.
-    pub fn prune(&self) -> io::Result<()> {
-        let open = self.open(true)?;
-        let snapshots = self.checked(open.get_all_snapshots())?;
-        if let Some(id) = self
-            .volume
-            .kept_snapshots
-            .iter()
-            .find(|id| snapshots.iter().all(|it| it.id.to_hex().as_str() != *id))
-        {
-            return Err(io::Error::other(format!(
-                "the snapshot {id:.8} is missing; put it back, or delete its backup"
-            )));
-        }
-        let forgotten = snapshots.iter().filter(|it| {
-            self.volume
-                .forgotten_jobs
-                .iter()
-                .any(|job| it.tags.contains(job))
-        });
-        self.checked(open.delete_snapshots(&Vec::from_iter(forgotten.map(|it| it.id))))?;
-        self.checked(open.repair_index(&RepairIndexOptions::default(), false))?;
-        let options = PruneOptions::default()
-            .instant_delete(true)
-            .keep_delete(Span::new())
-            .fast_repack(true);
-        // Each thread holds a pack, and urgent steps need the global pool.
-        let pool = rayon::ThreadPoolBuilder::new()
-            .num_threads(2)
-            .build()
-            .map_err(io::Error::other)?;
-        // Deleting comes before repacking, which needs room.
-        for options in [
-            options.clone().max_repack(LimitOption::Percentage(0)),
-            options.max_repack(LimitOption::Percentage(50)),
-        ] {
-            let plan = self.checked(open.prune_plan(&options))?;
-            self.checked(pool.install(|| open.prune(&options, plan)))?;
-        }
-        Ok(())
+        result
     }
 }
 
@@ -263,6 +210,11 @@ impl Pass {
             ..SnapshotFile::default()
         };
         snapshot.tags.add(job.to_owned());
+        self.of
+            .volume
+            .tags
+            .iter()
+            .for_each(|tag| snapshot.tags.add(tag.clone()));
         let source = Source::new(
             self.root,
             self.settled_before,
@@ -275,12 +227,6 @@ impl Pass {
             snapshot,
             &[Path::new("/").join(ROOT)],
         ))?;
-        let summary = saved.summary.unwrap_or_default();
-        Ok(SavedVolume {
-            snapshot: saved.id.to_hex().to_string(),
-            tree: saved.tree.to_hex().to_string(),
-            bytes: summary.total_bytes_processed,
-            added_bytes: summary.data_added_packed,
-        })
+        Ok(summary(&saved))
     }
 }

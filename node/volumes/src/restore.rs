@@ -6,13 +6,13 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _, symlink};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use bytes::Bytes;
-use quorate_proto::agent::StepVolume;
-use rustic_core::repofile::{BlobType, Node, NodeType};
-use rustic_core::{DataId, IndexedFullStatus, Repository, TreeId};
+use rustic_core::repofile::{BlobType, Node, NodeType, Tree};
+use rustic_core::{DataId, TreeId};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 
+use crate::blobs::Blobs;
 use crate::{CHUNK_BYTES, DEPTH_MAX, Progress, ROOT, failed, id_of, metadata};
 
 const BLOCK_BYTES: usize = 4096;
@@ -22,12 +22,17 @@ const PART_MIN_CHUNKS: usize = 32;
 /// Free space that must be left beside a tenth of the volume, for its last changes and for the task.
 const RESERVE_BYTES: u64 = 64 << 20;
 
+/// Paths that a report names. It counts all of them.
+const SKIPPED_NAMED_MAX: usize = 200;
+
 type Children = BTreeMap<OsString, Node>;
 /// The first path of each file with several, by its inode and content.
 type Links = BTreeMap<(u64, u64, Vec<DataId>), PathBuf>;
 
 pub(crate) struct Reader<'a> {
-    repository: &'a Repository<IndexedFullStatus>,
+    blobs: &'a Blobs<'a>,
+    /// The directory of the copy.
+    directory: &'a Path,
     progress: &'a Progress,
     zeros: DataId,
 }
@@ -55,27 +60,49 @@ fn remove(path: &Path) -> io::Result<()> {
 }
 
 impl<'a> Reader<'a> {
-    pub(crate) fn new(
-        repository: &'a Repository<IndexedFullStatus>,
-        progress: &'a Progress,
-    ) -> Self {
+    pub(crate) fn new(blobs: &'a Blobs<'a>, directory: &'a Path) -> Self {
         Self {
-            repository,
-            progress,
+            blobs,
+            directory,
+            progress: &blobs.of.backend.progress,
             zeros: id_of(&vec![0; CHUNK_BYTES]).into(),
         }
     }
 
+    /// Records a file or a directory that the backup no longer has in full, or fails if the restore has to be complete.
+    fn skip(&self, path: &Path) -> io::Result<()> {
+        let path = Path::new("/").join(path.strip_prefix(self.directory).unwrap_or(path));
+        if !self.blobs.of.volume.skips_damage {
+            return Err(damaged(format!(
+                "the content of {path:?} is missing or cannot be read. To restore all other files, use --skip-damaged"
+            )));
+        }
+        let mut findings = self.blobs.of.backend.draft.findings.lock();
+        findings.skipped_count += 1;
+        if findings.skipped_paths.len() < SKIPPED_NAMED_MAX {
+            findings.skipped_paths.push(path.display().to_string());
+        }
+        Ok(())
+    }
+
+    /// A tree that cannot be read has no children.
     fn children(&self, tree: Option<TreeId>, depth: usize) -> io::Result<Children> {
-        self.progress.check()?;
-        let tree = tree
-            .map(|id| self.repository.get_tree(&id))
-            .transpose()
-            .map_err(failed)
-            .map_err(damaged)?;
+        Ok(self.read_tree(tree, depth)?.unwrap_or_default())
+    }
+
+    fn read_tree(&self, tree: Option<TreeId>, depth: usize) -> io::Result<Option<Children>> {
+        let Some(bytes) = tree.map_or(Ok(None), |id| {
+            self.blobs.read_or_salvage(BlobType::Tree, *id)
+        })?
+        else {
+            return Ok(None);
+        };
+        let nodes = serde_json::from_slice::<Tree>(&bytes)
+            .map_err(damaged)?
+            .nodes;
         let children = Children::from_iter(
-            tree.into_iter()
-                .flat_map(|it| it.nodes)
+            nodes
+                .into_iter()
                 .map(|node| (node.name().into_owned(), node)),
         );
         match children
@@ -83,7 +110,7 @@ impl<'a> Reader<'a> {
             .find(|name| Path::new(name).file_name() != Some(name) || depth > DEPTH_MAX)
         {
             Some(name) => Err(damaged(format!("it has a file named {name:?}"))),
-            None => Ok(children),
+            None => Ok(Some(children)),
         }
     }
 
@@ -91,28 +118,7 @@ impl<'a> Reader<'a> {
         let mut top = self.children(Some(tree.parse().map_err(failed)?), 0)?;
         top.remove(std::ffi::OsStr::new(ROOT))
             .filter(Node::is_dir)
-            .ok_or_else(|| damaged("the snapshot holds no volume"))
-    }
-
-    fn chunk(&self, id: DataId) -> io::Result<Bytes> {
-        self.progress.check()?;
-        let entry = self
-            .repository
-            .get_index_entry(&id)
-            .map_err(|_| damaged(format!("the file that held the chunk {id} is missing")))?;
-        let bytes = self
-            .repository
-            .cat_blob(BlobType::Data, &id.to_hex())
-            .ok()
-            .filter(|bytes| id_of(bytes) == *id);
-        bytes
-            .inspect(|bytes| self.progress.add(bytes.len()))
-            .ok_or_else(|| {
-                damaged(format!(
-                    "the file data/{0:.2}/{0} has changed; delete it (`quorate volume password` says where the repository is), so that the next backup stores its data again",
-                    entry.pack.to_hex().as_str()
-                ))
-            })
+            .ok_or_else(|| damaged("the backup's top directory is missing or cannot be read"))
     }
 
     /// Calls `visit` with each node below `new`, and the node that `old` has in its place.
@@ -130,20 +136,9 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    pub(crate) fn verify(&self, tree: &str) -> io::Result<()> {
-        self.walk((&self.root(tree)?, None), 0, &mut |node, _| {
-            chunks(Some(node))
-                .iter()
-                .try_for_each(|id| self.chunk(*id).map(drop))
-        })
-    }
-
-    pub(crate) fn load(
-        &self,
-        volume: &StepVolume,
-        directory: &Path,
-        needs_reserve: bool,
-    ) -> io::Result<()> {
+    pub(crate) fn load(&self, needs_reserve: bool) -> io::Result<()> {
+        let volume = &self.blobs.of.volume;
+        let directory = self.directory;
         let (new, old) = (
             self.root(&volume.tree)?,
             (!volume.loaded_tree.is_empty())
@@ -201,10 +196,10 @@ impl<'a> Reader<'a> {
         depth: usize,
         links: &mut Links,
     ) -> io::Result<()> {
-        let (wanted, before) = (
-            self.children(new.subtree, depth)?,
-            self.children(old.and_then(|it| it.subtree), depth)?,
-        );
+        let Some(wanted) = self.read_tree(new.subtree, depth)? else {
+            return self.skip(directory);
+        };
+        let before = self.children(old.and_then(|it| it.subtree), depth)?;
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
             let kind = entry.file_type()?;
@@ -270,15 +265,15 @@ impl<'a> Reader<'a> {
         file.set_len(node.meta.size)?;
         let present = |at: usize| before.get(at).unwrap_or(&self.zeros);
         let changed = Vec::from_iter((0..wanted.len()).filter(|at| wanted[*at] != *present(*at)));
+        let has_gap = AtomicBool::new(false);
         let write = |part: &[usize]| {
-            part.iter().try_for_each(|&at| {
-                write_chunk(
-                    &file,
-                    at,
-                    &self.chunk(wanted[at])?,
-                    *present(at) == self.zeros,
-                )
-            })
+            for &at in part {
+                match self.blobs.read_or_salvage(BlobType::Data, *wanted[at])? {
+                    Some(bytes) => write_chunk(&file, at, &bytes, *present(at) == self.zeros)?,
+                    None => has_gap.store(true, Ordering::Relaxed),
+                }
+            }
+            io::Result::Ok(())
         };
         let mut parts = changed.chunks(changed.len().div_ceil(PARTS_MAX).max(PART_MIN_CHUNKS));
         std::thread::scope(|scope| {
@@ -288,7 +283,12 @@ impl<'a> Reader<'a> {
             }
             write(own).unwrap_or_else(|error| self.progress.abort(error));
         });
-        self.progress.check()
+        self.progress.check()?;
+        if has_gap.into_inner() {
+            self.skip(path)
+        } else {
+            Ok(())
+        }
     }
 }
 

@@ -10,8 +10,9 @@ use quorate_proto::agent::{SavedVolume, StepVolume};
 
 use super::*;
 
+/// The files, and whether deleting them is denied.
 #[derive(Clone, Default)]
-struct Memory(Arc<Mutex<BTreeMap<String, Bytes>>>);
+struct Memory(Arc<Mutex<BTreeMap<String, Bytes>>>, bool);
 
 impl Storage for Memory {
     fn list(&self, path: &str) -> io::Result<BTreeMap<String, u64>> {
@@ -39,7 +40,25 @@ impl Storage for Memory {
         Ok(())
     }
 
+    fn set_aside(&self, path: &str) -> io::Result<bool> {
+        let mut files = self.0.lock();
+        let damaged = files
+            .get(path)
+            .filter(|data| !path.ends_with(id_of(data).to_hex().as_str()))
+            .cloned();
+        let Some(data) = damaged else {
+            return Ok(false);
+        };
+        files.insert(format!("damaged/{}", path.replace('/', "-")), data);
+        drop(files);
+        let _ = self.remove(path);
+        Ok(true)
+    }
+
     fn remove(&self, path: &str) -> io::Result<()> {
+        if self.1 {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
         self.0.lock().remove(path);
         Ok(())
     }
@@ -132,11 +151,10 @@ fn damage_is_named_a_missing_pack_is_stored_again_and_pruning_keeps_what_is_kept
     };
     let (pack, size) = memory.largest();
     memory.write(&pack, vec![0; size as usize].into()).unwrap();
-    assert!(verify().unwrap_err().contains(&pack["data/".len()..]));
     let next = memory.open(|it| it.has_damage = true);
     save(&next, source.path());
     assert!(next.verify_if_damaged().is_err());
-    memory.remove(&pack).unwrap();
+
     assert!(verify().unwrap_err().contains(&pack));
     save(&memory.open(|_| ()), source.path());
     memory.open(|_| ()).prune().unwrap();
@@ -172,4 +190,153 @@ fn a_backup_is_whole_after_the_trees_of_its_parent_were_lost() {
     packs.keys().for_each(|pack| memory.remove(pack).unwrap());
     let third = back_up(Some(second));
     memory.open(|it| it.tree = third.tree).verify().unwrap();
+}
+
+/// A repository with one backup of twenty files, which share a pack.
+fn with_backup(memory: &Memory) -> (tempfile::TempDir, StepVolume) {
+    let source = tempfile::tempdir().unwrap();
+    sh(
+        source.path(),
+        "for n in $(seq 20); do head -c 50000 /dev/urandom >file$n; done",
+    );
+    let repository = memory.open(|_| ());
+    let saved = save(&repository, source.path());
+    repository.publish().unwrap();
+    (
+        source,
+        StepVolume {
+            tree: saved.tree,
+            kept_snapshots: vec![saved.snapshot],
+            uses_locks: true,
+            ..StepVolume::default()
+        },
+    )
+}
+
+fn flip_a_bit(memory: &Memory, path: &str) -> Bytes {
+    let mut data = memory.read(path, 0..u64::MAX).unwrap().to_vec();
+    data[100] ^= 1;
+    memory.write(path, data.clone().into()).unwrap();
+    data.into()
+}
+
+#[test]
+fn one_bad_bit_costs_one_file_and_the_next_backup_repairs_the_old_backup() {
+    for denies_deletion in [false, true] {
+        let memory = Memory(Arc::default(), denies_deletion);
+        let (source, volume) = with_backup(&memory);
+        let open = |volume: &StepVolume| memory.open(|it| it.clone_from(volume));
+        let damaged = flip_a_bit(&memory, &memory.largest().0);
+        let copy = tempfile::tempdir().unwrap();
+        let differing = || {
+            sh(
+                source.path(),
+                &format!(
+                    "for it in *; do cmp -s $it {}/$it || echo /$it; done",
+                    copy.path().display()
+                ),
+            )
+        };
+
+        let strict = open(&volume);
+        assert!(
+            strict
+                .load(copy.path(), true)
+                .unwrap_err()
+                .to_string()
+                .contains("--skip-damaged")
+        );
+        assert_eq!(
+            strict.take_findings().damaged_snapshots,
+            volume.kept_snapshots
+        );
+        open(&volume).prune().unwrap();
+        let lenient = open(&StepVolume {
+            skips_damage: true,
+            ..volume.clone()
+        });
+        lenient.load(copy.path(), true).unwrap();
+        assert_eq!(lenient.take_findings().skipped_paths, [differing().trim()]);
+
+        save(&open(&volume), source.path());
+        let pruning = open(&StepVolume {
+            damaged_snapshots: volume.kept_snapshots.clone(),
+            ..volume.clone()
+        });
+        pruning.prune().unwrap();
+        assert_eq!(
+            pruning.take_findings().intact_snapshots,
+            volume.kept_snapshots
+        );
+        open(&volume).load(copy.path(), true).unwrap();
+        assert_eq!(differing(), "");
+        assert!(memory.0.lock().values().any(|it| *it == damaged));
+    }
+}
+
+#[test]
+fn a_damaged_index_costs_nothing_and_a_truncated_pack_is_kept() {
+    let memory = Memory::default();
+    let (source, volume) = with_backup(&memory);
+    let open = || memory.open(|it| it.clone_from(&volume));
+    flip_a_bit(
+        &memory,
+        memory.list("index").unwrap().keys().next().unwrap(),
+    );
+    open().verify().unwrap();
+    open().prune().unwrap();
+
+    let (pack, size) = memory.largest();
+    memory
+        .write(&pack, memory.read(&pack, 0..size / 2).unwrap())
+        .unwrap();
+    save(&open(), source.path());
+    open().prune().unwrap();
+    open().verify().unwrap();
+    assert_eq!(memory.list("damaged").unwrap().len(), 2);
+}
+
+#[test]
+fn delayed_pruning_keeps_the_data_of_a_backup_that_was_in_progress() {
+    let memory = Memory::default();
+    let (source, _) = with_backup(&memory);
+    let unfinished = memory.open(|_| ());
+    let saved = save(&unfinished, source.path());
+    let prune = |forgotten_jobs| {
+        memory
+            .open(|it| (it.delays_deletion, it.forgotten_jobs) = (true, forgotten_jobs))
+            .prune()
+            .unwrap();
+    };
+    prune(vec!["job".to_owned()]);
+    prune(Vec::new());
+    unfinished.publish().unwrap();
+    prune(Vec::new());
+    memory.open(|it| it.tree = saved.tree).verify().unwrap();
+}
+
+#[test]
+fn an_exclusive_lock_conflicts_with_every_lock_but_those_of_ended_jobs() {
+    let memory = Memory::default();
+    memory.write("config", Bytes::new()).unwrap();
+    let lock = |job, is_exclusive, ended: &str| {
+        let volume = StepVolume {
+            uses_locks: true,
+            own_jobs: vec![ended.to_owned()],
+            ..StepVolume::default()
+        };
+        Lock::acquire(memory.clone(), volume, job, is_exclusive, Arc::default())
+            .map(Option::unwrap)
+            .map_err(|error| error.kind())
+    };
+    let shared = [lock("a", false, "").unwrap(), lock("b", false, "").unwrap()];
+    assert_eq!(lock("c", true, "").err(), Some(io::ErrorKind::ResourceBusy));
+    shared.into_iter().for_each(Lock::release);
+    let _left_over = lock("c", true, "").unwrap();
+    assert_eq!(
+        lock("d", false, "").err(),
+        Some(io::ErrorKind::ResourceBusy)
+    );
+    lock("d", false, "c").unwrap().release();
+    assert!(memory.list("locks").unwrap().is_empty());
 }

@@ -61,6 +61,15 @@ def round_trip():
     assert (summary("by-restic/volume"), len(os.listdir("exported/snapshots"))) == (wanted, 2)
     assert container() == first, "a pause has made it unhealthy"
 
+    volume(f"configure {VOLUME} keep=3")
+    os.mkdir("far")
+    sh("quorate backup offsite $PWD/far")
+    assert "The newest complete off-site backup is" in sh("quorate status")
+    key = "--key-file secret.key"
+    blobs = json.loads(sh(f"quorate backup restore far {key} --drill --data-dir drill --output json"))["blobs"]
+    assert (blobs["copiedBytes"] > 3000000, blobs["missingVolumeBackups"]) == (True, [])
+    assert sh(f'eval "$(quorate volume password {VOLUME} --from far {key})"; restic --no-cache dump latest /volume/new') == "later"
+
     replaced = directory()
     volume(f"restore {VOLUME} --backup {old['id']}")
     assert (summary(directory()), (replaced / "new").exists()) == (wanted, True)
@@ -91,10 +100,12 @@ def failures():
     pack.write_bytes(bytes(99) + pack.read_bytes()[99:])
     refused(f"restore {VOLUME}", backup)
     refused(f"verify {VOLUME}", pack.name)
-    refused(f"backup {VOLUME}", f"{pack.parent.name}/{pack.name}")
-    pack.unlink()
+    assert (described()["status"], pack.exists()) == ("Backup unreadable", False)
+    assert volume(f"restore {VOLUME} --as {NAME}_rest --skip-damaged")["skippedPaths"] == [f"{NAME}_rest:/file"]
     refused(f"restore {VOLUME}", "missing")
     volume(f"backup {VOLUME}")
+    assert (described()["status"], os.listdir(pack.parents[2] / "damaged")) == ("Backed up", [f"data-{pack.name}"])
+    restic("check --read-data")
     volume(f"verify {VOLUME} --backup {backup}")
 
     # The target's copy is made beforehand, on a small disk.
@@ -116,6 +127,7 @@ def failures():
     agent, job = holder(), volume(f"backup {VOLUME} --detach")["id"]
     # The large file is read before the pause, at about 20 MiB a second on a slow, busy machine.
     until(lambda: state(first)["Paused"], limit=750)
+    assert "a Quorate agent" in restic("prune 2>&1 || true")
     harness("kill", agent)
     until(lambda: not state(first)["Paused"])
     inside("rm /data/large")
@@ -182,6 +194,15 @@ def lost_blobs():
     volume(f"backup {VOLUME}")
     volume(f"verify {VOLUME}")
     until(lambda: "warning" not in sh("rm -f last.backup; quorate backup save last.backup --blobs last 2>&1"), 2)
+
+
+def image_volume():
+    sh(f"printf 'FROM quorate-test/busybox\\nVOLUME /data/inner\\n' | docker build -q -t quorate-test/{NAME} -")
+    try:
+        serve(image=f"quorate-test/{NAME}", starts=False)
+        until(lambda: "VOLUME /data/inner" in sh("quorate status"))
+    finally:
+        sh(f"docker rmi -f quorate-test/{NAME}")
 
 
 def bucket():

@@ -62,10 +62,20 @@ async fn data_directories_and_a_backup_of_the_first_release_open_whole() {
 /// A node, its agent and an encrypted backup, with rows of every service.
 #[test]
 fn what_16aaf3d_stored_opens_whole() {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/open_16aaf3d.py");
+    open_release("16aaf3d");
+}
+
+/// That release also stored an image and a volume's repository.
+#[test]
+fn what_c386eb15_stored_opens_whole() {
+    open_release("c386eb15");
+}
+
+fn open_release(release: &str) {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/open_release.py");
     let mut command = std::process::Command::new("python3");
     let output = command
-        .arg(script)
+        .args([script, release])
         .arg(quorate_binary())
         .output()
         .expect("python3 runs");

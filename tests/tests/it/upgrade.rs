@@ -170,10 +170,16 @@ async fn the_first_release_is_upgraded_and_secured_under_load_and_no_task_restar
 /// The two releases time their elections differently, so each leads the other, and a leader dies in each mixture.
 #[tokio::test]
 async fn release_16aaf3d_is_upgraded_node_by_node_under_load_and_no_task_restarts() {
-    let (released, new) = (
-        built("QUORATE_16AAF3D_BIN", "16aaf3d/quorate"),
-        quorate_binary(),
-    );
+    upgrade_with_killed_leaders(built("QUORATE_16AAF3D_BIN", "16aaf3d/quorate")).await;
+}
+
+#[tokio::test]
+async fn release_c386eb15_is_upgraded_node_by_node_under_load_and_no_task_restarts() {
+    upgrade_with_killed_leaders(built("QUORATE_C386EB15_BIN", "c386eb15/quorate")).await;
+}
+
+async fn upgrade_with_killed_leaders(released: std::path::PathBuf) {
+    let new = quorate_binary();
     let mut cluster = TestCluster::start(|options| {
         options.binary.clone_from(&released);
         options.node_arguments = vec!["--snapshot-every".to_owned(), "100".to_owned()];

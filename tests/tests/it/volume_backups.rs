@@ -25,6 +25,11 @@ async fn slow_backups_whose_blobs_are_lost_are_reported_and_new_ones_are_made() 
 }
 
 #[tokio::test]
+async fn an_image_volume_below_a_sticky_mount_is_refused() {
+    check("files.py", "image_volume").await;
+}
+
+#[tokio::test]
 async fn slow_a_bucket_takes_backups() {
     check("files.py", "bucket").await;
 }

@@ -146,6 +146,7 @@ impl<R: Runtime> Agent<R> {
     /// Draws conclusions, begins what is to be done, and reports: all for the tasks that were touched since the last turn.
     fn go_on(&mut self) {
         let (now, wall_ms) = (Instant::now(), self.clock.wall_ms());
+        self.observed.undecided = self.inspection.undecided();
         let touched = self.observed.settle(&mut self.assigned, now, wall_ms);
         let keep = Keep {
             wait: self.cleanup_wait,

@@ -25,6 +25,8 @@ use crate::runtime::{
 pub(crate) struct Observed {
     /// Containers of any other instance are of an identity this agent gave up.
     pub(crate) instance_id: String,
+    /// The sticky volumes on which the control plane has yet to decide.
+    pub(crate) undecided: crate::inspection::UndecidedVolumes,
     tasks: BTreeMap<TaskId, ObservedTask>,
     /// Tasks that may be other than when they were settled last.
     touched: BTreeSet<TaskId>,

@@ -95,8 +95,12 @@ pub(crate) fn may_stop(seen: &ObservedTask, container: &ObservedContainer) -> bo
 
 impl Observed {
     /// Whether a task that is being stopped still uses a sticky volume of `spec`. That happens when an instance returns after its tasks were given up.
+    /// An undecided volume is busy too.
     pub(crate) fn is_volume_busy(&self, task: &TaskId, spec: &ContainerSpec) -> bool {
         let volumes = &spec.tag.sticky_volumes;
+        if self.undecided.has_any(volumes) {
+            return true;
+        }
         let uses_one = |other: &ObservedContainer| {
             other.is_holding()
                 && other

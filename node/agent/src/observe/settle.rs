@@ -34,8 +34,11 @@ impl Observed {
             if let Some(task) = task.filter(|_| seen.cause.is_none()) {
                 fail_blocked(task, seen, now, wall_ms);
             }
-            let is_given_up =
-                seen.is_former(&self.instance_id) || assigned.is_given_up(id, seen.fencing());
+            let is_kept = seen
+                .each()
+                .any(|one| one.is_holding() && self.undecided.has_any(&one.tag.sticky_volumes));
+            let is_given_up = seen.is_former(&self.instance_id)
+                || !is_kept && assigned.is_given_up(id, seen.fencing());
             draw_conclusions(task, seen, is_given_up, wall_ms);
             // Neither assigned nor given up: a word about other tasks can change that, so it is looked at again.
             if task.is_none() && !is_given_up {

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use quorate_proto::agent::{MachineHealth, VolumeCopy};
+use quorate_resources::copy_mark::CopyMark;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -133,6 +134,16 @@ pub trait Runtime: Send + Sync + 'static {
         _runtime_name: &str,
     ) -> impl Future<Output = Option<(u64, i64)>> + Send {
         ready(None)
+    }
+
+    /// Changes the mark of a copy atomically and durably, and returns the new mark; `None` if the copy does not exist.
+    fn update_copy_mark(
+        &self,
+        _name: &str,
+        _generation: u64,
+        _change: impl FnOnce(CopyMark) -> CopyMark + Send + 'static,
+    ) -> impl Future<Output = Result<Option<CopyMark>, RuntimeError>> + Send {
+        ready(Ok(None))
     }
 
     /// Deletes a copy with its data, unless a container runs with it; content if there is none.

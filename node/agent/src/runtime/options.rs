@@ -104,6 +104,7 @@ ecs_structs! {
         container_count: usize,
         existing_volumes: Vec<String>,
         volume_generations: BTreeMap<String, u64>,
+        volume_epochs: BTreeMap<String, u64>,
         shared_network: SharedNetwork,
         firelens: Option<Firelens>,
         is_ordered: bool,

@@ -106,12 +106,7 @@ impl Running {
             Arc::clone(&result),
         );
         let task = tokio::spawn(async move {
-            let report = Box::pin(work.run())
-                .await
-                .unwrap_or_else(|error| VolumeStepReport {
-                    error: error.to_string(),
-                    ..VolumeStepReport::default()
-                });
+            let report = Box::pin(work.run()).await;
             info!(job = work.step.job, action = ?work.step.action(), error = report.error, "a step of a volume job has ended");
             let _ = slot.set(VolumeStepReport {
                 has_ended: true,

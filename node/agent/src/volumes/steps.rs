@@ -4,9 +4,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_proto::agent::findings::Pruning;
 use quorate_proto::agent::volume_step::Action;
 use quorate_proto::agent::{RepositoryFile, SavedVolume, VolumeStep, VolumeStepReport};
-use quorate_volumes::{Pass, Progress, Repository, Storage as _};
+use quorate_volumes::{Lock, Pass, Progress, Repository, Storage as _};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -44,7 +45,64 @@ fn blocking<T: Send + 'static, F: FnOnce() -> io::Result<T> + Send + 'static>(
 }
 
 impl Work {
-    pub(super) async fn run(&self) -> io::Result<VolumeStepReport> {
+    pub(super) async fn run(&self) -> VolumeStepReport {
+        let mut locks = Vec::new();
+        let mut report = VolumeStepReport::default();
+        let result = Box::pin(self.act(&mut report, &mut locks)).await;
+        let _ = blocking(|| {
+            locks.into_iter().for_each(Lock::release);
+            Ok(())
+        })
+        .await;
+        report.findings = self
+            .repositories()
+            .iter()
+            .map(Repository::take_findings)
+            .collect();
+        match result {
+            Ok(()) => {}
+            Err(error)
+                if error.kind() == io::ErrorKind::ResourceBusy
+                    && self.step.action() == Action::Prune =>
+            {
+                report
+                    .findings
+                    .iter_mut()
+                    .for_each(|it| it.set_pruning(Pruning::Postponed));
+            }
+            Err(error) => report.error = error.to_string(),
+        }
+        report
+    }
+
+    /// A load takes no lock, so that nothing can keep an application from being restored.
+    async fn lock(&self, locks: &mut Vec<Lock>) -> io::Result<()> {
+        let action = self.step.action();
+        for (at, volume) in self
+            .step
+            .volumes
+            .iter()
+            .cloned()
+            .enumerate()
+            .filter(|_| action != Action::Load)
+        {
+            let storage = NodeStorage {
+                progress: Arc::default(),
+                ..self.storage(at)
+            };
+            let job = self.step.job.clone();
+            let progress = Arc::clone(&self.progress);
+            locks.extend(
+                blocking(move || {
+                    Lock::acquire(storage, volume, &job, action == Action::Prune, progress)
+                })
+                .await?,
+            );
+        }
+        Ok(())
+    }
+
+    async fn act(&self, report: &mut VolumeStepReport, locks: &mut Vec<Lock>) -> io::Result<()> {
         let _turn = if self.step.is_urgent {
             None
         } else {
@@ -54,10 +112,10 @@ impl Work {
         let storage = self.storage(0);
         blocking(move || storage.list("config")).await?;
         std::fs::create_dir_all(&self.worker.directory)?;
-        let mut report = VolumeStepReport::default();
+        self.lock(locks).await?;
         match self.step.action() {
             Action::Copy | Action::BackUp | Action::BackUpStopped => {
-                Box::pin(self.back_up(&mut report)).await?;
+                Box::pin(self.back_up(report)).await?;
             }
             Action::Load => Box::pin(self.load()).await?,
             Action::Verify => self.each(Repository::verify).await?,
@@ -74,7 +132,7 @@ impl Work {
                 ));
             }
         }
-        Ok(report)
+        Ok(())
     }
 
     fn storage(&self, volume: usize) -> NodeStorage {
@@ -122,7 +180,10 @@ impl Work {
                     .join(format!("{:.200}.loaded", volume.name)),
                 format!("{} {} {}", self.step.job, self.step.number, volume.name),
             );
-            if std::fs::read_to_string(&record).is_ok_and(|text| text == done) {
+            // A load that skips files is repeated, because its report has to name them.
+            if !volume.skips_damage
+                && std::fs::read_to_string(&record).is_ok_and(|text| text == done)
+            {
                 continue;
             }
             let (copy, needs_reserve) = (
@@ -143,6 +204,16 @@ impl Work {
         let mut copies = Vec::new();
         for volume in &self.step.volumes {
             copies.push(self.worker.docker.copy(volume).await?);
+        }
+        let users = self.worker.docker.users(&copies).await?;
+        if let Some(path) = users
+            .into_iter()
+            .filter(|it| it.is_active)
+            .find_map(|it| it.hidden_path)
+        {
+            return Err(io::Error::other(format!(
+                "the image declares VOLUME {path}, so the task's files there are not in the sticky volume. Copy them out of the running container, then mount a volume at {path}"
+            )));
         }
         let cancelled = async {
             while self.progress.check().is_ok() {

@@ -62,9 +62,16 @@ impl NodeStorage {
                     | Code::InvalidArgument
                     | Code::OutOfRange
                     | Code::FailedPrecondition
+                    | Code::Unimplemented
             );
             if is_final || failing_since.get_or_insert_with(Instant::now).elapsed() > RETRY_FOR {
-                return Err(io::Error::other(status.message().to_owned()));
+                let kind = match status.code() {
+                    Code::NotFound => io::ErrorKind::NotFound,
+                    Code::PermissionDenied => io::ErrorKind::PermissionDenied,
+                    Code::InvalidArgument | Code::Unimplemented => io::ErrorKind::Unsupported,
+                    _ => io::ErrorKind::Other,
+                };
+                return Err(io::Error::new(kind, status.message().to_owned()));
             }
             *self.nodes.wire.blocking_lock() = None;
             self.runtime.block_on(async { sleep(RETRY_PAUSE).await });
@@ -99,11 +106,27 @@ impl NodeStorage {
     }
 }
 
+/// A node of an older release knows nothing of damaged files.
+fn or_default_from_older_node<T: Default>(result: io::Result<T>) -> io::Result<T> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(T::default()),
+        other => other,
+    }
+}
+
 impl Storage for NodeStorage {
     fn list(&self, path: &str) -> io::Result<BTreeMap<String, u64>> {
-        Ok(self
-            .call(async |client| client.list(self.file(path)).await)?
-            .sizes)
+        Ok(or_default_from_older_node(
+            self.call(async |client| client.list(self.file(path)).await),
+        )?
+        .sizes)
+    }
+
+    fn set_aside(&self, path: &str) -> io::Result<bool> {
+        Ok(or_default_from_older_node(
+            self.call(async |client| client.set_aside(self.file(path)).await),
+        )?
+        .is_damaged)
     }
 
     fn read(&self, path: &str, Range { start, end }: Range<u64>) -> io::Result<Bytes> {

@@ -149,6 +149,7 @@ impl Conversation {
 
     pub(crate) fn welcome_as(&self, instance: &str, nodes: &[SocketAddr]) {
         self.say(Said::Welcome(wire::Welcome {
+            volume_orders: None,
             has_table: false,
             instance_id: instance.to_owned(),
             instance_arn: format!(

@@ -31,6 +31,7 @@ pub(super) fn cause_name(command: &str) -> &str {
         "EvictTasks" => "runtime down",
         "ExpireStops" => "stop timed out",
         "Forget" | "PurgeDefinitions" => "retention",
+        "DistrustVolumes" => "restore",
         "RecordNode" => "node started",
         "ChangeNode" => "membership change",
         operation => operation,

@@ -50,7 +50,7 @@ pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Va
         // These run commands in whichever task has the volume.
         "ConfigureVolumeBackups"
             if input.get("settings").is_some_and(|it| {
-                ["before", "after", "container"]
+                crate::volumes::policy::COMMAND_SETTINGS
                     .iter()
                     .any(|key| it.get(key).is_some())
             }) =>
@@ -60,6 +60,13 @@ pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Va
         "StartInstanceRoll" if input.get("moveVolumes") == Some(&Value::Bool(true)) => {
             needs.push(on_cluster(cx, "quorate:MoveVolume", &cluster()));
         }
+        "RefreshVolumeBackups" => {
+            needs = vec![on_cluster(cx, "quorate:DescribeVolumeBackups", &cluster())];
+        }
+        "PutOffSiteBackup" => needs.extend(
+            ["quorate:PutBackupDestination", "quorate:SaveBackup"]
+                .map(|action| Need::new(action, "*")),
+        ),
         "CheckBackupDestination" => needs = vec![Need::new("quorate:PutBackupDestination", "*")],
         "ListRepositorySummaries" => needs[0].is_allowed_by_default = true,
         "ListImageSummaries" => {
@@ -87,7 +94,7 @@ pub(crate) fn to_mark_ingress(cx: &Context<'_>, cluster: &ClusterName) -> Need {
     on_cluster(cx, SET_ATTRIBUTE, cluster).with_key(ATTRIBUTE_KEY, INGRESS_ATTRIBUTE)
 }
 
-fn on_cluster(cx: &Context<'_>, action: &str, cluster: &ClusterName) -> Need {
+pub(crate) fn on_cluster(cx: &Context<'_>, action: &str, cluster: &ClusterName) -> Need {
     let arn = cx.arn_scope.cluster(cluster);
     let tags = cx.state.cluster(cluster).map(|it| &it.tags);
     Need::new(action, &arn)

@@ -56,6 +56,12 @@ pub(crate) fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     Ok(render::body(&admin::VolumeList {
         volumes,
         copies: Some(copies),
+        unreported_instances: cx
+            .state
+            .instances_in(cluster)
+            .filter(|it| it.awaits_volume_report)
+            .map(|it| cx.arn_scope.instance(cluster, it.id))
+            .collect(),
     }))
 }
 
@@ -108,6 +114,11 @@ fn copies_on(cx: &Context<'_>, instance: &Instance) -> Vec<admin::VolumeCopy> {
         docker_volume: copy
             .map(|it| it.runtime_name.clone())
             .filter(|it| !it.is_empty()),
+        superseded: copy.is_some_and(VolumeCopy::is_marked_superseded),
+        newer: cx
+            .state
+            .newer_copies(&instance.cluster, name)
+            .any(|(one, it)| one.id == instance.id && it.generation == generation),
         size_bytes: copy.and_then(|it| it.bytes),
         last_used_at: copy
             .and_then(|it| it.last_used_at)
@@ -145,6 +156,7 @@ fn copies_on(cx: &Context<'_>, instance: &Instance) -> Vec<admin::VolumeCopy> {
             .is_some_and(|it| it.generation == copy.generation)
             || is_current_copy_of_another_agent(cx, instance, copy)
     };
+
     let others = recorded().filter(|copy| !is_current(copy)).map(|copy| {
         let status = if copy.status == CopyStatus::Deleting {
             "DELETING"

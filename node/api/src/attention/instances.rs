@@ -46,7 +46,7 @@ fn newer_copies<'a>(cx: &'a Context<'_>, holder: &'a Instance) -> impl Iterator<
         let block = cx
             .state
             .volume_block(&holder.cluster, name, false)
-            .filter(|it| matches!(it, VolumeBlock::NewerCopy(..)))?;
+            .filter(|it| matches!(it, VolumeBlock::NewerCopy(..) | VolumeBlock::Superseded(..)))?;
         let condition = Condition::problem("Outdated volume", block.to_string());
         Some(
             Item::new(Kind::Instance, holder.id.to_string(), condition).in_cluster(&holder.cluster),
@@ -103,7 +103,7 @@ fn lost(cx: &Context<'_>, instance: &Instance) -> String {
         Some([]) => return String::new(),
         // Giving up keeps these tasks.
         Some([volume, ..]) => format!(
-            "switch it off. To restore a backup: quorate volume recover {volume}. To start with an empty volume: quorate volume release {volume} --force"
+            "switch it off. To restore a backup: quorate volume recover {volume}. For other copies: quorate volume ls"
         ),
         None => format!("quorate instance give-up {}", instance.id),
     };

@@ -1,5 +1,6 @@
 //! What needs an operator's attention: one list for `quorate status`, the console and the metric `quorate_attention_items`. Pure.
 
+mod backups;
 mod images;
 pub(crate) mod instances;
 mod nodes;
@@ -43,7 +44,7 @@ pub enum Kind {
     Alarm,
     /// A certificate of ACM.
     Certificate,
-    /// The periodic backups of a node.
+    /// The periodic backups of a node, a destination, the off-site backup, or a restore.
     Backup,
     /// An IAM policy.
     Policy,
@@ -206,6 +207,7 @@ pub fn list(cx: &Context<'_>, nodes: &[NodeReport], checked: &rows::Checked) -> 
     items.extend(rows::items(cx, checked));
     items.extend(images::items(cx));
     items.extend(volumes::items(cx));
+    items.extend(backups::items(cx));
     items.extend(notifications::items(cx));
     items.sort_by_key(|item| item.kind);
     items
@@ -233,7 +235,14 @@ pub fn describe(cx: &Context<'_>, nodes: &[NodeReport], input: Input) -> Result<
         .take(ITEMS_MAX)
         .map(|item| item.render())
         .collect();
+    let (service, operation) = Kind::Backup.operation();
+    let sees_backups = access::checker(cx, crate::find(service, operation)?)(&|| json!({}));
     Ok(json_body(&admin::Attention {
+        hints: if sees_backups {
+            backups::hints(cx)
+        } else {
+            Vec::new()
+        },
         items: shown,
         total: visible.len(),
     }))

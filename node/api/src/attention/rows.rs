@@ -116,6 +116,8 @@ const TYPES: &[RowType] = &[
     of::<scheduler::groups::Group>(),
     of::<scheduler::schedules::Schedule>(),
     of::<crate::volumes::destinations::Destination>(),
+    of::<crate::volumes::off_site::OffSite>(),
+    of::<quorate_core::restoration::Restoration>(),
     of::<crate::volumes::repository::File>(),
     of::<crate::volumes::rows::Job>(),
     of::<crate::volumes::rows::Step>(),

@@ -1,35 +1,90 @@
-//! Sticky volumes whose backups are missing, failing or overdue.
+//! Sticky volumes whose newest copy is in doubt, or whose backups are missing, failing or overdue.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Item, Kind};
+use quorate_core::ids::ClusterName;
+use quorate_core::restoration::Restoration;
+use quorate_core::state::VolumeBlock;
+
+use super::{Condition, Item, Kind};
 use crate::context::Context;
-use crate::volumes::describe::condition;
+use crate::records::Resource as _;
+use crate::volumes::condition::condition;
 use crate::volumes::rows::Volume;
 use crate::volumes::users::Users;
 
 pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
-    let mut users = BTreeMap::new();
-    let all = cx.state.instances().flat_map(|holder| {
-        holder
+    let mut items = Vec::new();
+    for (cluster, names) in names_by_cluster(cx) {
+        let users = Users::of(cx.state, &cluster);
+        for name in names {
+            let has_run = cx
+                .state
+                .volume_holder(&cluster, name)
+                .is_none_or(|it| it.sticky_volumes[name].has_data);
+            let row = Volume::record(cx.state, &cluster, name)
+                .ok()
+                .filter(|_| has_run);
+            let of_backups = row
+                .map(|row| condition(cx, (&cluster, &users), name, &row))
+                .filter(|it| it.needs_attention);
+            let found = of_copies(cx, &cluster, name).or(of_backups);
+            items
+                .extend(found.map(|condition| {
+                    Item::new(Kind::Volume, name, condition).in_cluster(&cluster)
+                }));
+        }
+    }
+    items
+}
+
+/// The volumes that are tied to an instance, lie on a disk, or have a row.
+fn names_by_cluster<'a>(cx: &Context<'a>) -> BTreeMap<ClusterName, BTreeSet<&'a str>> {
+    let on_instances = cx.state.instances().flat_map(|one| {
+        let names = one
             .sticky_volumes
-            .iter()
-            .filter(|(_, it)| it.has_data)
-            .map(|(name, _)| (&holder.cluster, name))
+            .keys()
+            .chain(one.volume_copies.iter().map(|it| &it.name));
+        names.map(|name| (one.cluster.clone(), name.as_str()))
     });
-    let items = all.filter_map(|(cluster, name)| {
-        let users = users
-            .entry(cluster)
-            .or_insert_with(|| Users::of(cx.state, cluster));
-        let condition = condition(
-            cx,
-            users,
-            name,
-            &Volume::record(cx.state, cluster, name).ok()?,
-        );
-        condition
-            .needs_attention
-            .then(|| Item::new(Kind::Volume, name, condition).in_cluster(cluster))
-    });
-    items.collect()
+    let in_rows = cx
+        .state
+        .table()
+        .resources(Volume::KIND, "")
+        .filter_map(|row| {
+            let (cluster, name) = row.key.id.split_once('/')?;
+            Some((cluster.parse().ok()?, name))
+        });
+    let mut all = BTreeMap::<_, BTreeSet<_>>::new();
+    for (cluster, name) in on_instances.chain(in_rows) {
+        all.entry(cluster).or_default().insert(name);
+    }
+    all
+}
+
+/// What a restore has left open. An outdated current copy is listed with its instance.
+fn of_copies(cx: &Context<'_>, cluster: &ClusterName, name: &str) -> Option<Condition> {
+    let restoration = Restoration::of(cx.state)?;
+    if let Some(holder) = cx.state.volume_holder(cluster, name) {
+        let doubt = cx
+            .state
+            .volume_doubt(cluster, name)
+            .filter(|it| holder.is_reporting() && matches!(it, VolumeBlock::Unreported(..)))?;
+        return Some(Condition::problem(
+            "Copy not confirmed",
+            format!("No new task starts with it. {doubt}"),
+        ));
+    }
+    let unclaimed = cx.state.unclaimed_copies(cluster, name);
+    let (instance, _) = unclaimed.iter().find(|(_, copy)| {
+        copy.marked_epoch() > 0 && copy.last_used_at > Some(restoration.state_at)
+    })?;
+    Some(Condition::problem(
+        "Unknown volume",
+        format!(
+            "Container instance {} has this volume, which is newer than the restored state. A task that has the volume keeps running, and is not managed or backed up. \
+         Deploy its service again, and the service starts with this copy.",
+            instance.id
+        ),
+    ))
 }

@@ -61,7 +61,7 @@ impl HookRun {
         }
     }
 
-    fn is_open(&self, now: Millis) -> bool {
+    pub(crate) fn is_open(&self, now: Millis) -> bool {
         matches!(self.status(now), Status::Pending | Status::Running)
     }
 }

@@ -25,7 +25,7 @@ use sha2::Sha256;
 pub use self::file::KeyFileError;
 pub use self::file::{remove_secret, write_secret};
 pub use self::invited::TokenSecret;
-pub use self::stream::{Encryptor, decrypted};
+pub use self::stream::{Encryptor, decrypted, decrypted_with};
 
 /// Bytes of the secret, and of what is derived from it.
 const KEY_BYTES: usize = 32;

@@ -3,6 +3,7 @@
 //! The file is `qrenc001`, the fingerprint of the key, a random nonce prefix, and frames. A frame is a flag for the last one, its length, and
 //! its ciphertext.
 
+use std::borrow::Borrow;
 use std::io::{self, BufRead, Read, Write};
 
 use chacha20poly1305::aead::{Aead as _, Payload};
@@ -114,14 +115,36 @@ pub fn decrypted<'a>(
     if !from.fill_buf()?.starts_with(MAGIC) {
         return Ok(Box::new(from));
     }
+    decryptor(from, keychain)
+}
+
+/// Reads a file that must be encrypted with one of the keychain's keys.
+pub fn decrypted_with<'a>(
+    from: impl Read + 'a,
+    keychain: &Keychain,
+) -> io::Result<Box<dyn Read + 'a>> {
+    decryptor(from, || Ok(keychain))
+}
+
+fn decryptor<'a, K: Borrow<Keychain>>(
+    mut from: impl Read + 'a,
+    keychain: impl FnOnce() -> Result<K, String>,
+) -> io::Result<Box<dyn Read + 'a>> {
     let (mut head, mut prefix) = ([0; MAGIC.len() + FINGERPRINT_DIGITS], [0; PREFIX_BYTES]);
     from.read_exact(&mut head)
         .and_then(|()| from.read_exact(&mut prefix))?;
+    if !head.starts_with(MAGIC) {
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "it is damaged, or not encrypted",
+        ));
+    }
     let wanted = head[MAGIC.len()..].escape_ascii().to_string();
     let wrong = |why: String| {
         io::Error::other(format!("it is encrypted with the key file {wanted}: {why}"))
     };
     let keychain = keychain().map_err(wrong)?;
+    let keychain = keychain.borrow();
     let key = keychain.key(&wanted);
     let key = key.ok_or_else(|| {
         wrong(format!(

@@ -23,6 +23,8 @@ use crate::json::{items, text};
 use crate::operation::Operation;
 use crate::records::{Record, object};
 use crate::task_secrets;
+use crate::volumes::policy::COMMAND_SETTINGS;
+use crate::volumes::users::Users;
 
 type Members = Map<String, Value>;
 
@@ -305,6 +307,29 @@ impl<'a> Launch<'a> {
         add_privileges(cx, needs, &self.roles(), &host_access);
         needs.extend(self.secrets(cx));
         needs.extend(self.images(cx));
+        needs.extend(self.backup_labels(cx, cluster));
+    }
+
+    /// A label that changes a volume's backup settings needs the rights that `ConfigureVolumeBackups` needs.
+    fn backup_labels(&self, cx: &Context<'_>, cluster: &ClusterName) -> Vec<Need> {
+        if self.definition.spec.sticky_volumes.is_empty() {
+            return Vec::new();
+        }
+        let changed = Users::of(cx.state, cluster).settings_changed_by(self.definition);
+        let actions = [
+            ("quorate:ConfigureVolumeBackups", !changed.is_empty()),
+            (
+                "ecs:ExecuteCommand",
+                changed
+                    .iter()
+                    .any(|key| COMMAND_SETTINGS.contains(&key.as_str())),
+            ),
+        ];
+        actions
+            .into_iter()
+            .filter(|it| it.1)
+            .map(|(action, _)| crate::admin::needs::on_cluster(cx, action, cluster))
+            .collect()
     }
 
     fn roles(&self) -> Roles {

@@ -8,19 +8,19 @@ use quorate_core::{Millis, State};
 use quorate_responses::admin;
 use serde::Deserialize;
 
+use super::condition::{condition, is_unrestored};
+use super::ownership::identity;
 use super::policy::Policy;
 use super::repository::is_missing;
-use super::rows::{Job, Step, Volume};
+use super::rows::{Backup, Job, Step, Volume};
 use super::start::not_found;
 use super::users::Users;
-use crate::attention::{Condition, span};
+use super::{choice, destinations, off_site};
+use crate::attention::span;
 use crate::context::Context;
 use crate::ecs::clusters;
 use crate::json;
 use crate::records::Record;
-
-/// How long after its time a backup may end.
-const OVERDUE_MS: u64 = 3_600_000;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -67,6 +67,8 @@ pub(super) fn shown_job(state: &State, record: &Record<Job>) -> admin::VolumeJob
         started_at: job.started_at.as_epoch_seconds(),
         pause_ms: job.pause_ms,
         stopped_ms: job.stopped_ms,
+        skipped_paths: job.skipped.0.clone(),
+        skipped_count: job.skipped.1,
     }
 }
 
@@ -98,8 +100,14 @@ pub(crate) fn backups(
 ) -> Result<admin::VolumeBackupList, Exception> {
     let cluster = &clusters::existing(cx, request.cluster.as_deref())?.name;
     let (users, prefix) = (Users::of(cx.state, cluster), format!("{cluster}/"));
+    let is_awaited = destinations::unlisted(cx.state).is_some()
+        || cx
+            .state
+            .instances_in(cluster)
+            .any(|it| it.is_reporting() && it.awaits_volume_report);
     if let Some(name) = request.name {
         return Ok(admin::VolumeBackupList {
+            is_awaited,
             volumes: vec![shown(cx, (cluster, &users), name, usize::MAX)?],
         });
     }
@@ -114,6 +122,7 @@ pub(crate) fn backups(
         ),
     );
     Ok(admin::VolumeBackupList {
+        is_awaited,
         volumes: names
             .into_iter()
             .map(|name| shown(cx, (cluster, &users), name, 1))
@@ -130,27 +139,42 @@ fn shown(
     let record = existing(cx.state, cluster, &name)?;
     let (volume, holder) = (&record.data, cx.state.volume_holder(cluster, &name));
     let policy = users.policy(&name, volume).ok();
-    let condition = holder.map_or(Condition::fine("Released"), |_| {
-        condition(cx, users, &name, &record)
-    });
-    let backups = volume
-        .backups
-        .iter()
-        .rev()
-        .take(count)
-        .map(|it| admin::VolumeBackup {
-            id: it.id.clone(),
-            started_at: it.started_at.as_epoch_seconds(),
-            age: span(cx.wall.since_ms(it.started_at)),
-            destination: it.destination.clone(),
-            snapshot: it.saved.snapshot.clone(),
-            bytes: it.saved.bytes,
-            added_bytes: it.saved.added_bytes,
-            consistency: json::name(it.consistency),
-            pinned: it.is_pinned,
-            missing: is_missing(cx.state, &record, it),
-        });
+    let condition = condition(cx, (cluster, users), &name, &record);
+    let me = identity(cx.state);
+    let shown_backup = |it: &Backup| admin::VolumeBackup {
+        damaged: it.damage.is_some(),
+        off_site: it.off_site_copy.is_some() || it.destination == off_site::DESTINATION,
+        owner: match volume.is_own(&me, it) {
+            true => "THIS_CLUSTER",
+            false if it.is_of_other_cluster => "OTHER_CLUSTER",
+            false => "ORIGINAL_CLUSTER",
+        }
+        .to_owned(),
+        kept_until: it
+            .kept_until
+            .filter(|until| *until > cx.wall)
+            .map(Millis::as_epoch_seconds),
+        id: it.id.clone(),
+        started_at: it.started_at.as_epoch_seconds(),
+        age: span(cx.wall.since_ms(it.started_at)),
+        destination: it.destination.clone(),
+        snapshot: it.saved.snapshot.clone(),
+        bytes: it.saved.bytes,
+        added_bytes: it.saved.added_bytes,
+        consistency: json::name(it.consistency),
+        pinned: it.is_pinned,
+        missing: is_missing(cx.state, &record, it),
+    };
+    let backups = volume.backups.iter().rev().take(count).map(shown_backup);
+    let default_backup = choice::default_backup(cx.state, (cluster, users), &name, volume);
     Ok(admin::BackedUpVolume {
+        default_backup: default_backup.map(shown_backup),
+
+        needs_recovery: holder.map_or_else(
+            || is_unrestored(cx.state, cluster, &name, volume),
+            |it| !it.is_reporting(),
+        ),
+        verified_at: volume.verified_at.map(Millis::as_epoch_seconds),
         hostname: holder.map(|it| it.hostname.to_string()),
         companions: users.group(&name).split_off(1),
         status: condition.status.to_owned(),
@@ -167,79 +191,4 @@ fn shown(
             .and_then(|id| Some(shown_job(cx.state, &Job::find(cx.state, id)?))),
         name,
     })
-}
-
-/// Of a volume with a current copy.
-pub(crate) fn condition(
-    cx: &Context<'_>,
-    users: &Users<'_>,
-    name: &str,
-    record: &Record<Volume>,
-) -> Condition {
-    let volume = &record.data;
-    // It is empty.
-    if name.ends_with(quorate_resources::extensions::COLOCATION_SUFFIX) {
-        return Condition::fine("Backups off");
-    }
-    let policy = match users.policy(name, volume) {
-        Ok(policy) if policy.schedule.as_deref() == Some("off") => {
-            return Condition::fine("Backups off");
-        }
-        Ok(policy) => policy,
-        Err(why) => return Condition::problem("Backup failed", why.message()),
-    };
-    if let Some(why) = &volume.failure {
-        return Condition::problem("Backup failed", why);
-    }
-    if volume
-        .backups
-        .iter()
-        .any(|it| is_missing(cx.state, record, it))
-    {
-        return Condition::problem(
-            "Backup missing",
-            format!(
-                "No node has the files of the backups that `quorate volume backups {name}` marks as missing. Copy their blobs into a node's blob-dir, or make a new backup and forget those."
-            ),
-        );
-    }
-    if let Some(why) = volume
-        .backups
-        .iter()
-        .rev()
-        .find_map(|it| it.damage.as_ref())
-    {
-        return Condition::problem(
-            "Backup unreadable",
-            format!("{why}. Then verify that backup again with --backup, or forget it."),
-        );
-    }
-    if policy.schedule.is_some() && policy.next_after(cx.wall).is_none() {
-        return Condition::problem("Backup overdue", "Its schedule has no time in the future.");
-    }
-    match volume.backups.last() {
-        None if policy.schedule.is_some() => {
-            Condition::problem("No backup", "Its first backup is not complete yet.")
-        }
-        None => Condition::problem(
-            "No backup",
-            format!(
-                "If its machine dies, the data is gone. Run `quorate volume configure {name} schedule=daily`, or accept that with schedule=off."
-            ),
-        ),
-        Some(last)
-            if policy
-                .next_after(last.started_at)
-                .is_some_and(|due| cx.wall.since_ms(due) > OVERDUE_MS) =>
-        {
-            Condition::problem(
-                "Backup overdue",
-                format!(
-                    "Its newest backup is {} old. See: quorate volume backups {name}",
-                    span(cx.wall.since_ms(last.started_at))
-                ),
-            )
-        }
-        Some(_) => Condition::fine("Backed up"),
-    }
 }

@@ -3,16 +3,20 @@
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::{Input, check_length};
 use quorate_core::State;
+use quorate_core::restoration::{Mode, Restoration};
 use quorate_core::table::RowKey;
 use quorate_resources::Empty;
 use quorate_resources::blobs::split_bucket_url;
 use quorate_responses::admin;
 use serde::{Deserialize, Serialize};
 
+use super::off_site::{self, OffSite};
+use super::ownership::identity;
 use super::policy::BLOB_STORE;
-use super::repository::{BucketAccess, Location};
+use super::repository::BucketAccess;
 use super::rows::{Job, Volume};
 use crate::context::Context;
+use crate::keychain::Keychain;
 use crate::records::{Changes, Encrypted, Record, Resource};
 
 const REGION: &str = "us-east-1";
@@ -20,12 +24,111 @@ const TEXT_MAX: usize = 512;
 
 /// Its id is its name.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Destination {
+pub struct Destination {
     /// Of a bucket, or an absolute path.
     pub(super) url: String,
     pub(super) region: String,
     /// A bucket has one.
     pub(super) access_key: Option<(String, Encrypted)>,
+    /// The [`Restoration::id`] of the cluster that last tried to list all of it.
+    listed_by: Option<String>,
+    /// Why the last listing failed.
+    pub(crate) failure: Option<String>,
+}
+
+/// How a node reaches a destination.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Address {
+    Bucket(BucketAccess),
+    Directory(std::path::PathBuf),
+}
+
+impl Record<Destination> {
+    pub fn address(&self, keychain: &Keychain) -> Result<Address, Exception> {
+        let Destination {
+            url,
+            region,
+            access_key,
+            ..
+        } = &self.data;
+        Ok(match access_key {
+            Some((id, secret)) => Address::Bucket(BucketAccess {
+                url: url.clone(),
+                region: region.clone(),
+                access_key: (id.clone(), secret.decrypt(keychain, &self.key)?),
+            }),
+            None => Address::Directory(url.into()),
+        })
+    }
+}
+
+impl Destination {
+    /// Whether it is a directory, or its last listing failed. Both are worth listing often.
+    pub fn is_listed_often(&self) -> bool {
+        self.access_key.is_none() || self.failure.is_some()
+    }
+
+    /// Whether this cluster has tried to list it at its present address.
+    pub fn is_listed(&self, state: &State) -> bool {
+        self.listed_by == Some(identity(state).id)
+    }
+}
+
+/// Whether a destination has the same address and key in both states.
+pub fn is_unchanged(before: &State, now: &State, name: &str) -> bool {
+    let address =
+        |state| Record::<Destination>::get(state, name).map(|it| (it.data.url, it.data.access_key));
+    address(before) == address(now)
+}
+
+/// Records the outcome of listing a destination, or the part of one cluster.
+pub fn record_listing(
+    state: &State,
+    name: &str,
+    failure: Option<String>,
+    is_whole: bool,
+    changes: &mut Changes,
+) {
+    let Some(mut row) = Record::<Destination>::get(state, name) else {
+        return;
+    };
+    let listed_by = if is_whole {
+        Some(identity(state).id)
+    } else {
+        row.data.listed_by.clone()
+    };
+    // The text of a failure has durations, and so differs each time.
+    if listed_by != row.data.listed_by || failure.is_some() != row.data.failure.is_some() {
+        row.data = Destination {
+            listed_by,
+            failure,
+            ..row.data
+        };
+        changes.put(&row);
+    }
+}
+
+/// A destination that may have backups which a restored state does not list yet.
+pub fn unlisted(state: &State) -> Option<String> {
+    Restoration::row(state)?;
+    Record::<Destination>::list(state, "")
+        .find(|it| !it.data.is_listed(state))
+        .map(|it| it.key.id)
+}
+
+/// Why the destination could not be listed.
+pub(super) fn failure(state: &State, name: &str) -> Option<String> {
+    Record::<Destination>::get(state, name)?.data.failure
+}
+
+/// Refuses a change of a bucket or a directory in a drill.
+pub(super) fn check_writable(state: &State, name: &str) -> Result<(), String> {
+    if name != BLOB_STORE && state.mode() == Mode::Drill {
+        return Err(format!(
+            "this cluster is a restore drill, so it only reads the destination {name}"
+        ));
+    }
+    Ok(())
 }
 
 impl Resource for Destination {
@@ -47,12 +150,12 @@ pub(super) fn find(state: &State, name: &str) -> Result<Option<Record<Destinatio
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(crate) struct PutRequest {
-    name: String,
-    url: String,
-    region: Option<String>,
-    access_key_id: Option<String>,
-    secret_access_key: Option<String>,
+pub struct PutRequest {
+    pub name: String,
+    pub url: String,
+    pub region: Option<String>,
+    pub access_key_id: Option<String>,
+    pub secret_access_key: Option<String>,
 }
 
 impl PutRequest {
@@ -84,23 +187,68 @@ impl PutRequest {
             _ => return Ok(()),
         }))
     }
+
+    /// Validates the request.
+    pub fn address(&self) -> Result<Address, Exception> {
+        self.check()?;
+        Ok(
+            match self
+                .access_key_id
+                .clone()
+                .zip(self.secret_access_key.clone())
+            {
+                Some(access_key) => Address::Bucket(BucketAccess {
+                    url: self.url.clone(),
+                    region: self.region(),
+                    access_key,
+                }),
+                None => Address::Directory(self.url.clone().into()),
+            },
+        )
+    }
+
+    fn region(&self) -> String {
+        self.region.clone().unwrap_or_else(|| REGION.to_owned())
+    }
+
+    /// Adds or replaces the destination's row.
+    pub fn store(
+        &self,
+        state: &State,
+        keychain: &Keychain,
+        changes: &mut Changes,
+    ) -> Result<(), Exception> {
+        self.check()?;
+        let key = RowKey::new(Destination::KIND, &self.name);
+        let secret = self
+            .secret_access_key
+            .as_ref()
+            .map(|secret| Encrypted::new(keychain, &key, secret));
+        let destination = Destination {
+            url: self.url.clone(),
+            region: self.region(),
+            access_key: self.access_key_id.clone().zip(secret),
+            listed_by: None,
+            failure: None,
+        };
+        changes.put(&Record::upsert(state, &self.name, destination));
+        Ok(())
+    }
 }
 
-/// The input of CheckBackupDestination, which is that of PutBackupDestination: the place for a test file.
-pub fn to_check(_: &Context<'_>, input: Input) -> Result<Location, Exception> {
-    let (request, below): (PutRequest, _) = (input.read()?, ".quorate-check".to_owned());
-    request.check()?;
-    Ok(match request.access_key_id.zip(request.secret_access_key) {
-        Some(access_key) => Location::Bucket(
-            BucketAccess {
-                url: request.url,
-                region: request.region.unwrap_or_else(|| REGION.to_owned()),
-                access_key,
-            },
-            below,
-        ),
-        None => Location::Directory(request.url.into(), below),
-    })
+/// The input of CheckBackupDestination, which is that of PutBackupDestination.
+pub fn to_check(_: &Context<'_>, input: Input) -> Result<Address, Exception> {
+    input.read::<PutRequest>()?.address()
+}
+
+fn check_not_off_site(state: &State, name: &str) -> Result<(), Exception> {
+    if name == off_site::DESTINATION && OffSite::of(state).is_some() {
+        return Err(Exception::new(
+            Kind::ResourceInUse,
+            "The off-site backup uses that destination. Change it with: quorate backup offsite",
+        ));
+    }
+    Ok(())
 }
 
 pub(crate) fn put(
@@ -108,21 +256,8 @@ pub(crate) fn put(
     request: PutRequest,
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
-    request.check()?;
-    let key = RowKey::new(Destination::KIND, &request.name);
-    let destination = Destination {
-        url: request.url,
-        region: request.region.unwrap_or_else(|| REGION.to_owned()),
-        access_key: request.access_key_id.zip(
-            request
-                .secret_access_key
-                .map(|secret| Encrypted::new(cx.keychain, &key, &secret)),
-        ),
-    };
-    changes.put(&match Record::at(cx.state, &key) {
-        Some(old) => old.replaced(destination),
-        None => Record::with_key(key, destination),
-    });
+    check_not_off_site(cx.state, &request.name)?;
+    request.store(cx.state, cx.keychain, changes)?;
     Ok(Empty {})
 }
 
@@ -140,11 +275,13 @@ pub(crate) fn delete(
     let destination = find(cx.state, &name)?.ok_or_else(|| {
         Exception::invalid_parameter("The cluster's own store cannot be removed.")
     })?;
+    check_not_off_site(cx.state, &name)?;
+    let me = identity(cx.state);
     let volume = Record::<Volume>::list(cx.state, "").find(|it| {
         it.data
             .backups
             .iter()
-            .any(|backup| backup.destination == name)
+            .any(|backup| backup.destination == name && it.data.is_own(&me, backup))
     });
     let job = || {
         Record::<Job>::list(cx.state, "")
@@ -157,6 +294,19 @@ pub(crate) fn delete(
             Kind::ResourceInUse,
             format!("The volume {user} has backups there. Delete them first."),
         ));
+    }
+    // The files of other clusters stay, and are listed again if the destination is added again.
+    for mut volume in Record::<Volume>::list(cx.state, "") {
+        let before = volume.data.backups.clone();
+        volume.data.backups.retain_mut(|backup| {
+            backup
+                .off_site_copy
+                .take_if(|_| name == off_site::DESTINATION);
+            backup.destination != name
+        });
+        if volume.data.backups != before {
+            changes.put(&volume);
+        }
     }
     changes.delete(&destination);
     Ok(Empty {})

@@ -1,15 +1,21 @@
 //! Backups, restores and moves of sticky volumes. Each is a job: a row with a list of phases, which the controller `volume_jobs` goes through and
-//! whose steps agents carry out. A volume has one job at a time, so its repository needs no lock.
+//! whose steps agents carry out. A volume has one job at a time.
 #![expect(
     missing_docs,
     reason = "public only for the controllers and the server"
 )]
 
+mod choice;
+pub(crate) mod condition;
 pub(crate) mod describe;
 pub mod destinations;
+pub mod listing;
+pub mod off_site;
 pub(crate) mod operations;
+pub mod ownership;
 pub mod policy;
 pub mod repository;
+pub mod retention;
 pub mod rows;
 pub mod start;
 pub mod steps;

@@ -2,18 +2,20 @@
 
 use quorate_aws::exception::Exception;
 use quorate_aws::input::check_at_most;
+use quorate_core::StateVersion;
 use quorate_resources::Empty;
 use quorate_responses::admin;
 use serde::Deserialize;
 
 use super::describe::{self, JobRequest};
-use super::policy::Settings;
-use super::rows::JobKind;
+use super::policy::{SHARED_SETTINGS, Settings};
+use super::rows::{JobKind, JobOptions, Volume};
 use super::start::Order;
 use super::users::Users;
 use crate::context::Context;
 use crate::ecs::{clusters, instances};
 use crate::records::{Changes, refuse_members};
+use crate::request::check_version;
 
 const LIST_MAX: usize = 1000;
 
@@ -27,6 +29,10 @@ pub(crate) struct StartRequest {
     new_name: Option<String>,
     container_instance: Option<String>,
     excluded_instances: Vec<String>,
+    only: bool,
+    skip_damaged: bool,
+    leave_host_data: bool,
+    all_backups: bool,
 }
 
 /// By ECS's rule.
@@ -53,7 +59,22 @@ pub(crate) fn start(
         _ => JobKind::Backup,
     };
     let has_target = matches!(kind, JobKind::Restore | JobKind::Recover | JobKind::Move);
+    let options = JobOptions {
+        skips_damage: request.skip_damaged,
+        leaves_host_data: request.leave_host_data,
+        verifies_all: request.all_backups,
+    };
+    if options != JobOptions::default() {
+        check_version(cx.state, StateVersion::RESTORES)?;
+    }
     refuse_members(&[
+        ("only", kind != JobKind::Restore && request.only),
+        (
+            "skipDamaged",
+            !matches!(kind, JobKind::Restore | JobKind::Recover) && request.skip_damaged,
+        ),
+        ("leaveHostData", !has_target && request.leave_host_data),
+        ("allBackups", kind != JobKind::Verify && request.all_backups),
         (
             "otherNames",
             kind != JobKind::Restore && !request.other_names.is_empty(),
@@ -98,6 +119,8 @@ pub(crate) fn start(
         names: [request.name].into_iter().chain(others).collect(),
         backup: request.backup,
         new_name: request.new_name,
+        options,
+        is_alone: request.only,
         target: request
             .container_instance
             .as_ref()
@@ -141,6 +164,9 @@ pub(crate) struct ConfigureRequest {
     name: String,
     /// An empty value gives the setting back to the label or the default.
     settings: Settings,
+    /// Ends the warning about shortened retention or an emptied volume.
+    #[serde(default)]
+    acknowledge: bool,
 }
 
 pub(crate) fn configure(
@@ -149,22 +175,58 @@ pub(crate) fn configure(
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
     let cluster = &clusters::existing(cx, request.cluster.as_deref())?.name;
-    let mut volume = describe::existing(cx.state, cluster, &request.name)?;
+    let users = Users::of(cx.state, cluster);
+    if request
+        .settings
+        .iter()
+        .any(|(key, value)| key == "verify" || value == "weekly")
+    {
+        check_version(cx.state, StateVersion::RESTORES)?;
+    }
+    let names = users.group(&request.name);
+    let mut rows = vec![describe::existing(cx.state, cluster, &request.name)?];
+    for name in &names[1..] {
+        rows.push(Volume::record(cx.state, cluster, name)?);
+    }
+    // A deployment's change must get its warning before this change hides it.
+    for (name, row) in names.iter().zip(&mut rows) {
+        row.data.follow_labels(&users, name, cx.wall);
+        row.data.warning.take_if(|_| request.acknowledge);
+    }
     for (key, value) in request.settings {
-        if !value.is_empty() {
-            volume.data.settings.insert(key, value);
-        } else if volume.data.settings.remove(&key).is_none() {
+        let count = if SHARED_SETTINGS.contains(&key.as_str()) {
+            rows.len()
+        } else {
+            1
+        };
+        if value.is_empty()
+            && rows[..count]
+                .iter()
+                .all(|row| !row.data.settings.contains_key(&key))
+        {
             return Err(Exception::invalid_parameter(format!(
                 "No command has set {key:.64} for this volume."
             )));
         }
+        for row in &mut rows[..count] {
+            match value.as_str() {
+                "" => row.data.settings.remove(&key),
+                _ => row.data.settings.insert(key.clone(), value.clone()),
+            };
+        }
     }
-    super::destinations::find(
-        cx.state,
-        &Users::of(cx.state, cluster)
-            .policy(&request.name, &volume.data)?
-            .destination,
-    )?;
-    changes.put(&volume);
+    let members = Vec::from_iter(
+        names
+            .iter()
+            .zip(&rows)
+            .map(|(name, row)| users.layers(name, &row.data)),
+    );
+    for (at, row) in rows.iter_mut().enumerate() {
+        let policy = super::users::combined_policy(&members[at], &members)?;
+        super::destinations::find(cx.state, &policy.destination)?;
+        row.data.verify_failure.take_if(|_| request.acknowledge);
+        row.data.seen_policy = Some(policy);
+        changes.put(row);
+    }
     Ok(Empty {})
 }

@@ -21,6 +21,12 @@ const DAY_MS: u64 = 86_400_000;
 /// A failed backup is not left until the next day.
 const RETRY_MS: u64 = 3_600_000;
 
+/// Volumes that are backed up together have one value of each of these settings.
+pub(super) const SHARED_SETTINGS: [&str; 3] = ["destination", "keep", "keep-daily"];
+/// The settings that run commands in a task.
+pub(crate) const COMMAND_SETTINGS: [&str; 3] = ["before", "after", "container"];
+const OFF: &str = "off";
+
 pub(super) type Settings = BTreeMap<String, String>;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -32,8 +38,8 @@ pub enum Consistency {
     Stop,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
 pub struct Policy {
     /// `off` also says that the volume needs no backup.
     pub(super) schedule: Option<String>,
@@ -46,6 +52,8 @@ pub struct Policy {
     pub(super) before: Option<String>,
     pub(super) after: Option<String>,
     pub(super) container: Option<String>,
+    /// How often the backups are read back.
+    verify: String,
 }
 
 impl Default for Policy {
@@ -60,6 +68,7 @@ impl Default for Policy {
             before: None,
             after: None,
             container: None,
+            verify: "weekly".to_owned(),
         }
     }
 }
@@ -77,14 +86,22 @@ fn number(text: &str, range: RangeInclusive<usize>) -> Result<usize, String> {
         })
 }
 
-fn expression(text: &str) -> Result<Expression, String> {
+/// The first time of a schedule after `last`; `None` if the schedule is off.
+pub(super) fn next_time(schedule: &str, last: Millis) -> Option<Millis> {
+    expression(schedule).ok()?.first_from(last.plus_ms(1), last)
+}
+
+pub(super) fn expression(text: &str) -> Result<Expression, String> {
     match text {
         "hourly" => Expression::parse("rate(1 hour)", None),
         "daily" => Expression::parse("rate(1 day)", None),
+        "weekly" => Expression::parse("rate(7 days)", None),
         _ if text.starts_with("rate(") || text.starts_with("cron(") => {
             Expression::parse(text, None)
         }
-        _ => Err("expected off, hourly, daily, rate(15 minutes) or cron(0 3 * * ? *)".to_owned()),
+        _ => Err(
+            "expected off, hourly, daily, weekly, rate(15 minutes) or cron(0 3 * * ? *)".to_owned(),
+        ),
     }
 }
 
@@ -110,7 +127,9 @@ impl Policy {
         let owned = value.to_owned();
         match key {
             _ if !(1..=VALUE_MAX_BYTES).contains(&value.len()) => return Err(format!("expected 1 to {VALUE_MAX_BYTES} bytes")),
-            "schedule" if value == "off" => self.schedule = Some(owned),
+            "verify" if value == OFF => self.verify = owned,
+            "verify" => self.verify = expression(value).map(|_| owned)?,
+            "schedule" if value == OFF => self.schedule = Some(owned),
             "schedule" => self.schedule = Some(expression(value).map(|_| owned)?),
             "keep" => self.keep = number(value, 1..=200)?,
             "keep-daily" => self.keep_daily = number(value, 0..=366)?,
@@ -120,7 +139,7 @@ impl Policy {
             "before" => self.before = Some(owned),
             "after" => self.after = Some(owned),
             "container" => self.container = Some(owned),
-            _ => return Err("the settings are schedule, keep, keep-daily, destination, consistency, pause-limit, before, after and container".to_owned()),
+            _ => return Err("the settings are schedule, keep, keep-daily, destination, verify, consistency, pause-limit, before, after and container".to_owned()),
         }
         Ok(())
     }
@@ -141,9 +160,51 @@ impl Policy {
     }
 
     pub(super) fn next_after(&self, last: Millis) -> Option<Millis> {
-        expression(self.schedule.as_ref()?)
-            .ok()?
-            .first_from(last.plus_ms(1), last)
+        next_time(self.schedule.as_ref()?, last)
+    }
+
+    /// Whether the operator has said that the volume needs no backup.
+    pub(super) fn is_off(&self) -> bool {
+        self.schedule.as_deref() == Some(OFF)
+    }
+
+    /// Whether it is time to read the backups back. A verification that did not end is repeated after an hour.
+    pub fn is_verification_due(&self, volume: &Volume, now: Millis) -> bool {
+        volume.verify_from.is_some_and(|last| {
+            let retry_at = volume
+                .verify_failure
+                .as_ref()
+                .map(|_| last.plus_ms(RETRY_MS));
+            next_time(&self.verify, last).is_some_and(|due| due.min(retry_at.unwrap_or(due)) <= now)
+        })
+    }
+
+    /// In words, the changes since `old` that can lead to fewer backups or to a shorter history.
+    pub(super) fn reductions_from(&self, old: &Self) -> Vec<String> {
+        let had_schedule = old.schedule.is_some() && !old.is_off();
+        let changes = [
+            (
+                "schedule",
+                self.schedule != old.schedule && (had_schedule || self.is_off()),
+            ),
+            ("keep", self.keep < old.keep),
+            ("keep-daily", self.keep_daily < old.keep_daily),
+            (
+                "destination",
+                self.destination != old.destination && old.destination != BLOB_STORE,
+            ),
+        ];
+        let value = |policy: &Self, key: &str| {
+            policy
+                .shown()
+                .remove(key)
+                .unwrap_or_else(|| "none".to_owned())
+        };
+        changes
+            .into_iter()
+            .filter(|it| it.1)
+            .map(|(key, _)| format!("{key} from {} to {}", value(old, key), value(self, key)))
+            .collect()
     }
 
     /// When the next backup is due. The first is at once, and so is one after the clock has gone back.
@@ -162,7 +223,7 @@ impl Policy {
         })
     }
 
-    /// The ids of those at its destination that are neither among the last, nor the last of one of the last days that have any.
+    /// The ids of those that are neither among the last, nor the last of one of the last days that have any.
     /// A missing backup displaces no other, and stays as long as it would if it were present.
     pub fn expired(
         &self,
@@ -181,11 +242,7 @@ impl Policy {
         is_missing: impl Fn(&Backup) -> bool,
     ) -> Vec<String> {
         let (mut expired, mut days, mut newer) = (Vec::new(), Vec::new(), 0);
-        for backup in oldest_first
-            .iter()
-            .rev()
-            .filter(|it| it.destination == self.destination && !it.is_pinned && !it.is_of_companion)
-        {
+        for backup in oldest_first.iter().rev().filter(|it| !it.is_pinned) {
             let (day, is_intact) = (
                 backup.started_at.0 / DAY_MS,
                 backup.damage.is_none() && !is_missing(backup),
@@ -257,7 +314,7 @@ mod tests {
             destination: BLOB_STORE.into(),
             ..Backup::default()
         });
-        all[0].destination = "other".into();
+        all[0].is_pinned = true;
         assert_eq!(
             Policy {
                 keep: 2,
@@ -267,8 +324,7 @@ mod tests {
             .expired(&all, |_| false),
             ["240", "25", "1"]
         );
-        (all[1].is_pinned, all[2].is_of_companion, all[5].damage) =
-            (true, true, Some(String::new()));
+        (all[1].is_pinned, all[2].is_pinned, all[5].damage) = (true, true, Some(String::new()));
         assert_eq!(
             Policy {
                 keep: 2,

@@ -1,7 +1,6 @@
 //! Where a volume's repository is, its password, and the records of its files in the blob store.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
@@ -11,6 +10,8 @@ use quorate_resources::blobs::{Blob, Digest};
 use quorate_responses::admin;
 use serde::{Deserialize, Serialize};
 
+use super::destinations::Address;
+use super::ownership::RepositoryId;
 use super::policy::BLOB_STORE;
 use super::rows::{Backup, Volume};
 use super::{describe, destinations};
@@ -22,6 +23,10 @@ use crate::records::{Changes, Record, Resource};
 
 pub const CONFIG: &str = "config";
 pub const DIRECTORIES: [&str; 4] = ["data", "index", "keys", "snapshots"];
+/// restic's lock files.
+pub const LOCKS: &str = "locks";
+/// Holds the files that were set aside, each as `DIRECTORY-HASH`.
+pub const DAMAGED: &str = "damaged";
 /// Keeps the log entry small. The next backup removes more.
 const REMOVED_AT_ONCE: usize = 100;
 
@@ -46,18 +51,23 @@ pub struct BucketAccess {
 #[derive(Clone)]
 pub enum Location {
     BlobStore(StoredFiles),
-    Bucket(BucketAccess, String),
-    Directory(PathBuf, String),
+    External(Address, String),
 }
 
-/// The suffix keeps apart the volumes of two control planes at one destination.
+/// The path of the volume's repository in the blob store.
 fn path_of(volume: &Record<Volume>) -> String {
-    let (cluster, name) = volume.id().split_once('/').unwrap_or_default();
-    let unique = crate::request::derived_id(
-        "",
-        format_args!("{} {}", volume.id(), volume.data.repository),
-    );
-    format!("{cluster}/{name:.200}{unique:.13}")
+    volume.data.repository_at(None).path(volume.id())
+}
+
+/// A repository at a destination, as restic's `--repo` takes it.
+pub fn restic_location(url: &str, path: &str) -> String {
+    let scheme = if url.starts_with('/') { "" } else { "s3:" };
+    format!("{scheme}{}/{path}", url.trim_end_matches('/'))
+}
+
+/// Where a file is once it has been set aside.
+pub fn damaged_path(path: &str) -> String {
+    format!("{DAMAGED}/{}", path.replace('/', "-"))
 }
 
 /// Where a file is in restic's layout; `None` if a repository has no such path.
@@ -65,10 +75,15 @@ pub fn layout(path: &str) -> Option<String> {
     let Some((directory, hash)) = path.split_once('/') else {
         return (path == CONFIG).then(|| path.to_owned());
     };
-    format!("sha256:{hash}")
+    let (kind, digits) = if directory == DAMAGED {
+        hash.split_once('-')?
+    } else {
+        (directory, hash)
+    };
+    format!("sha256:{digits}")
         .parse::<Digest>()
         .ok()
-        .filter(|_| DIRECTORIES.contains(&directory))?;
+        .filter(|_| DIRECTORIES.contains(&kind) || kind == LOCKS)?;
     Some(if directory == "data" {
         format!("data/{hash:.2}/{hash}")
     } else {
@@ -91,21 +106,13 @@ impl Location {
         state: &State,
         keychain: &Keychain,
         volume: &Record<Volume>,
-        destination: &str,
+        (destination, repository): (&str, &RepositoryId),
     ) -> Result<Self, Exception> {
-        let Some(Record { key, data, .. }) = destinations::find(state, destination)? else {
-            return Ok(Self::BlobStore(StoredFiles(path_of(volume))));
-        };
-        Ok(match data.access_key {
-            Some((id, secret)) => Self::Bucket(
-                BucketAccess {
-                    url: data.url,
-                    region: data.region,
-                    access_key: (id, secret.decrypt(keychain, &key)?),
-                },
-                path_of(volume),
-            ),
-            None => Self::Directory(data.url.into(), path_of(volume)),
+        Ok(match destinations::find(state, destination)? {
+            Some(destination) => {
+                Self::External(destination.address(keychain)?, repository.path(volume.id()))
+            }
+            None => Self::BlobStore(StoredFiles::of(volume)),
         })
     }
 }
@@ -115,6 +122,30 @@ impl Location {
 pub struct StoredFiles(String);
 
 impl StoredFiles {
+    pub fn of(volume: &Record<Volume>) -> Self {
+        Self(path_of(volume))
+    }
+
+    /// The packs whose blob no node has, with their digests. A node may have set such a blob's damaged file aside.
+    pub fn lost_packs<'a>(&self, state: &'a State) -> Vec<(&'a str, Digest)> {
+        let lost = self
+            .paths(state, "data/")
+            .into_iter()
+            .filter(|path| self.is_lost(state, path));
+        lost.filter_map(|path| Some((path, self.digest(state, path)?)))
+            .collect()
+    }
+
+    /// Renames a file's record, and so keeps its blob.
+    pub fn set_aside(&self, state: &State, path: &str, changes: &mut Changes) {
+        if let Some(old) = Record::<File>::at(state, &self.key(path)) {
+            changes.delete(&old);
+            let mut new = Record::upsert(state, &self.key(&damaged_path(path)).id, old.data);
+            new.references = old.references;
+            changes.put(&new);
+        }
+    }
+
     fn key(&self, path: &str) -> RowKey {
         RowKey::new(File::KIND, &format!("{}/{path}", self.0))
     }
@@ -191,18 +222,19 @@ fn entry_files(backup: &Backup) -> [String; 2] {
     ]
 }
 
-/// Whether the blob store has lost a backup, as after a restore without blobs. Only a verification finds a single lost data file.
+/// Whether its destination has lost a backup's snapshot. The blob store has after a restore without blobs.
 pub fn is_missing(state: &State, volume: &Record<Volume>, backup: &Backup) -> bool {
-    let files = StoredFiles(path_of(volume));
-    backup.destination == BLOB_STORE
-        && entry_files(backup)
-            .iter()
-            .any(|path| files.is_lost(state, path))
+    let files = StoredFiles::of(volume);
+    backup.is_absent
+        || backup.destination == BLOB_STORE
+            && entry_files(backup)
+                .iter()
+                .any(|path| files.is_lost(state, path))
 }
 
 /// The paths of lost files, which pruning does not see, as many as a job of so many `volumes` may remove for one of them.
 pub fn lost_files(state: &State, volume: &Record<Volume>, volumes: usize) -> Vec<String> {
-    let files = StoredFiles(path_of(volume));
+    let files = StoredFiles::of(volume);
     // Snapshots sort last, and must go before their data.
     let paths = files.paths(state, "").into_iter().rev();
     paths
@@ -220,7 +252,7 @@ pub fn remove_lost_files(
     paths: &[String],
     changes: &mut Changes,
 ) {
-    let files = StoredFiles(path_of(volume));
+    let files = StoredFiles::of(volume);
     if paths.iter().all(|path| files.is_lost(state, path)) {
         for path in paths {
             files.remove(path, changes);
@@ -231,7 +263,7 @@ pub fn remove_lost_files(
 /// The volumes, as `CLUSTER/NAME`, whose backups in the blob store need a blob that a copy of the store lacks.
 pub fn incomplete_volumes(state: &State, has_blob: impl Fn(&str) -> bool) -> Vec<String> {
     let is_incomplete = |volume: &Record<Volume>| {
-        let files = StoredFiles(path_of(volume));
+        let files = StoredFiles::of(volume);
         let stored = volume
             .data
             .backups
@@ -246,7 +278,12 @@ pub fn incomplete_volumes(state: &State, has_blob: impl Fn(&str) -> bool) -> Vec
         !needed.is_empty()
             && !needed
                 .iter()
-                .chain(files.list(state, "").keys())
+                .chain(
+                    files
+                        .list(state, "")
+                        .keys()
+                        .filter(|path| !path.starts_with(DAMAGED)),
+                )
                 .all(has_file)
     };
     Record::<Volume>::list(state, "")
@@ -262,23 +299,13 @@ pub fn check_room(state: &State, bytes: u64) -> Result<(), String> {
     })
 }
 
-pub(super) fn password(keychain: &Keychain, volume: &Record<Volume>) -> Option<String> {
-    let derived = keychain.derive_from_each(&format!(
-        "volume repository {} {}",
-        volume.id(),
-        volume.data.repository
-    ));
-    derived
-        .into_iter()
-        .find(|(key, _)| *key == volume.data.key)
-        .map(|(_, bytes)| hex::encode(bytes))
-}
-
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Request {
     cluster: Option<String>,
     name: String,
+    /// Chooses among the volume's repositories. The default is the newest backup.
+    backup: Option<String>,
 }
 
 pub(crate) fn get_password(
@@ -290,27 +317,40 @@ pub(crate) fn get_password(
         &clusters::existing(cx, request.cluster.as_deref())?.name,
         &request.name,
     )?;
-    let location = |name: &String| {
+    let chosen = match &request.backup {
+        Some(id) => Some(super::choice::named_backup(
+            &request.name,
+            &volume.data,
+            id,
+        )?),
+        None => volume
+            .data
+            .history()
+            .next_back()
+            .or(volume.data.backups.last()),
+    };
+    let repository = volume
+        .data
+        .repository_at(chosen.and_then(|it| it.repository));
+    let location = |backup: &Backup| {
+        let name = &backup.destination;
+        let id = Some(volume.data.repository_at(backup.repository))
+            .filter(|it| it.seed == repository.seed)?;
         let url = destinations::find(cx.state, name).ok()??.data.url;
-        Some((
-            name.clone(),
-            format!(
-                "{}{}/{}",
-                if url.starts_with('/') { "" } else { "s3:" },
-                url.trim_end_matches('/'),
-                path_of(&volume)
-            ),
-        ))
+        Some((name.clone(), restic_location(&url, &id.path(volume.id()))))
     };
     Ok(admin::VolumeRepository {
-        password: password(cx.keychain, &volume).ok_or_else(|| {
-            Exception::client("The volume gets a repository with its first backup.")
-        })?,
+        password: repository
+            .password(cx.keychain, volume.id())
+            .ok_or_else(|| {
+                Exception::client("The volume gets a repository with its first backup.")
+            })?,
         locations: volume
             .data
-            .backups
-            .iter()
-            .filter_map(|it| location(&it.destination))
+            .history()
+            .filter(|_| request.backup.is_none())
+            .chain(chosen)
+            .filter_map(location)
             .collect(),
     })
 }
@@ -351,7 +391,7 @@ impl Read {
                 "The volume has no backup in the cluster's own store. restic reads other destinations directly; see `quorate volume password`.",
             ));
         }
-        let files = StoredFiles(path_of(&volume));
+        let files = StoredFiles::of(&volume);
         if let Some(stored) = request.path {
             let path = from_layout(&stored).filter(|path| files.get(cx.state, path).is_some());
             let path = path.ok_or_else(|| Exception::client(format!("The repository has no file {stored:.80}. It may have been pruned meanwhile; try again.")))?;
@@ -366,7 +406,7 @@ impl Read {
                 .filter_map(|(path, size)| Some((layout(&path)?, size)))
                 .collect(),
             missing_backups: backups
-                .filter(|it| is_missing(cx.state, &volume, it))
+                .filter(|it| it.destination == BLOB_STORE && is_missing(cx.state, &volume, it))
                 .map(|it| it.id.clone())
                 .collect(),
             data: String::new(),

@@ -8,6 +8,7 @@ use quorate_core::table::RowKey;
 use quorate_core::{Millis, State};
 use serde::{Deserialize, Serialize};
 
+use super::ownership::RepositoryId;
 use super::policy::{Consistency, Policy};
 use crate::records::{Changes, Record, Resource};
 
@@ -16,6 +17,13 @@ pub(crate) const ENDED_JOB: &str = "quorate:ended-volume-job";
 const ENDED_KEPT_MS: u64 = 86_400_000;
 /// While pruning fails. Older snapshots then stay in the repository.
 const FORGOTTEN_MAX: usize = 1000;
+
+/// Jobs whose leftover locks are recognized.
+const RECENT_JOBS_MAX: usize = 20;
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
 
 /// Its id is `CLUSTER/NAME`. It outlasts every copy.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -26,7 +34,7 @@ pub struct Volume {
     pub(super) key: String,
     /// They override its labels.
     pub(super) settings: BTreeMap<String, String>,
-    /// Its labels at the last backup. They hold while no task writes to it.
+    /// The backup labels of its last writer that had any.
     pub(super) labels: BTreeMap<String, String>,
     /// The generation that continues the newest backup.
     pub generation: u64,
@@ -38,6 +46,25 @@ pub struct Volume {
     pub attempted_at: Option<Millis>,
     pub failure: Option<String>,
     pub job: Option<String>,
+    /// The ids of its last jobs, the newest first.
+    #[serde(default)]
+    pub recent_jobs: Vec<String>,
+    /// Its repositories other than the first. Backups refer to them by position, so none is removed.
+    #[serde(default)]
+    pub(super) repositories: Vec<RepositoryId>,
+    /// The start of the newest backup that was forgotten. A destination that cannot delete keeps such backups, and they are not listed again.
+    #[serde(default)]
+    pub forgotten_through: Millis,
+    /// Its settings when they were last looked at, by which a change is noticed.
+    pub(super) seen_policy: Option<Policy>,
+    /// Why the backups may not be what the operator expects. It stays until the operator acknowledges it.
+    pub(super) warning: Option<String>,
+    /// When the next scheduled verification is counted from.
+    pub verify_from: Option<Millis>,
+    /// When all backups in its repository were last read back.
+    pub verified_at: Option<Millis>,
+    /// Why the last scheduled verification did not end.
+    pub verify_failure: Option<String>,
 }
 
 impl Resource for Volume {
@@ -56,15 +83,41 @@ impl Volume {
             .unwrap_or_else(|| Record::new(&id, Self::default())))
     }
 
+    pub(super) fn begin_job(&mut self, id: &str) {
+        self.job = Some(id.to_owned());
+        self.recent_jobs.insert(0, id.to_owned());
+        self.recent_jobs.truncate(RECENT_JOBS_MAX);
+    }
+
+    /// Takes a backup off the list, and leaves its files.
+    pub(super) fn unlist(&mut self, id: &str) {
+        for backup in self.backups.extract_if(.., |it| it.id == id) {
+            self.forgotten_through = self.forgotten_through.max(backup.started_at);
+        }
+    }
+
+    /// The backups that this cluster or its ancestors made, the oldest first.
+    pub fn history(&self) -> impl DoubleEndedIterator<Item = &Backup> {
+        self.backups.iter().filter(|it| !it.is_of_other_cluster)
+    }
+
+    /// Drops the settings when the volume's cluster is deleted. Returns whether there were any.
+    pub fn reset(&mut self) -> bool {
+        let before = std::mem::take(self);
+        self.forgotten_through = before.forgotten_through;
+        !before.repository.is_empty() || !before.settings.is_empty()
+    }
+
+    /// Takes a backup off the list, and has the next pruning delete its snapshot.
     pub fn forget(&mut self, destination: &str, job: &str) {
-        self.backups.retain(|backup| backup.id != job);
+        self.unlist(job);
         self.forgotten
             .insert(0, (destination.to_owned(), job.to_owned()));
         self.forgotten.truncate(FORGOTTEN_MAX);
     }
 }
 
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Backup {
     /// That of its job.
     pub id: String,
@@ -74,10 +127,28 @@ pub struct Backup {
     pub saved: Saved,
     /// Why it could not be read back.
     pub damage: Option<String>,
-    /// It was made for another volume of the task, and expires with that one's.
+    /// It was made for another volume of the task. Releases before state version 16 read this.
     pub is_of_companion: bool,
-    /// It is the last before the volume was released or got another copy, and never expires.
+    /// It never expires: it is the last before the volume was released or got another copy, or the state did not know that it was made.
     pub is_pinned: bool,
+    /// A position in [`Volume::repositories`]; `None` for the volume's first repository.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub repository: Option<usize>,
+    /// The position of the repository at the off-site destination that has a copy of this backup.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub off_site_copy: Option<usize>,
+    /// The last listing of its bucket or directory lacked its snapshot.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_absent: bool,
+    /// A cluster with the same key file made it, and that cluster is no ancestor of this cluster. It is restored only by its id.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_of_other_cluster: bool,
+    /// It does not expire before this time.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub kept_until: Option<Millis>,
+    /// It has expired in an ancestor's repository, and waits for the job that deletes it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_expired: bool,
 }
 
 /// The result of copying a volume into its repository.
@@ -87,6 +158,17 @@ pub struct Saved {
     pub tree: String,
     pub bytes: u64,
     pub added_bytes: u64,
+}
+
+impl From<&quorate_proto::agent::SavedVolume> for Saved {
+    fn from(reported: &quorate_proto::agent::SavedVolume) -> Self {
+        Self {
+            snapshot: format!("{:.64}", reported.snapshot),
+            tree: format!("{:.64}", reported.tree),
+            bytes: reported.bytes,
+            added_bytes: reported.added_bytes,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -152,6 +234,23 @@ pub struct Job {
     pub failure: Option<String>,
     pub pause_ms: Option<u64>,
     pub stopped_ms: Option<u64>,
+    #[serde(default)]
+    pub options: JobOptions,
+    /// The first of the paths that a restore could not read in full, and the number of all.
+    #[serde(default)]
+    pub skipped: (Vec<String>, u64),
+}
+
+/// What a job does differently on request.
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct JobOptions {
+    /// A restore goes on past data that it cannot read.
+    pub skips_damage: bool,
+    /// The service may leave a machine on which it has other data than its sticky volumes.
+    pub leaves_host_data: bool,
+    /// A verification reads every backup in the repository.
+    pub verifies_all: bool,
 }
 
 impl Resource for Job {
@@ -176,9 +275,27 @@ pub struct JobVolume {
     /// Files of its repository that were lost when pruning began.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_files: Vec<String>,
+    /// Its repository at that destination, as in [`Backup::repository`].
+    pub repository: Option<usize>,
+}
+
+impl JobVolume {
+    /// Whether a backup is in the repository that the job uses.
+    pub fn has(&self, backup: &Backup) -> bool {
+        backup.destination == self.policy.destination && backup.repository == self.repository
+    }
 }
 
 impl Job {
+    /// The consistency of the backup that the present phase makes.
+    pub fn consistency(&self) -> Consistency {
+        if self.is_holding {
+            Consistency::Stop
+        } else {
+            self.volumes[0].policy.consistency
+        }
+    }
+
     /// `None` after the last.
     pub fn phase(&self) -> Option<Phase> {
         self.phases.get(self.at).copied()
@@ -219,6 +336,24 @@ pub struct Step {
     pub reported_at: Millis,
     pub result: Option<Result<Vec<Saved>, String>>,
     pub pause_ms: Option<u64>,
+    /// One for each volume of the job. An older agent reports none.
+    #[serde(default)]
+    pub findings: Vec<Findings>,
+}
+
+/// What a step has learned about one repository.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Findings {
+    /// The ids of the backups whose data was read in full.
+    pub intact: Vec<String>,
+    /// The ids of the backups that lack data.
+    pub damaged: Vec<String>,
+    pub skipped_paths: Vec<String>,
+    pub skipped_count: u64,
+    /// Pruning was left for later, because of a lock or of damage.
+    pub is_pruning_postponed: bool,
+    /// The destination's key may not delete.
+    pub is_pruning_denied: bool,
 }
 
 impl Resource for Step {

@@ -3,15 +3,16 @@
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::State;
 use quorate_core::ids::{ClusterName, InstanceId, TaskId};
-use quorate_core::state::Instance;
+use quorate_core::state::{Instance, VolumeBlock};
 
-use super::destinations;
+use super::ownership::identity;
 use super::policy::Consistency;
 use super::rows::Phase::{
     BackingUp, Copying, Loading, Pending, Pruning, Starting, Stopping, Verifying,
 };
-use super::rows::{Backup, Job, JobKind, JobVolume, Phase, Volume};
+use super::rows::{Job, JobKind, JobOptions, JobVolume, Phase, Volume};
 use super::users::{Users, check_agent};
+use super::{choice, destinations};
 use crate::context::Context;
 use crate::records::{Changes, Record};
 
@@ -21,7 +22,7 @@ const VOLUMES_MAX: usize = 32;
 #[derive(Default)]
 pub struct Order {
     pub kind: JobKind,
-    /// A restore can have several. Other kinds find the rest themselves.
+    /// A restore can name several. The job adds the volumes that belong with them.
     pub names: Vec<String>,
     /// An id or its beginning; otherwise the newest.
     pub backup: Option<String>,
@@ -29,13 +30,16 @@ pub struct Order {
     pub target: Option<InstanceId>,
     /// Not chosen as the target.
     pub excluded: Vec<InstanceId>,
+    /// A restore leaves the task's other volumes as they are.
+    pub is_alone: bool,
+    pub options: JobOptions,
 }
 
 pub(super) fn not_found(text: String) -> Exception {
     Exception::new(Kind::ResourceNotFound, text)
 }
 
-fn refused(why: impl std::fmt::Display) -> Exception {
+pub(super) fn refused(why: impl std::fmt::Display) -> Exception {
     Exception::invalid_parameter(format!("Nothing was changed: {why}."))
 }
 
@@ -82,6 +86,15 @@ pub fn check_stop(state: &State, job: &Job) -> Result<(), String> {
             continue;
         };
         check_agent(state, target).and_then(|()| users.check_fit(name, target))?;
+        if holder.is_some_and(|it| it.id != target.id) && !job.options.leaves_host_data {
+            users.check_no_host_data(name)?;
+        }
+        if job.options.skips_damage && !target.stores_marks() {
+            return Err(format!(
+                "the agent of container instance {} is too old to skip damaged files; upgrade it",
+                target.id
+            ));
+        }
         let is_left = |other: &String| {
             job.volumes.iter().all(|it| it.copy_name != *other)
                 && state
@@ -95,30 +108,6 @@ pub fn check_stop(state: &State, job: &Job) -> Result<(), String> {
         }
     }
     Ok(())
-}
-
-fn choose_backup<'a>(
-    name: &str,
-    volume: &'a Volume,
-    wanted: Option<&str>,
-) -> Result<&'a Backup, Exception> {
-    let mut found = volume
-        .backups
-        .iter()
-        .rev()
-        .filter(|it| wanted.is_none_or(|id| !id.is_empty() && it.id.starts_with(id)));
-    match (found.next(), wanted) {
-        (Some(_), Some(id)) if found.next().is_some() => {
-            Err(refused(format!("several backups begin with {id}")))
-        }
-        (Some(backup), _) => Ok(backup),
-        (None, Some(id)) => Err(not_found(format!(
-            "The volume {name} has no backup {id:.64}. See: quorate volume backups {name}"
-        ))),
-        (None, None) => Err(not_found(format!(
-            "There is no backup of a volume {name}. See: quorate volume backups"
-        ))),
-    }
 }
 
 /// Gives the first volume's policy the strictest consistency and the commands of all. Returns the running task in which those run.
@@ -184,25 +173,21 @@ impl Order {
             Users::of(cx.state, cluster),
             crate::request::derived_id("", seed)[1..13].to_owned(),
         );
-        if self.is_saving() || self.kind == JobKind::Recover {
-            let (first, holder) = (self.names[0].clone(), |name: &str| {
-                cx.state.volume_holder(cluster, name).map(|it| it.id)
-            });
-            self.names = users.group(&first);
-            self.names.retain(|name| {
-                *name == first || holder(name).is_some() && holder(name) == holder(&first)
-            });
+        if !self.is_saving() {
+            self.backup = Some(self.choose_backup(cx.state, (cluster, &users))?);
         }
+        self.add_companions(cx.state, (cluster, &users));
         quorate_aws::input::check_at_most("Volumes of one job", &self.names, VOLUMES_MAX)?;
         let (mut volumes, mut rows) = (Vec::new(), Vec::new());
         for name in self.names.clone() {
             let mut row = Volume::record(cx.state, cluster, &name)?;
-            volumes.push(self.include(cx, (cluster, &users), name, &mut row.data)?);
+
             if row.data.repository.is_empty() {
                 (row.data.repository, row.data.key) =
                     (id.clone(), cx.keychain.current_fingerprint());
             }
-            row.data.job = Some(id.clone());
+            volumes.push(self.include(cx, (cluster, &users), name, &mut row)?);
+            row.data.begin_job(&id);
             rows.push(row);
         }
         let (worker, target) = self
@@ -232,7 +217,19 @@ impl Order {
             failure: None,
             pause_ms: None,
             stopped_ms: None,
+            options: self.options,
+            skipped: Default::default(),
         };
+        // The task could not start again.
+        let doubt = cx
+            .state
+            .volume_doubt(cluster, &job.volumes[0].name)
+            .filter(|_| job.kind == JobKind::Backup);
+        if let Some(doubt) = doubt.filter(|_| job.phases.contains(&Stopping)) {
+            return Err(Exception::invalid_parameter(format!(
+                "Nothing was changed. {doubt}"
+            )));
+        }
         if job.phases.contains(&Stopping) {
             check_stop(cx.state, &job).map_err(refused)?;
         }
@@ -240,6 +237,55 @@ impl Order {
         rows.iter().for_each(|row| changes.put(row));
         changes.put(&job);
         Ok(job)
+    }
+
+    /// The whole id of the backup that the job reads or deletes.
+    fn choose_backup(
+        &self,
+        state: &State,
+        (cluster, users): (&ClusterName, &Users<'_>),
+    ) -> Result<String, Exception> {
+        let name = &self.names[0];
+        let row = Volume::record(state, cluster, name)?.data;
+        if let Some(id) = &self.backup {
+            return Ok(choice::named_backup(name, &row, id)?.id.clone());
+        }
+        if let Some(destination) = destinations::unlisted(state) {
+            return Err(refused(format!(
+                "the destination {destination} is still being searched for newer backups; try again in a minute"
+            )));
+        }
+        let newest =
+            choice::default_backup(state, (cluster, users), name, &row).map(|it| it.id.clone());
+        newest.ok_or_else(|| {
+            not_found(format!(
+                "This cluster has no backup of a volume {name}. See: quorate volume backups"
+            ))
+        })
+    }
+
+    /// Adds the volumes that are one unit with the first.
+    fn add_companions(&mut self, state: &State, (cluster, users): (&ClusterName, &Users<'_>)) {
+        let holder = |name: &str| state.volume_holder(cluster, name).map(|it| it.id);
+        let own = holder(&self.names[0]);
+        let of_backup =
+            || choice::volumes_of(state, cluster, self.backup.as_deref().unwrap_or_default());
+        let mut others = match self.kind {
+            _ if self.is_alone || self.new_name.is_some() => Vec::new(),
+            JobKind::Verify => Vec::new(),
+            JobKind::Delete => of_backup(),
+            _ if own.is_none() => of_backup(),
+            _ => users.group(&self.names[0]),
+        };
+        others.retain(|name| {
+            !self.names.contains(name) && (self.kind == JobKind::Delete || holder(name) == own)
+        });
+        // The volume that only keeps services together is empty, and a restore in place leaves it.
+        let stays = self.kind == JobKind::Restore && self.target.is_none_or(|it| Some(it) == own);
+        others.retain(|name| {
+            !(stays && name.ends_with(quorate_resources::extensions::COLOCATION_SUFFIX))
+        });
+        self.names.extend(others);
     }
 
     fn is_saving(&self) -> bool {
@@ -264,11 +310,11 @@ impl Order {
     }
 
     fn include(
-        &mut self,
+        &self,
         cx: &Context<'_>,
         (cluster, users): (&ClusterName, &Users<'_>),
         name: String,
-        row: &mut Volume,
+        row: &mut Record<Volume>,
     ) -> Result<JobVolume, Exception> {
         let copy_name = self.new_name.clone().unwrap_or_else(|| name.clone());
         check_idle(cx.state, cluster, &name).and(check_idle(cx.state, cluster, &copy_name))?;
@@ -279,35 +325,14 @@ impl Order {
             saved: Default::default(),
             loaded_tree: String::new(),
             lost_files: Vec::new(),
+            repository: None,
             name,
             copy_name,
         };
-        let name = &volume.name;
         if self.is_saving() {
-            if !cx
-                .state
-                .volume_holder(cluster, name)
-                .is_some_and(|it| it.sticky_volumes[name].has_data)
-            {
-                return Err(not_found(format!(
-                    "No task has run with a sticky volume {name} in the cluster {cluster}. See: quorate volume ls"
-                )));
-            }
-            volume.policy = users.policy(name, row)?;
-            row.labels = users.labels(name, row);
-            if self.kind == JobKind::Backup && *name == self.names[0] {
-                row.attempted_at = Some(cx.wall);
-            }
+            self.plan_saving(cx, (cluster, users), &mut volume, &mut row.data)?;
         } else {
-            // The others get the backup of the same moment.
-            let backup = choose_backup(name, row, self.backup.as_deref()).map_err(|why| match self.kind {
-JobKind::Recover if *name != self.names[0] => refused(format!("the task also mounts {name}, which is not in that backup. To go on with an empty one, first run `quorate volume release {name} --force`")),
-_ => why })?.clone();
-            if self.kind == JobKind::Delete {
-                row.forget(&backup.destination, &backup.id);
-            }
-            (self.backup, volume.saved, volume.policy.destination) =
-                (Some(backup.id), backup.saved, backup.destination);
+            self.plan_reading(cx, &mut volume, row)?;
         }
         if self.new_name.is_some() && volume.from.is_some() {
             return Err(refused(format!(
@@ -315,19 +340,81 @@ _ => why })?.clone();
                 volume.copy_name
             )));
         }
-        if let Some((other, _)) = cx
-            .state
-            .newer_copies(cluster, name)
-            .next()
-            .filter(|_| self.kind == JobKind::Move)
-        {
-            return Err(refused(format!(
-                "container instance {} has a newer copy of {name}; choose one with `quorate volume use`",
-                other.id
-            )));
-        }
         destinations::find(cx.state, &volume.policy.destination)?;
         Ok(volume)
+    }
+
+    fn plan_saving(
+        &self,
+        cx: &Context<'_>,
+        (cluster, users): (&ClusterName, &Users<'_>),
+        volume: &mut JobVolume,
+        row: &mut Volume,
+    ) -> Result<(), Exception> {
+        let name = &volume.name;
+        if !cx
+            .state
+            .volume_holder(cluster, name)
+            .is_some_and(|it| it.sticky_volumes[name].has_data)
+        {
+            return Err(not_found(format!(
+                "No task has run with a sticky volume {name} in the cluster {cluster}. See: quorate volume ls"
+            )));
+        }
+        // An outdated copy must not become the newest backup. A machine that does not report is no reason to stop backing up.
+        match cx.state.volume_doubt(cluster, name) {
+            Some(VolumeBlock::Unreported(..)) if self.kind == JobKind::Backup => {}
+            Some(doubt) => {
+                return Err(Exception::invalid_parameter(format!(
+                    "Nothing was changed. {doubt}"
+                )));
+            }
+            None => {}
+        }
+        row.follow_labels(users, name, cx.wall);
+        volume.policy = users.policy(name, row)?;
+        destinations::check_writable(cx.state, &volume.policy.destination).map_err(refused)?;
+        volume.repository =
+            row.position_of(&row.own_repository(&identity(cx.state), &volume.policy.destination));
+        row.verify_from.get_or_insert(cx.wall);
+        if self.kind == JobKind::Backup {
+            row.attempted_at = Some(cx.wall);
+        }
+        Ok(())
+    }
+
+    fn plan_reading(
+        &self,
+        cx: &Context<'_>,
+        volume: &mut JobVolume,
+        row: &mut Record<Volume>,
+    ) -> Result<(), Exception> {
+        let name = &volume.name;
+        let id = self.backup.as_deref().unwrap_or_default();
+        let backup = choice::named_backup(name, &row.data, id).cloned().map_err(|_| {
+        let advice = match self.kind {
+            JobKind::Recover if row.data.backups.is_empty() => format!("{name} has no backup at all. If its machine will never return, give {name} up with `quorate volume release {name} --force`"),
+            JobKind::Recover => format!("Choose a backup that has both volumes; see `quorate volume backups {name}`"),
+            _ => format!("Choose another backup, or leave {name} as it is with --only"),
+        };
+        refused(format!("backup {id} does not have {name}, which is restored together with {}. {advice}", self.names[0]))
+    })?;
+        (volume.policy.destination, volume.repository) = match self.kind {
+            JobKind::Restore | JobKind::Recover => choice::source(cx.state, row, &backup),
+            _ => (backup.destination.clone(), backup.repository),
+        };
+        if self.kind == JobKind::Delete {
+            destinations::check_writable(cx.state, &backup.destination).map_err(refused)?;
+            row.data
+                .check_deletion(&identity(cx.state), &backup)
+                .map_err(refused)?;
+            row.data.forget(&backup.destination, id);
+        }
+        if self.options.verifies_all {
+            row.data.verify_from = Some(cx.wall);
+        }
+        volume.saved = backup.saved;
+        Ok(())
     }
 
     /// The worker and the target.
@@ -407,6 +494,6 @@ _ => why })?.clone();
 
 /// Refuses to delete a cluster with backups, which the next one of that name would get.
 pub(crate) fn check_no_backups(state: &State, cluster: &ClusterName) -> Result<(), Exception> {
-    Record::<Volume>::list(state, &format!("{cluster}/")).find(|it| !it.data.backups.is_empty()).map_or(Ok(()), |volume| {
+    Record::<Volume>::list(state, &format!("{cluster}/")).find(|it| it.data.history().next().is_some()).map_or(Ok(()), |volume| {
 Err(Exception::client(format!("The volume {} has backups. Delete them first with `quorate volume forget`, which needs a container instance in the cluster.", volume.id()))) })
 }

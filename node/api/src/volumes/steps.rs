@@ -1,19 +1,25 @@
 //! The steps of jobs in an agent's heartbeats, and what a step lets the agent do with a repository.
 
 use quorate_core::ids::InstanceId;
-use quorate_core::{Command, Millis, State};
+use quorate_core::{Command, Millis, State, StateVersion};
+use quorate_proto::agent::findings::Pruning;
 use quorate_proto::agent::volume_step::Action;
 use quorate_proto::agent::{RepositoryFile, StepVolume, VolumeStep, VolumeStepReport};
 use quorate_resources::elbv2::TargetGroup;
 
-use super::policy::Consistency;
-use super::repository::{Location, is_missing, password};
-use super::rows::{Backup, Job, JobKind, JobVolume, Phase, Saved, Step, Volume};
+use super::destinations::check_writable;
+use super::ownership::{Descriptor, identity};
+use super::policy::{BLOB_STORE, Consistency};
+use super::repository::{Location, is_missing};
+use super::rows::{Backup, Findings, Job, JobKind, JobVolume, Phase, Saved, Step, Volume};
 use crate::keychain::Keychain;
 use crate::records::{Changes, Record};
 
 /// Each report of progress is an entry in the log.
 const PROGRESS_EVERY_MS: u64 = 2000;
+
+/// Paths that the record of a restore names.
+const SKIPPED_MAX: usize = 200;
 
 /// The response to a heartbeat.
 #[derive(Default)]
@@ -56,6 +62,7 @@ pub fn exchange(
                 reported_at: now,
                 result: report.has_ended.then(|| result(&job.data, report)),
                 pause_ms: report.pause_ms,
+                findings: findings(state, &job.data, report),
             };
             changes.get_or_insert_default().put(&step);
         }
@@ -73,19 +80,114 @@ fn result(job: &Job, report: &VolumeStepReport) -> Result<Vec<Saved>, String> {
         0
     };
     match report.error.as_str() {
-        "" if report.saved.len() == expected => Ok(report
-            .saved
-            .iter()
-            .map(|it| Saved {
-                snapshot: format!("{:.64}", it.snapshot),
-                tree: format!("{:.64}", it.tree),
-                bytes: it.bytes,
-                added_bytes: it.added_bytes,
-            })
-            .collect()),
+        "" if report.saved.len() == expected => Ok(report.saved.iter().map(Saved::from).collect()),
         "" => Err("the agent's report is incomplete".to_owned()),
         error => Err(format!("{error:.600}")),
     }
+}
+
+/// Translates the snapshots in a report into the backups that the job's repositories hold.
+fn findings(state: &State, job: &Job, report: &VolumeStepReport) -> Vec<Findings> {
+    let each = job
+        .volumes
+        .iter()
+        .zip(&report.findings)
+        .map(|(volume, found)| {
+            let backups = Volume::record(state, &job.cluster, &volume.name)
+                .map(|it| it.data.backups)
+                .unwrap_or_default();
+            let ids = |snapshots: &[String]| {
+                backups
+                    .iter()
+                    .filter(|it| volume.has(it) && snapshots.contains(&it.saved.snapshot))
+                    .map(|it| it.id.clone())
+                    .collect()
+            };
+            Findings {
+                intact: ids(&found.intact_snapshots),
+                damaged: ids(&found.damaged_snapshots),
+                skipped_paths: found
+                    .skipped_paths
+                    .iter()
+                    .take(SKIPPED_MAX / job.volumes.len())
+                    .map(|path| format!("{}:{path:.300}", volume.copy_name))
+                    .collect(),
+                skipped_count: found.skipped_count,
+                is_pruning_postponed: found.pruning() == Pruning::Postponed,
+                is_pruning_denied: found.pruning() == Pruning::Denied,
+            }
+        });
+    each.collect()
+}
+
+/// Whether this cluster may change the repository. A job that deletes an ancestor's backup was checked when it began.
+fn may_change(state: &State, job: &Job, volume: &JobVolume, row: &Volume) -> bool {
+    let destination = &volume.policy.destination;
+    let is_own =
+        row.repository_at(volume.repository) == row.own_repository(&identity(state), destination);
+    check_writable(state, destination).is_ok() && (is_own || job.kind == JobKind::Delete)
+}
+
+fn wire_volume(
+    state: &State,
+    keychain: &Keychain,
+    job: &Job,
+    volume: &JobVolume,
+    action: Action,
+) -> Option<StepVolume> {
+    let row = Volume::record(state, &job.cluster, &volume.name).ok()?;
+    let destination = &volume.policy.destination;
+    let is_external = destination != BLOB_STORE;
+    let backups = || row.data.backups.iter().filter(|it| volume.has(it));
+    let snapshot = |backup: &Backup| backup.saved.snapshot.clone();
+    let present = backups().filter(|it| !is_missing(state, &row, it));
+    let kept_snapshots = match action {
+        Action::Prune => backups().map(snapshot).collect(),
+        Action::Verify | Action::Load => present.map(snapshot).collect(),
+        // With none, the agent creates a lost repository again. A directory that seems empty may be a share that is not mounted.
+        _ => Vec::from_iter(
+            backups()
+                .filter(|_| is_external)
+                .chain(present)
+                .next_back()
+                .map(snapshot),
+        ),
+    };
+    let damaged_snapshots =
+        Vec::from_iter(backups().filter(|it| it.damage.is_some()).map(snapshot));
+    let forgotten = row
+        .data
+        .forgotten
+        .iter()
+        .filter(|it| action == Action::Prune && it.0 == *destination);
+    let copy = if action == Action::Load {
+        volume.to
+    } else {
+        volume.from
+    };
+    Some(StepVolume {
+        name: volume.copy_name.clone(),
+        generation: copy.map_or(0, |(_, generation)| generation),
+        password: row
+            .data
+            .repository_at(volume.repository)
+            .password(keychain, row.id())?,
+        tree: volume.saved.tree.clone(),
+        loaded_tree: volume.loaded_tree.clone(),
+        kept_snapshots,
+        forgotten_jobs: forgotten.map(|it| it.1.clone()).collect(),
+        // A move reads everything anyway.
+        has_damage: job.kind == JobKind::Backup && !damaged_snapshots.is_empty(),
+        damaged_snapshots,
+        uses_locks: is_external
+            && state.version() >= StateVersion::RESTORES
+            && may_change(state, job, volume, &row.data),
+        own_jobs: row.data.recent_jobs.clone(),
+        delays_deletion: is_external && job.kind != JobKind::Delete,
+        skips_damage: job.options.skips_damage,
+        verifies_all: job.options.verifies_all,
+        tags: super::listing::tags(job),
+    })
 }
 
 fn wire_step(state: &State, keychain: &Keychain, record: &Record<Job>) -> Option<VolumeStep> {
@@ -99,53 +201,7 @@ fn wire_step(state: &State, keychain: &Keychain, record: &Record<Job>) -> Option
         Phase::Pruning => Action::Prune,
         Phase::Pending | Phase::Stopping | Phase::Starting | Phase::Returning => return None,
     };
-    let volume = |volume: &JobVolume| {
-        let (row, destination) = (
-            Volume::record(state, &job.cluster, &volume.name).ok()?,
-            &volume.policy.destination,
-        );
-        let mut backups = row
-            .data
-            .backups
-            .iter()
-            .filter(|it| it.destination == *destination);
-        let snapshot = |backup: &Backup| backup.saved.snapshot.clone();
-        Some(StepVolume {
-            name: volume.copy_name.clone(),
-            generation: if action == Action::Load {
-                volume.to
-            } else {
-                volume.from
-            }
-            .map_or(0, |(_, generation)| generation),
-            password: password(keychain, &row)?,
-            tree: volume.saved.tree.clone(), // A move reads everything anyway.
-            has_damage: job.kind == JobKind::Backup
-                && row
-                    .data
-                    .backups
-                    .iter()
-                    .any(|it| it.destination == *destination && it.damage.is_some()),
-            loaded_tree: volume.loaded_tree.clone(),
-            kept_snapshots: if action == Action::Prune {
-                backups.map(snapshot).collect()
-            } else {
-                // With none, the agent creates a lost repository again.
-                Vec::from_iter(
-                    backups
-                        .rfind(|it| !is_missing(state, &row, it))
-                        .map(snapshot),
-                )
-            },
-            forgotten_jobs: row
-                .data
-                .forgotten
-                .into_iter()
-                .filter(|it| action == Action::Prune && it.0 == *destination)
-                .map(|it| it.1)
-                .collect(),
-        })
-    };
+    let volume = |volume| wire_volume(state, keychain, job, volume, action);
     let is_live_backup =
         job.kind == JobKind::Backup && matches!(action, Action::Copy | Action::BackUp);
     let policy = Some(&job.volumes.first()?.policy).filter(|_| is_live_backup);
@@ -188,19 +244,53 @@ fn tolerated_pauses_s<'a>(state: &'a State, job: &'a Job) -> impl Iterator<Item 
         })
 }
 
-/// The repository that a request names and the phase of its step, if the instance has that step now.
+/// What an agent's step allows with one repository.
+pub struct Access {
+    pub location: Location,
+    pub descriptor: Descriptor,
+    pub phase: Phase,
+    /// Otherwise the repository belongs to another cluster, or this cluster is a drill.
+    pub may_change: bool,
+}
+
+impl Access {
+    pub fn allows_writing(&self, path: &str) -> bool {
+        self.may_change
+            && match path.split('/').next() {
+                Some(super::repository::LOCKS) => true,
+                Some(super::repository::DAMAGED) => false,
+                _ => matches!(
+                    self.phase,
+                    Phase::Copying | Phase::BackingUp | Phase::Pruning
+                ),
+            }
+    }
+
+    pub fn allows_removing(&self, path: &str) -> bool {
+        self.allows_writing(path)
+            && (self.phase == Phase::Pruning
+                || path.starts_with("index/")
+                || path.starts_with(super::repository::LOCKS))
+    }
+}
+
+/// The access to the repository that a request names, if the instance has that step now.
 pub fn access(
     state: &State,
     keychain: &Keychain,
     instance: InstanceId,
     request: &RepositoryFile,
-) -> Option<(Location, Phase)> {
+) -> Option<Access> {
     let job = Record::<Job>::get(state, &request.job)
         .filter(|it| it.data.agent() == Some(instance) && it.data.at == request.step as usize)?;
     Step::of(state, &job).filter(|step| step.data.result.is_none())?;
     let volume = job.data.volumes.get(request.volume as usize)?;
     let row = Volume::record(state, &job.data.cluster, &volume.name).ok()?;
-    Location::of(state, keychain, &row, &volume.policy.destination)
-        .ok()
-        .zip(job.data.phase())
+    let id = row.data.repository_at(volume.repository);
+    Some(Access {
+        location: Location::of(state, keychain, &row, (&volume.policy.destination, &id)).ok()?,
+        descriptor: Descriptor::new(state, &row, id),
+        phase: job.data.phase()?,
+        may_change: may_change(state, &job.data, volume, &row.data),
+    })
 }

@@ -1,5 +1,7 @@
 //! The services and tasks that mount the sticky volumes of a cluster, and what follows from them.
 
+use std::path::Path;
+
 use quorate_aws::exception::Exception;
 use quorate_core::State;
 use quorate_core::documents::Overrides;
@@ -7,10 +9,13 @@ use quorate_core::ids::ClusterName;
 use quorate_core::network::NetworkRequest;
 use quorate_core::placement::{Need, Pool, Problem, Rules, place_on};
 use quorate_core::state::{Instance, InstanceStatus, Service, ServiceStatus, TaskDefinition};
+use quorate_resources::extensions::COLOCATION_SUFFIX;
+use quorate_resources::host_paths::is_system_path;
 
-use super::policy::{Policy, Settings, of_labels};
+use super::off_site::OffSite;
+use super::policy::{BLOB_STORE, COMMAND_SETTINGS, Policy, SHARED_SETTINGS, Settings, of_labels};
 use super::rows::Volume;
-use crate::json::items;
+use crate::json::{items, text};
 
 const CAPABILITY: &str = "quorate.capability.volume-backups";
 
@@ -75,31 +80,94 @@ impl<'a> Users<'a> {
         group
     }
 
-    /// Those of its writer. Any deployer can define another service that names the volume.
+    /// The backup labels of the volume's writer, since any deployer can define another service that names the volume.
+    /// A writer without any keeps the earlier labels, except for the commands.
     pub(super) fn labels(&self, name: &str, volume: &Volume) -> Settings {
         let writer = self
             .state
             .volume_holder(self.cluster, name)
             .and_then(|holder| self.state.volume_writer(holder, name));
-        let document = writer
-            .and_then(|task| Some(self.state.definition(&task.definition)?.document.object()));
-        let labels = document.and_then(|it| {
-            items(it.get("volumes")?)
-                .iter()
-                .find(|it| it["name"] == name)
-                .map(of_labels)
-        });
-        labels.unwrap_or_else(|| volume.labels.clone())
+        let mut earlier = volume.labels.clone();
+        match writer
+            .and_then(|task| Some(labels_in(self.state.definition(&task.definition)?, name)))
+        {
+            Some(labels) if !labels.is_empty() => return labels,
+            Some(_) => earlier.retain(|key, _| !COMMAND_SETTINGS.contains(&key.as_str())),
+            None => {}
+        }
+        earlier
     }
 
+    /// The backup settings that the labels of `definition` would change, if one of its volumes has data or backups.
+    pub(crate) fn settings_changed_by(&self, definition: &TaskDefinition) -> Vec<String> {
+        let mut changed = Vec::new();
+        let mut has_data = false;
+        for name in &definition.spec.sticky_volumes {
+            let row = Volume::record(self.state, self.cluster, name)
+                .map(|it| it.data)
+                .unwrap_or_default();
+            has_data |= !row.backups.is_empty()
+                || self
+                    .state
+                    .volume_holder(self.cluster, name)
+                    .is_some_and(|it| it.sticky_volumes[name].has_data);
+            let new = labels_in(definition, name);
+            // The launch of a service that has these labels was authorized already.
+            let is_deployed = self
+                .mounting(name)
+                .any(|(other, _)| labels_in(other, name) == new);
+            if !new.is_empty() && !is_deployed {
+                let old = self.labels(name, &row);
+                changed.extend(
+                    new.keys()
+                        .chain(old.keys())
+                        .filter(|key| new.get(*key) != old.get(*key))
+                        .cloned(),
+                );
+            }
+        }
+        changed.retain(|_| has_data);
+        changed
+    }
+
+    /// A volume's labels, and the settings from `volume configure` that override them.
+    pub(super) fn layers(&self, name: &str, volume: &Volume) -> [Settings; 2] {
+        [self.labels(name, volume), volume.settings.clone()]
+    }
+
+    /// The policy that labels and `volume configure` give.
+    pub(super) fn declared_policy(&self, name: &str, volume: &Volume) -> Result<Policy, Exception> {
+        let mut members = vec![self.layers(name, volume)];
+        for other in &self.group(name)[1..] {
+            members.push(self.layers(
+                other,
+                &Volume::record(self.state, self.cluster, other)?.data,
+            ));
+        }
+        combined_policy(&members[0], &members)
+    }
+
+    /// The policy in force. The off-site backup gives its schedule to each volume that has none.
     pub fn policy(&self, name: &str, volume: &Volume) -> Result<Policy, Exception> {
-        Policy::parse(
-            &self
-                .labels(name, volume)
-                .into_iter()
-                .chain(volume.settings.clone())
-                .collect(),
-        )
+        let mut policy = self.declared_policy(name, volume)?;
+        if name.ends_with(COLOCATION_SUFFIX) {
+            // It is empty.
+            policy.schedule = Some("off".to_owned());
+        } else if policy.schedule.is_none() {
+            policy.schedule = OffSite::of(self.state).map(|it| it.data.schedule);
+        }
+        Ok(policy)
+    }
+
+    /// Refuses if a service of the volume also writes to a place that would stay behind on its machine.
+    pub(super) fn check_no_host_data(&self, name: &str) -> Result<(), String> {
+        let found = self.mounting(name).find_map(|(definition, service)| {
+            Some((&(*service)?.key.name, host_data(definition)?))
+        });
+        found.map_or(Ok(()), |(service, place)| Err(format!(
+        "the service {service} also writes to {place} on its machine, and would not find those files on another machine. \
+         Once the other machine has the files, or if they are not needed, add --leave-host-data to `quorate volume move`, `restore` or `recover` for {name}"
+    )))
     }
 
     /// Whether a service would start a task with it.
@@ -172,6 +240,74 @@ impl<'a> Users<'a> {
         }
         Ok(())
     }
+}
+
+/// The policy of one of the `members` that are backed up together. In a shared setting, a command wins over labels, and then the value that keeps more.
+pub(super) fn combined_policy(
+    own: &[Settings; 2],
+    members: &[[Settings; 2]],
+) -> Result<Policy, Exception> {
+    let mut settings = Settings::from_iter(own.clone().into_iter().flatten());
+    for key in SHARED_SETTINGS {
+        let values = members
+            .iter()
+            .flat_map(|it| it.iter().enumerate())
+            .filter_map(|(layer, it)| Some((layer, it.get(key)?)));
+        let chosen = values.max_by_key(|&(layer, value)| {
+            (
+                layer,
+                value != BLOB_STORE,
+                value.parse::<usize>().ok(),
+                value,
+            )
+        });
+        settings.extend(chosen.map(|(_, value)| (key.to_owned(), value.clone())));
+    }
+    // A volume without a schedule is backed up whenever another volume of its task is.
+    let schedules = members
+        .iter()
+        .filter_map(|[labels, set]| set.get("schedule").or(labels.get("schedule")));
+    if let Some(schedule) = schedules.filter(|it| *it != "off").max() {
+        settings
+            .entry("schedule".to_owned())
+            .or_insert_with(|| schedule.clone());
+    }
+    Policy::parse(&settings)
+}
+
+fn labels_in(definition: &TaskDefinition, name: &str) -> Settings {
+    let document = definition.document.object();
+    let mut volumes = document.get("volumes").into_iter().flat_map(items);
+    volumes
+        .find(|it| it["name"] == name)
+        .map(of_labels)
+        .unwrap_or_default()
+}
+
+/// A host path, or a local Docker volume that outlasts the task and is not sticky, to which a container of the definition can write.
+fn host_data(definition: &TaskDefinition) -> Option<String> {
+    let document = serde_json::Value::Object(definition.document.object());
+    let points = || {
+        items(&document["containerDefinitions"])
+            .iter()
+            .flat_map(|it| items(&it["mountPoints"]))
+    };
+    let mut written = items(&document["volumes"]).iter().filter(|volume| {
+        points().any(|it| it["sourceVolume"] == volume["name"] && it["readOnly"] != true)
+    });
+    written.find_map(|volume| {
+        let name = text(&volume["name"]);
+        let path = text(&volume["host"]["sourcePath"]);
+        if !path.is_empty() && !is_system_path(Path::new(path)) {
+            return Some(path.to_owned());
+        }
+        let docker = &volume["dockerVolumeConfiguration"];
+        let is_local = matches!(text(&docker["driver"]), "" | "local")
+            && matches!(text(&docker["driverOpts"]["type"]), "" | "none");
+        let is_sticky = definition.spec.sticky_volumes.iter().any(|it| it == name);
+        (docker["scope"] == "shared" && is_local && !is_sticky)
+            .then(|| format!("the Docker volume {name}"))
+    })
 }
 
 /// Why its agent cannot carry out a step.

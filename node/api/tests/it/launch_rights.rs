@@ -31,7 +31,7 @@ impl TestApi {
     }
 
     /// Empty if the call is not denied.
-    fn denial(&mut self, operation: &str, input: Value) -> String {
+    pub(super) fn denial(&mut self, operation: &str, input: Value) -> String {
         let denial = self
             .call(operation, input)
             .err()

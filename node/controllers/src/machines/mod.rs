@@ -33,6 +33,7 @@ impl Controller for Machines {
     /// Its timeouts destroy machines, so they wait for a steady clock and for agents to reconnect.
     const CLOCK: ClockTrust = ClockTrust::Full;
     const GATHER_MS: u64 = 500;
+    const RUNS_ON_STANDBY: bool = false;
     const CALLS_MAX: usize = 16;
 
     fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut IdGenerator) -> Step {

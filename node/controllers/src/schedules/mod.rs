@@ -23,6 +23,7 @@ use quorate_api::cloudwatch::alarm_changes::{self, AlarmChange};
 use quorate_api::events::rules::Rule;
 use quorate_api::records::{Changes, Record, Unparsed};
 use quorate_api::scheduler::schedules::Schedule;
+use quorate_core::restoration::{Mode, Restoration};
 use quorate_core::table::Row;
 use quorate_core::{Command, Entry, IdGenerator, Item, Millis, State, apply};
 use quorate_resources::Resource as _;
@@ -103,10 +104,7 @@ impl Controller for Schedules {
             observed.clock == ClockTrust::Full,
             mint,
         );
-        let first_due = cx
-            .state
-            .table()
-            .due(Millis(0), Millis(u64::MAX))
+        let first_due = due(cx.state, Millis(0), Millis(u64::MAX))
             .next()
             .and_then(|row| row.value.due_at);
         // A row that is overdue and was not acted on waits for the clock to be trusted.
@@ -129,12 +127,21 @@ impl Controller for Schedules {
     }
 }
 
+/// The rows that are due in a span of time. In a drill and on standby, those are only the rows that were written since the restore.
+fn due(state: &State, from: Millis, through: Millis) -> impl Iterator<Item = &Row> {
+    let restored = Restoration::row(state)
+        .filter(|_| state.mode() != Mode::Active)
+        .map_or(0, |row| row.version);
+    state
+        .table()
+        .due(from, through)
+        .filter(move |row| row.version >= restored)
+}
+
 /// Whether a row is due or a run's task has ended.
 #[must_use]
 pub fn has_work(state: &State, now: Millis) -> bool {
-    state
-        .table()
-        .due(Millis(0), now)
+    due(state, Millis(0), now)
         .chain(outcome::ended(state))
         .next()
         .is_some()
@@ -154,10 +161,7 @@ pub(crate) fn act_on_due(cx: &Context<'_>, is_clock_trusted: bool, mint: &mut Id
     let (mut view, rights, mut decisions) =
         (cx.state.clone(), RightsCache::default(), Step::default());
     for _ in 0..STEPS_MAX {
-        let Some(row) = outcome::ended(&view)
-            .chain(view.table().due(from, cx.now))
-            .next()
-        else {
+        let Some(row) = outcome::ended(&view).chain(due(&view, from, cx.now)).next() else {
             break;
         };
         let mut step = Change {

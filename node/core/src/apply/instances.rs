@@ -84,6 +84,7 @@ impl Applier<'_> {
             runtime_outage: None,
             sticky_volumes: BTreeMap::new(),
             volume_copies: Arc::default(),
+            awaits_volume_report: false,
             health: None,
             network: None,
             proxy: None,
@@ -185,6 +186,7 @@ impl Applier<'_> {
             .cloned()
             .expect("looked up above, and never removed");
         instance.status = InstanceStatus::Inactive;
+        instance.awaits_volume_report = false;
         instance.network = None;
         self.cut_off(&mut instance);
         let (incarnation, cluster) = (instance.incarnation, instance.cluster.clone());
@@ -200,6 +202,9 @@ impl Applier<'_> {
         id: InstanceId,
         session: SessionId,
     ) -> Result<Reply, Rejection> {
+        if self.instance_in_session(id, session)?.awaits_volume_report {
+            self.edit_instance(id, |one| one.awaits_volume_report = false);
+        }
         let mut instance = self.instance_in_session(id, session)?.clone();
         let has_tasks = self.state.live_tasks_on(&id).next().is_some();
         if !instance.connected && !has_tasks {

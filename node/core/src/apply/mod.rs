@@ -23,6 +23,7 @@ mod tags;
 mod task_sets;
 mod tasks;
 mod traffic;
+mod volume_epochs;
 mod volumes;
 mod waiting;
 
@@ -280,6 +281,7 @@ impl Applier<'_> {
             } => self.pin_image(*deployment, container, digest),
             Command::ReleaseVolume { cluster, name } => self.release_volume(cluster, name, false),
             Command::ChangeVolume(change) => self.change_volume(change),
+            Command::DistrustVolumes => Ok(self.distrust_volumes()),
             Command::ReportVolumes {
                 instance,
                 session,
@@ -399,6 +401,7 @@ fn is_worth_remembering(command: &Command) -> bool {
         | Command::MarkTasksLost { .. }
         | Command::SetMachineHealth { .. }
         | Command::ReportVolumes { .. }
+        | Command::DistrustVolumes
         | Command::PinImage { .. }
         | Command::AssignProxy(_)
         | Command::ReportProxy(_)

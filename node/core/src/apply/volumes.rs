@@ -36,7 +36,9 @@ impl Applier<'_> {
             let is_stale = |one: &Instance| {
                 !one.sticky_volumes.contains_key(name) && one.would_reuse_copy(name)
             };
+            let unclaimed = self.state.unclaimed_copies(&new.cluster, name);
             holders.any(|holder| holder.id != new.instance)
+                || !unclaimed.is_empty() && unclaimed.iter().all(|(one, _)| one.id != new.instance)
                 || pending.get(&new.instance).is_some_and(is_stale)
         })
     }
@@ -62,14 +64,11 @@ impl Applier<'_> {
             if instance.sticky_volumes.contains_key(name) {
                 continue;
             }
-            let volume = StickyVolume {
-                tied_at: self.now,
-                has_data: false,
-                generation: self.state.next_generation(instance, name),
-                unconfirmed_stop: None,
-                is_held: false,
-                is_untouched: false,
-            };
+            let volume = StickyVolume::new(
+                self.now,
+                self.state.next_generation(instance, name),
+                self.next_epoch(&new.cluster, name),
+            );
             instance.sticky_volumes.insert(name.clone(), volume);
         }
     }
@@ -154,6 +153,14 @@ impl Applier<'_> {
             .instance_in_session(id, session)?
             .with_volume_report(report)
         {
+            // The report may end the doubt about a volume for which a service waits.
+            if self
+                .state
+                .instance(&id)
+                .is_some_and(|one| one.awaits_volume_report)
+            {
+                self.mark_followers_due(&instance.cluster);
+            }
             self.put_instance(instance);
         }
         Ok(Reply::Done)
@@ -162,6 +169,7 @@ impl Applier<'_> {
     pub(super) fn change_volume(&mut self, change: &VolumeChange) -> Result<Reply, Rejection> {
         let (cluster, name) = (&change.cluster, change.name.as_str());
         match change.action {
+            VolumeAction::Adopt => self.adopt_copy(change),
             VolumeAction::Transfer(step) => self.transfer(change, step),
             VolumeAction::Release { force } => self.release_volume(cluster, name, force),
             VolumeAction::Use {
@@ -189,12 +197,9 @@ impl Applier<'_> {
         };
         match step {
             Transfer::Hold(is_held) => Ok(current.map_or(Reply::Done, |(id, _)| {
-                self.edit_instance(id, |one| {
-                    one.sticky_volumes
-                        .entry(name.clone())
-                        .and_modify(|volume| volume.is_held = is_held);
-                })
+                self.edit_volume(id, name, |volume| volume.is_held = is_held)
             })),
+            Transfer::Fence(is_fenced) => Ok(self.fence(change, is_fenced)),
             Transfer::Reserve((id, generation))
                 if is_usable(id) && generation >= self.state.unused_generation(cluster, name) =>
             {
@@ -207,8 +212,11 @@ impl Applier<'_> {
             Transfer::Discard(copy @ (id, generation))
                 if is_usable(id) && current != Some(copy) =>
             {
+                let has_epochs = self.has_epochs();
                 Ok(self.edit_instance(id, |one| {
-                    one.copy_mut(name, generation).status = CopyStatus::Deleting;
+                    let copy = one.copy_mut(name, generation);
+                    copy.status = CopyStatus::Deleting;
+                    copy.is_discarded = has_epochs;
                 }))
             }
             Transfer::Discard(_) => Ok(Reply::Done),
@@ -229,11 +237,7 @@ impl Applier<'_> {
                 });
                 self.use_copy(change, to, force)?;
                 self.end_backoff(change);
-                Ok(self.edit_instance(id, |one| {
-                    one.sticky_volumes
-                        .entry(name.clone())
-                        .and_modify(|volume| volume.is_untouched = true);
-                }))
+                Ok(self.edit_volume(id, name, |volume| volume.is_untouched = true))
             }
             Transfer::Reserve(_) | Transfer::Switch { .. } => {
                 Err(Rejection::VolumeCopyNotFound(name.clone()))
@@ -242,7 +246,7 @@ impl Applier<'_> {
     }
 
     /// The failures of its services were with the other copy.
-    fn end_backoff(&mut self, change: &VolumeChange) {
+    pub(super) fn end_backoff(&mut self, change: &VolumeChange) {
         let has_failed = |one: &Deployment| {
             one.failed_at.is_some() && self.sticky_volumes(&one.definition).contains(&change.name)
         };
@@ -285,16 +289,31 @@ impl Applier<'_> {
         force: bool,
     ) -> Result<Reply, Rejection> {
         let holder = self.state.volume_holder(cluster, name);
-        let holder = holder.ok_or_else(|| Rejection::VolumeNotTied(name.to_owned()))?;
+        let Some(holder) = holder else {
+            let unclaimed = self.state.unclaimed_copies(cluster, name);
+            let unclaimed = Vec::from_iter(
+                unclaimed
+                    .iter()
+                    .map(|(one, copy)| (one.id, copy.generation)),
+            );
+            let (id, _) = *unclaimed
+                .first()
+                .ok_or_else(|| Rejection::VolumeNotTied(name.to_owned()))?;
+            self.retire_copies(cluster, name, &unclaimed);
+            return Ok(Reply::Instances(vec![id]));
+        };
         let (id, given_up) = (holder.id, self.check_release(holder, name, force)?);
         for task in given_up {
             self.end_task(task, StopCode::UserInitiated, FORCED_REASON);
         }
         let is_resilient = self.is_resilient();
+        let epoch = self.overriding_epoch(cluster, name);
         Ok(self.edit_instance(id, |instance| {
             let volume = instance.sticky_volumes.remove(name);
             if let Some(volume) = volume.filter(|_| is_resilient) {
-                instance.copy_mut(name, volume.generation).is_retired = true;
+                let copy = instance.copy_mut(name, volume.generation);
+                copy.is_retired = true;
+                copy.superseded_in = epoch;
             }
         }))
     }
@@ -345,9 +364,20 @@ impl Applier<'_> {
         };
         let holder = self.state.volume_holder(cluster, name);
         let newer = self.state.newer_copies(cluster, name);
-        let newer: Vec<_> = newer.map(|(one, copy)| (one.id, copy.generation)).collect();
+        let newer: Vec<_> = newer
+            .chain(self.state.unclaimed_copies(cluster, name))
+            .map(|(one, copy)| (one.id, copy.generation))
+            .collect();
         if holder.is_some_and(is_current) {
-            self.retire_copies(name, &newer);
+            self.retire_copies(cluster, name, &newer);
+            if self.has_epochs() {
+                let epoch = self.overriding_epoch(cluster, name);
+                self.edit_volume(id, name, |volume| {
+                    volume.epoch = epoch;
+                    volume.is_restored = false;
+                });
+                self.end_backoff(change);
+            }
             return Ok(Reply::Instances(vec![id]));
         }
         let instance = self.instance_with_copy(change, (id, generation))?;
@@ -362,25 +392,28 @@ impl Applier<'_> {
         if holder.is_some() {
             self.release_volume(cluster, name, force)?;
         }
-        self.retire_copies(name, &newer);
+        self.retire_copies(cluster, name, &newer);
+        let epoch = self.overriding_epoch(cluster, name);
         // The instance may be one whose task was given up, and that has not been back since.
         let (tied_at, index) = (self.now, self.index);
         Ok(self.edit_instance(id, |instance| {
             let volume = StickyVolume {
-                tied_at,
                 has_data: true,
-                generation,
                 unconfirmed_stop: (!instance.is_reporting()).then_some(index),
-                is_held: false,
-                is_untouched: false,
+                ..StickyVolume::new(tied_at, generation, epoch)
             };
             instance.sticky_volumes.insert(name.clone(), volume);
         }))
     }
 
-    fn retire_copies(&mut self, name: &str, copies: &[(InstanceId, u64)]) {
+    fn retire_copies(&mut self, cluster: &ClusterName, name: &str, copies: &[(InstanceId, u64)]) {
+        let epoch = self.overriding_epoch(cluster, name);
         for &(id, generation) in copies {
-            self.edit_instance(id, |one| one.copy_mut(name, generation).is_retired = true);
+            self.edit_instance(id, |one| {
+                let copy = one.copy_mut(name, generation);
+                copy.is_retired = true;
+                copy.superseded_in = epoch;
+            });
         }
     }
 
@@ -410,6 +443,7 @@ impl Applier<'_> {
         Ok(self.edit_instance(id, |instance| {
             let copy = instance.copy_mut(name, generation);
             (copy.status, copy.is_retired) = (status, true);
+            copy.is_discarded = false;
         }))
     }
 
@@ -428,7 +462,22 @@ impl Applier<'_> {
         instance.ok_or_else(|| Rejection::VolumeCopyNotFound(change.name.clone()))
     }
 
-    fn edit_instance(&mut self, id: InstanceId, edit: impl FnOnce(&mut Instance)) -> Reply {
+    pub(super) fn edit_volume(
+        &mut self,
+        id: InstanceId,
+        name: &str,
+        edit: impl FnOnce(&mut StickyVolume),
+    ) -> Reply {
+        self.edit_instance(id, |one| {
+            one.sticky_volumes.entry(name.to_owned()).and_modify(edit);
+        })
+    }
+
+    pub(super) fn edit_instance(
+        &mut self,
+        id: InstanceId,
+        edit: impl FnOnce(&mut Instance),
+    ) -> Reply {
         let instance = self.state.instance(&id).cloned();
         let mut instance = instance.expect("the caller looked it up");
         edit(&mut instance);

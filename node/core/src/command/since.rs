@@ -62,6 +62,15 @@ impl Command {
             Command::Observe { tasks, .. } if tasks.iter().any(|task| task.is_steady) => {
                 StateVersion::RESILIENCE
             }
+            Command::DistrustVolumes => StateVersion::RESTORES,
+            Command::ChangeVolume(change)
+                if matches!(
+                    change.action,
+                    VolumeAction::Adopt | VolumeAction::Transfer(super::Transfer::Fence(_))
+                ) =>
+            {
+                StateVersion::RESTORES
+            }
             Command::ChangeVolume(change) if matches!(change.action, VolumeAction::Transfer(_)) => {
                 StateVersion::VOLUME_BACKUPS
             }

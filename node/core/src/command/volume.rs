@@ -41,6 +41,8 @@ pub enum VolumeAction {
     },
     /// A step of a backup, a restore or a move.
     Transfer(Transfer),
+    /// Makes that copy current which became current after the restored backup; see [`crate::State::adoptable_copy`].
+    Adopt,
 }
 
 /// A copy is an instance and a generation.
@@ -61,4 +63,6 @@ pub enum Transfer {
         /// See [`VolumeAction`].
         force: bool,
     },
+    /// Whether the agent is to mark the current copy as superseded, ahead of a switch.
+    Fence(bool),
 }

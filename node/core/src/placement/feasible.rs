@@ -151,6 +151,12 @@ fn check_pool(problem: &Problem<'_>, candidate: &Candidate<'_>) -> Result<(), Re
     if let Some((name, holder)) = volumes.find(|(_, holder)| *holder != candidate.instance.id) {
         return Err(Refusal::Volume(name.clone(), *holder));
     }
+    let mut unclaimed = problem.need.unclaimed_copies.iter();
+    if let Some((name, holders)) =
+        unclaimed.find(|(_, holders)| !holders.contains(&candidate.instance.id))
+    {
+        return Err(Refusal::Volume(name.clone(), holders[0]));
+    }
     let mut old_copies = problem.need.old_copies.iter();
     if let Some((name, _)) = old_copies.find(|(_, id)| *id == candidate.instance.id) {
         return Err(Refusal::OldCopy(name.clone()));

@@ -48,6 +48,8 @@ pub struct Need {
     pub volumes: Vec<(String, InstanceId)>,
     /// Its sticky volumes that must start empty, each with an instance whose agent would use an old copy instead.
     pub old_copies: Vec<(String, InstanceId)>,
+    /// Its sticky volumes that are not tied and exist already, each with the instances that have the newest copy.
+    pub unclaimed_copies: Vec<(String, Vec<InstanceId>)>,
     /// Set while one of its sticky volumes can be used nowhere.
     pub volume_block: Option<VolumeBlock>,
     /// Instances that it goes to only if no other can take it.
@@ -74,6 +76,7 @@ impl Need {
             attributes: attributes.to_vec(),
             volumes: Vec::new(),
             old_copies: Vec::new(),
+            unclaimed_copies: Vec::new(),
             volume_block: None,
             avoided: BTreeSet::new(),
             network: None,
@@ -135,6 +138,13 @@ impl Need {
             self.volume_block = state.volume_block(cluster, name, is_writer);
         }
         let Some(holder) = state.volume_holder(cluster, name) else {
+            let unclaimed = state.unclaimed_copies(cluster, name);
+            if !unclaimed.is_empty() {
+                self.unclaimed_copies.push((
+                    name.to_owned(),
+                    unclaimed.iter().map(|(one, _)| one.id).collect(),
+                ));
+            }
             let stale = state
                 .instances_in(cluster)
                 .filter(|one| one.would_reuse_copy(name));

@@ -112,6 +112,9 @@ pub struct Instance {
     /// The copies of sticky volumes that are or were on its disk.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volume_copies: Arc<Vec<VolumeCopy>>,
+    /// The state was restored, and the agent has not reported its copies since. The machine may have a newer copy of any volume.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_volume_report: bool,
     /// Set while something is known to be wrong with its machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Arc<MachineHealth>>,

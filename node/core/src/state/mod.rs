@@ -29,6 +29,7 @@ mod task;
 mod task_set;
 mod tasks_of;
 mod volume;
+mod volume_doubt;
 mod waiting;
 mod write;
 

@@ -8,9 +8,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use quorate_bugs::{Bug, is_seeded};
+use quorate_resources::copy_mark::{self, CopyMark};
 use serde::{Deserialize, Serialize};
 
 use super::{Instance, State, Task, TaskDefinition};
+use crate::StateVersion;
 use crate::documents::Overrides;
 use crate::ids::{ClusterName, InstanceId, TaskId};
 use crate::time::Millis;
@@ -37,6 +39,36 @@ pub struct StickyVolume {
     /// A restore or a move has filled it, and each task since has failed before it had a container.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_untouched: bool,
+    /// The epoch of the newest decision about the current copy; see [`copy_mark`].
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub epoch: u64,
+    /// The agent is to mark the copy as superseded, because a job is about to replace it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_fenced: bool,
+    /// The choice of this copy comes from a restored state, and no operator has confirmed it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restored: bool,
+}
+
+impl StickyVolume {
+    /// A volume with which no task has run.
+    pub(crate) const fn new(tied_at: Millis, generation: u64, epoch: u64) -> Self {
+        Self {
+            tied_at,
+            has_data: false,
+            generation,
+            unconfirmed_stop: None,
+            is_held: false,
+            is_untouched: false,
+            epoch,
+            is_fenced: false,
+            is_restored: false,
+        }
+    }
+}
+
+const fn is_zero(epoch: &u64) -> bool {
+    *epoch == 0
 }
 
 const fn first_generation() -> u64 {
@@ -67,6 +99,15 @@ pub struct VolumeCopy {
     pub is_partial: bool,
     /// Whether it is on the disk.
     pub status: CopyStatus,
+    /// The epoch in which another copy replaced this copy; 0 if none did.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub superseded_in: u64,
+    /// A failed job has asked for the deletion, and no operator has.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_discarded: bool,
+    /// The mark on its machine, as last reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mark: Option<CopyMark>,
 }
 
 /// Whether a copy is on its instance's disk.
@@ -104,6 +145,9 @@ pub struct FoundCopy {
     pub bytes: Option<u64>,
     /// When a file in it was last written.
     pub written_at: Option<Millis>,
+    /// The mark that the agent has stored beside the copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mark: Option<CopyMark>,
 }
 
 /// Why no task can start with a sticky volume now.
@@ -115,6 +159,12 @@ pub enum VolumeBlock {
     NewerCopy(String, InstanceId),
     /// See [`StickyVolume::is_held`].
     Held(String),
+    /// The copy on this instance is marked as superseded, by a decision that the state does not have.
+    Superseded(String, InstanceId),
+    /// This instance has not reported its copies since the restore.
+    Unreported(String, InstanceId),
+    /// The state does not know the volume, and several machines have a copy that could be the newest.
+    Ambiguous(String),
 }
 
 impl fmt::Display for VolumeBlock {
@@ -123,6 +173,22 @@ impl fmt::Display for VolumeBlock {
             Self::Written(name, task) => write!(
                 f,
                 "Task {task} has the sticky volume {name}, and no second writer starts until that task is known to have stopped."
+            ),
+            Self::Superseded(name, instance) => write!(
+                f,
+                "The copy of the sticky volume {name} on container instance {instance} is marked as replaced by a newer copy. \
+                 If the machine with the newer copy is not in quorate volume ls, run quorate join on that machine. \
+                 Otherwise restore a backup with quorate volume restore, or choose a copy with quorate volume use."
+            ),
+            Self::Unreported(name, instance) => write!(
+                f,
+                "Container instance {instance} has not reported since the control plane was restored, and may have the newest copy of the sticky volume {name}. \
+                 Start its agent. If its machine is gone, run: quorate instance give-up {instance}"
+            ),
+            Self::Ambiguous(name) => write!(
+                f,
+                "Several machines have a copy of the sticky volume {name}, and none is known to be the newest. \
+                 Compare them with quorate volume ls, and choose one with quorate volume use."
             ),
             Self::Held(name) => write!(
                 f,
@@ -163,14 +229,83 @@ impl VolumeCopy {
     pub fn is(&self, name: &str, generation: u64) -> bool {
         self.name == name && self.generation == generation
     }
+
+    /// The epoch of its mark; 0 without a mark.
+    #[must_use]
+    pub fn marked_epoch(&self) -> u64 {
+        self.mark.map_or(0, |mark| mark.epoch)
+    }
+
+    /// Whether its agent has marked it as superseded.
+    #[must_use]
+    pub fn is_marked_superseded(&self) -> bool {
+        self.mark.is_some_and(|mark| mark.is_superseded)
+    }
+
+    /// Corrects the record by the mark that `instance` has reported.
+    fn take_mark(&mut self, mark: Option<CopyMark>, instance: &Instance) {
+        self.mark = mark;
+        // The agent refuses to discard such a copy.
+        if self.is_discarded && instance.stores_marks() && mark.is_none_or(|it| it.is_written) {
+            self.status = CopyStatus::Present;
+            self.is_discarded = false;
+        }
+        // After a restore, the job that was filling a copy may have finished long ago.
+        let may_be_complete = mark.map_or(instance.awaits_volume_report, |it| !it.is_partial());
+        if self.is_partial && may_be_complete {
+            self.is_partial = false;
+            self.is_retired = false;
+        } else if !self.is_retired && !instance.is_current(self) {
+            self.is_partial = mark.is_some_and(CopyMark::is_partial);
+        }
+    }
 }
 
 impl Instance {
-    /// Whether it holds a sticky volume, or an old copy of one.
+    /// Whether tasks use this copy of the instance.
+    #[must_use]
+    pub fn is_current(&self, copy: &VolumeCopy) -> bool {
+        self.sticky_volumes
+            .get(&copy.name)
+            .is_some_and(|it| it.generation == copy.generation)
+    }
+
+    /// The record of the volume's current copy, if that is on this instance's disk.
+    #[must_use]
+    pub fn current_record(&self, name: &str) -> Option<&VolumeCopy> {
+        self.volume_copies
+            .iter()
+            .find(|it| it.name == name && self.is_current(it) && it.status == CopyStatus::Present)
+    }
+
+    /// Whether its agent stores and enforces the marks of copies.
+    #[must_use]
+    pub fn stores_marks(&self) -> bool {
+        self.attributes.contains_key(copy_mark::CAPABILITY)
+    }
+
+    /// Whether the volume is fenced, and the agent has yet to confirm that it has marked the copy.
+    #[must_use]
+    pub fn awaits_fence(&self, name: &str) -> bool {
+        let fenced = self
+            .sticky_volumes
+            .get(name)
+            .filter(|it| it.is_fenced && self.stores_marks());
+        fenced
+            .zip(self.current_record(name))
+            .is_some_and(|(volume, copy)| {
+                copy.marked_epoch() < volume.epoch
+                    || !(copy.is_marked_superseded() || is_seeded(Bug::SupersededNotMarked))
+            })
+    }
+
+    /// Whether it holds a sticky volume or an old copy of one, or may do so.
     #[must_use]
     pub fn has_volume_data(&self) -> bool {
         let is_present = |copy: &VolumeCopy| copy.status == CopyStatus::Present;
-        !self.sticky_volumes.is_empty() || self.volume_copies.iter().any(is_present)
+        self.awaits_volume_report
+            || !self.sticky_volumes.is_empty()
+            || self.volume_copies.iter().any(is_present)
     }
 
     /// Whether its agent keeps the generations of a volume apart.
@@ -200,6 +335,9 @@ impl Instance {
                 is_retired: false,
                 is_partial: false,
                 status: CopyStatus::Present,
+                superseded_in: 0,
+                is_discarded: false,
+                mark: None,
             });
             copies.len() - 1
         });
@@ -210,6 +348,7 @@ impl Instance {
     #[must_use]
     pub fn with_volume_report(&self, report: &VolumeReport) -> Option<Self> {
         let mut after = self.clone();
+        after.awaits_volume_report = false;
         for (name, volume) in &mut after.sticky_volumes {
             let is_idle = !report.in_use.contains(name);
             let stop = &mut volume.unconfirmed_stop;
@@ -219,6 +358,7 @@ impl Instance {
             let copy = after.copy_mut(&found.name, found.generation);
             copy.runtime_name.clone_from(&found.runtime_name);
             copy.bytes = found.bytes;
+            copy.take_mark(found.mark, self);
             copy.last_used_at = copy.last_used_at.max(found.written_at);
             if copy.status == CopyStatus::Gone {
                 copy.status = CopyStatus::Present;
@@ -231,7 +371,8 @@ impl Instance {
             }
             copy.is_retired || copy.status != CopyStatus::Gone
         });
-        let is_same = after.sticky_volumes == self.sticky_volumes
+        let is_same = !self.awaits_volume_report
+            && after.sticky_volumes == self.sticky_volumes
             && after.volume_copies == self.volume_copies;
         (!is_same).then_some(after)
     }
@@ -284,34 +425,6 @@ impl State {
         self.live_tasks_on(&instance.id).filter(mounts_it)
     }
 
-    /// The copies of a later generation than any that is current or was released.
-    pub fn newer_copies<'a>(
-        &'a self,
-        cluster: &'a ClusterName,
-        name: &'a str,
-    ) -> impl Iterator<Item = (&'a Instance, &'a VolumeCopy)> {
-        let all = move || {
-            let instances = self.instances_in(cluster);
-            let copies =
-                instances.flat_map(|one| one.volume_copies.iter().map(move |it| (one, it)));
-            copies.filter(move |(_, copy)| copy.name == name)
-        };
-        // Instances that share an engine all report a partial copy.
-        let partial = BTreeSet::from_iter(
-            all()
-                .filter(|(_, copy)| copy.is_partial)
-                .map(|(_, copy)| copy.generation),
-        );
-        let retired = all().filter(|(_, copy)| copy.is_retired && !copy.is_partial);
-        let holder = self.volume_holder(cluster, name);
-        let current = holder.map(|one| one.sticky_volumes[name].generation);
-        let known = retired.map(|(_, copy)| copy.generation).max().max(current);
-        all().filter(move |(_, copy)| {
-            known.is_some_and(|known| copy.generation > known)
-                && !partial.contains(&copy.generation)
-        })
-    }
-
     /// What keeps a task from starting with a sticky volume on any instance.
     #[must_use]
     pub fn volume_block(
@@ -320,8 +433,8 @@ impl State {
         name: &str,
         is_writer: bool,
     ) -> Option<VolumeBlock> {
-        if let Some((instance, _)) = self.newer_copies(cluster, name).next() {
-            return Some(VolumeBlock::NewerCopy(name.to_owned(), instance.id));
+        if let Some(doubt) = self.volume_doubt(cluster, name) {
+            return Some(doubt);
         }
         let holder = self.volume_holder(cluster, name)?;
         if holder.sticky_volumes[name].is_held && !is_seeded(Bug::MoveWithoutHold) {
@@ -353,11 +466,14 @@ impl State {
         if !instance.knows_generations() {
             return 1;
         }
-        if all().any(|copy| copy.is_retired) {
-            let newest = all().map(|copy| copy.generation).max();
-            return newest.unwrap_or(0).saturating_add(1);
+        // Unless an empty volume was requested, the first task uses the copy that its machine already has.
+        let found = self.unclaimed_copies(&instance.cluster, name);
+        if let Some((_, copy)) = found.iter().find(|(one, _)| one.id == instance.id) {
+            return copy.generation;
         }
-        // An empty volume was not requested, so the first task uses the copy that its machine already has.
+        if self.version() >= StateVersion::RESTORES || all().any(|copy| copy.is_retired) {
+            return self.unused_generation(&instance.cluster, name);
+        }
         let own = instance.volume_copies.iter().filter(|it| it.name == name);
         own.map(|copy| copy.generation).max().unwrap_or(1)
     }

@@ -4,6 +4,9 @@ use serde_json::{Value, json};
 
 /// The command with everything it needs.
 pub(crate) fn command(mut command: Value) -> Value {
+    if command.is_string() {
+        return command;
+    }
     let (name, body) = command
         .as_object_mut()
         .and_then(|members| members.iter_mut().next())
@@ -97,7 +100,14 @@ fn volume_report(body: &mut Value) {
         .as_array_mut()
         .expect("copies is a list")
     {
-        *copy = json!({"name": "data", "generation": copy.take(), "runtime_name": "data"});
+        // A generation, or a generation with the epoch of its mark and whether it is superseded.
+        *copy = match copy.take() {
+            Value::Array(marked) => {
+                json!({"generation": marked[0], "mark": {"epoch": marked[1], "is_superseded": marked[2], "is_written": marked[1] != 0}})
+            }
+            generation => json!({"generation": generation}),
+        };
+        under(copy, json!({"name": "data", "runtime_name": "data"}));
     }
 }
 

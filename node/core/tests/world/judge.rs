@@ -71,6 +71,7 @@ fn score(case: &Case<'_>, instance: &Instance, earlier: &[Placement]) -> Option<
         fargate_host: _,
         network: _,
         old_copies: _,
+        unclaimed_copies: _,
         volume_block: _,
         avoided: _,
         cpu_units,

@@ -12,7 +12,10 @@ use quorate_responses::admin;
 use serde_json::{Value, json};
 
 use super::ClientArgs;
+use super::backup_source::SourceArgs;
+use super::off_site::{self, OffSiteArgs};
 use super::restore::{self, RestoreArgs};
+use super::volume::jobs::{confirm, note};
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::outline::outline;
@@ -25,6 +28,8 @@ const READ_BYTES: usize = 1 << 20;
 /// What can be done with backups.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
+    /// Send the state, the images and the backups of all volumes to a bucket or a directory, encrypted and on a schedule
+    Offsite(OffSiteArgs),
     /// Save the state as of now, from any node: all but the containers themselves. Access keys in it stay sealed with the key file
     Save {
         /// Where to [default: quorate-TIME.backup]
@@ -38,14 +43,25 @@ pub(crate) enum BackupCommand {
     },
     /// Say what is in a backup, and whether it is whole. Asks no node
     Inspect {
-        /// The backup
+        /// A backup file, or the URL or directory of the off-site backup
         file: PathBuf,
+        #[command(flatten)]
+        source: SourceArgs,
         /// The key file. An encrypted backup needs it; for any other, a warning says if it does not fit
         #[arg(long, value_name = "FILE")]
         key_file: Option<PathBuf>,
     },
     /// Make this machine the first node of a new cluster with the backup. Asks no node
     Restore(RestoreArgs),
+    /// After a restore: confirm that the original cluster is gone, so that this cluster takes its place
+    TakeOver {
+        /// Do not ask
+        #[arg(long)]
+        yes: bool,
+        /// Even if the original cluster has made backups since the restore
+        #[arg(long)]
+        force: bool,
+    },
 }
 
 pub(crate) async fn run(command: BackupCommand, client_args: &ClientArgs) -> Result<(), Failure> {
@@ -63,10 +79,56 @@ pub(crate) async fn run(command: BackupCommand, client_args: &ClientArgs) -> Res
             ))
             .await?
         }
-        BackupCommand::Inspect { file, key_file } => inspect(&file, key_file.as_deref())?,
-        BackupCommand::Restore(args) => return restore::run(&args, client_args.output),
+        BackupCommand::Inspect {
+            file,
+            key_file,
+            source,
+        } => match source.open(&file, key_file.as_deref())? {
+            Some(off_site) => {
+                let (loaded, names) = Box::pin(source.load(&off_site)).await?;
+                let mut told = contents(&loaded);
+                told["offSiteBackups"] = json!(names);
+                told
+            }
+            None => inspect(&file, key_file.as_deref())?,
+        },
+        BackupCommand::Restore(args) => {
+            return Box::pin(restore::run(&args, client_args.output)).await;
+        }
+        BackupCommand::Offsite(args) => {
+            return Box::pin(off_site::run(
+                &client_args.access.client()?,
+                args,
+                client_args.output,
+            ))
+            .await;
+        }
+        BackupCommand::TakeOver { yes, force } => return take_over(client_args, yes, force).await,
     };
     show_text(client_args.output, &told, &outline(&told))
+}
+
+async fn take_over(
+    client_args: &ClientArgs,
+    is_confirmed: bool,
+    force: bool,
+) -> Result<(), Failure> {
+    if !is_confirmed {
+        note(
+            "This cluster will run the schedules, send the alerts and the off-site backups, and expire the backups of the original cluster. Never do this in a rehearsal.",
+        );
+        confirm("Is the original cluster gone for good?")?;
+    }
+    let answer = client_args
+        .access
+        .client()?
+        .call_quorate("TakeOver", json!({"force": force}))
+        .await?;
+    show_text(
+        client_args.output,
+        &answer,
+        "This cluster has taken the place of the original cluster.\n",
+    )
 }
 
 fn default_name() -> PathBuf {
@@ -196,7 +258,7 @@ async fn save(
 }
 
 /// Reads a backup, encrypted or not.
-pub(super) fn open(path: &Path, key_file: Option<&Path>) -> io::Result<Box<dyn Read>> {
+fn open(path: &Path, key_file: Option<&Path>) -> io::Result<Box<dyn Read>> {
     let keychain = || {
         Keychain::load(key_file.ok_or("name it with --key-file")?)
             .map_err(|error| error.to_string())
@@ -218,7 +280,11 @@ fn inspect(path: &Path, key_file: Option<&Path>) -> Result<Value, Failure> {
     if let Some(why) = key_file.and_then(|key_file| key_file_mismatch(key_file, &about)) {
         writeln!(io::stderr(), "quorate: warning: {}", escape::lines(&why))?;
     }
-    let mut told = shown(&about, &digest.to_string());
+    Ok(contents(&(about, state, digest)))
+}
+
+fn contents((about, state, digest): &quorate_server::disaster::Loaded) -> Value {
+    let mut told = shown(about, &digest.to_string());
     told["contents"] = json!({
         "clusters": state.clusters().count(),
         "containerInstances": state.instances().count(),
@@ -227,7 +293,7 @@ fn inspect(path: &Path, key_file: Option<&Path>) -> Result<Value, Failure> {
         "tasks": state.tasks().count(),
         "accessKeys": state.access_keys().count(),
     });
-    Ok(told)
+    told
 }
 
 /// Why a restore could not use this key file.

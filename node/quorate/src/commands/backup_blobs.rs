@@ -10,9 +10,10 @@ use quorate_blobstore::{Blob, BlobError, Digest, Directory, records};
 use quorate_client::Client;
 use quorate_raft::files::Fs;
 use quorate_raft::read_backup;
-use quorate_server::disaster::Restored;
+use quorate_server::disaster::Loaded;
 use serde::Serialize;
 
+use super::backup_source::Source;
 use crate::escape;
 use crate::failure::{Exit, Failure};
 
@@ -98,13 +99,25 @@ async fn download(client: &Client, target: &Directory, digest: &Digest) -> Resul
     writer.finish(digest).map_err(failed)
 }
 
-/// Copies what `source` has into a restored node's directory. Blobs in a bucket count as present.
-pub(super) fn restore(
-    Restored { state, .. }: &Restored,
+/// Copies the blobs of an off-site backup, or those in the directory `source`, into a new node's directory. Blobs in a bucket count as present.
+pub(super) async fn restore(
+    (_, state, _): &Loaded,
+    off_site: Option<&Source>,
     source: Option<&Path>,
     path: PathBuf,
-) -> Copied {
+) -> Result<Copied, Failure> {
     let (target, mut copied) = (Directory::new(Arc::new(Fs), path), Copied::default());
+    if let Some(from) = off_site {
+        let fetched =
+            from.store
+                .fetch_blobs(&from.keychain, state, &target, |digest, size, result| {
+                    copied.count(digest, size, result);
+                });
+        fetched.await.map_err(|error| {
+            from.failed(error)
+                .next("run the command again; it keeps what it has downloaded")
+        })?;
+    }
     if let Some(source) = source.map(|path| Directory::new(Arc::new(Fs), path.to_owned())) {
         for (digest, blob) in records(state).filter(|(digest, blob)| {
             source.has(digest, blob.size) && !target.has(digest, blob.size)
@@ -120,5 +133,5 @@ pub(super) fn restore(
     };
     copied.missing_images = incomplete_images(state, has_blob);
     copied.missing_volume_backups = incomplete_volumes(state, has_blob);
-    copied
+    Ok(copied)
 }

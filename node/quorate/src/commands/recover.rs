@@ -92,7 +92,7 @@ fn standing(outlook: &Outlook, member: &Member) -> String {
 fn done(data_dir: &Path, survivor: &OfflineStore, recovered: &Recovered) -> String {
     let kept = recovered.kept.display();
     format!(
-        "Node {} IS ALONE NOW, in the new cluster {}.\nThe other nodes do not belong to it: never start them on their old disks. The old files of this one are in {kept}; remove them once the cluster works.\nnext: start the node as before, on {}. Agents reconnect, and their tasks keep running. Then let other machines join, with empty data directories.\n",
+        "Node {} IS ALONE NOW, in the new cluster {}.\nThe other nodes do not belong to it: never start them on their old disks. The old files of this one are in {kept}; remove them once the cluster works.\nnext: start the node as before, on {}. Agents reconnect, and their tasks keep running. Then let other machines join, with empty data directories.\nTo let the old cluster's volume backups expire, run: quorate backup take-over\n",
         survivor.node.node,
         recovered.cluster_id,
         data_dir.display()

@@ -6,24 +6,36 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_api::keychain::{Keychain, write_secret};
-use quorate_raft::{About, EngineKind, check_backup};
-use quorate_server::disaster::{KeyFile, RestoreError, Restored, Target, restore};
+use quorate_api::records::Changes;
+use quorate_raft::{About, EngineKind};
+use quorate_server::disaster::{
+    KeyFile, Loaded, RestoreError, Restored, Target, is_there, load, restore_state,
+};
 use quorate_server::{Config, FIRST_ACCESS_KEY};
 use serde_json::{Map, Value, json};
 
-use super::backup::{open, shown};
+use super::backup::shown;
 use super::backup_blobs::{self, Copied};
+use super::backup_source::{Source, SourceArgs};
 use super::setup::Setup;
 use crate::failure::{Exit, Failure};
 use crate::outline::outline;
 use crate::render::{Format, show_text};
 
-const EFFECTS: &str = "This creates a new cluster. Nodes of the old one must not run beside it.\nAgents that connect to it stop the tasks that the backup lacks, and keep the others.\n";
+const EFFECTS: &str = "This creates a new cluster. Nodes of the old one must not run beside it.\nAgents that connect to it stop the tasks that the backup lacks, and keep the others.\n\
+It is on standby until an agent of the old cluster connects, or until you run `quorate backup take-over`. On standby it runs no schedules and sends no alerts.\n";
+const DRILL_EFFECTS: &str = "This creates a drill. It only reads destinations, runs no schedules, sends no alerts, and accepts no agent of the original cluster.\n";
+const NEW_AGENTS: &str = "To run the applications on new machines, join each with the line that `quorate token create` prints. Then run: quorate volume recover --all\n";
 
 #[derive(Args, Debug)]
 pub(crate) struct RestoreArgs {
-    /// The backup
+    /// A backup file, or the URL or directory of the off-site backup
     file: PathBuf,
+    /// Rehearse the restore beside the running cluster. The new cluster only reads destinations, runs no schedules and sends no alerts
+    #[arg(long)]
+    drill: bool,
+    #[command(flatten)]
+    source: SourceArgs,
     /// Only write this data directory, which may hold nothing but a key file. Without it, the node's settings are written too and its unit is started
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
@@ -50,15 +62,25 @@ pub(crate) struct RestoreArgs {
     log_engine: EngineKind,
 }
 
-pub(crate) fn run(args: &RestoreArgs, output: Format) -> Result<(), Failure> {
+pub(crate) async fn run(args: &RestoreArgs, output: Format) -> Result<(), Failure> {
     if let Some(path) = args.blobs.as_ref().filter(|path| !path.is_dir()) {
         return Err(not_restored(Exit::NotFound)
             .because(format!("--blobs: {} is not a directory", path.display())));
     }
-    let (restored, copied, mut next) = match &args.data_dir {
-        Some(data_dir) => write_directory(args, data_dir)?,
-        None => set_up(args)?,
+    let default_key_file = || {
+        args.data_dir
+            .as_ref()
+            .map_or_else(|| Config::default().key_file(), |it| it.join("secret.key"))
     };
+    let key_file = args.key_file.clone().unwrap_or_else(default_key_file);
+    let (restored, copied, mut next) = match &args.data_dir {
+        Some(data_dir) => Box::pin(write_directory(args, data_dir, key_file)).await?,
+        None => Box::pin(set_up(args, key_file)).await?,
+    };
+    if restored.state.instances().any(|it| it.knows_generations()) {
+        next.push_str(NEW_AGENTS);
+    }
+    let effects = if args.drill { DRILL_EFFECTS } else { EFFECTS };
     let mut told = shown(&restored.about, &restored.digest.to_string());
     told["restored"] = json!({"clusterId": restored.cluster_id, "nodeId": restored.node.node.0, "peerAddress": restored.node.peer_address});
     if quorate_blobstore::records(&restored.state).next().is_some() {
@@ -73,7 +95,7 @@ pub(crate) fn run(args: &RestoreArgs, output: Format) -> Result<(), Failure> {
     show_text(
         output,
         &told,
-        &format!("{}\n{EFFECTS}{next}", outline(&told)),
+        &format!("{}\n{effects}{next}", outline(&told)),
     )
 }
 
@@ -81,16 +103,73 @@ fn not_restored(exit: Exit) -> Failure {
     Failure::new(exit, "nothing was restored")
 }
 
-fn restore_to(file: &Path, target: &Target) -> Result<Restored, Failure> {
-    let restored = restore(file, target).map_err(|error| {
-        let exit = match &error {
-            RestoreError::Open { .. } => Exit::NotFound,
-            RestoreError::NoAddress { .. } => Exit::Usage,
-            RestoreError::NotEmpty { .. } | RestoreError::Directory { .. } => Exit::DataDir,
-            RestoreError::Backup { .. } | RestoreError::Write(_) => Exit::Failed,
-        };
-        not_restored(exit).because(error)
-    })?;
+fn refused(error: RestoreError) -> Failure {
+    let exit = match &error {
+        RestoreError::Open { .. } => Exit::NotFound,
+        RestoreError::NoAddress { .. } | RestoreError::TooOldForDrill => Exit::Usage,
+        RestoreError::NotEmpty { .. } | RestoreError::Directory { .. } => Exit::DataDir,
+        RestoreError::Backup { .. } | RestoreError::Write(_) => Exit::Failed,
+    };
+    not_restored(exit).because(error)
+}
+
+/// Reads the backup. An off-site backup also gives the destination, which has its blobs.
+async fn read(args: &RestoreArgs, key_file: &Path) -> Result<(Loaded, Option<Source>), Failure> {
+    Ok(match args.source.open(&args.file, Some(key_file))? {
+        Some(source) => (args.source.load(&source).await?.0, Some(source)),
+        None => (load(&args.file, key_file).map_err(refused)?, None),
+    })
+}
+
+/// Says why the original cluster seems to be running, unless this is a drill.
+async fn running_original(args: &RestoreArgs, about: &About) -> Option<String> {
+    let probes = about
+        .members
+        .iter()
+        .filter(|_| !args.drill)
+        .map(async |it| {
+            is_there(&it.peer_address)
+                .await
+                .then_some(it.peer_address.as_str())
+        });
+    let answering = Vec::from_iter(
+        futures::future::join_all(probes)
+            .await
+            .into_iter()
+            .flatten(),
+    );
+    (2 * answering.len() > about.members.len()).then(|| {
+        format!(
+            "the original cluster seems to be running: its nodes answer at {}",
+            answering.join(", ")
+        )
+    })
+}
+
+/// The blobs come first, so that a download that fails can be repeated.
+async fn restore_to(
+    args: &RestoreArgs,
+    (loaded, source): (Loaded, Option<Source>),
+    target: &Target,
+    blob_dir: PathBuf,
+) -> Result<(Restored, Copied), Failure> {
+    target.check().map_err(refused)?;
+    let copied =
+        backup_blobs::restore(&loaded, source.as_ref(), args.blobs.as_deref(), blob_dir).await?;
+    let mut changes = Changes::default();
+    // The destination may have another address or key than it had at the time of the backup.
+    if let Some(Source {
+        destination,
+        keychain,
+        ..
+    }) = &source
+    {
+        keychain.select(&loaded.0.key_file);
+        destination
+            .store(&loaded.1, keychain, &mut changes)
+            .map_err(|why| not_restored(Exit::Usage).because(why.message().to_owned()))?;
+    }
+    let restored = restore_state(loaded, target, args.drill, changes).map_err(refused)?;
     let used = &restored.about.key_file;
     if Keychain::load(&target.key_file)
         .is_ok_and(|keys| keys.has(used) && keys.current_fingerprint() != *used)
@@ -100,27 +179,31 @@ fn restore_to(file: &Path, target: &Target) -> Result<Restored, Failure> {
             "warning: the key file was rotated after this backup, so the new cluster uses the older key and CA. Rotate again: quorate key-file rotate"
         )?;
     }
-    Ok(restored)
+    Ok((restored, copied))
 }
 
 /// Writes only the data directory. Returns what is left to do.
-fn write_directory(
+async fn write_directory(
     args: &RestoreArgs,
     data_dir: &Path,
+    key_file: PathBuf,
 ) -> Result<(Restored, Copied, String), Failure> {
     let target = Target {
         data_dir: data_dir.to_owned(),
-        key_file: args
-            .key_file
-            .clone()
-            .unwrap_or_else(|| data_dir.join("secret.key")),
+        key_file,
         node: args.node_id,
         peer_address: args.peer_address.clone(),
         api_address: args.api_address.clone(),
         log_engine: args.log_engine,
     };
-    let restored = restore_to(&args.file, &target)?;
-    let copied = backup_blobs::restore(&restored, args.blobs.as_deref(), data_dir.join("blobs"));
+    target.check().map_err(refused)?;
+    let backup = read(args, &target.key_file).await?;
+    if let Some(why) = running_original(args, &backup.0.0).await {
+        super::volume::jobs::note(&format!(
+            "quorate: warning: {why}. For a rehearsal, restore with --drill."
+        ));
+    }
+    let (restored, copied) = restore_to(args, backup, &target, data_dir.join("blobs")).await?;
     let (path, print, node) = (
         target.key_file.display(),
         &restored.about.key_file,
@@ -150,25 +233,17 @@ fn write_directory(
 }
 
 /// Writes the data directory, the key file, an administrator's key and the settings, and starts the unit. All that can be checked is checked first.
-fn set_up(args: &RestoreArgs) -> Result<(Restored, Copied, String), Failure> {
-    let key_file = args
-        .key_file
-        .clone()
-        .unwrap_or_else(|| Config::default().key_file());
+async fn set_up(
+    args: &RestoreArgs,
+    key_file: PathBuf,
+) -> Result<(Restored, Copied, String), Failure> {
     let keychain = Keychain::load(&key_file).map_err(|error| {
         not_restored(Exit::Config)
             .because(error)
             .next("name the deployment's key file with --key-file")
     })?;
-    let file = open(&args.file, Some(&key_file)).map_err(|error| {
-        Failure::new(
-            Exit::NotFound,
-            format!("nothing was restored: open {}", args.file.display()),
-        )
-        .because(error)
-    })?;
-    let (about, _) =
-        check_backup(file).map_err(|error| not_restored(Exit::Failed).because(error))?;
+    let backup = read(args, &key_file).await?;
+    let about = backup.0.0.clone();
     if !about.key_file.is_empty() && !keychain.has(&about.key_file) {
         let why = format!(
             "{} is not the key file of this backup, {}",
@@ -177,8 +252,19 @@ fn set_up(args: &RestoreArgs) -> Result<(Restored, Copied, String), Failure> {
         );
         return Err(not_restored(Exit::Config).because(why));
     }
-    let place = Place::choose(args, &about, is_local)?;
+    // A drill and the loss of a site both need new agents, so any address will do.
+    let own_host = (args.drill || backup.1.is_some()).then(|| {
+        quorate_server::address_toward(&Vec::from_iter(
+            about.members.iter().map(|it| it.peer_address.clone()),
+        ))
+    });
+    let place = Place::choose(args, &about, is_local, own_host.flatten())?;
     let mut setup = Setup::of_restored(&place.settings(args, &about)?)?;
+    if let Some(why) = running_original(args, &about).await {
+        return Err(not_restored(Exit::Usage)
+            .because(why)
+            .next("for a rehearsal, add --drill. To replace that cluster, stop its nodes first"));
+    }
     let config = setup.config().clone();
     let kept = Keychain::load(&config.key_file()).ok();
     if config.key_file().exists()
@@ -200,7 +286,7 @@ fn set_up(args: &RestoreArgs) -> Result<(Restored, Copied, String), Failure> {
         api_address: Some(place.api.clone()),
         log_engine: args.log_engine,
     };
-    let restored = restore_to(&args.file, &target)?;
+    let (restored, copied) = restore_to(args, backup, &target, config.blob_dir()).await?;
     let failed = |error| {
         Failure::new(
             Exit::DataDir,
@@ -217,7 +303,7 @@ fn set_up(args: &RestoreArgs) -> Result<(Restored, Copied, String), Failure> {
         .map_err(failed)?;
     let has_key =
         quorate_server::write_restored_access_key(&config, &restored, &keychain).map_err(failed)?;
-    let copied = backup_blobs::restore(&restored, args.blobs.as_deref(), config.blob_dir());
+
     let running = setup.install_restored()?;
     let access = match has_key {
         true => format!(
@@ -250,11 +336,12 @@ struct Place {
 }
 
 impl Place {
-    /// Agents know only the old nodes' addresses, so the node takes one of these unless another is given.
+    /// Agents know only the old nodes' addresses, so the node takes one of these unless another is given. `fallback` is for a machine that has none of them.
     fn choose(
         args: &RestoreArgs,
         about: &About,
         is_local: impl Fn(&str) -> bool,
+        fallback: Option<std::net::IpAddr>,
     ) -> Result<Self, Failure> {
         let mut candidates = about
             .members
@@ -268,6 +355,7 @@ impl Place {
             .peer_address
             .clone()
             .or(known.map(|one| one.peer_address.clone()))
+            .or(fallback.map(|host| format!("{host}:{}", Config::default().peer.port())))
         else {
             let nodes = about
                 .members
@@ -364,7 +452,7 @@ mod tests {
             (member.node, member.peer_address, member.api_address) =
                 (id, format!("n{id}:1"), format!("n{id}:2"));
         }
-        let place = Place::choose(&args, &about, |address| address.starts_with(local));
+        let place = Place::choose(&args, &about, |address| address.starts_with(local), None);
         place
             .map(|it| (it.node, it.peer, it.api))
             .map_err(|failure| failure.code)

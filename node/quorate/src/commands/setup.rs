@@ -362,8 +362,9 @@ fn warn(text: &str) {
 fn backup_advice(config: &Config) -> String {
     let directory = config.backup_dir.clone().unwrap_or_default();
     format!(
-        "Every node writes a backup to {} every {}, and keeps {}. A restore needs one of them and the key file, {}.\n\
-         Copy the backups to another machine regularly, and the key file once, to a different place. For a backup of now: quorate backup save FILE\n",
+        "Every node writes a backup to {} every {}, and keeps {}. Those backups have the state, but no images and no volumes.\n\
+         To back up everything to another site, run: quorate backup offsite URL\n\
+         Every restore needs the key file, {}. Copy it to a safe place away from these machines.\n",
         directory.display(),
         config.backup_every,
         config.backup_keep,

@@ -40,8 +40,13 @@ pub(crate) async fn run(client_args: &ClientArgs, check: bool) -> Result<(), Fai
             .filter(|_| !crate::dev::defaults::is_dev(&client)),
         &nodes,
     );
+    let hints = attention
+        .iter()
+        .filter(|_| !crate::dev::defaults::is_dev(&client))
+        .flat_map(|it| &it.hints);
+    let hints = String::from_iter(hints.map(|line| format!("{}\n", crate::escape::value(line))));
     let text = format!(
-        "{first}\n{}\n{}{warnings}",
+        "{first}{hints}\n{}\n{}{warnings}",
         node::nodes_table(&nodes),
         cluster::clusters_table(&clusters)
     );

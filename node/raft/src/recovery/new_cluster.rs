@@ -73,8 +73,10 @@ pub enum NewClusterError {
 pub struct BootstrapOptions<'a> {
     /// What it knows.
     pub state: &'a State,
-    /// The id of the old cluster, whose nodes are stopped if they return.
+    /// The id of the old cluster, whose nodes are stopped if they return. Empty if the old cluster is to keep running.
     pub replaces: &'a str,
+    /// The first entry of the new log applies these commands, before the cluster does anything else.
+    pub commands: Vec<Command>,
     /// The last term that is known of the old one.
     pub term: u64,
     /// Its only node.
@@ -126,7 +128,13 @@ pub fn force_new_cluster(
     batch.catalogue(CATALOGUED.to_owned(), Some(entry.into()));
     batch.catalogue(
         state_version::CATALOGUED.to_owned(),
-        Some(state_version::entry(beginning.state.version())),
+        Some(state_version::entry(
+            beginning
+                .commands
+                .iter()
+                .map(Command::since)
+                .fold(beginning.state.version(), Ord::max),
+        )),
     );
     batch.append([Record {
         term: end.term,
@@ -158,7 +166,11 @@ fn parting(beginning: &BootstrapOptions<'_>, last: LogId) -> Entry {
     let others = state.present_nodes().filter(|other| other.node != me);
     let removals =
         others.map(|other| Command::ChangeNode(Box::new(NodeChange::Remove { node: other.node })));
-    let commands = removals.chain(quorate_core::superseded::record(state, beginning.replaces));
+    let replaced = quorate_core::superseded::record(state, beginning.replaces)
+        .filter(|_| !beginning.replaces.is_empty());
+    let commands = removals
+        .chain(replaced)
+        .chain(beginning.commands.iter().cloned());
     let items = commands.map(|command| Item {
         request: RequestId::from_u128(entropy::number()),
         command,

@@ -102,7 +102,20 @@ impl OfflineStore {
     /// # Errors
     /// As [`force_new_cluster`].
     pub fn force_new_cluster(&self, directory: &Path) -> Result<String, NewClusterError> {
+        self.force_new_cluster_with(directory, Vec::new())
+    }
+
+    /// Creates the new cluster as [`Self::force_new_cluster`] does, with `commands` in its first log entry.
+    ///
+    /// # Errors
+    /// [`NewClusterError`].
+    pub fn force_new_cluster_with(
+        &self,
+        directory: &Path,
+        commands: Vec<quorate_core::Command>,
+    ) -> Result<String, NewClusterError> {
         let beginning = BootstrapOptions {
+            commands,
             state: &self.holds.state,
             replaces: &self.cluster_id,
             term: self.holds.voted.max(self.holds.term),

@@ -7,6 +7,8 @@ responses! {
     pub struct Attention {
         pub items: Vec<AttentionItem>,
         pub total: usize,
+        /// Facts about backups and restores that are no faults. `total` does not count them.
+        pub hints: Vec<String>,
     }
 
     pub struct AttentionItem {

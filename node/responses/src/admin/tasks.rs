@@ -69,6 +69,8 @@ responses! {
     pub struct VolumeList {
         pub volumes: Vec<Volume>,
         pub copies: Option<Vec<VolumeCopy>>,
+        /// The ARNs of the instances that have not reported their copies since the control plane was restored.
+        pub unreported_instances: Vec<String>,
     }
 
     pub struct VolumeLocation {
@@ -95,6 +97,10 @@ responses! {
         pub status: String,
         pub docker_volume: Option<String>,
         pub size_bytes: Option<u64>,
+        /// The mark on its machine says that another copy has replaced it.
+        pub superseded: bool,
+        /// It was current later than the copy that the state has as current.
+        pub newer: bool,
         pub last_used_at: Option<f64>,
     }
 

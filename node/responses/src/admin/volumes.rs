@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 responses! {
     pub struct VolumeBackupList {
         pub volumes: Vec<BackedUpVolume>,
+        /// A restored cluster is still finding out which machines are gone, or still searching a destination for newer backups.
+        #[serde(rename = "awaited")]
+        pub is_awaited: bool,
     }
 
     pub struct BackedUpVolume {
@@ -20,6 +23,12 @@ responses! {
         /// The newest first. Only that one, unless the request names the volume.
         pub backups: Vec<VolumeBackup>,
         pub job: Option<VolumeJob>,
+        /// The backup that a restore uses unless another is named.
+        pub default_backup: Option<VolumeBackup>,
+        /// No machine that reports has the volume's current copy.
+        pub needs_recovery: bool,
+        /// When all its backups were last read back.
+        pub verified_at: Option<f64>,
     }
 
     pub struct VolumeBackup {
@@ -34,8 +43,16 @@ responses! {
         pub consistency: String,
         /// It never expires.
         pub pinned: bool,
-        /// The cluster's blob store has lost it.
+        /// Its destination does not have it.
         pub missing: bool,
+        /// Some of its data could not be read back.
+        pub damaged: bool,
+        /// The off-site destination has it.
+        pub off_site: bool,
+        /// `THIS_CLUSTER`, `ORIGINAL_CLUSTER` (from which this cluster was restored) or `OTHER_CLUSTER`.
+        pub owner: String,
+        /// It does not expire before this time.
+        pub kept_until: Option<f64>,
     }
 
     pub struct VolumeJob {
@@ -56,6 +73,9 @@ responses! {
         pub pause_ms: Option<u64>,
         /// From the end of the old task until the next could be placed.
         pub stopped_ms: Option<u64>,
+        /// The first of the files and directories that a restore could not read in full, as `VOLUME:PATH`.
+        pub skipped_paths: Vec<String>,
+        pub skipped_count: u64,
     }
 
     pub struct VolumeRepository {
@@ -71,6 +91,21 @@ responses! {
         pub missing_backups: Vec<String>,
         /// Base64.
         pub data: String,
+    }
+
+    pub struct OffSiteBackup {
+        /// Absent if no off-site backup is set up.
+        pub url: Option<String>,
+        pub schedule: Option<String>,
+        pub keep_daily: Option<usize>,
+        /// The time of the state in the newest complete backup.
+        pub complete_at: Option<f64>,
+        /// Why the last attempt failed or was incomplete.
+        pub failure: Option<String>,
+        /// A backup was asked for, and has not ended.
+        pub in_progress: bool,
+        /// The line that `quorate status` shows.
+        pub summary: String,
     }
 
     pub struct BackupDestinationList {

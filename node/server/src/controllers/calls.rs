@@ -1,12 +1,11 @@
 //! One controller's outside calls, and their results until the log has them.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 
 use quorate_controllers::{Call, Finished};
 use tokio::task::{Id, JoinSet};
 
-use super::Outside;
+use super::Runner;
 
 /// Passes that get a result whose commands are not committed: at least a minute's. It must not block the controller for good.
 const PASSES_MAX: u32 = 120;
@@ -24,12 +23,12 @@ pub(super) struct Calls {
 
 impl Calls {
     /// Does nothing if `max` calls, or one with the same key, are in flight.
-    pub(super) fn start(&mut self, outside: &Arc<dyn Outside>, call: Call, term: u64, max: usize) {
+    pub(super) fn start(&mut self, runner: &Runner, call: Call, term: u64, max: usize) {
         if self.keys.len() < max && self.keys.values().all(|key| key != call.key()) {
-            let (outside, key) = (Arc::clone(outside), call.key().to_owned());
+            let (runner, key) = (runner.clone(), call.key().to_owned());
             let task = self
                 .tasks
-                .spawn(async move { (term, outside.call(call).await) });
+                .spawn(async move { (term, runner.call(call).await) });
             self.keys.insert(task.id(), key);
         }
     }

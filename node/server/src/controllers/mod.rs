@@ -119,6 +119,7 @@ impl Outside for Machine {
                     };
                     Finished::Provider(call, result)
                 }
+                Call::Destination(_) => unreachable!("the runner gives this call to the registry"),
                 Call::PlaceOrder(order) => {
                     let progress = acme::place(&self.keychain, &order).await;
                     Finished::Certificate(order, progress)

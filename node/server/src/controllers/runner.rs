@@ -1,7 +1,7 @@
 //! The loop of one controller: leadership, the clock check, observations, proposals, outside calls, backoff, wake-ups and metrics.
 
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _, join_all};
@@ -12,6 +12,7 @@ use quorate_controllers::autoscaling::Autoscaling;
 use quorate_controllers::certificates::Certificates;
 use quorate_controllers::defaults::Defaults;
 use quorate_controllers::deliveries::Deliveries;
+use quorate_controllers::destinations::Destinations;
 use quorate_controllers::images::Images;
 use quorate_controllers::machines::Machines;
 use quorate_controllers::rolls::Rolls;
@@ -20,7 +21,10 @@ use quorate_controllers::schedules::Schedules;
 use quorate_controllers::services::Services;
 use quorate_controllers::volume_jobs::VolumeJobs;
 use quorate_controllers::volume_schedules::VolumeSchedules;
-use quorate_controllers::{ClockTrust, Controller, EventBatch, Observations, Query, Step, Wake};
+use quorate_controllers::{
+    Call, ClockTrust, Controller, EventBatch, Finished, Observations, Query, Step, Wake,
+};
+use quorate_core::restoration::Mode;
 use quorate_core::{Change, Millis, State};
 use quorate_raft::{ChangeSet, Consensus};
 use tokio::sync::broadcast::Receiver;
@@ -34,6 +38,7 @@ use super::clock_trust::ClockCheck;
 use super::proposals::propose_with;
 use crate::entropy;
 use crate::executor::Executor;
+use crate::registry::Registry;
 
 /// A sleeping controller's clock and leadership are checked this often.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -49,6 +54,8 @@ pub(crate) struct Runner {
     pub(crate) consensus: Consensus,
     pub(crate) executor: Executor,
     pub(crate) outside: Arc<dyn Outside>,
+    /// It is set soon after the start, on a node that has one.
+    pub(crate) registry: Arc<OnceLock<Arc<Registry>>>,
 }
 
 impl Runner {
@@ -67,6 +74,7 @@ impl Runner {
             self.spawn(|| Images),
             self.spawn(|| VolumeJobs),
             self.spawn(|| VolumeSchedules),
+            self.spawn(Destinations::default),
             self.spawn(|| Defaults),
             self.spawn(|| Deliveries),
             self.spawn(Alerts::default),
@@ -95,7 +103,8 @@ impl Runner {
             .map(|now| now.term)
         {
             let trust = clock.check(term, self.wall(), Instant::now());
-            if trust < C::CLOCK {
+            let is_active = self.consensus.state().mode() == Mode::Active;
+            if trust < C::CLOCK || !(is_active || C::RUNS_ON_STANDBY) {
                 sleep(CHECK_EVERY).await;
                 continue;
             }
@@ -140,7 +149,8 @@ impl Runner {
                 .for_each(|attempt| self.outside.audit(attempt));
             wanted
                 .into_iter()
-                .for_each(|call| calls.start(&self.outside, call, term, C::CALLS_MAX));
+                .filter(|call| is_active || !call.is_outward())
+                .for_each(|call| calls.start(&self, call, term, C::CALLS_MAX));
             tokio::select! {
                 biased;
                 () = calls.collect() => {}
@@ -149,6 +159,16 @@ impl Runner {
             }
             tokio::task::yield_now().await;
         }
+    }
+
+    pub(super) async fn call(&self, call: Call) -> Finished {
+        let Call::Destination(work) = call else {
+            return self.outside.call(call).await;
+        };
+        if let Some(registry) = self.registry.get() {
+            registry.work_at_destination(&work).await;
+        }
+        Finished::Destination(work)
     }
 
     fn wall(&self) -> Millis {

@@ -7,5 +7,5 @@ mod recover;
 mod restore;
 
 pub(crate) use alarm::alarm;
-pub use recover::{Outlook, RecoverError, Recovered, look, recover};
-pub use restore::{KeyFile, RestoreError, Restored, Target, restore};
+pub use recover::{Outlook, RecoverError, Recovered, is_there, look, recover};
+pub use restore::{KeyFile, Loaded, RestoreError, Restored, Target, load, restore, restore_state};

@@ -112,7 +112,11 @@ pub fn recover(data_dir: &Path, outlook: &Outlook) -> Result<Recovered, RecoverE
         source,
     };
     let made = directory::unfinished(data_dir).map_err(failed)?;
-    let cluster_id = outlook.survivor.force_new_cluster(&made)?;
+    // This disk may lack the last entries. The old cluster has no majority, so the new cluster may act as far as the old one could.
+    let state = &outlook.survivor.holds.state;
+    let commands =
+        quorate_api::restoration::first_commands(state, state.mode(), crate::clock::wall());
+    let cluster_id = outlook.survivor.force_new_cluster_with(&made, commands)?;
     let kept = directory::exchange(data_dir, &outlook.survivor.cluster_id).map_err(failed)?;
     tracing::warn!(cluster_id, kept = %kept.display(), "this node is now the only member of a new cluster");
     Ok(Recovered { cluster_id, kept })
@@ -139,7 +143,8 @@ fn judge(
     Ok(())
 }
 
-async fn is_there(address: &str) -> bool {
+/// Whether anything accepts a connection at a node's address.
+pub async fn is_there(address: &str) -> bool {
     let knocking = async {
         let found: Vec<SocketAddr> = lookup_host(address).await.ok()?.collect();
         TcpStream::connect(&*found).await.ok()

@@ -5,10 +5,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_api::keychain::{Keychain, decrypted};
+use quorate_api::records::Changes;
+use quorate_api::restoration::first_commands;
 use quorate_api::security::Settings;
-use quorate_core::State;
 use quorate_core::ids::{NodeId, StoreId};
+use quorate_core::restoration::Mode;
 use quorate_core::snapshot::Digest;
+use quorate_core::{State, StateVersion};
 use quorate_proto::peer;
 use quorate_raft::{
     About, BackupError, BootstrapOptions, EngineKind, Member, NewClusterError, force_new_cluster,
@@ -111,6 +114,9 @@ pub enum RestoreError {
         /// Which.
         node: u64,
     },
+    /// The state cannot record that it is a drill.
+    #[error("the backup is of the first release, and cannot be restored with --drill")]
+    TooOldForDrill,
     /// The new node cannot be written.
     #[error("write the new node")]
     Write(#[from] NewClusterError),
@@ -121,19 +127,62 @@ pub enum RestoreError {
 /// # Errors
 /// [`RestoreError`].
 pub fn restore(backup: &Path, target: &Target) -> Result<Restored, RestoreError> {
-    let data_dir = &target.data_dir;
-    let unusable = |source| RestoreError::Directory {
-        path: data_dir.clone(),
-        source,
-    };
-    let found = directory::in_the_way(data_dir, &target.key_file).map_err(unusable)?;
-    if !found.is_empty() {
-        return Err(RestoreError::NotEmpty {
-            path: data_dir.clone(),
-            found: found.join(", "),
-        });
+    target.check()?;
+    restore_state(
+        load(backup, &target.key_file)?,
+        target,
+        false,
+        Changes::default(),
+    )
+}
+
+impl Target {
+    fn unusable(&self, source: io::Error) -> RestoreError {
+        RestoreError::Directory {
+            path: self.data_dir.clone(),
+            source,
+        }
     }
-    let (about, state, digest) = read(backup, &target.key_file)?;
+
+    /// Refuses a data directory that is in use.
+    ///
+    /// # Errors
+    /// [`RestoreError::NotEmpty`] or [`RestoreError::Directory`].
+    pub fn check(&self) -> Result<(), RestoreError> {
+        let found = directory::in_the_way(&self.data_dir, &self.key_file)
+            .map_err(|source| self.unusable(source))?;
+        if found.is_empty() {
+            return Ok(());
+        }
+        Err(RestoreError::NotEmpty {
+            path: self.data_dir.clone(),
+            found: found.join(", "),
+        })
+    }
+}
+
+/// Restores a backup that has been read. The new cluster applies `changes` before it does anything else.
+///
+/// # Errors
+/// [`RestoreError`].
+pub fn restore_state(
+    (about, state, digest): Loaded,
+    target: &Target,
+    is_drill: bool,
+    changes: Changes,
+) -> Result<Restored, RestoreError> {
+    let data_dir = &target.data_dir;
+    let unusable = |source| target.unusable(source);
+    target.check()?;
+    if is_drill && state.version() < StateVersion::WORKLOADS {
+        return Err(RestoreError::TooOldForDrill);
+    }
+    let mut commands = first_commands(
+        &state,
+        if is_drill { Mode::Drill } else { Mode::Standby },
+        clock::wall(),
+    );
+    commands.extend((!changes.is_empty()).then(|| changes.into_command()));
     let node = node(&about, target)?;
     // The state knows its nodes with their disks, and refuses another under the same id. The old disk is no part of this cluster: its id is free.
     let known = state.node(node.node).and_then(|record| record.store);
@@ -142,7 +191,8 @@ pub fn restore(backup: &Path, target: &Target) -> Result<Restored, RestoreError>
     let made = directory::unfinished(data_dir).map_err(unusable)?;
     let beginning = BootstrapOptions {
         state: &state,
-        replaces: &about.cluster_id,
+        replaces: if is_drill { "" } else { &about.cluster_id },
+        commands,
         term: about.term,
         node: node.clone(),
         store,
@@ -171,7 +221,14 @@ pub fn restore(backup: &Path, target: &Target) -> Result<Restored, RestoreError>
     })
 }
 
-fn read(path: &Path, key_file: &Path) -> Result<(About, State, Digest), RestoreError> {
+/// A backup's header, its state, and the digest of that state.
+pub type Loaded = (About, State, Digest);
+
+/// Reads a backup from a file. The key file is needed only if the backup is encrypted.
+///
+/// # Errors
+/// [`RestoreError::Open`] or [`RestoreError::Backup`].
+pub fn load(path: &Path, key_file: &Path) -> Result<Loaded, RestoreError> {
     let file = Fs.open(path, Open::Read);
     let file = file.map_err(|source| RestoreError::Open {
         path: path.to_owned(),

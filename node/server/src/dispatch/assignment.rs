@@ -174,6 +174,10 @@ fn assignment(
         repeats_previous: false,
         options_json: task_options(&features.task_json, TaskRoles::has_task_role(state, task)),
         existing_volumes: existing.map(|(name, _)| name.clone()).collect(),
+        volume_epochs: volumes
+            .clone()
+            .map(|(name, it)| (name.clone(), it.epoch))
+            .collect(),
         volume_generations: volumes
             .map(|(name, it)| (name.clone(), it.generation))
             .collect(),

@@ -47,6 +47,7 @@ pub(super) async fn enrol(
     let fresh = entropy::mint().instance();
     let mut new = registration::parse(register, fresh, dispatcher.node, &dispatcher.arn_scope)
         .map_err(|invalid| refused(Code::Invalid, invalid.to_string()))?;
+    identity::check_not_drill(&new, key, &dispatcher.consensus.state())?;
     identity::bind(&mut new, key, &dispatcher.consensus.state())?;
     let state = dispatcher.consensus.state();
     network::admit(&mut new, offer.as_ref(), dispatcher.network, &state);
@@ -87,6 +88,12 @@ pub(super) async fn enrol(
             Code::Invalid,
             format!("the instance {id} belongs to another agent"),
         ));
+    }
+    if let Some(command) = quorate_api::restoration::activation(&dispatcher.consensus.state(), id) {
+        // A rejection means that another agent's registration has activated the cluster.
+        submit(&dispatcher.consensus, item(command), deadline)
+            .await
+            .map_err(|error| unsettled(&error))?;
     }
     Ok(Enrolled {
         is_certified: key.is_some(),

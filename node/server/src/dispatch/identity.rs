@@ -6,6 +6,7 @@ use quorate_core::balancing::INGRESS_ATTRIBUTE;
 use quorate_core::command::NewInstance;
 use quorate_core::documents::definition::features::SECRET_CAPABILITIES;
 use quorate_core::documents::definition::privileges::TASK_ROLE_CAPABILITY;
+use quorate_core::restoration::{Mode, Restoration};
 use quorate_core::{State, superseded};
 use quorate_proto::agent::refused::Code;
 use quorate_proto::agent::{Refused, Superseded};
@@ -106,6 +107,29 @@ pub(super) fn check_not_superseded(
         return Err(refused(
             Code::Retry,
             "this node's cluster was replaced by a recovery",
+        ));
+    }
+    Ok(())
+}
+
+/// Keeps the agents of the original cluster out of a drill. Any other answer would make them stop their tasks.
+pub(super) fn check_not_drill(
+    new: &NewInstance,
+    key: Option<&str>,
+    state: &State,
+) -> Result<(), Refused> {
+    let Some(drill) = Restoration::of(state).filter(|it| it.mode == Mode::Drill) else {
+        return Ok(());
+    };
+    let is_inherited = |id| state.instance(&id).map(|one| drill.inherited(one));
+    let is_of_original = match key.and_then(|key| Machine::find(state, key)) {
+        Some(machine) => is_inherited(machine.instance) == Some(true),
+        None => new.returning && is_inherited(new.id) != Some(false),
+    };
+    if is_of_original {
+        return Err(refused(
+            Code::Retry,
+            "this node belongs to a restore drill, which accepts no agent of the original cluster",
         ));
     }
     Ok(())

@@ -5,9 +5,10 @@
 use std::collections::BTreeSet;
 
 use quorate_core::ids::{InstanceId, SessionId};
-use quorate_core::state::{CopyStatus, FoundCopy, Instance, VolumeReport};
+use quorate_core::state::{CopyStatus, FoundCopy, Instance, VolumeCopy, VolumeReport};
 use quorate_core::{Command, State, StateVersion};
 use quorate_proto::agent as wire;
+use quorate_resources::copy_mark::CopyMark;
 
 use super::report::{cut, time};
 
@@ -80,7 +81,17 @@ pub(super) fn volumes(
     reported: &wire::VolumeReport,
 ) -> Option<Command> {
     let known = reporting(state, instance, StateVersion::RESILIENCE)?;
+    let has_marks = state.version() >= StateVersion::RESTORES;
+    // A restored cluster raises its version within seconds, and its first report must have the marks.
+    if known.awaits_volume_report && !has_marks {
+        return None;
+    }
     let copy = |copy: &wire::VolumeCopy| FoundCopy {
+        mark: copy.mark.filter(|_| has_marks).map(|it| CopyMark {
+            epoch: it.epoch,
+            is_superseded: it.is_superseded,
+            is_written: it.is_written,
+        }),
         name: cut(&copy.name, TEXT_MAX_CHARS),
         generation: copy.generation,
         runtime_name: cut(&copy.runtime_name, TEXT_MAX_CHARS),
@@ -108,14 +119,51 @@ pub(super) fn volume_orders(state: &State, instance: InstanceId) -> Option<wire:
     let names = copies()
         .map(|copy| &copy.name)
         .chain(instance.sticky_volumes.keys());
+    let mut names = BTreeSet::from_iter(names.cloned());
+    // An agent without copies reports only if it is asked for some name.
+    names.extend(instance.awaits_volume_report.then(String::new));
     let deleting = copies().filter(|copy| copy.status == CopyStatus::Deleting);
-    let delete = deleting.map(|copy| wire::VolumeCopy {
+    let (discard, delete): (Vec<_>, Vec<_>) =
+        deleting.partition(|copy| copy.is_discarded && instance.stores_marks());
+    let undecided = copies().filter(|copy| state.is_undecided(instance, copy));
+    Some(wire::VolumeOrders {
+        names: Vec::from_iter(names),
+        delete: delete.into_iter().map(named).collect(),
+        discard: discard.into_iter().map(named).collect(),
+        decisions: copies()
+            .filter_map(|copy| pending_decision(instance, copy))
+            .collect(),
+        undecided: undecided.map(|copy| copy.name.clone()).collect(),
+        awaits_report: instance.awaits_volume_report,
+    })
+}
+
+fn named(copy: &VolumeCopy) -> wire::VolumeCopy {
+    wire::VolumeCopy {
         name: copy.name.clone(),
         generation: copy.generation,
         ..wire::VolumeCopy::default()
-    });
-    Some(wire::VolumeOrders {
-        names: Vec::from_iter(names.cloned().collect::<BTreeSet<_>>()),
-        delete: delete.collect(),
+    }
+}
+
+/// The state's decision about a copy, until the copy's mark has that decision or a newer one.
+fn pending_decision(instance: &Instance, copy: &VolumeCopy) -> Option<wire::VolumeCopy> {
+    let current = instance
+        .sticky_volumes
+        .get(&copy.name)
+        .filter(|_| instance.is_current(copy));
+    let (epoch, is_superseded) =
+        current.map_or((copy.superseded_in, true), |it| (it.epoch, it.is_fenced));
+    let mark = copy.mark.unwrap_or(CopyMark::UNMARKED);
+    let is_pending = epoch > 0
+        && copy.status == CopyStatus::Present
+        && mark.with_decision(epoch, is_superseded) != mark;
+    (is_pending && instance.stores_marks()).then(|| wire::VolumeCopy {
+        mark: Some(wire::CopyMark {
+            epoch,
+            is_superseded,
+            is_written: false,
+        }),
+        ..named(copy)
     })
 }

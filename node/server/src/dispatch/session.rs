@@ -176,6 +176,8 @@ impl Session {
             nodes: Some(self.nodes.clone()),
             raft_cluster_id: self.dispatcher.consensus.cluster_id().to_owned(),
             superseded: super::identity::proofs(&self.dispatcher),
+            volume_orders: machine::volume_orders(&state, me.instance)
+                .filter(|it| it.awaits_report || !it.undecided.is_empty()),
             has_network: network.is_some(),
             has_table: self.endpoints.is_some(),
             network_problem: instance

@@ -406,6 +406,11 @@ impl Executor {
         }
     }
 
+    /// The keychain, for work on another thread.
+    pub(crate) fn shared_keychain(&self) -> Arc<Keychain> {
+        Arc::clone(&self.keychain)
+    }
+
     /// For the node's own work: the caller has no rights.
     pub(crate) fn with_context<T>(&self, state: &State, work: impl FnOnce(&Context<'_>) -> T) -> T {
         work(&self.context_of(state, &Caller::default()))

@@ -5,8 +5,10 @@
 
 mod agents;
 mod blobs;
+mod destinations;
 mod error;
 mod manifests;
+mod off_site;
 mod repositories;
 mod route;
 
@@ -46,6 +48,7 @@ pub struct Registry {
     executor: Executor,
     pub(crate) store: Arc<BlobStore>,
     manifests: Semaphore,
+    destinations: destinations::Destinations,
 }
 
 impl Registry {
@@ -55,6 +58,7 @@ impl Registry {
             executor,
             store,
             manifests: Semaphore::new(MANIFESTS_MAX),
+            destinations: Default::default(),
         }
     }
 
@@ -79,6 +83,9 @@ impl Registry {
         while Instant::now() < deadline {
             let (state, mut changes) = (self.current_state().await?, Changes::default());
             decide(&self.executor.context_of(&state, caller), &mut changes)?;
+            if changes.is_empty() {
+                return Ok(());
+            }
             let command = changes.into_command();
             quorate_api::quotas::check(&state, &Intent::Change(command.clone()))?;
             let item = Item {
@@ -136,6 +143,10 @@ impl Registry {
         operation: &Operation,
         request: &Request,
     ) -> Result<Bytes, Exception> {
+        // A slow destination must not hold up the pulls of images.
+        if operation.name == "RefreshVolumeBackups" {
+            return Box::pin(self.refresh_backups(operation, request)).await;
+        }
         let _turn = self.manifests.acquire().await;
         if operation.name == "ReadVolumeRepository" {
             return self.export(operation, request).await;

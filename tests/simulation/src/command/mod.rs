@@ -66,6 +66,9 @@ struct Arguments {
     /// Worlds in which a service and its machines are scaled, instances are rolled, or images are collected, while leaders fail.
     #[arg(long, conflicts_with_all = ["usual", "services", "schedules", "application", "permanent_faults", "slow"])]
     controllers: bool,
+    /// Worlds in which backups from earlier moments are restored while a database is moved.
+    #[arg(long, conflicts_with_all = ["usual", "services", "schedules", "application", "controllers", "permanent_faults", "slow"])]
+    restores: bool,
     /// Add faults that never end to every world.
     #[arg(long, conflicts_with = "schedules")]
     permanent_faults: bool,
@@ -139,6 +142,9 @@ fn command(arguments: &Arguments) -> Result<bool> {
 
 impl Arguments {
     fn draw(&self, seed: u64) -> Plan {
+        if self.restores {
+            return Plan::of_upkeep(seed, Upkeep::Restores);
+        }
         if self.controllers {
             return Plan::of_upkeep(seed, Upkeep::of(seed));
         }

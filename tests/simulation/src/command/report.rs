@@ -76,6 +76,9 @@ impl Arguments {
         if self.schedules {
             like.push_str(" --schedules");
         }
+        if self.restores {
+            like.push_str(" --restores");
+        }
         if self.controllers {
             like.push_str(" --controllers");
         }

@@ -34,6 +34,9 @@ impl Plan {
             // Records are committed long after their files are written.
             Bug::BlobRemovedEarly => Self::of_upkeep(seed, Upkeep::Images)
                 .every(240_000, &[(6_000, 100_000, What::SlowLinks(LEADER, 150))]),
+            Bug::WrittenCopyDiscarded | Bug::SupersededNotMarked => {
+                Self::of_upkeep(seed, Upkeep::Restores)
+            }
             Bug::MoveWithoutHold => Self::of_upkeep(seed, Upkeep::Moves),
             Bug::RollTooWide | Bug::DeliveryForgotten => Self::of_upkeep(seed, Upkeep::Rolls),
             Bug::OccurrenceMissed | Bug::OccurrenceTwice | Bug::CursorNotSaved => {

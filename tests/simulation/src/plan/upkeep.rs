@@ -24,9 +24,17 @@ pub enum Upkeep {
     Images,
     /// A database's volume is moved again and again, while machines fail too.
     Moves,
+    /// Beside those moves, machines join, and backups from earlier moments are restored.
+    Restores,
 }
 
 impl Upkeep {
+    /// Whether the world has a database whose volume is moved.
+    #[must_use]
+    pub fn has_moves(self) -> bool {
+        matches!(self, Self::Moves | Self::Restores)
+    }
+
     /// The kinds take turns.
     #[must_use]
     pub fn of(seed: u64) -> Self {
@@ -43,7 +51,7 @@ impl Plan {
             Upkeep::Scaling => (1, 420_000),
             Upkeep::Rolls => (5, 360_000),
             Upkeep::Images => (1, 240_000),
-            Upkeep::Moves => (3, 240_000),
+            Upkeep::Moves | Upkeep::Restores => (3, 240_000),
         };
         let (mut faults, mut at_ms) = (Vec::new(), FIRST_FAULT_MS);
         while at_ms < safety_ms {
@@ -58,9 +66,7 @@ impl Plan {
                     ];
                     faults.choose(&mut rng).expect("it is not empty").clone()
                 }
-                0..=2 if upkeep == Upkeep::Moves => {
-                    super::application::machine_fault(&mut rng, hosts)
-                }
+                0..=2 if upkeep.has_moves() => super::application::machine_fault(&mut rng, hosts),
                 0 | 1 => What::Kill(Target::Leader),
                 2 => What::Power(Target::Leader),
                 3 => What::Isolate(Target::Leader),
@@ -72,13 +78,7 @@ impl Plan {
                         .expect("it is not empty"),
                 ),
             };
-            let for_ms = rng.random_range(
-                500..if upkeep == Upkeep::Moves {
-                    50_000
-                } else {
-                    12_000
-                },
-            );
+            let for_ms = rng.random_range(500..if upkeep.has_moves() { 50_000 } else { 12_000 });
             faults.push(Fault {
                 at_ms,
                 for_ms,

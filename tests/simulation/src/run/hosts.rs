@@ -319,7 +319,12 @@ impl Host {
             .dns_answers()
             .map(|_| (PROXY_CAPABILITY.to_owned(), String::new()));
         // The fourth machine stands for an agent of an older release.
-        let newer = [CONFIRMATION_CAPABILITY, COPIES_CAPABILITY].into_iter();
+        let newer = [
+            CONFIRMATION_CAPABILITY,
+            COPIES_CAPABILITY,
+            quorate_resources::copy_mark::CAPABILITY,
+        ]
+        .into_iter();
         let newer = newer.filter(|_| self.shared.clone_of.unwrap_or(self.shared.number) != 3);
         let newer = newer.map(|name| (name.to_owned(), String::new()));
         quorate_agent::Host {

@@ -26,6 +26,8 @@ pub(super) struct Looking {
 
 struct Inner {
     watch: Watch,
+    /// An older state was restored, so the promises about the log and its answers do not apply any more.
+    is_rewound: bool,
     phase: Phase,
     last: Option<Moment>,
 }
@@ -36,6 +38,7 @@ impl Looking {
             watch: Watch::new(history, settings),
             phase: Phase::Safety,
             last: None,
+            is_rewound: false,
         };
         Self {
             inner: Arc::new(Mutex::new(inner)),
@@ -52,13 +55,25 @@ impl Looking {
         self.inner.lock().phase = phase;
     }
 
+    pub(super) fn note_rewind(&self) {
+        self.inner.lock().is_rewound = true;
+    }
+
     pub(super) fn look(&self, moment: &Moment) {
-        let Inner { watch, last, .. } = &mut *self.inner.lock();
-        for (at, event) in self.trace.news() {
-            watch.hear(at, &event);
-        }
+        let Inner {
+            watch,
+            last,
+            is_rewound,
+            ..
+        } = &mut *self.inner.lock();
         if let Some(panic) = panics::heard() {
             self.tell(breach("no panic", &panic));
+        }
+        if *is_rewound {
+            return;
+        }
+        for (at, event) in self.trace.news() {
+            watch.hear(at, &event);
         }
         if let Err(broken) = watch.look(moment) {
             self.tell(Breach::from(broken));

@@ -17,6 +17,7 @@ mod notifications;
 mod operator;
 mod outside;
 mod panics;
+mod restores;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -144,7 +145,7 @@ async fn stages(cluster: &Cluster, plan: &Plan) -> Result<(), Breach> {
     let gate = Arc::new(Gate::new(cluster.clone()));
     cluster.start_nodes();
     founded(&gate).await?;
-    if plan.upkeep == Some(Upkeep::Moves) {
+    if plan.upkeep.is_some_and(Upkeep::has_moves) {
         moves::start(cluster)
             .await
             .map_err(|why| breach("moves", &why))?;
@@ -167,6 +168,10 @@ async fn stages(cluster: &Cluster, plan: &Plan) -> Result<(), Breach> {
     }
     cluster.start_faults();
     let faults_over = cluster.faults_over().clone();
+    if plan.upkeep == Some(Upkeep::Restores) {
+        start_upkeep(cluster, &gate).await?;
+        return restores::run(cluster).await;
+    }
     tokio::spawn(faults_over.run_until_cancelled_owned(availability::check(cluster.clone())));
     let began = Instant::now();
     workload::create_schedules(gate.as_ref(), plan.schedules)

@@ -24,32 +24,7 @@ const SETTLING_S: u32 = 200;
 pub(super) async fn start(cluster: &Cluster) -> Result<(), String> {
     let gate = Gate::new(cluster.clone());
     for number in 0..cluster.plan().hosts {
-        let (made, key) = (
-            call(
-                &gate,
-                "quorate",
-                "CreateJoinToken",
-                json!({"role": "agent"}),
-            )
-            .await?,
-            format!("{number:0>64}"),
-        );
-        call(
-            &gate,
-            "quorate",
-            "UseJoinToken",
-            json!({"token": made["token"], "role": "agent", "key": key}),
-        )
-        .await?;
-        let host = Host::new(
-            cluster.plan(),
-            number,
-            None,
-            cluster.network(),
-            cluster.trace(),
-        );
-        host.set_key(key);
-        cluster.add_host(host);
+        join(cluster, number).await?;
     }
     tokio::spawn(
         cluster
@@ -57,6 +32,42 @@ pub(super) async fn start(cluster: &Cluster) -> Result<(), String> {
             .clone()
             .run_until_cancelled_owned(operate(gate, cluster.plan().seed)),
     );
+    Ok(())
+}
+
+/// The fingerprint of a machine's key.
+pub(super) fn key_of(number: u32) -> String {
+    format!("{number:0>64}")
+}
+
+/// Lets a machine join with a new token, and starts the machine if it is new.
+pub(super) async fn join(cluster: &Cluster, number: u32) -> Result<(), String> {
+    let gate = Gate::new(cluster.clone());
+    let made = call(
+        &gate,
+        "quorate",
+        "CreateJoinToken",
+        json!({"role": "agent"}),
+    )
+    .await?;
+    call(
+        &gate,
+        "quorate",
+        "UseJoinToken",
+        json!({"token": made["token"], "role": "agent", "key": key_of(number)}),
+    )
+    .await?;
+    if cluster.host(number).is_none() {
+        let host = Host::new(
+            cluster.plan(),
+            number,
+            None,
+            cluster.network(),
+            cluster.trace(),
+        );
+        host.set_key(key_of(number));
+        cluster.add_host(host);
+    }
     Ok(())
 }
 

@@ -78,7 +78,9 @@ impl Find {
     fn force_new_cluster(&self) -> anyhow::Result<PathBuf> {
         let parent = Path::new("/quorate");
         let directory = parent.join(format!("anew-{}", self.survivor.holds.last));
-        self.survivor.force_new_cluster(&directory)?;
+        let state = &self.survivor.holds.state;
+        let commands = quorate_api::restoration::first_commands(state, state.mode(), state.now());
+        self.survivor.force_new_cluster_with(&directory, commands)?;
         self.files.sync_dir(parent)?;
         Ok(directory)
     }

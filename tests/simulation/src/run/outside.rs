@@ -204,6 +204,7 @@ impl Outside for Simulated {
                 Call::Deliver(outgoing) => {
                     Finished::Delivery(outgoing.id.clone(), self.deliver(*outgoing).await)
                 }
+                Call::Destination(_) => unreachable!("the runner gives this call to the registry"),
                 Call::GenerateSigningKey => unreachable!("no world has a topic"),
                 Call::Provider(call) => {
                     let result = self.provide(&call).await;

@@ -33,7 +33,7 @@ pub fn load(time_s: i64) -> f64 {
 /// # Errors
 /// The call that failed.
 pub async fn create_upkeep(api: &dyn Api, upkeep: Upkeep) -> Result<(), String> {
-    if upkeep == Upkeep::Moves {
+    if upkeep.has_moves() {
         return super::create_application(api, 0).await;
     }
     if upkeep == Upkeep::Images {

@@ -63,8 +63,9 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
         &[
             "quorate-aws",
             "quorate-bugs",
-            // Only its tests.
+            // Only its tests use the next two.
             "quorate-controllers",
+            "quorate-volumes",
             "quorate-core",
             "quorate-logstore",
             "quorate-pki",
@@ -105,6 +106,7 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
             "quorate-raft",
             "quorate-resources",
             "quorate-responses",
+            "quorate-volumes",
         ],
     ),
     (
@@ -223,7 +225,7 @@ pub(super) const MODULES: &[(&str, &[&str])] = &[
     ("gateway", &["executor", "planner", "registry"]),
     ("registry", &["executor"]),
     ("executor", &["planner"]),
-    ("controllers", &["config", "executor"]),
+    ("controllers", &["config", "executor", "registry"]),
     ("planner", &[]),
     ("dispatch", &[]),
 ];
@@ -262,7 +264,10 @@ pub(super) const LIBRARIES: &[(&str, &[&str])] = &[
     ("object_store", &["node/blobstore/src/bucket.rs"]),
     ("jsonwebtoken", &["node/api/src/sts/token.rs"]),
     ("lettre", &["node/server/src/controllers/mail.rs"]),
-    ("zstd", &["node/logstore/"]),
+    (
+        "zstd",
+        &["node/logstore/", "node/volumes/src/encryption.rs"],
+    ),
     ("ciborium", &["node/aws/src/codec/"]),
     (
         "tokio_tungstenite",
@@ -305,7 +310,7 @@ pub(super) const SIMULATED: &[(&str, &[&str])] = &[
             // sled keeps files of its own, and is not simulated.
             "raft/src/storage/engine/sled_log.rs",
             // A destination of volume backups, which the simulation does not configure.
-            "server/src/registry/repositories/directory.rs",
+            "server/src/destination/directory.rs",
             // The process, not the node: its data directory before anything starts, and what the system says of it.
             "server/src/listeners.rs",
             "server/src/disaster/directory.rs",
@@ -319,7 +324,11 @@ pub(super) const SIMULATED: &[(&str, &[&str])] = &[
     // The simulation answers the calls of controllers itself.
     (
         "task::spawn_blocking",
-        &["raft/src/threads.rs", "server/src/controllers/acme.rs"],
+        &[
+            "raft/src/threads.rs",
+            "server/src/controllers/acme.rs",
+            "server/src/destination/mod.rs",
+        ],
     ),
     (
         "std::thread",

@@ -14,6 +14,7 @@ mod image_store;
 mod images;
 mod labels;
 mod listing;
+mod marks;
 mod metadata;
 mod modes;
 mod network;
@@ -36,6 +37,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use ipnet::Ipv4Net;
 use quorate_proto::agent::{MachineHealth, VolumeCopy};
+use quorate_resources::copy_mark::{self, CopyMark};
 use tokio::sync::{Mutex, Notify, Semaphore};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -74,7 +76,8 @@ const PREPARE_WAIT: Duration = Duration::from_secs(180);
 /// Pause before events are asked for again after the engine went away.
 const EVENTS_AGAIN: Duration = Duration::from_secs(1);
 /// What every engine applies.
-const CAPABILITIES: [&str; 9] = [
+const CAPABILITIES: [&str; 10] = [
+    copy_mark::CAPABILITY,
     quorate_resources::extensions::CAPABILITY,
     "ecs.capability.pid-ipc-namespace-sharing",
     "quorate.capability.docker-options",
@@ -423,6 +426,15 @@ impl Runtime for Docker {
 
     async fn measure_volume(&self, runtime_name: &str) -> Option<(u64, i64)> {
         Box::pin(self.measure(runtime_name)).await
+    }
+
+    async fn update_copy_mark(
+        &self,
+        name: &str,
+        generation: u64,
+        change: impl FnOnce(CopyMark) -> CopyMark + Send + 'static,
+    ) -> Result<Option<CopyMark>, RuntimeError> {
+        Box::pin(self.update_mark(name, generation, change)).await
     }
 
     async fn delete_volume_copy(&self, name: &str, generation: u64) -> Result<(), RuntimeError> {

@@ -4,12 +4,14 @@ use std::collections::HashMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
-use quorate_proto::agent::VolumeCopy;
+use quorate_proto::agent::{self as wire, VolumeCopy};
+use quorate_resources::copy_mark::CopyMark;
 
 use super::api::{
     ContainerSummaryStateEnum, Engine, EngineError, EngineVolume, ListContainersOptionsBuilder,
     ListVolumesOptionsBuilder, RemoveVolumeOptions, failed, is_status, text,
 };
+use super::marks::MarkFile;
 use super::volumes::request;
 use super::{Docker, labels};
 use crate::runtime::options::{DockerVolume, STICKY_LABEL};
@@ -71,8 +73,8 @@ impl Docker {
         };
         if spec.task.existing_volumes.iter().any(|one| one == name) {
             return Err(format!(
-                "this sticky volume held data on this instance and is gone. `quorate volume ls` shows its other copies. To start empty: \
-                 quorate volume release {name}"
+                "this sticky volume held data on this instance and is gone. `quorate volume ls` shows its other copies, and \
+                 `quorate volume restore {name}` restores its newest backup"
             ));
         }
         if !docker.autoprovision {
@@ -82,6 +84,10 @@ impl Docker {
             ));
         }
         let free = free.ok_or("other volumes have the names that it can have")?;
+        // A volume of that name may have been deleted by hand.
+        MarkFile::in_data_dir(&self.config.data_dir, &free)
+            .remove()
+            .map_err(|error| error.to_string())?;
         let mut request = request(&free, docker);
         request.labels.get_or_insert_default().extend([
             (NAME_LABEL.to_owned(), name.to_owned()),
@@ -107,18 +113,43 @@ impl Docker {
         };
         let copies = volumes.iter().flatten().filter(is_sticky).map(|volume| {
             let (name, generation) = identity(volume);
-            VolumeCopy {
+            let mark = MarkFile::of(volume, &self.config.data_dir)
+                .read()
+                .map_err(mark_failed(volume))?;
+            Ok(VolumeCopy {
                 name: name.to_owned(),
                 generation,
                 runtime_name: volume.name.clone(),
+                mark: mark.map(|it| wire::CopyMark {
+                    epoch: it.epoch,
+                    is_superseded: it.is_superseded,
+                    is_written: it.is_written,
+                }),
                 ..VolumeCopy::default()
-            }
+            })
         });
-        let mut copies: Vec<VolumeCopy> = copies.collect();
+        let mut copies = copies.collect::<Result<Vec<_>, RuntimeError>>()?;
         copies
             .retain(|copy| docker_names(&copy.name, copy.generation).contains(&copy.runtime_name));
         copies.sort_by(|one, other| one.runtime_name.cmp(&other.runtime_name));
         Ok(copies)
+    }
+
+    pub(super) async fn update_mark(
+        &self,
+        name: &str,
+        generation: u64,
+        change: impl FnOnce(CopyMark) -> CopyMark + Send + 'static,
+    ) -> Result<Option<CopyMark>, RuntimeError> {
+        let found = find_copy(&self.engine, name, generation).await;
+        let Ok(volume) = found.map_err(failed("inspect a volume"))? else {
+            return Ok(None);
+        };
+        let file = MarkFile::of(&volume, &self.config.data_dir);
+        let updated = file
+            .update(|mark| change(mark.unwrap_or(CopyMark::UNMARKED)))
+            .await;
+        updated.map(Some).map_err(mark_failed(&volume))
     }
 
     pub(super) async fn measure(&self, docker_name: &str) -> Option<(u64, i64)> {
@@ -158,7 +189,17 @@ impl Docker {
         let removed = self
             .engine
             .remove_volume(&volume.name, None::<RemoveVolumeOptions>);
-        removed.await.map_err(failed("remove a volume"))
+        removed.await.map_err(failed("remove a volume"))?;
+        MarkFile::in_data_dir(&self.config.data_dir, &volume.name)
+            .remove()
+            .map_err(mark_failed(&volume))
+    }
+}
+
+fn mark_failed(volume: &EngineVolume) -> impl FnOnce(std::io::Error) -> RuntimeError {
+    |source| RuntimeError::System {
+        doing: format!("access the mark of the Docker volume {}", volume.name),
+        source,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use futures::TryStreamExt as _;
 use quorate_proto::agent::StepVolume;
@@ -12,6 +12,7 @@ use super::api::{
     ListContainersOptionsBuilder, StartExecResults, VolumeCreateRequest, is_status, text,
 };
 use super::labels;
+use super::marks::MarkFile;
 use super::sticky::{GENERATION_LABEL, NAME_LABEL, find_copy};
 use crate::runtime::options::STICKY_LABEL;
 
@@ -39,10 +40,17 @@ pub(crate) struct VolumeUser {
     /// It runs and is not paused.
     pub(crate) is_active: bool,
     pub(crate) started_at: Option<String>,
+    /// A path below the copy's mount where the container has an anonymous volume. The files there are not in the copy.
+    pub(crate) hidden_path: Option<String>,
 }
 
 fn failed(error: EngineError) -> io::Error {
     io::Error::other(format!("Docker: {}", text(&error)))
+}
+
+/// Docker names an anonymous volume with 64 hexadecimal digits.
+fn is_anonymous(docker_name: &str) -> bool {
+    docker_name.len() == 64 && docker_name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 fn local(volume: EngineVolume) -> io::Result<LocalCopy> {
@@ -130,12 +138,21 @@ impl VolumeAccess {
                 ));
             }
         };
+        let mark_file = MarkFile::beside(&found)
+            .ok_or_else(|| unusable("is in a directory to which the agent cannot write"))?;
         let (is_own, copy) = (
             found.labels.get(JOB_LABEL).is_some_and(|it| it == job),
             local(found)?,
         );
         if !is_own || !self.users(std::slice::from_ref(&copy)).await?.is_empty() {
             return Err(unusable("exists already on this machine"));
+        }
+        if mark_file
+            .update(Option::unwrap_or_default)
+            .await?
+            .is_written
+        {
+            return Err(unusable("has been written to by a task"));
         }
         Ok(copy)
     }
@@ -165,7 +182,23 @@ impl VolumeAccess {
             };
             let [name, task] = [labels::CONTAINER, labels::TASK]
                 .map(|label| listed.labels.as_ref()?.get(label).cloned());
+            let volumes = || {
+                listed
+                    .mounts
+                    .iter()
+                    .flatten()
+                    .filter_map(|it| it.name.as_deref().zip(it.destination.as_deref()))
+            };
+            let is_below_copy = |path: &str| {
+                volumes().any(|(name, parent)| {
+                    copies.iter().any(|it| it.docker_name == name)
+                        && path != parent
+                        && Path::new(path).starts_with(parent)
+                })
+            };
+            let hidden = volumes().find(|(name, path)| is_anonymous(name) && is_below_copy(path));
             users.push(VolumeUser {
+                hidden_path: hidden.map(|(_, path)| path.to_owned()),
                 id,
                 name,
                 is_active: state.running == Some(true) && state.paused != Some(true),

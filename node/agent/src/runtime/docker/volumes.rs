@@ -26,9 +26,17 @@ pub(super) fn bind(source: &Path, target: &str, is_read_only: bool) -> Mount {
 }
 
 impl Docker {
-    /// Applies [`REQUIRE_MOUNTS_LABEL`]. Whoever wrote the definition may not have been able to read the image.
+    /// Refuses an image with a `VOLUME` that would hide a part of a sticky volume, or with [`REQUIRE_MOUNTS_LABEL`] any `VOLUME` that has no mount.
+    /// Whoever wrote the definition may not have been able to read the image.
     pub(super) async fn require_mounts(&self, spec: &ContainerSpec) -> Result<(), String> {
-        if !spec.labels.contains_key(REQUIRE_MOUNTS_LABEL) {
+        let requires_all = spec.labels.contains_key(REQUIRE_MOUNTS_LABEL);
+        let sticky = Vec::from_iter(
+            spec.options
+                .mount_points
+                .iter()
+                .filter(|it| !it.read_only && spec.tag.sticky_volumes.contains(&it.source_volume)),
+        );
+        if !requires_all && sticky.is_empty() {
             return Ok(());
         }
         let image = self
@@ -53,7 +61,18 @@ impl Docker {
             path.starts_with('/') && mounted.clone().all(|it| Path::new(it) != Path::new(path))
         });
         paths.sort();
-        if paths.is_empty() {
+        for path in &paths {
+            if let Some(point) = sticky
+                .iter()
+                .find(|it| Path::new(path).starts_with(&it.container_path))
+            {
+                return Err(format!(
+                    "the image declares VOLUME {path}, so files there would not be in the sticky volume {} and would be lost with the task; mount a volume at {path}",
+                    point.source_volume
+                ));
+            }
+        }
+        if paths.is_empty() || !requires_all {
             return Ok(());
         }
         Err(format!(

@@ -300,7 +300,9 @@ fn waits_for_volume(service_view: &ServiceView<'_>, refused: &[Refused]) -> Opti
                 format!("is unable to place a task. {block}"),
             ));
         }
-        None => "is deregistered.".to_owned(),
+        None => format!(
+            "is deregistered. To restore a backup on another instance, run `quorate volume recover {name}`."
+        ),
         Some(Refusal::NotActive) => {
             format!("is draining. To keep the data, run `quorate volume move {name}`.")
         }
@@ -309,7 +311,7 @@ fn waits_for_volume(service_view: &ServiceView<'_>, refused: &[Refused]) -> Opti
     };
     let text = format!(
         "is waiting for (container-instance {holder}), which holds the sticky volume {name} and {why} \
-         To start elsewhere with an empty volume, run: quorate volume release {name}"
+         For the volume's copies and backups, see `quorate volume ls` and `quorate volume backups {name}`."
     );
     Some(of(service_view, text))
 }

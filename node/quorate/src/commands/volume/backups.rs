@@ -2,27 +2,27 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, BufRead as _, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
-use quorate_api::volumes::repository::from_layout;
+use quorate_api::volumes::repository::{from_layout, restic_location};
 use quorate_client::Client;
 use quorate_responses::admin::{
-    BackupDestinationList, VolumeBackupList, VolumeRepository, VolumeRepositoryFiles,
+    BackupDestinationList, VolumeBackup, VolumeBackupList, VolumeRepository, VolumeRepositoryFiles,
 };
 use serde_json::json;
 
-use super::jobs::progress;
+use super::jobs::{note, progress};
 use super::{Named, size};
+use crate::commands::backup_source::Source;
+use crate::commands::off_site::{self, BucketArgs};
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::render::{Format, row, show, show_text, table, time};
 use crate::response::Typed as _;
-
-const SECRET_MAX_BYTES: u64 = 4096;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
@@ -38,12 +38,28 @@ pub(crate) enum BackupCommand {
     Configure {
         #[command(flatten)]
         volume: Named,
-        /// schedule, keep, keep-daily, destination, consistency, pause-limit, before, after or container. KEY= goes back to the label or the default
+        /// schedule, keep, keep-daily, destination, verify, consistency, pause-limit, before, after or container. KEY= goes back to the label or the default
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = setting)]
         settings: Vec<(String, String)>,
     },
-    /// Print the variables with which plain restic reads a volume's backups. Keep them off the cluster
-    Password(Named),
+    /// Confirm that a change of the backup labels, or a much smaller volume, is intended
+    Acknowledge(Named),
+    /// Print the variables with which plain restic reads a volume's backups
+    Password {
+        #[command(flatten)]
+        volume: Named,
+        /// For the repository that has this backup [default: the newest backup]
+        #[arg(long, value_name = "ID", conflicts_with = "from")]
+        backup: Option<String>,
+        /// Ask no cluster, and find the volume's repositories in this bucket or directory
+        #[arg(long, value_name = "URL", requires = "key_file")]
+        from: Option<PathBuf>,
+        /// With --from: the cluster's key file
+        #[arg(long, value_name = "FILE", requires = "from")]
+        key_file: Option<PathBuf>,
+        #[command(flatten)]
+        bucket: BucketArgs,
+    },
     /// Download the backups in the cluster's own store, as a restic repository
     Export {
         #[command(flatten)]
@@ -66,12 +82,8 @@ pub(crate) enum DestinationCommand {
         name: String,
         /// https://HOST/BUCKET[/PREFIX], or a directory that every node has mounted
         url: String,
-        /// Of the bucket. Its secret is read from standard input
-        #[arg(long, value_name = "ID")]
-        access_key: Option<String>,
-        /// [default: us-east-1]
-        #[arg(long, value_name = "REGION", requires = "access_key")]
-        bucket_region: Option<String>,
+        #[command(flatten)]
+        bucket: BucketArgs,
     },
     /// Remove one that has no backups
     Rm {
@@ -93,6 +105,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     match command {
         BackupCommand::Backups { name, cluster } => {
+            refresh(client, &cluster).await;
             let answer = client
                 .call_quorate(
                     "DescribeVolumeBackups",
@@ -106,39 +119,49 @@ pub(super) async fn run(
             )
         }
         BackupCommand::Configure { volume, settings } => {
-            client
-                .call_quorate(
-                    "ConfigureVolumeBackups",
-                    volume.with(json!({"settings": BTreeMap::from_iter(settings)})),
-                )
-                .await?;
-            show(
+            configure(
+                client,
+                &volume,
+                json!({"settings": BTreeMap::from_iter(settings)}),
                 output,
-                &client
-                    .call_quorate("DescribeVolumeBackups", volume.with(json!({})))
-                    .await?,
-                summary,
+            )
+            .await
+        }
+        BackupCommand::Acknowledge(volume) => {
+            configure(
+                client,
+                &volume,
+                json!({"settings": {}, "acknowledge": true}),
+                output,
+            )
+            .await
+        }
+        BackupCommand::Password {
+            volume,
+            from: Some(url),
+            key_file,
+            bucket,
+            ..
+        } => {
+            let all = repositories_at(&Source::open(&url, &bucket, key_file.as_deref())?, &volume)
+                .await?;
+            show_text(
+                output,
+                &json!({"repositories": all}),
+                &Vec::from_iter(all.iter().map(variables)).join("\n"),
             )
         }
-        BackupCommand::Password(volume) => show(
-            output,
-            &client
-                .call_quorate("GetVolumePassword", volume.with(json!({})))
-                .await?,
-            |it: &VolumeRepository| {
-                let locations = it.locations.values().map(|location| {
-                    format!(
-                        "export RESTIC_REPOSITORY='{}'\n",
-                        location.replace('\'', "'\\''")
-                    )
-                });
-                format!(
-                    "export RESTIC_PASSWORD={}\n{}",
-                    it.password,
-                    String::from_iter(locations)
-                )
-            },
-        ),
+        BackupCommand::Password { bucket, .. } if bucket.access_key.is_some() => {
+            Err(Failure::new(Exit::Usage, "--access-key needs --from"))
+        }
+        BackupCommand::Password { volume, backup, .. } => {
+            let input = volume.with(backup.map_or_else(|| json!({}), |id| json!({"backup": id})));
+            show(
+                output,
+                &client.call_quorate("GetVolumePassword", input).await?,
+                variables,
+            )
+        }
         BackupCommand::Export { volume, directory } => {
             let bytes = export(client, &volume, &directory).await?;
             show_text(
@@ -156,6 +179,81 @@ pub(super) async fn run(
     }
 }
 
+/// Has a node compare the lists of backups with the destinations. An older node cannot, and the call that follows reports any other error.
+pub(super) async fn refresh(client: &Client, cluster: &str) {
+    let answer = client
+        .call_quorate("RefreshVolumeBackups", json!({"cluster": cluster}))
+        .await
+        .unwrap_or_default();
+    for name in answer["lateDestinations"].as_array().into_iter().flatten() {
+        note(&format!(
+            "quorate: warning: the destination {name} did not answer in time, so its backups are shown as of the last listing"
+        ));
+    }
+}
+
+async fn configure(
+    client: &Client,
+    volume: &Named,
+    input: serde_json::Value,
+    output: Format,
+) -> Result<(), Failure> {
+    client
+        .call_quorate("ConfigureVolumeBackups", volume.with(input))
+        .await?;
+    show(
+        output,
+        &client
+            .call_quorate("DescribeVolumeBackups", volume.with(json!({})))
+            .await?,
+        summary,
+    )
+}
+
+/// The volume's repositories that the key file opens. Those of the most recently restored cluster come last.
+async fn repositories_at(
+    source: &Source,
+    Named { name, cluster }: &Named,
+) -> Result<Vec<VolumeRepository>, Failure> {
+    let mut found = source
+        .store
+        .repositories(Some(cluster))
+        .await
+        .map_err(|error| source.failed(error))?;
+    found.retain(|it| it.volume == format!("{cluster}/{name}"));
+    found.sort_by_key(|it| it.id.owner.clone());
+    let url = &source.destination.url;
+    let all = Vec::from_iter(found.iter().filter_map(|it| {
+        Some(VolumeRepository {
+            password: it.password(&source.keychain)?,
+            locations: [(url.clone(), restic_location(url, &it.path()))].into(),
+        })
+    }));
+    if all.is_empty() {
+        return Err(Failure::new(
+            Exit::NotFound,
+            format!(
+                "{url} has no repository of the volume {name} in the cluster {cluster} that this key file opens"
+            ),
+        ));
+    }
+    Ok(all)
+}
+
+fn variables(repository: &VolumeRepository) -> String {
+    let locations = repository.locations.values().map(|location| {
+        format!(
+            "export RESTIC_REPOSITORY='{}'\n",
+            location.replace('\'', "'\\''")
+        )
+    });
+    format!(
+        "export RESTIC_PASSWORD={}\n{}",
+        repository.password,
+        String::from_iter(locations)
+    )
+}
+
 async fn destination(
     client: &Client,
     command: DestinationCommand,
@@ -168,20 +266,9 @@ async fn destination(
                 .call_quorate("DeleteBackupDestination", json!({"name": name}))
                 .await?,
         ),
-        DestinationCommand::Set {
-            name,
-            url,
-            access_key,
-            bucket_region,
-        } => {
-            let secret = access_key
-                .as_ref()
-                .and_then(|_| io::stdin().lock().take(SECRET_MAX_BYTES).lines().next())
-                .transpose()?;
-            let input = json!({"name": name, "url": url, "region": bucket_region, "accessKeyId": access_key, "secretAccessKey": secret.as_deref().map(str::trim)});
-            client
-                .call_quorate("CheckBackupDestination", input.clone())
-                .await?;
+        DestinationCommand::Set { name, url, bucket } => {
+            let mut input = off_site::check(client, bucket.destination(&name, &url)?).await?;
+            input["name"] = name.into();
             client.call_quorate("PutBackupDestination", input).await?;
         }
     }
@@ -257,9 +344,12 @@ fn overview(list: &VolumeBackupList) -> String {
             it.settings.get("schedule").cloned(),
             it.backups
                 .iter()
+                .filter(|it| it.owner != "OTHER_CLUSTER")
+                .chain(&it.default_backup)
                 .find(|it| !it.missing)
                 .map(|it| it.age.clone()),
             time(it.next_backup_at),
+            time(it.verified_at),
             it.job.as_ref().map(progress)
         ]
     });
@@ -270,6 +360,7 @@ fn overview(list: &VolumeBackupList) -> String {
             "SCHEDULE",
             "AGE OF NEWEST",
             "NEXT",
+            "VERIFIED",
             "JOB",
         ],
         rows,
@@ -295,6 +386,21 @@ fn summary(list: &VolumeBackupList) -> String {
     )
 }
 
+fn notes(backup: &VolumeBackup) -> String {
+    let kept = format!("kept until {}", time(backup.kept_until));
+    let all = [
+        (backup.damaged, "damaged"),
+        (backup.off_site, "off-site"),
+        (
+            backup.owner == "ORIGINAL_CLUSTER",
+            "of the original cluster",
+        ),
+        (backup.owner == "OTHER_CLUSTER", "of another cluster"),
+        (backup.kept_until.is_some(), &kept),
+    ];
+    Vec::from_iter(all.iter().filter(|it| it.0).map(|it| it.1)).join(", ")
+}
+
 fn details(list: &VolumeBackupList) -> String {
     let rows = list.volumes.iter().flat_map(|it| &it.backups).map(|it| {
         row![
@@ -306,7 +412,8 @@ fn details(list: &VolumeBackupList) -> String {
             it.destination,
             format!("{:.8}", it.snapshot),
             it.pinned,
-            it.missing
+            it.missing,
+            notes(it)
         ]
     });
     format!(
@@ -322,7 +429,8 @@ fn details(list: &VolumeBackupList) -> String {
                 "DESTINATION",
                 "SNAPSHOT",
                 "PINNED",
-                "MISSING"
+                "MISSING",
+                "NOTES"
             ],
             rows
         )

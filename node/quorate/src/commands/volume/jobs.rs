@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_client::Client;
-use quorate_responses::admin::{VolumeBackupList, VolumeJob, VolumeList};
+use quorate_responses::admin::{VolumeJob, VolumeList};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -13,7 +13,7 @@ use super::{Named, size};
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::id_prefix::Kind;
-use crate::render::{Format, short, show_text, time};
+use crate::render::{Format, short, show_text};
 use crate::response::Typed as _;
 
 const POLL: Duration = Duration::from_millis(200);
@@ -22,7 +22,7 @@ const POLL: Duration = Duration::from_millis(200);
 pub(crate) enum JobCommand {
     /// Back up a volume now, with those that its tasks also mount
     Backup(JobArgs),
-    /// Restore a backup as a new generation, and restart the service with it. The old copy stays
+    /// Restore a backup as a new generation, with the task's other volumes, and restart the service. The old copies stay
     Restore {
         #[command(flatten)]
         from: FromBackup,
@@ -35,17 +35,11 @@ pub(crate) enum JobCommand {
         /// Restore as a new volume with this name, and leave the original and its service alone
         #[arg(long = "as", value_name = "NEW", conflicts_with = "others")]
         new_name: Option<String>,
-    },
-    /// Give up the volume's machine, and restore a backup on another. Later writes are lost
-    Recover {
+        /// Restore only the named volumes, and leave the task's other volumes as they are
+        #[arg(long)]
+        only: bool,
         #[command(flatten)]
-        from: FromBackup,
-        /// Where to put it [default: an instance on which its service fits]
-        #[arg(long)]
-        instance: Option<String>,
-        /// Do not ask
-        #[arg(long)]
-        yes: bool,
+        options: RestoreOptions,
     },
     /// Move a volume and its service to another machine. The task stops only for the last changes
     Move {
@@ -54,10 +48,19 @@ pub(crate) enum JobCommand {
         /// Id, unique id prefix or ARN [default: an instance on which its service fits]
         #[arg(long, value_name = "INSTANCE")]
         to: Option<String>,
+        /// Move even if the service also writes to a directory of its machine, which stays behind
+        #[arg(long)]
+        leave_host_data: bool,
     },
     /// Read a backup back, and check every byte
-    Verify(FromBackup),
-    /// Delete a backup. Its unused data is removed too, though some can stay
+    Verify {
+        #[command(flatten)]
+        from: FromBackup,
+        /// Also read all other backups in the same repository
+        #[arg(long)]
+        all: bool,
+    },
+    /// Delete a backup, of all volumes that it has. Its unused data is removed too, though some can stay
     Forget {
         #[command(flatten)]
         job: JobArgs,
@@ -81,10 +84,40 @@ pub(crate) enum JobCommand {
 #[derive(Args, Debug)]
 pub(crate) struct JobArgs {
     #[command(flatten)]
-    volume: Named,
+    pub(super) volume: Named,
     /// Do not wait
     #[arg(long)]
-    detach: bool,
+    pub(super) detach: bool,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct RestoreOptions {
+    /// Go on past damaged data, and list the affected files. Their unreadable parts are filled with zeros
+    #[arg(long)]
+    skip_damaged: bool,
+    /// Use another machine even if the service also writes to a directory of its old machine, which no backup has
+    #[arg(long)]
+    leave_host_data: bool,
+}
+
+impl RestoreOptions {
+    pub(super) fn with(&self, input: Value) -> Value {
+        with_flags(
+            input,
+            &[
+                ("skipDamaged", self.skip_damaged),
+                ("leaveHostData", self.leave_host_data),
+            ],
+        )
+    }
+}
+
+/// Adds the flags that are set. An older node refuses a member that it does not know.
+fn with_flags(mut input: Value, flags: &[(&str, bool)]) -> Value {
+    for (member, _) in flags.iter().filter(|it| it.1) {
+        input[member] = true.into();
+    }
+    input
 }
 
 #[derive(Args, Debug)]
@@ -101,33 +134,39 @@ pub(super) async fn run(
     command: JobCommand,
     output: Format,
 ) -> Result<(), Failure> {
-    let (operation, mut input, instance, JobArgs { volume, detach }) = match command {
+    let (operation, input, instance, job) = match command {
         JobCommand::Backup(job) => ("BackUpVolume", json!({}), None, job),
         JobCommand::Restore {
             from,
             others,
             instance,
             new_name,
+            only,
+            options,
+        } => {
+            super::backups::refresh(client, &from.job.volume.cluster).await;
+            let input = options
+                .with(json!({"backup": from.backup, "otherNames": others, "newName": new_name}));
+            (
+                "RestoreVolume",
+                with_flags(input, &[("only", only)]),
+                instance,
+                from.job,
+            )
+        }
+        JobCommand::Move {
+            job,
+            to,
+            leave_host_data,
         } => (
-            "RestoreVolume",
-            json!({"backup": from.backup, "otherNames": others, "newName": new_name}),
-            instance,
-            from.job,
+            "MoveVolume",
+            with_flags(json!({}), &[("leaveHostData", leave_host_data)]),
+            to,
+            job,
         ),
-        JobCommand::Recover {
-            from,
-            instance,
-            yes,
-        } => (
-            "RecoverVolume",
-            json!({"backup": confirmed_backup(client, &from, yes).await?}),
-            instance,
-            from.job,
-        ),
-        JobCommand::Move { job, to } => ("MoveVolume", json!({}), to, job),
-        JobCommand::Verify(from) => (
+        JobCommand::Verify { from, all } => (
             "VerifyVolumeBackup",
-            json!({"backup": from.backup}),
+            with_flags(json!({"backup": from.backup}), &[("allBackups", all)]),
             None,
             from.job,
         ),
@@ -160,6 +199,17 @@ pub(super) async fn run(
             };
         }
     };
+    start(client, (operation, input), instance, job, output).await
+}
+
+/// Calls an operation that starts a job, and shows the job.
+pub(super) async fn start(
+    client: &Client,
+    (operation, mut input): (&str, Value),
+    instance: Option<String>,
+    JobArgs { volume, detach }: JobArgs,
+    output: Format,
+) -> Result<(), Failure> {
     if let Some(instance) = instance {
         input["containerInstance"] = Kind::Instance
             .complete_one(client, &volume.cluster, &instance)
@@ -176,55 +226,20 @@ pub(super) async fn run(
     show_job(&job, output)
 }
 
-/// Says what would be lost, and returns the backup's id if the operator agrees.
-async fn confirmed_backup(
-    client: &Client,
-    from: &FromBackup,
-    is_confirmed: bool,
-) -> Result<String, Failure> {
-    let name = &from.job.volume.name;
-    let mut list: VolumeBackupList = client
-        .call_quorate("DescribeVolumeBackups", from.job.volume.with(json!({})))
-        .await?
-        .typed()?;
-    let volume = list.volumes.pop().unwrap_or_default();
-    let backup = volume.backups.iter().find(|it| {
-        it.id
-            .starts_with(from.backup.as_deref().unwrap_or_default())
-    });
-    let backup = backup.ok_or_else(|| {
-        Failure::new(Exit::Failed, format!("there is no such backup of {name}"))
-            .next(format!("quorate volume backups {name}"))
-    })?;
-    let names = [volume.name.clone()]
-        .into_iter()
-        .chain(volume.companions)
-        .collect::<Vec<_>>()
-        .join(", ");
-    note(&format!(
-        "Backup {} of {names} is from {}, and {} old. What was written since then will be lost.",
-        backup.id,
-        time(backup.started_at),
-        backup.age
-    ));
-    note(&format!(
-        "Switch off {} first: if it still runs, its task takes writes until its agent is back.",
-        volume.hostname.as_deref().unwrap_or("the old machine")
-    ));
+/// Asks at a terminal, and fails unless the operator agrees.
+pub(crate) fn confirm(question: &str) -> Result<(), Failure> {
     let mut answer = String::new();
-    if !is_confirmed && io::stdin().is_terminal() {
-        write!(io::stderr(), "Recover from this backup? [y/N] ")?;
+    if io::stdin().is_terminal() {
+        write!(io::stderr(), "{question} [y/N] ")?;
         io::stdin().read_line(&mut answer)?;
     }
-    if !is_confirmed && !matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
-        return Err(
-            Failure::new(Exit::Failed, "nothing was changed").next("to go ahead, add --yes")
-        );
+    match answer.trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Failure::new(Exit::Failed, "nothing was changed").next("to go ahead, add --yes")),
     }
-    Ok(from.backup.clone().unwrap_or_else(|| backup.id.clone()))
 }
 
-fn note(line: &str) {
+pub(crate) fn note(line: &str) {
     let _ = writeln!(io::stderr(), "{}", escape::value(line));
 }
 
@@ -244,7 +259,11 @@ pub(super) fn progress(job: &VolumeJob) -> String {
 }
 
 /// Calls an operation that returns a job, and waits for its end.
-async fn watch(client: &Client, operation: &str, input: Value) -> Result<VolumeJob, Failure> {
+pub(super) async fn watch(
+    client: &Client,
+    operation: &str,
+    input: Value,
+) -> Result<VolumeJob, Failure> {
     let (cluster, mut last) = (input["cluster"].clone(), String::new());
     let mut job: VolumeJob = client.call_quorate(operation, input).await?.typed()?;
     if job.status == "IN_PROGRESS" && operation != "CancelVolumeJob" {
@@ -273,7 +292,7 @@ async fn watch(client: &Client, operation: &str, input: Value) -> Result<VolumeJ
 }
 
 /// What the job has done.
-fn outcome(job: &VolumeJob) -> Result<String, Failure> {
+pub(super) fn outcome(job: &VolumeJob) -> Result<String, Failure> {
     let (id, names) = (&job.id, job.volumes.join(", "));
     let [backup, target] =
         [&job.backup, &job.target_instance].map(|it| it.as_deref().unwrap_or_default());
@@ -289,9 +308,10 @@ fn outcome(job: &VolumeJob) -> Result<String, Failure> {
             return Err(Failure::new(
                 Exit::Failed,
                 format!(
-                    "{} {id} failed: {}",
+                    "{} {id} failed: {}{}",
                     kind.to_lowercase(),
-                    job.reason.as_deref().unwrap_or_default()
+                    job.reason.as_deref().unwrap_or_default(),
+                    skipped(job)
                 ),
             ));
         }
@@ -302,8 +322,29 @@ fn outcome(job: &VolumeJob) -> Result<String, Failure> {
         ),
         (_, "VERIFY") => format!("backup {backup} of {names} is intact"),
         (_, "DELETE") => format!("deleted backup {backup} of {names}"),
-        _ => format!("restored backup {backup} as the current copy of {names}, on {target}"),
+        _ => format!(
+            "restored backup {backup} as the current copy of {names}, on {target}{}",
+            skipped(job)
+        ),
     })
+}
+
+/// The lines that name what a restore could not read.
+fn skipped(job: &VolumeJob) -> String {
+    let paths = String::from_iter(
+        job.skipped_paths
+            .iter()
+            .map(|path| format!("\n  {}", escape::value(path))),
+    );
+    match job.skipped_count {
+        0 => String::new(),
+        count if count == job.skipped_paths.len() as u64 => format!(
+            "\nThese files have zeros in place of damaged data, or these directories are empty:{paths}"
+        ),
+        count => {
+            format!("\n{count} files and directories lack data. The first of them are:{paths}")
+        }
+    }
 }
 
 fn show_job(job: &VolumeJob, output: Format) -> Result<(), Failure> {

@@ -2,6 +2,7 @@
 
 mod backups;
 pub(super) mod jobs;
+mod recover;
 
 use clap::{Args, Subcommand};
 use quorate_client::Client;
@@ -41,6 +42,8 @@ pub(crate) enum VolumeCommand {
     },
     /// Delete a copy that is not the current one, with its data
     Delete(CopyArgs),
+    /// Give up the volume's machine, and restore a backup on another. Later writes are lost
+    Recover(recover::RecoverArgs),
     #[command(flatten)]
     Job(jobs::JobCommand),
     #[command(flatten)]
@@ -101,6 +104,9 @@ pub(crate) async fn run(command: VolumeCommand, client_args: &ClientArgs) -> Res
         short(answer.container_instance_arn.as_deref().unwrap_or_default()).to_owned()
     };
     match command {
+        VolumeCommand::Recover(args) => {
+            Box::pin(recover::run(&client, args, client_args.output)).await
+        }
         VolumeCommand::Job(command) => {
             Box::pin(jobs::run(&client, command, client_args.output)).await
         }
@@ -195,7 +201,11 @@ fn copies_table(answer: &admin::VolumeList) -> String {
         row![
             at.name,
             at.generation,
-            copy.status,
+            match (copy.status.as_str(), copy.superseded, copy.newer) {
+                ("CURRENT", true, _) => "SUPERSEDED",
+                ("OLD", false, true) => "NEWER",
+                (status, ..) => status,
+            },
             short(&at.container_instance_arn),
             at.hostname,
             at.instance_status,

@@ -121,6 +121,16 @@ pub fn check(from: impl Read) -> Result<(About, Digest), BackupError> {
     Ok((about, compared(Digest(said), found)?))
 }
 
+impl About {
+    /// Reads only the header of a backup.
+    ///
+    /// # Errors
+    /// If the header is damaged, or of a newer program.
+    pub fn read(from: impl Read) -> Result<Self, BackupError> {
+        open(from).map(|(about, _)| about)
+    }
+}
+
 /// Reads up to where the state begins.
 fn open<R: Read>(mut from: R) -> Result<(About, BlockReader<R>), BackupError> {
     let magic = read_array::<8>(&mut from).map_err(|error| match error.kind() {

@@ -88,6 +88,12 @@ impl Consensus {
 }
 
 impl Backup {
+    /// The state that it holds.
+    #[must_use]
+    pub fn state(&self) -> &Arc<State> {
+        &self.state
+    }
+
     /// What it says of itself.
     #[must_use]
     pub fn about(&self) -> &About {

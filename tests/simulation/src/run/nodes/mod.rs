@@ -154,7 +154,7 @@ impl Node {
             network: network.clone(),
             trace: trace.clone(),
             now: Mutex::new(Now {
-                program: StateVersion::COMPOSE,
+                program: StateVersion::RESTORES,
                 ..Now::default()
             }),
             recovered: CancellationToken::new(),

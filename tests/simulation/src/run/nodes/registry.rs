@@ -87,6 +87,11 @@ impl Node {
         let options = BootstrapOptions {
             state,
             replaces: "saved",
+            commands: quorate_api::restoration::first_commands(
+                state,
+                quorate_core::restoration::Mode::Active,
+                config.clock.wall(),
+            ),
             term: 1_000,
             node: config.members[0].clone(),
             store,

@@ -11,7 +11,8 @@ use quorate_agent::runtime::{
     ContainerSpec, HealthStatus, Key, Runtime, RuntimeError, Seen, Sighting, StartError, Started,
     StopSignal,
 };
-use quorate_proto::agent::VolumeCopy;
+use quorate_proto::agent::{self as wire, VolumeCopy};
+use quorate_resources::copy_mark::CopyMark;
 use rand::Rng;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -84,10 +85,12 @@ impl Machine {
         }
         for (name, generation) in &spec.task.volume_generations {
             let is_new = !inner.volumes.contains_key(&(name.clone(), *generation));
-            *inner
+            let copy = inner
                 .volumes
                 .entry((name.clone(), *generation))
-                .or_default() += 1;
+                .or_default();
+            copy.writes += 1;
+            copy.was_mounted = true;
             inner.writers += 1;
             let had_data = spec.task.existing_volumes.contains(name);
             assert!(
@@ -252,22 +255,47 @@ impl Runtime for Engine {
         self.take(LIST).await;
         self.check("list volumes")?;
         let volumes = self.machine.inner.lock().volumes.clone();
-        let copy = |(name, generation)| VolumeCopy {
-            name,
-            generation,
-            ..VolumeCopy::default()
-        };
-        Ok(volumes.into_keys().map(copy).collect())
+        let copies = volumes
+            .into_iter()
+            .map(|((name, generation), copy)| VolumeCopy {
+                name,
+                generation,
+                mark: copy.mark.map(|it| wire::CopyMark {
+                    epoch: it.epoch,
+                    is_superseded: it.is_superseded,
+                    is_written: it.is_written,
+                }),
+                ..VolumeCopy::default()
+            });
+        Ok(copies.collect())
+    }
+
+    async fn update_copy_mark(
+        &self,
+        name: &str,
+        generation: u64,
+        change: impl FnOnce(CopyMark) -> CopyMark + Send + 'static,
+    ) -> Result<Option<CopyMark>, RuntimeError> {
+        self.take(LIST).await;
+        self.check("inspect a volume")?;
+        let mut inner = self.machine.inner.lock();
+        // The fourth machine stands for an agent of an older release.
+        let copy = inner
+            .volumes
+            .get_mut(&(name.to_owned(), generation))
+            .filter(|_| self.machine.number != 3);
+        Ok(copy.map(|it| {
+            *it.mark
+                .insert(change(it.mark.unwrap_or(CopyMark::UNMARKED)))
+        }))
     }
 
     async fn delete_volume_copy(&self, name: &str, generation: u64) -> Result<(), RuntimeError> {
         self.take(REMOVE).await;
         self.check("remove a volume")?;
-        self.machine
-            .inner
-            .lock()
-            .volumes
-            .remove(&(name.to_owned(), generation));
+        let mut inner = self.machine.inner.lock();
+        let deleted = inner.volumes.remove(&(name.to_owned(), generation));
+        inner.has_deleted_writes |= deleted.is_some_and(|it| it.was_mounted);
         Ok(())
     }
 

@@ -95,8 +95,10 @@ struct Inner {
     rng: SmallRng,
     containers: BTreeMap<Key, Container>,
     made: u32,
-    /// The copies of sticky volumes, by name and generation. Each holds the number of containers whose writes it has.
-    volumes: BTreeMap<(String, u64), u64>,
+    /// The copies of sticky volumes, by name and generation.
+    volumes: BTreeMap<(String, u64), volumes::DiskCopy>,
+    /// A copy was deleted after a container had been made with it.
+    has_deleted_writes: bool,
     /// The containers that were made with one.
     writers: u64,
     /// Every answer takes longer by up to this.
@@ -129,6 +131,7 @@ impl Machine {
             made: 0,
             volumes: BTreeMap::new(),
             writers: 0,
+            has_deleted_writes: false,
             slower_by: Duration::ZERO,
             is_refusing: false,
             pokes: Vec::new(),

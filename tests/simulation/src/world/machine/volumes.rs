@@ -9,10 +9,23 @@ use quorate_agent::VolumeRunner;
 use quorate_agent::runtime::Seen;
 use quorate_proto::agent::volume_step::Action;
 use quorate_proto::agent::{SavedVolume, VolumeStep, VolumeStepReport};
+use quorate_resources::copy_mark::CopyMark;
 use rand::Rng as _;
 use tokio::time::Instant;
 
 use super::Machine;
+
+/// One copy of a sticky volume.
+#[derive(Clone, Default)]
+pub(super) struct DiskCopy {
+    /// The number of containers, on any machine, whose writes it has.
+    pub(super) writes: u64,
+    /// A container was made with this very copy.
+    pub(super) was_mounted: bool,
+    pub(super) mark: Option<CopyMark>,
+    /// The job that created it.
+    job: String,
+}
 
 impl Machine {
     /// For one life of its agent.
@@ -59,7 +72,7 @@ impl Machine {
                 let whole = inner
                     .volumes
                     .get(&key)
-                    .map_or(0, |held| held.saturating_sub(running as u64));
+                    .map_or(0, |held| held.writes.saturating_sub(running as u64));
                 report.saved.push(SavedVolume {
                     tree: whole.to_string(),
                     ..SavedVolume::default()
@@ -67,8 +80,17 @@ impl Machine {
             }
             // A real agent records a finished load, and does not repeat it.
             Action::Load => {
-                let held = inner.volumes.entry(key).or_default();
-                *held = volume.tree.parse().unwrap_or(0).max(*held);
+                let new = DiskCopy {
+                    mark: Some(CopyMark::default()),
+                    job: step.job.clone(),
+                    ..DiskCopy::default()
+                };
+                let held = inner.volumes.entry(key).or_insert(new);
+                if held.job == step.job {
+                    held.writes = volume.tree.parse().unwrap_or(0).max(held.writes);
+                } else {
+                    report.error = "that generation exists already on this machine".to_owned();
+                }
             }
             _ => {}
         }
@@ -87,8 +109,25 @@ impl Machine {
             inner
                 .volumes
                 .get(&(name.to_owned(), generation))
-                .copied()
-                .unwrap_or(0),
+                .map_or(0, |it| it.writes),
         )
+    }
+
+    /// The greatest number of containers whose writes one copy here has.
+    #[must_use]
+    pub fn most_writes(&self) -> u64 {
+        self.inner
+            .lock()
+            .volumes
+            .values()
+            .map(|it| it.writes)
+            .max()
+            .unwrap_or(0)
+    }
+
+    /// Whether a copy was deleted after a container had been made with it.
+    #[must_use]
+    pub fn has_deleted_writes(&self) -> bool {
+        self.inner.lock().has_deleted_writes
     }
 }

@@ -1,22 +1,32 @@
 //! Backups and moves of sticky volumes, with the leader's decisions applied in process.
 
+mod restores;
+mod retention;
+mod two_clusters;
+
 use quorate_api::records::{Changes, Record};
 use quorate_api::volumes::repository::{Location, StoredFiles};
 use quorate_api::volumes::steps;
 use quorate_controllers::rolls::Rolls;
 use quorate_controllers::volume_jobs::VolumeJobs;
+use quorate_controllers::volume_schedules::VolumeSchedules;
 use quorate_controllers::{Controller as _, Observations};
+use quorate_core::restoration::Mode;
 use quorate_proto::agent::volume_step::Action;
 use quorate_proto::agent::{RepositoryFile, SavedVolume, VolumeStep, VolumeStepReport};
 use quorate_resources::blobs::{Blob, Digest};
 
 use super::*;
 
+const DAY_MS: u64 = 86_400_000;
+
 /// A service on the volume `data`, and a second instance.
 struct Site {
     api: TestApi,
     source: InstanceId,
     target: InstanceId,
+    /// The size of the next backup.
+    bytes: u64,
 }
 
 fn join(api: &mut TestApi, digit: &str) -> InstanceId {
@@ -76,11 +86,64 @@ impl Site {
         serve(&mut api, "db", "dump");
         let site = Self {
             target: join(&mut api, "2"),
+            bytes: 0,
             api,
             source,
         };
         assert_eq!(site.writers(), [source]);
         site
+    }
+
+    /// A second cluster with this state: a restored one, or without `mode` a clone of the node's disk.
+    fn fork(&self, mode: Option<Mode>) -> Self {
+        let mut api = TestApi {
+            state: self.api.state.clone(),
+            mint: IdGenerator::new([8; 32]),
+            idle_ms: self.api.idle_ms,
+            ..TestApi::new()
+        };
+        api.history = History::new(HistoryLimits::default());
+        api.endpoints = EndpointTable::of(&api.state);
+        for command in mode
+            .map(|mode| restoration::first_commands(&api.state, mode, api.state.now()))
+            .unwrap_or_default()
+        {
+            api.apply(command).unwrap();
+        }
+        Self { api, ..*self }
+    }
+
+    fn described(&mut self, name: &str) -> Value {
+        self.api
+            .own_ok("DescribeVolumeBackups", json!({"name": name}))["volumes"][0]
+            .take()
+    }
+
+    fn configure(&mut self, settings: Value) {
+        self.api.own_ok(
+            "ConfigureVolumeBackups",
+            json!({"name": "data", "settings": settings}),
+        );
+    }
+
+    fn back_up(&mut self, times: usize) {
+        for _ in 0..times {
+            self.start("BackUpVolume");
+            self.finish();
+        }
+    }
+
+    /// One pass of the controller that starts scheduled jobs.
+    fn run_schedules(&mut self) {
+        let mut mint = self.api.mint.clone();
+        let step = VolumeSchedules.reconcile(
+            &self.api.context(find("ecs", "RunTask").unwrap()),
+            Observations::default(),
+            &mut mint,
+        );
+        for command in step.commands {
+            self.api.apply(command).unwrap();
+        }
     }
 
     fn writers(&self) -> Vec<InstanceId> {
@@ -140,10 +203,16 @@ impl Site {
             number: step.number,
             has_ended: true,
             error: error.into(),
-            saved: Vec::from_iter(saves.then(|| SavedVolume {
-                snapshot: snapshot_of(&step),
-                ..SavedVolume::default()
-            })),
+            saved: step
+                .volumes
+                .iter()
+                .filter(|_| saves)
+                .map(|_| SavedVolume {
+                    snapshot: snapshot_of(&step),
+                    bytes: self.bytes,
+                    ..SavedVolume::default()
+                })
+                .collect(),
             ..VolumeStepReport::default()
         };
         self.api
@@ -163,8 +232,8 @@ impl Site {
             step: step.number,
             ..RepositoryFile::default()
         };
-        let Some((Location::BlobStore(files), _)) =
-            steps::access(&self.api.state, &self.api.keychain, *agent, &file)
+        let Some(Location::BlobStore(files)) =
+            steps::access(&self.api.state, &self.api.keychain, *agent, &file).map(|it| it.location)
         else {
             panic!("the default destination is the blob store");
         };

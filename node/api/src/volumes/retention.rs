@@ -1,0 +1,172 @@
+//! Records a new backup and expires old ones. A deployment or an emptied volume must not make backups disappear before the operator has noticed.
+
+use std::collections::BTreeSet;
+
+use quorate_core::{Millis, State};
+
+use super::ownership::identity;
+use super::policy::Policy;
+use super::repository::is_missing;
+use super::rows::{Backup, Job, Volume};
+use super::users::Users;
+use crate::records::Record;
+
+const GRACE_MS: u64 = 7 * 86_400_000;
+const KEPT: &str =
+    "The earlier backups are kept until you acknowledge this, and for at least 7 days.";
+/// While so many backups are in their grace period, no further one gets it. Otherwise repeated changes would let the row grow without a limit.
+const PROTECTED_MAX: usize = 100;
+/// A smaller volume counts as emptied only when it has no bytes left.
+const SHRINKING_MIN_BYTES: u64 = 1 << 20;
+
+fn is_suddenly_empty(before: u64, now: u64) -> bool {
+    now == 0 && before > 0 || before >= SHRINKING_MIN_BYTES && now < before / 10
+}
+
+impl Volume {
+    /// Keeps the present backups for the grace period.
+    fn protect_backups(&mut self, now: Millis) {
+        if self
+            .backups
+            .iter()
+            .filter(|it| {
+                it.kept_until
+                    .is_some_and(|until| until > now || self.warning.is_some())
+            })
+            .count()
+            < PROTECTED_MAX
+        {
+            for backup in self
+                .backups
+                .iter_mut()
+                .filter(|it| it.kept_until <= Some(now))
+            {
+                backup.kept_until = Some(now.plus_ms(GRACE_MS));
+                backup.is_expired = false;
+            }
+        }
+    }
+
+    /// Takes the labels of the volume's writer, and warns if they keep less than before. Returns whether the row has changed.
+    pub fn follow_labels(&mut self, users: &Users<'_>, name: &str, now: Millis) -> bool {
+        let labels = users.labels(name, self);
+        let has_new_labels = labels != self.labels;
+        self.labels = labels;
+        let Ok(policy) = users.declared_policy(name, self) else {
+            return has_new_labels;
+        };
+        let before = self.seen_policy.replace(policy.clone());
+        let reductions = before
+            .as_ref()
+            .map(|it| policy.reductions_from(it))
+            .unwrap_or_default();
+        if !reductions.is_empty() && self.history().next().is_some() {
+            self.protect_backups(now);
+            self.warning = Some(format!(
+                "A deployment changed {}. {KEPT}",
+                reductions.join(" and ")
+            ));
+        }
+        // Earlier releases counted the backups of each volume of a task separately, and so kept more.
+        if before.is_none() && users.group(name).len() > 1 {
+            self.protect_backups(now);
+        }
+        has_new_labels || before != Some(policy)
+    }
+
+    fn add_backup(&mut self, backup: Backup, generation: u64) {
+        let is_other_copy = std::mem::replace(&mut self.generation, generation) != generation;
+        if let Some(last) = self.backups.iter_mut().rfind(|it| !it.is_of_other_cluster) {
+            let is_emptied = is_suddenly_empty(last.saved.bytes, backup.saved.bytes);
+            last.is_pinned |= is_other_copy;
+            if is_emptied {
+                let warning = format!(
+                    "The volume shrank from {} to {} bytes after backup {}. {KEPT}",
+                    last.saved.bytes, backup.saved.bytes, last.id
+                );
+                self.protect_backups(backup.started_at);
+                self.warning = Some(warning);
+            }
+        }
+        self.backups.push(backup);
+        self.failure = None;
+    }
+}
+
+/// Adds the job's backup to each of its volumes, whose `rows` are in the job's order, and expires the backups that the policy no longer keeps.
+pub fn record_backup(state: &State, id: &str, job: &Job, rows: &mut [Record<Volume>]) {
+    for (at, (row, volume)) in rows.iter_mut().zip(&job.volumes).enumerate() {
+        let backup = Backup {
+            id: id.to_owned(),
+            started_at: job.since,
+            destination: volume.policy.destination.clone(),
+            repository: volume.repository,
+            consistency: job.consistency(),
+            saved: volume.saved.clone(),
+            is_of_companion: at > 0,
+            ..Backup::default()
+        };
+        row.data
+            .add_backup(backup, volume.from.map_or(0, |(_, generation)| generation));
+    }
+    expire(state, &job.volumes[0].policy, rows, job.since);
+}
+
+/// A backup of several volumes expires in all of them or in none.
+fn expire(state: &State, policy: &Policy, rows: &mut [Record<Volume>], now: Millis) {
+    let me = identity(state);
+    let all = || {
+        rows.iter()
+            .flat_map(|row| row.data.backups.iter().map(move |it| (row, it)))
+    };
+    let unusable = BTreeSet::from_iter(
+        all()
+            .filter(|(row, it)| it.damage.is_some() || is_missing(state, row, it))
+            .map(|(_, it)| it.id.clone()),
+    );
+    let is_protected = |row: &Volume, it: &Backup| {
+        it.is_pinned
+            || it
+                .kept_until
+                .is_some_and(|until| until > now || row.warning.is_some())
+    };
+    let mut kept = BTreeSet::from_iter(
+        all()
+            .filter(|(row, it)| is_protected(&row.data, it))
+            .map(|(_, it)| it.id.clone()),
+    );
+    let is_copy = |row: &Volume, it: &Backup| row.repository_at(it.repository).copy_of.is_some();
+    let candidates = |row: &Volume| {
+        let is_candidate = |it: &&Backup| {
+            (it.destination == policy.destination || is_copy(row, it))
+                && row.check_deletion(&me, it).is_ok()
+        };
+        Vec::from_iter(row.backups.iter().filter(is_candidate).cloned())
+    };
+    for row in &*rows {
+        let backups = candidates(&row.data);
+        let expired = policy.expired(&backups, |it| unusable.contains(&it.id));
+        kept.extend(
+            backups
+                .into_iter()
+                .map(|it| it.id)
+                .filter(|id| !expired.contains(id)),
+        );
+    }
+    for Record { data: row, .. } in rows {
+        row.backups.iter_mut().for_each(|it| it.is_expired = false);
+        for backup in candidates(row).iter().filter(|it| !kept.contains(&it.id)) {
+            if row.repository_at(backup.repository) == row.own_repository(&me, &backup.destination)
+            {
+                row.forget(&backup.destination, &backup.id);
+            } else if is_copy(row, backup) || backup.is_absent {
+                row.unlist(&backup.id);
+            } else {
+                row.backups
+                    .iter_mut()
+                    .filter(|it| it.id == backup.id)
+                    .for_each(|it| it.is_expired = true);
+            }
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! What a restored cluster does about the work and the schedules in its state.
+
+use quorate_api::volumes::off_site::OffSite;
+use quorate_controllers::schedules::has_work;
+use quorate_core::state::{CopyStatus, InstanceStatus};
+
+use super::*;
+
+#[test]
+fn a_restore_during_any_step_of_a_roll_with_a_move_ends_both_and_deletes_nothing() {
+    let mut site = Site::new();
+    site.api.own_ok("StartInstanceRoll", json!({"hook": "patch", "moveVolumes": true, "containerInstances": [site.source.to_string()]}));
+    let mut steps = 0;
+    loop {
+        let step = site.next_step();
+        let mut restored = site.fork(Some(Mode::Standby));
+        let writers = restored.writers();
+        assert!(restored.next_step().is_none());
+        assert_eq!(
+            restored.writers(),
+            writers,
+            "running tasks go on, and no task starts"
+        );
+        assert_eq!(
+            restored.api.own_ok("DescribeInstanceRoll", json!({}))["roll"]["status"],
+            "STOPPED"
+        );
+        for instance in restored.api.state.instances() {
+            assert_eq!(instance.status, InstanceStatus::Active);
+            assert!(
+                instance
+                    .volume_copies
+                    .iter()
+                    .all(|it| it.status != CopyStatus::Deleting)
+            );
+            assert!(
+                quorate_api::fleet::hooks::HookRun::of(&restored.api.state, instance.id).is_none()
+            );
+        }
+        let Some(step) = step else { break };
+        site.end_step(step, "");
+        steps += 1;
+    }
+    assert_eq!(steps, 7);
+}
+
+#[test]
+fn only_an_agent_of_the_original_or_the_operator_ends_standby_and_nothing_ends_a_drill() {
+    let mut site = Site::new();
+    site.api
+        .call_service(
+            "events",
+            "PutRule",
+            json!({"Name": "often", "ScheduleExpression": "rate(1 minute)"}),
+        )
+        .unwrap();
+    let runs_schedules =
+        |site: &Site| has_work(&site.api.state, site.api.state.now().plus_ms(DAY_MS));
+    assert!(runs_schedules(&site));
+    for (mode, by_agent) in [
+        (Mode::Standby, true),
+        (Mode::Standby, false),
+        (Mode::Drill, true),
+        (Mode::Drill, false),
+    ] {
+        let mut restored = site.fork(Some(mode));
+        let newcomer = join(&mut restored.api, "3");
+        assert_eq!(restoration::activation(&restored.api.state, newcomer), None);
+        assert!(!runs_schedules(&restored));
+        assert!(
+            restored
+                .api
+                .own("PutOffSiteBackup", json!({"url": "/far"}))
+                .is_err()
+        );
+        let is_accepted = match by_agent {
+            true => restoration::activation(&restored.api.state, site.source)
+                .is_some_and(|it| restored.api.apply(it).is_ok()),
+            false => restored.api.own("TakeOver", json!({})).is_ok(),
+        };
+        assert_eq!(
+            [is_accepted, runs_schedules(&restored)],
+            [mode == Mode::Standby; 2]
+        );
+    }
+}
+
+#[test]
+fn a_requested_off_site_backup_waits_for_new_backups_of_the_volumes() {
+    let mut site = Site::new();
+    site.back_up(1);
+    let attention = site.api.own_ok("DescribeAttention", json!({}));
+    assert_eq!(attention["total"], 0);
+    assert!(text(&attention["hints"][0]).starts_with("There is no off-site backup."));
+    site.api.own_ok("PutOffSiteBackup", json!({"url": "/far"}));
+    let is_due = |site: &Site| {
+        OffSite::of(&site.api.state)
+            .unwrap()
+            .data
+            .is_due(&site.api.state, site.api.state.now())
+    };
+    assert!(!is_due(&site));
+    site.run_schedules();
+    assert!(!is_due(&site));
+    site.finish();
+    assert!(is_due(&site));
+    assert_eq!(site.described("data")["settings"]["schedule"], "hourly");
+}

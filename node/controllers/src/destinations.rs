@@ -1,0 +1,90 @@
+//! Decides when the leader lists the backups at each destination, and when it sends the off-site backup.
+
+use std::collections::BTreeMap;
+
+use quorate_api::Context;
+use quorate_api::records::Record;
+use quorate_api::volumes::destinations::Destination;
+use quorate_api::volumes::off_site::OffSite;
+use quorate_core::restoration::Mode;
+use quorate_core::{IdGenerator, StateVersion};
+
+use crate::{Call, ClockTrust, Controller, Finished, Observations, Step, Wake};
+
+/// Between two passes, and the shortest pause before the same work is done again.
+const AGAIN_MS: u64 = 3000;
+const DIRECTORY_EVERY_MS: u64 = 30_000;
+/// Providers charge for each request.
+const BUCKET_EVERY_MS: u64 = 600_000;
+
+/// What the leader does at a destination.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Work {
+    /// Compares the destination of this name with the lists of backups.
+    List(String),
+    /// Sends the off-site backup.
+    SendOffSite,
+}
+
+impl Work {
+    pub(crate) fn key(&self) -> &str {
+        match self {
+            Self::List(name) => name,
+            Self::SendOffSite => "the off-site backup",
+        }
+    }
+}
+
+/// The controller.
+#[derive(Default)]
+pub struct Destinations {
+    /// The uptime at which each work last ended, by its key.
+    ended_at_ms: BTreeMap<String, u64>,
+}
+
+impl Controller for Destinations {
+    const NAME: &'static str = "destinations";
+    /// A restored cluster lists its destinations at once. Only the off-site backup waits for full trust.
+    const CLOCK: ClockTrust = ClockTrust::Jumped;
+    const GATHER_MS: u64 = 1000;
+    const CALLS_MAX: usize = 8;
+
+    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut IdGenerator) -> Step {
+        for finished in &observed.finished {
+            if let Finished::Destination(work) = finished {
+                self.ended_at_ms
+                    .insert(work.key().to_owned(), observed.uptime_ms);
+            }
+        }
+        let all = Vec::from_iter(Record::<Destination>::list(cx.state, ""));
+        if all.is_empty() {
+            return Step::waiting_for(Wake::Table);
+        }
+        let is_sending = observed.clock == ClockTrust::Full && cx.state.mode() == Mode::Active;
+        let off_site =
+            OffSite::of(cx.state).filter(|it| is_sending && it.data.is_due(cx.state, cx.wall));
+        let listings = all.into_iter().map(|Record { key, data, .. }| {
+            let pause_ms = match data.is_listed(cx.state) {
+                false => AGAIN_MS,
+                true if data.is_listed_often() => DIRECTORY_EVERY_MS,
+                true => BUCKET_EVERY_MS,
+            };
+            (Work::List(key.id), pause_ms)
+        });
+        let due = off_site
+            .map(|_| (Work::SendOffSite, AGAIN_MS))
+            .into_iter()
+            .chain(listings)
+            .filter(|(work, pause_ms)| {
+                cx.state.version() >= StateVersion::RESTORES
+                    && self
+                        .ended_at_ms
+                        .get(work.key())
+                        .is_none_or(|at| observed.uptime_ms >= at + pause_ms)
+            });
+        Step {
+            calls: due.map(|(work, _)| Call::Destination(work)).collect(),
+            ..Step::periodic(Vec::new(), AGAIN_MS)
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! The epochs of sticky volumes, and what a restored state does about copies that are newer than itself.
+
+use std::sync::Arc;
+
+use quorate_bugs::{Bug, is_seeded};
+
+use super::Applier;
+use crate::StateVersion;
+use crate::command::{Rejection, Reply, VolumeChange};
+use crate::ids::ClusterName;
+use crate::state::{CopyStatus, InstanceStatus, StickyVolume};
+
+impl Applier<'_> {
+    pub(super) fn has_epochs(&self) -> bool {
+        self.state.version() >= StateVersion::RESTORES
+    }
+
+    /// The epoch of an automatic decision. It overrides only the marks that agents have reported.
+    pub(super) fn next_epoch(&self, cluster: &ClusterName, name: &str) -> u64 {
+        if !self.has_epochs() {
+            return 0;
+        }
+        let marked = self
+            .state
+            .volume_copies(cluster, name)
+            .map(|(_, copy)| copy.marked_epoch());
+        marked
+            .fold(self.state.decided_epoch(cluster, name), u64::max)
+            .saturating_add(1)
+    }
+
+    /// The epoch of a decision that an operator has asked for. It is at least the time, so it also overrides the marks on machines that are away.
+    pub(super) fn overriding_epoch(&self, cluster: &ClusterName, name: &str) -> u64 {
+        match self.next_epoch(cluster, name) {
+            0 => 0,
+            next => next.max(self.now.0),
+        }
+    }
+
+    /// A copy that is in doubt is not fenced, because lifting the fence would confirm that copy.
+    pub(super) fn fence(
+        &mut self,
+        VolumeChange { cluster, name, .. }: &VolumeChange,
+        is_fenced: bool,
+    ) -> Reply {
+        let holder = self
+            .state
+            .volume_holder(cluster, name)
+            .filter(|one| one.sticky_volumes[name].is_fenced != is_fenced);
+        let is_in_doubt = self.state.volume_doubt(cluster, name).is_some();
+        let Some(id) = holder
+            .filter(|_| !(is_fenced && is_in_doubt))
+            .map(|one| one.id)
+        else {
+            return Reply::Done;
+        };
+        let epoch = (!is_in_doubt).then(|| self.next_epoch(cluster, name));
+        self.edit_volume(id, name, |volume| {
+            volume.is_fenced = is_fenced;
+            volume.epoch = epoch.unwrap_or(volume.epoch);
+        })
+    }
+
+    /// Repeats the decision that the marks show, with that decision's own epoch.
+    pub(super) fn adopt_copy(&mut self, change: &VolumeChange) -> Result<Reply, Rejection> {
+        let VolumeChange { cluster, name, .. } = change;
+        let found = self
+            .state
+            .adoptable_copy(cluster, name)
+            .zip(self.state.current_copy(cluster, name));
+        let ((instance, copy), (holder, replaced)) =
+            found.ok_or_else(|| Rejection::VolumeCopyNotFound(name.clone()))?;
+        let id = instance.id;
+        let volume = StickyVolume {
+            has_data: true,
+            is_restored: true,
+            ..StickyVolume::new(self.now, copy.generation, copy.marked_epoch())
+        };
+        self.edit_instance(holder, |one| {
+            one.sticky_volumes.remove(name);
+            one.copy_mut(name, replaced).is_retired = true;
+        });
+        self.end_backoff(change);
+        Ok(self.edit_instance(id, |one| {
+            one.sticky_volumes.insert(name.clone(), volume);
+        }))
+    }
+
+    pub(super) fn distrust_volumes(&mut self) -> Reply {
+        let affected = self
+            .state
+            .instances()
+            .filter(|one| one.knows_generations() || one.has_volume_data());
+        for id in Vec::from_iter(affected.map(|one| one.id)) {
+            self.edit_instance(id, |instance| {
+                instance.awaits_volume_report =
+                    instance.knows_generations() && instance.status != InstanceStatus::Inactive;
+                for volume in instance.sticky_volumes.values_mut() {
+                    *volume = StickyVolume {
+                        is_held: false,
+                        is_untouched: false,
+                        is_fenced: false,
+                        is_restored: true,
+                        ..*volume
+                    };
+                }
+                for copy in Arc::make_mut(&mut instance.volume_copies) {
+                    copy.is_discarded = copy.is_partial && is_seeded(Bug::WrittenCopyDiscarded);
+                    copy.status = match copy.status {
+                        _ if copy.is_discarded => CopyStatus::Deleting,
+                        CopyStatus::Deleting => CopyStatus::Present,
+                        other => other,
+                    };
+                }
+            });
+        }
+        Reply::Done
+    }
+}

@@ -1,0 +1,181 @@
+//! `quorate backup offsite`, and the flags that give access to a destination.
+
+use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
+use std::time::Duration;
+
+use clap::Args;
+use quorate_api::volumes::destinations::PutRequest;
+use quorate_api::volumes::off_site::DESTINATION;
+use quorate_client::Client;
+use quorate_responses::admin::OffSiteBackup;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::volume::jobs::note;
+use crate::escape;
+use crate::failure::{Exit, Failure};
+use crate::render::{Format, show_text};
+use crate::response::Typed as _;
+
+const SECRET_MAX_BYTES: u64 = 4096;
+const POLL: Duration = Duration::from_millis(500);
+
+#[derive(Args, Debug)]
+pub(crate) struct BucketArgs {
+    /// The bucket's access key. Its secret is read from standard input
+    #[arg(long, value_name = "ID")]
+    pub(super) access_key: Option<String>,
+    /// The bucket's region [default: us-east-1]
+    #[arg(long, value_name = "REGION", requires = "access_key")]
+    bucket_region: Option<String>,
+}
+
+impl BucketArgs {
+    /// Reads the secret, if there is an access key.
+    pub(super) fn destination(&self, name: &str, url: &str) -> Result<PutRequest, Failure> {
+        if self.access_key.is_some() && io::stdin().is_terminal() {
+            write!(io::stderr(), "Secret of the access key: ")?;
+        }
+        let secret = self
+            .access_key
+            .as_ref()
+            .and_then(|_| io::stdin().lock().take(SECRET_MAX_BYTES).lines().next())
+            .transpose()?;
+        if url.starts_with("http") && secret.is_none() {
+            return Err(
+                Failure::new(Exit::Failed, "a bucket needs an access key and its secret")
+                    .next("add --access-key ID, and give the secret on standard input"),
+            );
+        }
+        Ok(PutRequest {
+            name: name.to_owned(),
+            url: url.to_owned(),
+            region: self.bucket_region.clone(),
+            access_key_id: self.access_key.clone(),
+            secret_access_key: secret.map(|it| it.trim().to_owned()),
+        })
+    }
+}
+
+/// Has a node try the destination. Returns the members of a request that stores it, without the name.
+pub(super) async fn check(client: &Client, destination: PutRequest) -> Result<Value, Failure> {
+    let members = json!({"url": destination.url, "region": destination.region, "accessKeyId": destination.access_key_id, "secretAccessKey": destination.secret_access_key});
+    let mut input = members.clone();
+    input["name"] = destination.name.into();
+    if client.call_quorate("CheckBackupDestination", input).await?["mayDelete"] == false {
+        note(
+            "This key may not delete. Backups work, but expired backups stay at the destination, so it keeps growing.",
+        );
+    }
+    Ok(members)
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct OffSiteArgs {
+    /// https://HOST/BUCKET[/PREFIX], or a directory that every node has mounted. Without any argument, the settings and the status are shown
+    url: Option<String>,
+    #[command(flatten)]
+    bucket: BucketArgs,
+    /// hourly, daily, weekly, rate(...) or cron(...). Volumes without a schedule get this schedule too [default: hourly]
+    #[arg(long, value_name = "WHEN")]
+    schedule: Option<String>,
+    /// Keep the last backup of each of so many days [default: 7]
+    #[arg(long, value_name = "DAYS")]
+    keep_daily: Option<usize>,
+    /// Back up every volume now, and then send everything
+    #[arg(long)]
+    now: bool,
+    /// As --now, and also read back all copied files, and send damaged files again
+    #[arg(long)]
+    verify: bool,
+    /// Do not wait for the backup
+    #[arg(long)]
+    detach: bool,
+    /// Stop sending off-site backups. No file is deleted
+    #[arg(long, conflicts_with_all = ["url", "access_key", "schedule", "keep_daily", "now", "verify", "detach"])]
+    off: bool,
+}
+
+pub(super) async fn run(client: &Client, args: OffSiteArgs, output: Format) -> Result<(), Failure> {
+    let is_change = args.url.is_some()
+        || args.bucket.access_key.is_some()
+        || args.schedule.is_some()
+        || args.keep_daily.is_some();
+    if is_change {
+        let mut input = match &args.url {
+            Some(url) => check(client, args.bucket.destination(DESTINATION, url)?).await?,
+            None => json!({"accessKeyId": args.bucket.access_key}),
+        };
+        input["schedule"] = json!(args.schedule);
+        input["keepDaily"] = json!(args.keep_daily);
+        client.call_quorate("PutOffSiteBackup", input).await?;
+    }
+    if args.now || args.verify {
+        client
+            .call_quorate("StartOffSiteBackup", json!({"verify": args.verify}))
+            .await?;
+    }
+    if args.off {
+        client
+            .call_quorate("DeleteOffSiteBackup", json!({}))
+            .await?;
+        note(
+            "Volumes without a schedule of their own are no longer backed up. See: quorate volume backups",
+        );
+    }
+    let waits = (is_change || args.now || args.verify) && !args.detach;
+    let shown = describe(client, waits).await?;
+    let mut text = words(&shown);
+    if args.url.is_some() {
+        text.push_str("A restore needs the URL, the bucket's key, and the key file `secret.key` from a node's data directory. Keep them away from this site.\n");
+    }
+    show_text(output, &shown, &text)?;
+    match shown.failure.filter(|_| waits) {
+        Some(_) => Err(Failure::new(
+            Exit::Failed,
+            "the off-site backup is set up, but this backup is incomplete",
+        )
+        .next("see `quorate status`, correct the cause, and run: quorate backup offsite --now")),
+        None => Ok(()),
+    }
+}
+
+async fn describe(client: &Client, waits: bool) -> Result<OffSiteBackup, Failure> {
+    if waits {
+        note("Backing up the volumes, and then sending everything. Ctrl-C only stops waiting.");
+    }
+    loop {
+        match client
+            .call_quorate("DescribeOffSiteBackup", json!({}))
+            .await
+        {
+            Err(error) if waits && error.is_passing() => {}
+            other => match other?.typed::<OffSiteBackup>()? {
+                shown if waits && shown.in_progress => {}
+                shown => return Ok(shown),
+            },
+        }
+        sleep(POLL).await;
+    }
+}
+
+fn words(shown: &OffSiteBackup) -> String {
+    let lines = [
+        shown.url.as_ref().map(|it| format!("URL: {it}")),
+        shown.schedule.as_ref().map(|it| format!("Schedule: {it}")),
+        shown.keep_daily.map(|it| format!("Days kept: {it}")),
+        Some(shown.summary.clone()),
+        shown
+            .failure
+            .as_ref()
+            .map(|it| format!("The last backup is incomplete: {it}")),
+        shown
+            .in_progress
+            .then(|| "A requested backup is in progress.".to_owned()),
+    ];
+    lines
+        .iter()
+        .flatten()
+        .map(|line| format!("{}\n", escape::value(line)))
+        .collect()
+}

@@ -1,0 +1,313 @@
+//! `quorate volume recover`: says what would be lost, and restores one volume or all volumes whose machines are gone.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use clap::Args;
+use quorate_client::Client;
+use quorate_responses::admin::{
+    BackedUpVolume, VolumeBackup, VolumeBackupList, VolumeJob, VolumeList,
+};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::Named;
+use super::backups::refresh;
+use super::jobs::{self, RestoreOptions, confirm, note};
+use crate::commands::{cluster, instance};
+use crate::failure::{Exit, Failure};
+use crate::render::{Format, show_text, time};
+use crate::response::Typed as _;
+
+const POLL: Duration = Duration::from_secs(1);
+/// Longer than the listing of a destination may take.
+const WAIT_LIMIT: Duration = Duration::from_mins(11);
+
+#[derive(Args, Debug)]
+pub(crate) struct RecoverArgs {
+    /// Name of the volume
+    #[arg(required_unless_present = "all")]
+    name: Option<String>,
+    /// Recover every volume whose machine is gone. Also deregister the instances that have not connected since the control plane was restored
+    #[arg(long, conflicts_with_all = ["name", "backup", "instance", "detach"])]
+    all: bool,
+    /// Name or ARN of the cluster [default: default; with --all, every cluster]
+    #[arg(long)]
+    cluster: Option<String>,
+    /// The id of the backup [default: the newest]
+    #[arg(long, value_name = "ID")]
+    backup: Option<String>,
+    /// Where to put it [default: an instance on which its service fits]
+    #[arg(long)]
+    instance: Option<String>,
+    #[command(flatten)]
+    options: RestoreOptions,
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+    /// Do not wait
+    #[arg(long)]
+    detach: bool,
+}
+
+/// What one cluster has lost.
+struct Loss {
+    cluster: String,
+    volumes: Vec<BackedUpVolume>,
+    /// The ARNs of the instances that have not connected since the restore.
+    instances: Vec<String>,
+}
+
+pub(super) async fn run(client: &Client, args: RecoverArgs, output: Format) -> Result<(), Failure> {
+    let Some(name) = args.name.clone() else {
+        return recover_all(client, &args, output).await;
+    };
+    let named = Named {
+        name,
+        cluster: args.cluster.unwrap_or_else(|| "default".to_owned()),
+    };
+    let volume = settled_volumes(client, &named.cluster, named.with(json!({})))
+        .await?
+        .pop()
+        .unwrap_or_default();
+    let backup = announce(&volume, args.backup.as_deref())?;
+    note(&format!(
+        "Switch off {} first, unless this is a drill: if it still runs, its task takes writes until its agent is back.",
+        volume.hostname.as_deref().unwrap_or("the old machine")
+    ));
+    if !args.yes {
+        confirm("Recover from this backup?")?;
+    }
+    let input = args
+        .options
+        .with(json!({"backup": args.backup.as_ref().unwrap_or(&backup.id)}));
+    jobs::start(
+        client,
+        ("RecoverVolume", input),
+        args.instance,
+        jobs::JobArgs {
+            volume: named,
+            detach: args.detach,
+        },
+        output,
+    )
+    .await
+}
+
+/// Polls until a restored control plane knows which machines are gone and which backups exist.
+async fn until_settled<T>(
+    look: impl AsyncFn() -> Result<Option<T>, Failure>,
+) -> Result<T, Failure> {
+    let deadline = Instant::now() + WAIT_LIMIT;
+    let mut has_waited = false;
+    while Instant::now() < deadline {
+        if let Some(found) = look().await? {
+            return Ok(found);
+        }
+        if !std::mem::replace(&mut has_waited, true) {
+            note(
+                "Waiting for the restored cluster to find out which machines are gone and which backups exist.",
+            );
+        }
+        sleep(POLL).await;
+    }
+    Err(Failure::new(
+        Exit::Failed,
+        "nothing was changed: the cluster is still waiting for a machine or a destination",
+    )
+    .next("quorate status"))
+}
+
+async fn settled_volumes(
+    client: &Client,
+    cluster: &str,
+    input: Value,
+) -> Result<Vec<BackedUpVolume>, Failure> {
+    refresh(client, cluster).await;
+    until_settled(async || {
+        let list: VolumeBackupList = client
+            .call_quorate("DescribeVolumeBackups", input.clone())
+            .await?
+            .typed()?;
+        Ok((!list.is_awaited).then_some(list.volumes))
+    })
+    .await
+}
+
+/// Chooses the backup, and says what would be lost.
+fn announce<'a>(
+    volume: &'a BackedUpVolume,
+    wanted: Option<&str>,
+) -> Result<&'a VolumeBackup, Failure> {
+    let name = &volume.name;
+    let is_foreign = |it: &&VolumeBackup| it.owner == "OTHER_CLUSTER";
+    let backup = match wanted {
+        Some(id) => volume.backups.iter().find(|it| it.id.starts_with(id)),
+        // An older node names no default.
+        None => volume
+            .default_backup
+            .as_ref()
+            .or(volume.backups.iter().find(|it| !is_foreign(it))),
+    };
+    let backup = backup.ok_or_else(|| {
+        let which = if wanted.is_some() {
+            "no such backup"
+        } else {
+            "no backup"
+        };
+        Failure::new(Exit::Failed, format!("there is {which} of {name}"))
+            .next(format!("quorate volume backups {name}"))
+    })?;
+    let names = [std::slice::from_ref(name), &volume.companions]
+        .concat()
+        .join(", ");
+    note(&format!(
+        "Backup {} of {names} is from {}, and {} old. What was written since then will be lost.",
+        backup.id,
+        time(backup.started_at),
+        backup.age
+    ));
+    if let Some(newer) = volume
+        .backups
+        .first()
+        .filter(|it| wanted.is_none() && it.id != backup.id)
+    {
+        let why = if is_foreign(&newer) {
+            "another cluster made it"
+        } else {
+            "it lacks one of the task's volumes"
+        };
+        note(&format!(
+            "Backup {} is newer, but {why}. See: quorate volume backups {name}",
+            newer.id
+        ));
+    }
+    if volume.status == "Backup unreachable" {
+        note(&format!("There may be newer backups. {}", volume.detail));
+    }
+    Ok(backup)
+}
+
+async fn loss_of(client: &Client, cluster: String) -> Result<Loss, Failure> {
+    let input = json!({"cluster": cluster});
+    let mut volumes = settled_volumes(client, &cluster, input.clone()).await?;
+    volumes.retain(|it| it.needs_recovery);
+    let unreported = client
+        .call_quorate("ListVolumes", input)
+        .await?
+        .typed::<VolumeList>()?
+        .unreported_instances;
+    let all = instance::describe_all(client, &cluster).await?;
+    let silent = all
+        .container_instances
+        .iter()
+        .filter(|it| !it.agent_connected)
+        .map(|it| it.container_instance_arn.clone());
+    let instances = Vec::from_iter(silent.filter(|arn| unreported.contains(arn)));
+    if !(volumes.is_empty() && instances.is_empty())
+        && all.container_instances.iter().all(|it| !it.agent_connected)
+    {
+        return Err(Failure::new(Exit::Failed, format!("nothing was changed: the cluster {cluster} has no connected machine"))
+            .next(format!("join a machine with the line that `quorate token create --cluster {cluster}` prints, or recover another cluster with --cluster")));
+    }
+    Ok(Loss {
+        cluster,
+        volumes,
+        instances,
+    })
+}
+
+/// One volume at a time, so that each finds the room that the volumes before it have left. After an interruption, the command goes on with the rest.
+async fn recover_all(client: &Client, args: &RecoverArgs, output: Format) -> Result<(), Failure> {
+    let clusters = match &args.cluster {
+        Some(one) => vec![one.clone()],
+        None => cluster::describe_all(client)
+            .await?
+            .clusters
+            .iter()
+            .map(|it| it.cluster_name.clone())
+            .collect(),
+    };
+    let mut losses = Vec::new();
+    for cluster in clusters {
+        losses.push(loss_of(client, cluster).await?);
+    }
+    let mut planned = Vec::new();
+    let mut failed = Vec::new();
+    for Loss {
+        cluster,
+        volumes,
+        instances,
+    } in &losses
+    {
+        let mut seen = BTreeSet::new();
+        for volume in volumes.iter().filter(|it| {
+            it.default_backup
+                .as_ref()
+                .is_none_or(|backup| seen.insert(&backup.id))
+        }) {
+            match announce(volume, None) {
+                Ok(backup) => planned.push((
+                    &volume.name,
+                    json!({"cluster": cluster, "name": volume.name, "backup": backup.id}),
+                )),
+                Err(_) => {
+                    note(&format!(
+                        "{0} has no backup, so its service keeps waiting. If its machine will never return, run: quorate volume release {0} --cluster {cluster} --force",
+                        volume.name
+                    ));
+                    failed.push(volume.name.as_str());
+                }
+            }
+        }
+        if !instances.is_empty() {
+            note(&format!(
+                "Instances of the cluster {cluster} that have not connected since the restore, and will be deregistered: {}.",
+                instances.len()
+            ));
+        }
+    }
+    if !args.yes && (!planned.is_empty() || losses.iter().any(|it| !it.instances.is_empty())) {
+        confirm("Are the old machines gone, or is this a drill?")?;
+    }
+    let mut done = Vec::new();
+    for (name, input) in planned {
+        match recover(client, args.options.with(input)).await {
+            Ok(job) => done.push(job),
+            Err(why) => {
+                note(&format!("{name} was not recovered: {why}"));
+                failed.push(name);
+            }
+        }
+    }
+    for loss in &losses {
+        for arn in &loss.instances {
+            client
+                .call(
+                    "DeregisterContainerInstance",
+                    json!({"cluster": loss.cluster, "containerInstance": arn, "force": true}),
+                )
+                .await?;
+        }
+    }
+    let count: usize = done.iter().map(|it| it.volumes.len()).sum();
+    show_text(
+        output,
+        &json!({"jobs": done, "failed": failed}),
+        &format!("Volumes recovered: {count}.\n"),
+    )?;
+    if failed.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(
+        Exit::Failed,
+        format!("these volumes were not recovered: {}", failed.join(", ")),
+    )
+    .next("correct the causes above, and run the command again"))
+}
+
+async fn recover(client: &Client, input: Value) -> Result<VolumeJob, Failure> {
+    let job = jobs::watch(client, "RecoverVolume", input).await?;
+    jobs::outcome(&job)?.lines().for_each(note);
+    Ok(job)
+}

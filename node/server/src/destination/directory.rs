@@ -1,0 +1,136 @@
+//! A destination in a directory. The functions block, and take the destination and a path below it.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::{blocking, if_present};
+
+/// A network file system that hangs must not take all blocking threads.
+const CALLS_MAX: usize = 8;
+const CALL_LIMIT: Duration = Duration::from_secs(60);
+
+pub(super) struct Directory {
+    /// It is never created, because it may be a share that is not mounted.
+    root: PathBuf,
+    calls: Arc<Semaphore>,
+}
+
+impl Directory {
+    pub(super) fn new(root: PathBuf) -> Self {
+        Self {
+            root,
+            calls: Arc::new(Semaphore::new(CALLS_MAX)),
+        }
+    }
+
+    /// Runs one of this module's functions on a blocking thread.
+    pub(super) async fn call<T: Send + 'static>(
+        &self,
+        path: &str,
+        work: impl FnOnce(&Path, &str) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let root = self.root.clone();
+        let path = path.to_owned();
+        let working = async {
+            let turn = Arc::clone(&self.calls).acquire_owned().await;
+            blocking(move || {
+                let _turn = turn;
+                if !root.is_dir() {
+                    return Err(io::Error::other(
+                        "it is missing; mount the same directory on every node",
+                    ));
+                }
+                work(&root, &path)
+            })
+            .await
+        };
+        let result = timeout(CALL_LIMIT, working)
+            .await
+            .unwrap_or_else(|late| Err(late.into()));
+        result.map_err(|error| {
+            let advice = match error.kind() {
+                ErrorKind::ReadOnlyFilesystem => "; under systemd, add the directory to ReadWritePaths= with `systemctl edit quorate-server`",
+                _ => "",
+            };
+            io::Error::new(error.kind(), format!("the directory {}: {error}{advice}", self.root.display()))
+        })
+    }
+}
+
+pub(super) fn list(root: &Path, first: &str) -> io::Result<BTreeMap<String, u64>> {
+    let mut sizes = BTreeMap::new();
+    let mut left = vec![first.to_owned()];
+    while let Some(path) = left.pop() {
+        match if_present(root.join(&path).symlink_metadata())? {
+            Some(found) if found.is_dir() => {
+                for entry in fs::read_dir(root.join(&path))? {
+                    left.push(format!("{path}/{}", entry?.file_name().display()));
+                }
+            }
+            found => sizes.extend(found.map(|it| (path, it.len()))),
+        }
+    }
+    Ok(sizes)
+}
+
+pub(super) fn folders(root: &Path, path: &str) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in if_present(fs::read_dir(root.join(path)))?
+        .into_iter()
+        .flatten()
+    {
+        let entry = entry?;
+        names.extend(
+            entry
+                .file_name()
+                .into_string()
+                .ok()
+                .filter(|_| entry.path().is_dir()),
+        );
+    }
+    names.sort();
+    Ok(names)
+}
+
+pub(super) fn read(path: &Path, range: Range<u64>) -> io::Result<Bytes> {
+    let mut file = File::open(path)?;
+    let length = range
+        .end
+        .min(file.metadata()?.len())
+        .saturating_sub(range.start);
+    let mut data = Vec::with_capacity(length as usize);
+    file.seek(SeekFrom::Start(range.start))?;
+    file.take(length).read_to_end(&mut data)?;
+    Ok(data.into())
+}
+
+pub(super) fn write(root: &Path, path: &str, data: &[u8]) -> io::Result<()> {
+    let path = root.join(path);
+    let draft = path.with_added_extension(format!("{:x}.tmp", crate::entropy::number()));
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    let mut file = File::create_new(&draft)?;
+    file.write_all(data)
+        .and_then(|()| file.sync_all())
+        .and_then(|()| fs::rename(&draft, &path))
+        .inspect_err(|_| drop(fs::remove_file(&draft)))?;
+    path.ancestors()
+        .skip(1)
+        .take_while(|it| it.starts_with(root))
+        .try_for_each(|it| File::open(it)?.sync_all())
+}
+
+pub(super) fn remove(root: &Path, path: &str) -> io::Result<bool> {
+    match if_present(fs::remove_file(root.join(path))) {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(false),
+        other => other.map(|_| true),
+    }
+}

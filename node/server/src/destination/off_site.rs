@@ -1,0 +1,336 @@
+//! The layout of off-site backups, their retention, and how a restore reads them.
+//!
+//! ```text
+//! control.plane/KEY-ORIGIN-OWNER/backups/TIME-INDEX   the manifest, which is written last and names every file that the backup needs
+//! control.plane/KEY-ORIGIN-OWNER/state/TIME-INDEX.N   the parts of the state's backup
+//! control.plane/KEY-ORIGIN-OWNER/images/NAME.N        the parts of the registry's blobs
+//! CLUSTER/VOLUME-HASH[.OWNER].copy/                   the copy of a volume's restic repository
+//! ```
+//!
+//! Each manifest and each part is encrypted with the key file. A cluster deletes only files that its own manifests name.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Read as _, Write as _};
+
+use bytes::Bytes;
+use quorate_api::keychain::{Encryptor, Keychain, decrypted_with};
+use quorate_api::records::Record;
+use quorate_api::volumes::off_site::copy_of;
+use quorate_api::volumes::ownership::identity;
+use quorate_api::volumes::policy::BLOB_STORE;
+use quorate_api::volumes::repository::{StoredFiles, layout};
+use quorate_api::volumes::rows::Volume;
+use quorate_blobstore::{BlobError, Digest, Directory, records};
+use quorate_core::{Millis, State};
+use serde::{Deserialize, Serialize};
+
+use super::{Store, if_present};
+
+/// No ECS cluster has a dot in its name.
+pub(crate) const TOP: &str = "control.plane";
+/// A part is sent in one request, which has to end within two minutes.
+pub(crate) const PART_BYTES: u64 = 4 << 20;
+pub(crate) const FORMAT: u32 = 1;
+const TIME: &str = "%Y%m%dT%H%M%SZ";
+const INCOMPLETE: &str = "-incomplete";
+const NEWEST_KEPT: usize = 3;
+const HOURS_KEPT: usize = 24;
+
+/// What one off-site backup consists of.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Manifest {
+    pub(crate) format: u32,
+    /// The paths of the state's parts, in order.
+    pub(crate) state: Vec<String>,
+    /// The paths of the images' parts and of the volumes' files.
+    pub(crate) files: BTreeSet<String>,
+    /// What the backup lacks.
+    pub problems: Vec<String>,
+}
+
+/// One off-site backup, as the name of its manifest describes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    pub(crate) folder: String,
+    /// It begins with the backup's time.
+    pub name: String,
+    /// The log index, which orders the backups of one cluster even after a clock jump.
+    index: u64,
+}
+
+impl Entry {
+    pub(crate) fn new(folder: &str, at: Millis, index: u64, is_complete: bool) -> Self {
+        let suffix = if is_complete { "" } else { INCOMPLETE };
+        Self {
+            folder: folder.to_owned(),
+            name: format!(
+                "{}-{index}{suffix}",
+                crate::clock::timestamp(at).strftime(TIME)
+            ),
+            index,
+        }
+    }
+
+    fn parse(path: &str) -> Option<Self> {
+        let (folder, name) = path.rsplit_once("/backups/")?;
+        let (time, index) = name.trim_end_matches(INCOMPLETE).split_once('-')?;
+        jiff::civil::DateTime::strptime(TIME, time).ok()?;
+        Some(Self {
+            folder: folder.to_owned(),
+            name: name.to_owned(),
+            index: index.parse().ok()?,
+        })
+    }
+
+    pub(crate) fn path(&self) -> String {
+        format!("{}/backups/{}", self.folder, self.name)
+    }
+
+    fn is_complete(&self) -> bool {
+        !self.name.ends_with(INCOMPLETE)
+    }
+
+    /// Differs between clusters that were founded separately with one key file.
+    #[must_use]
+    pub fn origin(&self) -> &str {
+        self.folder.split('-').nth(1).unwrap_or_default()
+    }
+}
+
+/// The folder that the cluster with this state owns.
+pub(crate) fn folder_of(state: &State, keychain: &Keychain) -> String {
+    format!(
+        "{TOP}/{}-{}-{}",
+        keychain.fingerprint(),
+        state.origin(),
+        identity(state).id
+    )
+    .trim_end_matches('-')
+    .to_owned()
+}
+
+/// The paths of a blob's parts. A digest would tell which public images the cluster has.
+pub(crate) fn image_parts(
+    folder: &str,
+    keychain: &Keychain,
+    digest: &Digest,
+    size: u64,
+) -> Vec<String> {
+    let name = hex::encode(&keychain.derive(&format!("off-site blob {digest}"))[..16]);
+    (0..size.div_ceil(PART_BYTES))
+        .map(|part| format!("{folder}/images/{name}.{part}"))
+        .collect()
+}
+
+/// The blobs that are files of volumes' repositories, with the paths of their off-site copies.
+pub(crate) fn volume_blobs(state: &State) -> BTreeMap<Digest, String> {
+    let mut paths = BTreeMap::new();
+    for volume in Record::<Volume>::list(state, "") {
+        let files = StoredFiles::of(&volume);
+        let copy = copy_of(state, &volume, BLOB_STORE).path();
+        paths.extend(files.list(state, "").keys().filter_map(|path| {
+            Some((
+                files.get(state, path)?.0,
+                format!("{copy}/{}", layout(path)?),
+            ))
+        }));
+    }
+    paths
+}
+
+pub(crate) fn encrypt(keychain: &Keychain, plain: &[u8]) -> io::Result<Bytes> {
+    let mut file = Vec::new();
+    let mut encryptor = Encryptor::new(keychain, &mut file)?;
+    encryptor.write_all(plain)?;
+    encryptor.finish()?;
+    Ok(file.into())
+}
+
+pub(crate) fn decrypt(keychain: &Keychain, file: &[u8]) -> io::Result<Vec<u8>> {
+    let mut plain = Vec::new();
+    decrypted_with(file, keychain)?.read_to_end(&mut plain)?;
+    Ok(plain)
+}
+
+/// The backups of one cluster that retention keeps: the newest few, and the last of each recent hour and day that has any.
+/// An incomplete backup displaces no complete backup, and is kept only until the next complete one.
+pub(crate) fn kept(newest_first: &[Entry], keep_daily: usize) -> Vec<&Entry> {
+    let incomplete = Vec::from_iter(newest_first.iter().take_while(|it| !it.is_complete()));
+    let complete = Vec::from_iter(newest_first.iter().filter(|it| it.is_complete()));
+    let mut names = BTreeSet::new();
+    for series in [incomplete, complete] {
+        for (digits, count) in [
+            (usize::MAX, NEWEST_KEPT),
+            ("YYYYMMDDTHH".len(), HOURS_KEPT),
+            ("YYYYMMDD".len(), keep_daily),
+        ] {
+            let periods = series.chunk_by(|one, next| {
+                one.name
+                    .bytes()
+                    .take(digits)
+                    .eq(next.name.bytes().take(digits))
+            });
+            names.extend(periods.take(count).map(|period| &period[0].name));
+        }
+    }
+    newest_first
+        .iter()
+        .filter(|it| names.contains(&it.name))
+        .collect()
+}
+
+impl Store {
+    /// The backups in one cluster's folder, the newest first.
+    pub(crate) async fn entries(&self, folder: &str) -> io::Result<Vec<Entry>> {
+        let mut entries = Vec::from_iter(
+            self.list(&format!("{folder}/backups"))
+                .await?
+                .keys()
+                .filter_map(|path| Entry::parse(path)),
+        );
+        entries.sort_by_key(|it| std::cmp::Reverse((it.index, it.name.clone())));
+        Ok(entries)
+    }
+
+    /// The off-site backups of the deployment that has this key file, the newest first. Fails if there is none.
+    pub async fn off_site_backups(&self, keychain: &Keychain) -> io::Result<Vec<Entry>> {
+        let folders = self.folders(TOP).await?;
+        let mut by_cluster = Vec::new();
+        for folder in folders
+            .iter()
+            .filter(|it| it.starts_with(keychain.fingerprint()))
+        {
+            by_cluster.push(self.entries(&format!("{TOP}/{folder}")).await?);
+        }
+        by_cluster
+            .sort_by_key(|entries| std::cmp::Reverse(entries.first().map(|it| it.name.clone())));
+        let others = BTreeSet::from_iter(
+            folders
+                .iter()
+                .filter_map(|it| it.split('-').next())
+                .filter(|it| *it != keychain.fingerprint()),
+        );
+        let why = match by_cluster.concat() {
+            all if !all.is_empty() => return Ok(all),
+            _ if others.is_empty() => "there is no off-site backup there. Use the URL that was given to `quorate backup offsite`".to_owned(),
+            _ => format!("the off-site backups there need the key file {}, and the given key file is {}", Vec::from_iter(others).join(" or "), keychain.fingerprint()),
+        };
+        Err(io::Error::new(io::ErrorKind::NotFound, why))
+    }
+
+    async fn read_encrypted(&self, keychain: &Keychain, path: &str) -> io::Result<Vec<u8>> {
+        decrypt(keychain, &self.read_all(path).await?)
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, format!("{path}: {error}")))
+    }
+
+    /// Fails with `InvalidData` if the manifest is damaged, or needs a key that the key file lacks.
+    pub async fn manifest(&self, keychain: &Keychain, entry: &Entry) -> io::Result<Manifest> {
+        let manifest: Manifest =
+            serde_json::from_slice(&self.read_encrypted(keychain, &entry.path()).await?)?;
+        if manifest.format > FORMAT {
+            return Err(io::Error::other(
+                "a newer release of Quorate wrote this backup; install that release",
+            ));
+        }
+        Ok(manifest)
+    }
+
+    /// The decrypted backup of the state.
+    pub async fn read_state(
+        &self,
+        keychain: &Keychain,
+        manifest: &Manifest,
+    ) -> io::Result<Vec<u8>> {
+        let mut backup = Vec::new();
+        for path in &manifest.state {
+            backup.extend(self.read_encrypted(keychain, path).await?);
+        }
+        Ok(backup)
+    }
+
+    /// Downloads the blobs of `state` that `target` lacks, and calls `report` for each. A blob that is absent or damaged does not end the download.
+    pub async fn fetch_blobs(
+        &self,
+        keychain: &Keychain,
+        state: &State,
+        target: &Directory,
+        mut report: impl FnMut(&Digest, u64, io::Result<()>),
+    ) -> io::Result<()> {
+        let folder = folder_of(state, keychain);
+        let of_volumes = volume_blobs(state);
+        for (digest, blob) in records(state).filter(|(digest, blob)| !target.has(digest, blob.size))
+        {
+            let download = async {
+                let mut writer = target.create(blob.size).map_err(io::Error::other)?;
+                if let Some(path) = of_volumes.get(&digest) {
+                    writer
+                        .write(&self.read_all(path).await?)
+                        .map_err(io::Error::other)?;
+                } else {
+                    for path in image_parts(&folder, keychain, &digest, blob.size) {
+                        writer
+                            .write(&self.read_encrypted(keychain, &path).await?)
+                            .map_err(io::Error::other)?;
+                    }
+                }
+                writer.finish(&digest).map_err(|error| match error {
+                    BlobError::WrongDigest(why) => io::Error::new(io::ErrorKind::InvalidData, why),
+                    other => io::Error::other(other),
+                })
+            };
+            match if_present(download.await) {
+                Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
+                // Unused blobs are not sent. The caller names the images and volumes that lack a blob.
+                Ok(None) => {}
+                other => report(&digest, blob.size, other.map(drop)),
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The minutes of the backups that are kept, out of one every ten minutes for five days.
+    fn kept_minutes(is_complete: fn(u64) -> bool) -> Vec<u64> {
+        let minutes = (0..720).rev().map(|number| number * 10);
+        let all = Vec::from_iter(minutes.map(|minute| {
+            Entry::new(
+                "folder",
+                Millis(minute * 60_000),
+                minute,
+                is_complete(minute),
+            )
+        }));
+        assert!(
+            all.iter()
+                .all(|it| Entry::parse(&it.path()).as_ref() == Some(it))
+        );
+        kept(&all, 3).iter().map(|it| it.index).collect()
+    }
+
+    #[test]
+    fn the_newest_backups_and_the_last_of_each_hour_and_day_are_kept() {
+        let hourly = (1..24).map(|hours| 7190 - hours * 60);
+        assert_eq!(
+            kept_minutes(|_| true),
+            Vec::from_iter(
+                [7190, 7180, 7170]
+                    .into_iter()
+                    .chain(hourly)
+                    .chain([5750, 4310])
+            )
+        );
+    }
+
+    #[test]
+    fn incomplete_backups_displace_no_complete_backup() {
+        assert!(kept_minutes(|minute| minute < 20).ends_with(&[4310, 10, 0]));
+        assert_eq!(
+            kept_minutes(|minute| minute == 0 || minute == 7190),
+            [7190, 0]
+        );
+    }
+}

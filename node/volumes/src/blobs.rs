@@ -1,0 +1,115 @@
+//! Reads chunks and trees by their hashes. A pack that gives wrong bytes is set aside, and its other blobs stay readable for restores.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use rustic_core::repofile::BlobType;
+use rustic_core::{DataId, FileType, Id, IndexedFullStatus, TreeId};
+
+use crate::{Repository, id_of};
+
+type Index = rustic_core::Repository<IndexedFullStatus>;
+
+/// The blobs of one repository.
+pub(crate) struct Blobs<'a> {
+    pub(crate) of: &'a Repository,
+    /// Of the packs that were present and not known to be damaged when the repository was opened.
+    index: Index,
+    /// Of the damaged packs. These indexes are built when a blob is first missed.
+    salvage: OnceLock<Vec<Index>>,
+    has_failed: AtomicBool,
+}
+
+fn read_from(index: &Index, kind: BlobType, id: Id) -> Option<Bytes> {
+    index
+        .cat_blob(kind, &id.to_hex())
+        .ok()
+        .filter(|bytes| id_of(bytes) == id)
+}
+
+impl<'a> Blobs<'a> {
+    /// Works without index files too.
+    pub(crate) fn open(of: &'a Repository) -> io::Result<Self> {
+        let checked = of.past_damage(|| {
+            let index = of.checked(of.open(false)?.to_indexed_checked());
+            // The library stops at the first pack whose header it cannot read.
+            if let Some(pack) = of
+                .backend
+                .take_read_packs()
+                .last()
+                .filter(|_| index.is_err())
+            {
+                of.checked(of.backend.inspect(FileType::Pack, pack))?;
+            }
+            index
+        });
+        let index = checked.or_else(|_| of.checked(of.open(false)?.to_indexed()))?;
+        Ok(Self {
+            of,
+            index,
+            salvage: OnceLock::new(),
+            has_failed: AtomicBool::new(false),
+        })
+    }
+
+    /// The pack in which the index expects a blob.
+    pub(crate) fn pack_of(&self, kind: BlobType, id: Id) -> Option<Id> {
+        let entry = match kind {
+            BlobType::Data => self.index.get_index_entry(&DataId::from(id)),
+            BlobType::Tree => self.index.get_index_entry(&TreeId::from(id)),
+        };
+        entry.ok().map(|it| *it.pack)
+    }
+
+    /// `None` if the blob is missing or damaged.
+    pub(crate) fn read(&self, kind: BlobType, id: Id) -> io::Result<Option<Bytes>> {
+        let bytes = read_from(&self.index, kind, id);
+        let backend = &self.of.backend;
+        backend.progress.check()?;
+        match &bytes {
+            Some(bytes) if kind == BlobType::Data => backend.progress.add(bytes.len()),
+            Some(_) => {}
+            None => {
+                self.has_failed.store(true, Ordering::Relaxed);
+                if let Some(pack) = self.pack_of(kind, id) {
+                    self.of.checked(backend.inspect(FileType::Pack, &pack))?;
+                }
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// Reads a blob as [`Self::read`] does, and otherwise looks for it in the damaged packs.
+    pub(crate) fn read_or_salvage(&self, kind: BlobType, id: Id) -> io::Result<Option<Bytes>> {
+        let salvage = || {
+            self.salvage
+                .get_or_init(|| self.index_damaged_packs())
+                .iter()
+                .find_map(|index| read_from(index, kind, id))
+        };
+        let bytes = self.read(kind, id)?.or_else(salvage);
+        self.of.backend.progress.check().map(|()| bytes)
+    }
+
+    /// An error of the storage aborts the work, so a failure here only means that an index cannot be built.
+    fn index_damaged_packs(&self) -> Vec<Index> {
+        let packs = self.of.backend.of_damaged_packs().into_iter().flatten();
+        let by_header = packs.filter_map(|backend| {
+            let alone = Repository {
+                backend: Arc::new(backend),
+                ..self.of.clone()
+            };
+            alone.open(false).ok()?.to_indexed_checked().ok()
+        });
+        // A truncated pack has lost its header, and the index files may still describe it.
+        let stored = self.of.open(false).ok().and_then(|it| it.to_indexed().ok());
+        by_header.chain(stored).collect()
+    }
+
+    /// Whether some blob was missing or damaged.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,220 @@
+//! A backup from any earlier moment is restored in the middle of a run, several times, while a database is moved and machines join.
+//!
+//! I31: no copy that a container has written to is deleted, since no operator asks for that.
+//! I32: no container starts with a superseded copy, so one copy always has every write. In the end the database runs with that copy.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_api::restoration::first_commands;
+use quorate_api::security::Machine;
+use quorate_core::ids::ClusterName;
+use quorate_core::restoration::Mode;
+use quorate_core::state::{TaskStatus, VolumeBlock};
+use quorate_core::{Millis, State};
+use quorate_raft::{Backup, BootstrapOptions, force_new_cluster};
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom as _;
+use rand::{Rng as _, SeedableRng as _};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use super::cluster::Cluster;
+use super::gate::Gate;
+use super::nodes::Node;
+use super::{Breach, breach, moves};
+use crate::workload::VOLUME;
+use crate::workload::setup::call;
+use crate::world::clocks::BEGINNING_MS;
+
+const DELETIONS: &str = "I31 written copies";
+const STARTS: &str = "I32 superseded copies";
+const BACKUP_EVERY: Duration = Duration::from_millis(100);
+/// The machines that join during the run. Number 3 would stand for an older agent.
+const LATE_HOSTS: [u32; 2] = [4, 5];
+/// After the faults, in seconds.
+const SETTLING_S: u32 = 300;
+/// By then every machine has reported, and the operator answers a doubt that is left.
+const CHOICE_AFTER_S: u32 = 100;
+
+fn leaders_backup(cluster: &Cluster) -> Option<Backup> {
+    let mut running = cluster
+        .nodes()
+        .into_values()
+        .filter_map(|node| node.consensus());
+    running
+        .find(|it| it.status().leadership.is_me)
+        .map(|it| it.backup())
+}
+
+/// Runs until the faults are over and the database runs.
+pub(super) async fn run(cluster: &Cluster) -> Result<(), Breach> {
+    let mut rng = SmallRng::seed_from_u64(!cluster.plan().seed);
+    let end = Instant::now() + cluster.plan().safety();
+    let mut backups = Vec::<Backup>::new();
+    tokio::spawn(join_machines(cluster.clone(), rng.random()));
+    while Instant::now() < end {
+        let restore_at = Instant::now() + Duration::from_millis(rng.random_range(20_000..120_000));
+        while Instant::now() < restore_at {
+            cluster.looking().unbroken_for(BACKUP_EVERY).await?;
+            check_disks(cluster)?;
+            // A state that lacks the machine of the first copy cannot know that the volume exists.
+            let backup = leaders_backup(cluster)
+                .filter(|it| it.state().instances().count() >= cluster.plan().hosts as usize);
+            backups.extend(backup.filter(|new| {
+                backups
+                    .last()
+                    .is_none_or(|last| last.about().index != new.about().index)
+            }));
+        }
+        if let Some(backup) = backups.choose(&mut rng) {
+            restore(cluster, backup).await;
+        }
+    }
+    cluster.end_faults().await;
+    settle(cluster).await
+}
+
+/// Now and then a new machine joins, or one that the restored state does not know joins again.
+async fn join_machines(cluster: Cluster, seed: u64) {
+    let mut rng = SmallRng::seed_from_u64(seed);
+    loop {
+        sleep(Duration::from_millis(rng.random_range(10_000..40_000))).await;
+        let Some(backup) = leaders_backup(&cluster) else {
+            continue;
+        };
+        let is_unknown =
+            |number: &u32| Machine::find(backup.state(), &moves::key_of(*number)).is_none();
+        if let Some(number) = LATE_HOSTS.into_iter().find(is_unknown) {
+            let _ = moves::join(&cluster, number).await;
+        }
+    }
+}
+
+/// All nodes are lost, and the backup becomes a new cluster on the first node's machine.
+async fn restore(cluster: &Cluster, backup: &Backup) {
+    let nodes = Vec::from_iter(cluster.nodes().into_values());
+    nodes.iter().for_each(Node::hold);
+    sleep(Duration::from_secs(1)).await;
+    let now = Millis(BEGINNING_MS.unsigned_abs() + cluster.trace().now().as_millis() as u64);
+    let written = write_node(&nodes[0], backup, now);
+    cluster.trace().note(format_args!(
+        "restore of the backup at index {}: {written:?}",
+        backup.about().index
+    ));
+    if written.is_ok() {
+        cluster.looking().note_rewind();
+        cluster.count_lost(1);
+        nodes[1..].iter().for_each(Node::abandon);
+    }
+    nodes.iter().for_each(Node::release);
+}
+
+fn write_node(node: &Node, backup: &Backup, at: Millis) -> anyhow::Result<()> {
+    let config = node.look_into();
+    let state = backup.state();
+
+    let options = BootstrapOptions {
+        state,
+        replaces: &backup.about().cluster_id,
+        commands: first_commands(state, Mode::Standby, at),
+        term: backup.about().term,
+        node: config.members[0].clone(),
+        store: state
+            .node(config.node)
+            .and_then(|it| it.store)
+            .ok_or_else(|| anyhow::anyhow!("the backup lacks the node"))?,
+        engine: config.engine,
+        files: Arc::clone(&config.files),
+        at,
+    };
+    let parent = Path::new("/quorate");
+    let directory = parent.join(format!("restored-{}", at.0));
+    force_new_cluster(&directory, &options)?;
+    config.files.sync_dir(parent)?;
+    node.move_to(directory);
+    Ok(())
+}
+
+fn check_disks(cluster: &Cluster) -> Result<(), Breach> {
+    let hosts = cluster.hosts();
+    if let Some(host) = hosts.iter().find(|it| it.machine().has_deleted_writes()) {
+        return Err(breach(
+            DELETIONS,
+            &format!(
+                "h{} has deleted a copy that a container had written to",
+                host.number()
+            ),
+        ));
+    }
+    let made: u64 = hosts
+        .iter()
+        .map(|it| it.machine().writes(VOLUME, 0).0)
+        .sum();
+    let kept = hosts
+        .iter()
+        .map(|it| it.machine().most_writes())
+        .max()
+        .unwrap_or(0);
+    if made != kept {
+        return Err(breach(
+            STARTS,
+            &format!(
+                "{made} containers have written, and the fullest copy has the writes of {kept}"
+            ),
+        ));
+    }
+    Ok(())
+}
+
+async fn settle(cluster: &Cluster) -> Result<(), Breach> {
+    let name = ClusterName::default_cluster();
+    let mut doubt = None;
+    for second in 0..SETTLING_S {
+        cluster
+            .looking()
+            .unbroken_for(Duration::from_secs(1))
+            .await?;
+        check_disks(cluster)?;
+        let Some(backup) = leaders_backup(cluster).filter(|_| second > CHOICE_AFTER_S) else {
+            continue;
+        };
+        let state = backup.state();
+        doubt = state.volume_doubt(&name, VOLUME);
+        let runs = |holder| {
+            state
+                .tasks_mounting(holder, VOLUME)
+                .any(|it| it.last == TaskStatus::Running)
+        };
+        match doubt {
+            None if state.volume_holder(&name, VOLUME).is_some_and(runs) => return Ok(()),
+            Some(VolumeBlock::Superseded(..) | VolumeBlock::NewerCopy(..)) => {
+                choose_last_current_copy(cluster, state).await;
+            }
+            _ => {}
+        }
+    }
+    Err(breach(
+        STARTS,
+        &format!("the database does not run; the doubt is {doubt:?}"),
+    ))
+}
+
+/// If the nodes were lost during the outage of a move, every complete copy is marked as superseded, and the operator has to choose.
+async fn choose_last_current_copy(cluster: &Cluster, state: &State) {
+    let name = ClusterName::default_cluster();
+    let last = state
+        .volume_copies(&name, VOLUME)
+        .max_by_key(|(_, copy)| copy.marked_epoch());
+    if let Some((instance, copy)) = last.filter(|(_, copy)| copy.is_marked_superseded()) {
+        let input = json!({"name": VOLUME, "containerInstance": instance.id.to_string(), "generation": copy.generation});
+        let _ = call(
+            &Gate::new(cluster.clone()),
+            "quorate",
+            "UseVolumeCopy",
+            input,
+        )
+        .await;
+    }
+}
