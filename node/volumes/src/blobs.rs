@@ -1,12 +1,13 @@
 //! Reads chunks and trees by their hashes. A pack that gives wrong bytes is set aside, and its other blobs stay readable for restores.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use rustic_core::repofile::BlobType;
-use rustic_core::{DataId, FileType, Id, IndexedFullStatus, TreeId};
+use rustic_core::{DataId, FileType, Id, IndexedFullStatus, ReadBackend as _, TreeId};
 
 use crate::{Repository, id_of};
 
@@ -17,6 +18,9 @@ pub(crate) struct Blobs<'a> {
     pub(crate) of: &'a Repository,
     /// Of the packs that were present and not known to be damaged when the repository was opened.
     index: Index,
+    /// The index files as they are, and the usable packs. An off-site copy has index files from both before and after a pruning,
+    /// and `index` can then lack a pack that the later files mark as unused.
+    stored: OnceLock<Option<(Index, BTreeSet<Id>)>>,
     /// Of the damaged packs. These indexes are built when a blob is first missed.
     salvage: OnceLock<Vec<Index>>,
     has_failed: AtomicBool,
@@ -27,6 +31,14 @@ fn read_from(index: &Index, kind: BlobType, id: Id) -> Option<Bytes> {
         .cat_blob(kind, &id.to_hex())
         .ok()
         .filter(|bytes| id_of(bytes) == id)
+}
+
+fn pack_in(index: &Index, kind: BlobType, id: Id) -> Option<Id> {
+    let entry = match kind {
+        BlobType::Data => index.get_index_entry(&DataId::from(id)),
+        BlobType::Tree => index.get_index_entry(&TreeId::from(id)),
+    };
+    entry.ok().map(|it| *it.pack)
 }
 
 impl<'a> Blobs<'a> {
@@ -49,23 +61,43 @@ impl<'a> Blobs<'a> {
         Ok(Self {
             of,
             index,
+            stored: OnceLock::new(),
             salvage: OnceLock::new(),
             has_failed: AtomicBool::new(false),
         })
     }
 
-    /// The pack in which the index expects a blob.
+    fn stored(&self) -> Option<&(Index, BTreeSet<Id>)> {
+        self.stored
+            .get_or_init(|| {
+                let index = self.of.open(false).ok()?.to_indexed().ok()?;
+                Some((
+                    index,
+                    BTreeSet::from_iter(self.of.backend.list(FileType::Pack).ok()?),
+                ))
+            })
+            .as_ref()
+    }
+
+    /// The index that has the blob in a usable pack.
+    fn index_of(&self, kind: BlobType, id: Id) -> Option<&Index> {
+        if pack_in(&self.index, kind, id).is_some() {
+            return Some(&self.index);
+        }
+        let (index, packs) = self.stored()?;
+        packs.contains(&pack_in(index, kind, id)?).then_some(index)
+    }
+
+    /// The pack in which an index expects a blob.
     pub(crate) fn pack_of(&self, kind: BlobType, id: Id) -> Option<Id> {
-        let entry = match kind {
-            BlobType::Data => self.index.get_index_entry(&DataId::from(id)),
-            BlobType::Tree => self.index.get_index_entry(&TreeId::from(id)),
-        };
-        entry.ok().map(|it| *it.pack)
+        pack_in(self.index_of(kind, id)?, kind, id)
     }
 
     /// `None` if the blob is missing or damaged.
     pub(crate) fn read(&self, kind: BlobType, id: Id) -> io::Result<Option<Bytes>> {
-        let bytes = read_from(&self.index, kind, id);
+        let bytes = self
+            .index_of(kind, id)
+            .and_then(|index| read_from(index, kind, id));
         let backend = &self.of.backend;
         backend.progress.check()?;
         match &bytes {
@@ -87,6 +119,8 @@ impl<'a> Blobs<'a> {
             self.salvage
                 .get_or_init(|| self.index_damaged_packs())
                 .iter()
+                // A truncated pack has lost its header, and the index files may still describe it.
+                .chain(self.stored().map(|it| &it.0))
                 .find_map(|index| read_from(index, kind, id))
         };
         let bytes = self.read(kind, id)?.or_else(salvage);
@@ -103,9 +137,7 @@ impl<'a> Blobs<'a> {
             };
             alone.open(false).ok()?.to_indexed_checked().ok()
         });
-        // A truncated pack has lost its header, and the index files may still describe it.
-        let stored = self.of.open(false).ok().and_then(|it| it.to_indexed().ok());
-        by_header.chain(stored).collect()
+        by_header.collect()
     }
 
     /// Whether some blob was missing or damaged.

@@ -85,7 +85,13 @@ impl<S: Storage> Holder<S> {
         self.storage.write(&path, file.into()).map(|()| path)
     }
 
+    /// Lists twice, because a program that refreshes its lock replaces the file that the first listing has named.
     fn check_others(&self, own_path: &str) -> io::Result<()> {
+        self.check_listed(own_path)
+            .and_then(|()| self.check_listed(own_path))
+    }
+
+    fn check_listed(&self, own_path: &str) -> io::Result<()> {
         for path in self
             .storage
             .list(DIRECTORY)?

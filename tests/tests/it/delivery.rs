@@ -97,6 +97,7 @@ fn files(directory: &Path) -> Vec<String> {
         .flatten()
         .flatten()
         .map(|it| text(it.file_name().as_ref()))
+        .filter(|name| !name.starts_with("owner-"))
         .collect()
 }
 

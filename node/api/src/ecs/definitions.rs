@@ -86,6 +86,7 @@ pub(crate) fn register(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exc
     let spec =
         DefinitionSpec::parse(input.object()).map_err(|error| refusals::definition(&error))?;
     crate::volumes::policy::check_labels(input.object())?;
+    crate::volumes::policy::check_labels_readable(cx.state, input.object())?;
     fill_in(&mut input, &spec);
     Ok(Intent::Change(Command::RegisterDefinition {
         family,

@@ -32,11 +32,13 @@ pub(super) fn named_backup<'a>(
 }
 
 /// The newest backup of the volume that the other volumes of its task have too. A site can be lost between the snapshots of one backup.
+/// A recovery also passes over backups that were lost before they were copied off-site.
 pub(super) fn default_backup<'a>(
     state: &State,
     (cluster, users): (&ClusterName, &Users<'_>),
     name: &str,
-    volume: &'a Volume,
+    volume: &'a Record<Volume>,
+    is_recovery: bool,
 ) -> Option<&'a Backup> {
     let others = Vec::from_iter(
         users.group(name)[1..]
@@ -48,7 +50,15 @@ pub(super) fn default_backup<'a>(
             .iter()
             .all(|other| other.data.backups.iter().any(|it| it.id == backup.id))
     };
-    let newest = || volume.history().rev();
+    let skips_lost = is_recovery && volume.data.history().any(|it| it.off_site_copy.is_some());
+    let is_lost = |it: &Backup| it.off_site_copy.is_none() && is_out_of_reach(state, volume, it);
+    let newest = || {
+        volume
+            .data
+            .history()
+            .rev()
+            .filter(|it| !(skips_lost && is_lost(it)))
+    };
     newest().take(2).find(is_whole).or_else(|| newest().next())
 }
 
@@ -61,17 +71,24 @@ pub(super) fn volumes_of(state: &State, cluster: &ClusterName, backup: &str) -> 
         .collect()
 }
 
+fn is_out_of_reach(state: &State, volume: &Record<Volume>, backup: &Backup) -> bool {
+    is_missing(state, volume, backup) || destinations::failure(state, &backup.destination).is_some()
+}
+
+/// Whether the backup's own destination may be unable to give all of its data.
+pub(super) fn is_impaired(state: &State, volume: &Record<Volume>, backup: &Backup) -> bool {
+    backup.damage.is_some()
+        || is_out_of_reach(state, volume, backup)
+        || backup.destination == BLOB_STORE && !StoredFiles::of(volume).lost_packs(state).is_empty()
+}
+
 /// The destination and the repository from which a backup is restored: its off-site copy, if something is wrong with the backup itself.
 pub(super) fn source(
     state: &State,
     volume: &Record<Volume>,
     backup: &Backup,
 ) -> (String, Option<usize>) {
-    let is_impaired = backup.damage.is_some()
-        || is_missing(state, volume, backup)
-        || destinations::failure(state, &backup.destination).is_some()
-        || backup.destination == BLOB_STORE
-            && !StoredFiles::of(volume).lost_packs(state).is_empty();
+    let is_impaired = is_impaired(state, volume, backup);
     match backup
         .off_site_copy
         .filter(|_| is_impaired && destinations::failure(state, off_site::DESTINATION).is_none())

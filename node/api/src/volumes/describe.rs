@@ -166,10 +166,9 @@ fn shown(
         missing: is_missing(cx.state, &record, it),
     };
     let backups = volume.backups.iter().rev().take(count).map(shown_backup);
-    let default_backup = choice::default_backup(cx.state, (cluster, users), &name, volume);
+    let default_backup = choice::default_backup(cx.state, (cluster, users), &name, &record, true);
     Ok(admin::BackedUpVolume {
         default_backup: default_backup.map(shown_backup),
-
         needs_recovery: holder.map_or_else(
             || is_unrestored(cx.state, cluster, &name, volume),
             |it| !it.is_reporting(),

@@ -181,6 +181,7 @@ impl Merge<'_> {
                     !is_present && self.before.backups.iter().any(|it| it.id == backup.id);
                 // Its owner has expired it. An empty repository is more likely a share that is not mounted.
                 return !backup.is_absent
+                    || backup.off_site_copy.is_some()
                     || self.is_own()
                     || self.is_related && snapshots.is_empty();
             }
@@ -203,7 +204,7 @@ impl Merge<'_> {
                 && (self.me.taken_over_at.is_some() || id.copy_of.as_deref() == Some(BLOB_STORE));
         let is_new = |found: &&Backup| {
             let knows = |row: &Volume| {
-                row.recent_jobs.contains(&found.id)
+                self.is_own() && row.recent_jobs.contains(&found.id)
                     || row.backups.iter().any(|it| it.id == found.id)
                     || row.forgotten.iter().any(|it| it.1 == found.id)
             };

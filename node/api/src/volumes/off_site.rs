@@ -12,6 +12,7 @@ use quorate_resources::Empty;
 use quorate_responses::admin;
 use serde::{Deserialize, Serialize};
 
+use super::choice;
 use super::condition::OVERDUE_MS;
 use super::destinations::{Destination, PutRequest};
 use super::ownership::{Descriptor, RepositoryId, identity};
@@ -35,6 +36,8 @@ const KEEP_DAILY_MAX: usize = 366;
 pub struct OffSite {
     pub(super) schedule: String,
     pub keep_daily: usize,
+    /// When it was set up.
+    pub(super) since: Millis,
     /// When an operator asked for a backup of everything that has not ended yet.
     pub requested_at: Option<Millis>,
     /// That request also has every file at the destination read back.
@@ -160,6 +163,8 @@ pub struct Mirror {
 /// What one attempt has to send, beside the state and the images.
 pub struct Plan {
     pub mirrors: Vec<Mirror>,
+    /// The folders of the copies whose source has lost files. No file in them expires, since it may be the last intact one.
+    pub retained: BTreeSet<String>,
     /// What keeps the backup from being complete.
     pub problems: Vec<String>,
     started_at: Millis,
@@ -183,6 +188,7 @@ impl Plan {
         let me = identity(state);
         let mut plan = Self {
             mirrors: Vec::new(),
+            retained: BTreeSet::new(),
             problems: Vec::new(),
             started_at: now,
             request: OffSite::of(state).and_then(|it| it.data.ready_request(state)),
@@ -196,6 +202,12 @@ impl Plan {
                 && !is_missing(state, row, it)
         };
         for row in Record::<Volume>::list(state, "") {
+            let impaired = row
+                .data
+                .history()
+                .filter(|it| choice::is_impaired(state, &row, it));
+            plan.retained
+                .extend(impaired.map(|it| copy_of(state, &row, &it.destination).path()));
             let copied = || row.data.backups.iter().filter(|it| is_copied(&row, it));
             for destination in BTreeSet::from_iter(copied().map(|it| &it.destination)) {
                 match Location::of(
@@ -333,6 +345,7 @@ pub(crate) fn put(
                     OffSite {
                         schedule: "hourly".to_owned(),
                         keep_daily: 7,
+                        since: cx.wall,
                         ..OffSite::default()
                     },
                 )

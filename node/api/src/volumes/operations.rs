@@ -176,13 +176,7 @@ pub(crate) fn configure(
 ) -> Result<Empty, Exception> {
     let cluster = &clusters::existing(cx, request.cluster.as_deref())?.name;
     let users = Users::of(cx.state, cluster);
-    if request
-        .settings
-        .iter()
-        .any(|(key, value)| key == "verify" || value == "weekly")
-    {
-        check_version(cx.state, StateVersion::RESTORES)?;
-    }
+    super::policy::check_readable(cx.state, &request.settings)?;
     let names = users.group(&request.name);
     let mut rows = vec![describe::existing(cx.state, cluster, &request.name)?];
     for name in &names[1..] {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use quorate_aws::exception::Exception;
-use quorate_core::Millis;
 use quorate_core::documents::definition::features::STICKY_LABEL;
+use quorate_core::{Millis, State, StateVersion};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -144,6 +144,14 @@ impl Policy {
         Ok(())
     }
 
+    /// Takes the schedule of the off-site backup, and its number of days unless the volume has its own retention.
+    pub(super) fn inherit(&mut self, schedule: String, keep_daily: usize) {
+        self.schedule = Some(schedule);
+        if (self.keep, self.keep_daily) == (Self::default().keep, 0) {
+            self.keep_daily = keep_daily;
+        }
+    }
+
     /// With the defaults.
     pub(super) fn shown(&self) -> Settings {
         quorate_resources::object(self)
@@ -275,6 +283,27 @@ pub(super) fn of_labels(volume: &Value) -> Settings {
             ))
         })
         .collect()
+}
+
+/// Refuses settings that some node of the cluster could not read.
+pub(super) fn check_readable(state: &State, settings: &Settings) -> Result<(), Exception> {
+    if settings.contains_key("verify") || settings.get("schedule").is_some_and(|it| it == "weekly")
+    {
+        crate::request::check_version(state, StateVersion::RESTORES)?;
+    }
+    Ok(())
+}
+
+/// [`check_readable`] for the labels of a task definition.
+pub(crate) fn check_labels_readable(
+    state: &State,
+    definition: &Map<String, Value>,
+) -> Result<(), Exception> {
+    definition
+        .get("volumes")
+        .into_iter()
+        .flat_map(items)
+        .try_for_each(|it| check_readable(state, &of_labels(it)))
 }
 
 /// Refuses a task definition whose backup labels would have no effect.

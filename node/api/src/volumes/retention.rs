@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate_core::{Millis, State};
 
+use super::off_site::OffSite;
 use super::ownership::identity;
 use super::policy::Policy;
 use super::repository::is_missing;
@@ -56,10 +57,21 @@ impl Volume {
             return has_new_labels;
         };
         let before = self.seen_policy.replace(policy.clone());
-        let reductions = before
+        let mut reductions = before
             .as_ref()
             .map(|it| policy.reductions_from(it))
             .unwrap_or_default();
+        // Each backup of another volume of the task counts against this volume's `keep`.
+        let seen = std::mem::replace(
+            &mut self.companion_schedules,
+            users.companion_schedules(name),
+        );
+        let added = self
+            .companion_schedules
+            .difference(&seen)
+            .filter(|it| before.is_some() && policy.schedule.as_ref() != Some(it));
+        reductions
+            .extend(added.map(|it| format!("the schedule of another volume of the task to {it}")));
         if !reductions.is_empty() && self.history().next().is_some() {
             self.protect_backups(now);
             self.warning = Some(format!(
@@ -71,7 +83,20 @@ impl Volume {
         if before.is_none() && users.group(name).len() > 1 {
             self.protect_backups(now);
         }
-        has_new_labels || before != Some(policy)
+        has_new_labels || before != Some(policy) || seen != self.companion_schedules
+    }
+
+    /// The schedule that the off-site backup gives to a volume must not expire the backups that were made by hand before.
+    pub(super) fn pin_manual_backups(&mut self, state: &State) {
+        let has_no_schedule = self
+            .seen_policy
+            .as_ref()
+            .is_some_and(|it| it.schedule.is_none());
+        if let Some(off_site) = OffSite::of(state).filter(|_| has_no_schedule) {
+            for backup in &mut self.backups {
+                backup.is_pinned |= backup.started_at < off_site.data.since;
+            }
+        }
     }
 
     fn add_backup(&mut self, backup: Backup, generation: u64) {

@@ -1,6 +1,6 @@
 //! The rows of volumes, jobs and steps.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_aws::exception::Exception;
 use quorate_core::ids::{ClusterName, InstanceId, TaskId};
@@ -57,6 +57,9 @@ pub struct Volume {
     pub forgotten_through: Millis,
     /// Its settings when they were last looked at, by which a change is noticed.
     pub(super) seen_policy: Option<Policy>,
+    /// The schedules in the labels of the task's other volumes at that time.
+    #[serde(default)]
+    pub(super) companion_schedules: BTreeSet<String>,
     /// Why the backups may not be what the operator expects. It stays until the operator acknowledges it.
     pub(super) warning: Option<String>,
     /// When the next scheduled verification is counted from.
@@ -129,7 +132,8 @@ pub struct Backup {
     pub damage: Option<String>,
     /// It was made for another volume of the task. Releases before state version 16 read this.
     pub is_of_companion: bool,
-    /// It never expires: it is the last before the volume was released or got another copy, or the state did not know that it was made.
+    /// It never expires: it is the last before the volume was released or got another copy, the state did not know that it was made,
+    /// or it was made by hand before the off-site backup was set up.
     pub is_pinned: bool,
     /// A position in [`Volume::repositories`]; `None` for the volume's first repository.
     #[serde(default, skip_serializing_if = "is_default")]

@@ -221,9 +221,10 @@ impl Order {
             skipped: Default::default(),
         };
         // The task could not start again.
-        let doubt = cx
-            .state
-            .volume_doubt(cluster, &job.volumes[0].name)
+        let doubt = job
+            .volumes
+            .iter()
+            .find_map(|it| cx.state.volume_doubt(cluster, &it.name))
             .filter(|_| job.kind == JobKind::Backup);
         if let Some(doubt) = doubt.filter(|_| job.phases.contains(&Stopping)) {
             return Err(Exception::invalid_parameter(format!(
@@ -246,17 +247,23 @@ impl Order {
         (cluster, users): (&ClusterName, &Users<'_>),
     ) -> Result<String, Exception> {
         let name = &self.names[0];
-        let row = Volume::record(state, cluster, name)?.data;
+        let row = Volume::record(state, cluster, name)?;
         if let Some(id) = &self.backup {
-            return Ok(choice::named_backup(name, &row, id)?.id.clone());
+            return Ok(choice::named_backup(name, &row.data, id)?.id.clone());
         }
         if let Some(destination) = destinations::unlisted(state) {
             return Err(refused(format!(
                 "the destination {destination} is still being searched for newer backups; try again in a minute"
             )));
         }
-        let newest =
-            choice::default_backup(state, (cluster, users), name, &row).map(|it| it.id.clone());
+        let newest = choice::default_backup(
+            state,
+            (cluster, users),
+            name,
+            &row,
+            self.kind == JobKind::Recover,
+        )
+        .map(|it| it.id.clone());
         newest.ok_or_else(|| {
             not_found(format!(
                 "This cluster has no backup of a volume {name}. See: quorate volume backups"
@@ -372,6 +379,7 @@ impl Order {
             None => {}
         }
         row.follow_labels(users, name, cx.wall);
+        row.pin_manual_backups(cx.state);
         volume.policy = users.policy(name, row)?;
         destinations::check_writable(cx.state, &volume.policy.destination).map_err(refused)?;
         volume.repository =

@@ -1,5 +1,6 @@
 //! The services and tasks that mount the sticky volumes of a cluster, and what follows from them.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use quorate_aws::exception::Exception;
@@ -98,26 +99,74 @@ impl<'a> Users<'a> {
         earlier
     }
 
-    /// The backup settings that the labels of `definition` would change, if one of its volumes has data or backups.
+    fn row(&self, name: &str) -> Volume {
+        Volume::record(self.state, self.cluster, name)
+            .map(|it| it.data)
+            .unwrap_or_default()
+    }
+
+    /// The schedules in the labels of the volumes that are backed up with this volume.
+    pub(super) fn companion_schedules(&self, name: &str) -> BTreeSet<String> {
+        self.group(name)[1..]
+            .iter()
+            .filter_map(|it| self.labels(it, &self.row(it)).remove("schedule"))
+            .filter(|it| it != "off")
+            .collect()
+    }
+
+    /// The labels that would begin to affect the backups of `name` if it became one unit with `members`.
+    fn settings_gained(&self, name: &str, members: &BTreeSet<String>) -> Vec<String> {
+        let (row, group) = (self.row(name), self.group(name));
+        let Some(newest) = row.history().next_back() else {
+            return Vec::new();
+        };
+        let own = self.labels(name, &row);
+        let mut gained = Vec::new();
+        for other in members.iter().filter(|it| !group.contains(it)) {
+            let other_row = self.row(other);
+            // Volumes with a common backup were one unit before their service was deleted.
+            if other_row.backups.iter().all(|it| it.id != newest.id) {
+                let deployed = self
+                    .mounting(other)
+                    .flat_map(|(definition, _)| labels_in(definition, other));
+                let labels = deployed.chain(self.labels(other, &other_row));
+                gained.extend(
+                    labels
+                        .filter(|(key, value)| own.get(key) != Some(value))
+                        .map(|it| it.0),
+                );
+            }
+        }
+        gained
+    }
+
+    /// The backup settings that `definition` would change for a volume that has data or backups.
     pub(crate) fn settings_changed_by(&self, definition: &TaskDefinition) -> Vec<String> {
-        let mut changed = Vec::new();
-        let mut has_data = false;
-        for name in &definition.spec.sticky_volumes {
-            let row = Volume::record(self.state, self.cluster, name)
-                .map(|it| it.data)
-                .unwrap_or_default();
-            has_data |= !row.backups.is_empty()
+        let names = &definition.spec.sticky_volumes;
+        let members = BTreeSet::from_iter(names.iter().flat_map(|it| self.group(it)));
+        let has_data = |name: &String| {
+            !self.row(name).backups.is_empty()
                 || self
                     .state
                     .volume_holder(self.cluster, name)
-                    .is_some_and(|it| it.sticky_volumes[name].has_data);
+                    .is_some_and(|it| it.sticky_volumes[name].has_data)
+        };
+        if !members.iter().any(has_data) {
+            return Vec::new();
+        }
+        let mut changed = Vec::from_iter(
+            members
+                .iter()
+                .flat_map(|it| self.settings_gained(it, &members)),
+        );
+        for name in names {
             let new = labels_in(definition, name);
             // The launch of a service that has these labels was authorized already.
             let is_deployed = self
                 .mounting(name)
                 .any(|(other, _)| labels_in(other, name) == new);
             if !new.is_empty() && !is_deployed {
-                let old = self.labels(name, &row);
+                let old = self.labels(name, &self.row(name));
                 changed.extend(
                     new.keys()
                         .chain(old.keys())
@@ -126,7 +175,6 @@ impl<'a> Users<'a> {
                 );
             }
         }
-        changed.retain(|_| has_data);
         changed
     }
 
@@ -153,8 +201,9 @@ impl<'a> Users<'a> {
         if name.ends_with(COLOCATION_SUFFIX) {
             // It is empty.
             policy.schedule = Some("off".to_owned());
-        } else if policy.schedule.is_none() {
-            policy.schedule = OffSite::of(self.state).map(|it| it.data.schedule);
+        } else if let Some(off_site) = OffSite::of(self.state).filter(|_| policy.schedule.is_none())
+        {
+            policy.inherit(off_site.data.schedule, off_site.data.keep_daily);
         }
         Ok(policy)
     }

@@ -77,10 +77,11 @@ pub(super) fn bind(new: &mut NewInstance, key: Option<&str>, state: &State) -> R
     Ok(())
 }
 
-/// What an agent keeps, to show to nodes of the clusters that this one replaced.
+/// What an agent keeps, to show to nodes of the clusters that this one replaced. A drill or a standby has replaced no cluster.
 pub(super) fn proofs(dispatcher: &Dispatcher) -> Vec<Superseded> {
     let state = dispatcher.consensus.state();
     superseded::clusters(&state)
+        .filter(|_| state.mode() == Mode::Active)
         .map(|id| Superseded {
             cluster_id: id.to_owned(),
             proof: valid_proofs(&dispatcher.keychain, id)

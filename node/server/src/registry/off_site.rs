@@ -11,7 +11,7 @@ use quorate_api::ecr::summaries::incomplete_images;
 use quorate_api::keychain::Keychain;
 use quorate_api::volumes::destinations;
 use quorate_api::volumes::off_site::{DESTINATION, Mirror, OffSite, Plan};
-use quorate_api::volumes::repository::CONFIG;
+use quorate_api::volumes::repository::{CONFIG, DAMAGED, Location, damaged_path};
 use quorate_aws::exception::Exception;
 use quorate_blobstore::{Blob, Digest, records};
 use quorate_core::table::RowKey;
@@ -117,16 +117,16 @@ impl Sender<'_> {
                         "the backups of the volume {} were not copied: {error}",
                         mirror.copy.volume
                     ));
-                    self.manifest.files.extend(
-                        self.store
-                            .list(&mirror.copy.path())
-                            .await?
-                            .into_keys()
-                            .filter(|it| !it.ends_with(".json")),
-                    );
+                    plan.retained.insert(mirror.copy.path());
                 }
                 Ok(()) => {}
             }
+        }
+        for folder in &plan.retained {
+            let present = self.store.list(folder).await?.into_keys();
+            self.manifest
+                .files
+                .extend(present.filter(|it| !it.ends_with(".json")));
         }
         let sent = self.send_images().await?;
         let lacking = incomplete_images(self.state, |digest| sent.contains(digest));
@@ -202,6 +202,14 @@ impl Sender<'_> {
                     .list_files(self.state, source, directory)
                     .await?,
             );
+        }
+        // With a key that cannot delete, a file that was set aside also stays in its place.
+        if matches!(source, Location::External(..)) {
+            let damaged = self
+                .registry
+                .list_files(self.state, source, DAMAGED)
+                .await?;
+            files.retain(|(path, _)| !damaged.contains_key(&damaged_path(path)));
         }
         if let Some(id) = snapshots
             .iter()

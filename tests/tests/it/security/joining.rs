@@ -230,10 +230,7 @@ async fn the_first_access_key_reaches_any_node_and_every_node_writes_backups() {
     site.join_all().await;
     let settings = fs::read_to_string(site.file("n3", "node.toml")).unwrap();
     assert!(settings.contains("lost-after = \"90s\""), "{settings}");
-    assert!(
-        site.log("n1")
-            .contains("Copy the backups to another machine")
-    );
+    assert!(site.log("n1").contains("run: quorate backup offsite URL"));
     eventually("each node has a backup", TASK_LIMIT, || async {
         let has_one = |name| {
             fs::read_dir(site.file(name, "backups")).is_ok_and(|mut files| files.next().is_some())

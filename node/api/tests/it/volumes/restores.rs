@@ -1,6 +1,10 @@
 //! What a restored cluster does about the work and the schedules in its state.
 
-use quorate_api::volumes::off_site::OffSite;
+use quorate_api::records::Changes;
+use quorate_api::volumes::listing::{self, Listed};
+use quorate_api::volumes::off_site::{self, OffSite, Plan};
+use quorate_api::volumes::ownership::Descriptor;
+use quorate_api::volumes::rows::Volume;
 use quorate_controllers::schedules::has_work;
 use quorate_core::state::{CopyStatus, InstanceStatus};
 
@@ -105,4 +109,52 @@ fn a_requested_off_site_backup_waits_for_new_backups_of_the_volumes() {
     site.finish();
     assert!(is_due(&site));
     assert_eq!(site.described("data")["settings"]["schedule"], "hourly");
+}
+
+#[test]
+fn the_off_site_copy_is_kept_and_recovered_when_the_destination_of_a_volume_is_wiped() {
+    let mut site = Site::new();
+    site.api.own_ok(
+        "PutBackupDestination",
+        json!({"name": "nas", "url": "/nas"}),
+    );
+    site.configure(json!({"destination": "nas", "schedule": "off"}));
+    site.api.own_ok("PutOffSiteBackup", json!({"url": "/far"}));
+    site.back_up(2);
+    let retained = |site: &Site| {
+        Vec::from_iter(
+            Plan::new(&site.api.state, &site.api.keychain, site.api.state.now()).retained,
+        )
+    };
+    assert!(retained(&site).is_empty());
+
+    let row = Volume::record(&site.api.state, &"default".parse().unwrap(), "data").unwrap();
+    let copied = &row.data.backups[0];
+    let copy = off_site::copy_of(&site.api.state, &row, "nas");
+    let source = Descriptor::new(&site.api.state, &row, row.data.repository_at(None));
+    for (destination, repository, snapshots) in [
+        (
+            "off-site",
+            copy.clone(),
+            [copied.saved.snapshot.clone()].into(),
+        ),
+        ("nas", source, [].into()),
+    ] {
+        let mut changes = Changes::default();
+        let listed = Listed {
+            repository,
+            snapshots,
+            decoded: Vec::new(),
+        };
+        listing::record(
+            &site.api.state,
+            destination,
+            &row.data,
+            &[listed],
+            &mut changes,
+        );
+        site.api.apply(changes.into_command()).unwrap();
+    }
+    assert_eq!(retained(&site), [copy.path()]);
+    assert_eq!(site.described("data")["defaultBackup"]["id"], copied.id);
 }

@@ -176,3 +176,45 @@ fn a_service_is_not_moved_away_from_its_host_directory_unasked() {
     site.finish();
     assert_eq!(site.writers(), [site.target]);
 }
+
+#[test]
+fn the_schedule_of_an_added_volume_needs_the_right_and_gets_a_warning() {
+    let mut site = Site::new();
+    let daily = sticky("data", &[("schedule", "daily")]);
+    let frequent = sticky("other", &[("schedule", "rate(1 minute)")]);
+    site.deploy(std::slice::from_ref(&daily));
+    site.back_up(1);
+    site.api.register(&json!({"family": "idle", "volumes": [frequent], "containerDefinitions": [{"name": "app", "image": "i", "memory": 8, "mountPoints": [{"sourceVolume": "other", "containerPath": "/other"}]}]}));
+    site.api.sign_in_as("ci", "deployer", None);
+    assert_eq!(
+        site.api.denial(
+            "CreateService",
+            json!({"serviceName": "idle", "taskDefinition": "idle", "desiredCount": 0})
+        ),
+        ""
+    );
+    let both = [daily, frequent];
+    assert!(
+        site.deploy(&both)
+            .contains("quorate:ConfigureVolumeBackups")
+    );
+    site.api.become_administrator();
+    site.deploy(&both);
+    site.back_up(1);
+    assert!(
+        text(&site.described("data")["detail"])
+            .contains("another volume of the task to rate(1 minute)")
+    );
+}
+
+#[test]
+fn the_schedule_of_the_off_site_backup_expires_no_earlier_backup() {
+    let mut site = Site::new();
+    site.back_up(3);
+    site.api.skip_ms(1000);
+    site.api
+        .own_ok("PutOffSiteBackup", json!({"url": "/far", "keepDaily": 30}));
+    site.back_up(9);
+    assert_eq!(site.count("data"), 3 + 7);
+    assert_eq!(site.described("data")["settings"]["keep-daily"], "30");
+}

@@ -175,7 +175,7 @@ fn announce<'a>(
         let why = if is_foreign(&newer) {
             "another cluster made it"
         } else {
-            "it lacks one of the task's volumes"
+            "its files are out of reach, or it lacks one of the task's volumes"
         };
         note(&format!(
             "Backup {} is newer, but {why}. See: quorate volume backups {name}",
