@@ -185,10 +185,15 @@ pub(crate) fn take_over(
     }
     let written =
         Record::<Volume>::list(cx.state, "").find(|it| it.data.shows_original_running(restoration));
-    if let Some(volume) = written.filter(|_| !request.force) {
+    let sign = written
+        .map(|it| format!("backed up the volume {}", it.id()))
+        .or_else(|| {
+            crate::volumes::off_site::other_writer(cx.state)
+                .map(|_| "sent an off-site backup".to_owned())
+        });
+    if let Some(sign) = sign.filter(|_| !request.force) {
         return Err(Exception::client(format!(
-            "The original cluster has backed up the volume {} since this cluster was restored, so it seems to be running. If you have shut it down since, add --force.",
-            volume.id()
+            "The original cluster has {sign} since this cluster was restored, so it seems to be running. If you have shut it down since, add --force."
         )));
     }
     restoration.mode = Mode::Active;

@@ -204,7 +204,21 @@ impl Bucket {
 
 impl From<object_store::Error> for BlobError {
     fn from(error: object_store::Error) -> Self {
-        let text = format!("the bucket: {error}");
+        let whole = error.to_string();
+        let element =
+            |name: &str| Some(whole.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
+        let cause = std::iter::successors(std::error::Error::source(&error), |it| it.source())
+            .last()
+            .map(ToString::to_string);
+        let status = whole.split_once("status code: ").map_or("", |it| it.1);
+        let text = match (element("Code"), cause.filter(|it| !whole.contains(it))) {
+            (Some(code), _) => format!(
+                "the bucket answered {status:.4}{code} ({:.200})",
+                element("Message").unwrap_or("no details")
+            ),
+            (None, Some(cause)) => format!("the bucket: {whole}: {cause}"),
+            (None, None) => format!("the bucket: {whole}"),
+        };
         match error {
             object_store::Error::NotFound { .. } => Self::NotFound(text),
             _ => Self::Unavailable(text),

@@ -402,10 +402,7 @@ impl<'a> Pass<'a> {
         match self.job.kind == JobKind::Delete
             && step.findings.iter().any(|it| it.is_pruning_denied)
         {
-            true => Err(
-                "the destination's key may not delete, so the backup was only taken off the list"
-                    .to_owned(),
-            ),
+            true => Err("the destination's key may not delete".to_owned()),
             false => Ok(()),
         }
     }
@@ -413,6 +410,9 @@ impl<'a> Pass<'a> {
     /// Replaces the remaining phases with those that clean up.
     fn fail(&mut self, phase: Phase, why: &str) {
         let text = match (&self.job.backup, phase) {
+            (Some(id), Phase::Pruning) if self.job.kind == JobKind::Delete => {
+                format!("backup {id} is off the list, but its data was not deleted: {why}")
+            }
             (_, Phase::Pruning) => format!(
                 "all else is done, but unused data was not deleted from the repository: {why}"
             ),

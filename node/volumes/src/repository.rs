@@ -118,7 +118,8 @@ impl Repository {
         }
         if !may_create || !self.volume.kept_snapshots.is_empty() {
             return Err(io::Error::other(format!(
-                "the repository of {} is missing at its destination; check the URL in `quorate volume destination ls`, or for `cluster` copy its blobs into a node's blob-dir",
+                "the repository of {} is missing at its destination; check the URL in `quorate volume destination ls`, or for `cluster` copy its blobs into a node's blob-dir. \
+                 If the repository is gone for good, remove its backups from the list with `quorate volume forget`",
                 self.volume.name
             )));
         }

@@ -8,6 +8,7 @@ import os
 import pathlib
 import subprocess
 import sys
+import time
 
 from cluster import (
     IDLE,
@@ -203,6 +204,25 @@ def image_volume():
         until(lambda: "VOLUME /data/inner" in sh("quorate status"))
     finally:
         sh(f"docker rmi -f quorate-test/{NAME}")
+
+
+def off_site_changes():
+    def back_up(arguments, folder):
+        inside(f"echo {time.time()} >/data/file")
+        sh(f"quorate backup offsite {arguments}")
+        variables = f'eval "$(quorate volume password {VOLUME} --from {folder} --key-file secret.key)"'
+        assert sh(f"{variables}; restic --no-cache dump latest /volume/file") == inside("cat /data/file")
+
+    serve()
+    sh("mkdir first second")
+    back_up("$PWD/first", "first")
+    volume(f"configure {VOLUME} destination=off-site")
+    back_up("--now", "first")
+    back_up("$PWD/second", "second")
+    sh("rm -r second/*")
+    volume("backups")
+    assert "No off-site backup is complete" in sh("quorate status")
+    back_up("--now", "second")
 
 
 def bucket():

@@ -30,6 +30,11 @@ async fn an_image_volume_below_a_sticky_mount_is_refused() {
 }
 
 #[tokio::test]
+async fn slow_the_off_site_backup_goes_on_at_a_new_or_emptied_destination() {
+    check("files.py", "off_site_changes").await;
+}
+
+#[tokio::test]
 async fn slow_a_bucket_takes_backups() {
     check("files.py", "bucket").await;
 }

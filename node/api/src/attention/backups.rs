@@ -20,7 +20,7 @@ pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
     let of_restore = Restoration::of(cx.state).and_then(|it| restore_condition(cx, &it));
     let of_off_site = OffSite::of(cx.state)
         .filter(|_| cx.state.mode() == Mode::Active)
-        .and_then(|it| it.data.condition(cx.wall));
+        .and_then(|it| it.data.condition(cx.state, cx.wall));
     let others = [
         ("restore", of_restore),
         (off_site::DESTINATION, of_off_site),

@@ -32,7 +32,7 @@ pub(super) fn named_backup<'a>(
 }
 
 /// The newest backup of the volume that the other volumes of its task have too. A site can be lost between the snapshots of one backup.
-/// A recovery also passes over backups that were lost before they were copied off-site.
+/// A recovery also passes over backups that are lost and have no off-site copy.
 pub(super) fn default_backup<'a>(
     state: &State,
     (cluster, users): (&ClusterName, &Users<'_>),
@@ -50,8 +50,12 @@ pub(super) fn default_backup<'a>(
             .iter()
             .all(|other| other.data.backups.iter().any(|it| it.id == backup.id))
     };
-    let skips_lost = is_recovery && volume.data.history().any(|it| it.off_site_copy.is_some());
-    let is_lost = |it: &Backup| it.off_site_copy.is_none() && is_out_of_reach(state, volume, it);
+    let has_copies = volume.data.history().any(|it| it.off_site_copy.is_some());
+    let is_lost = |it: &Backup| {
+        it.off_site_copy.is_none()
+            && (is_missing(state, volume, it) || has_copies && is_out_of_reach(state, volume, it))
+    };
+    let skips_lost = is_recovery && !volume.data.history().all(is_lost);
     let newest = || {
         volume
             .data

@@ -256,7 +256,9 @@ pub(crate) fn put(
     request: PutRequest,
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
-    check_not_off_site(cx.state, &request.name)?;
+    if cx.state.mode() == Mode::Active {
+        check_not_off_site(cx.state, &request.name)?;
+    }
     request.store(cx.state, cx.keychain, changes)?;
     Ok(Empty {})
 }

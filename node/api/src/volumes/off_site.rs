@@ -37,7 +37,7 @@ pub struct OffSite {
     pub(super) schedule: String,
     pub keep_daily: usize,
     /// When it was set up.
-    pub(super) since: Millis,
+    pub since: Millis,
     /// When an operator asked for a backup of everything that has not ended yet.
     pub requested_at: Option<Millis>,
     /// That request also has every file at the destination read back.
@@ -52,10 +52,48 @@ pub struct OffSite {
     complete_at: Option<Millis>,
     /// The time of the oldest data in that backup, if it has volumes.
     volumes_at: Option<Millis>,
+    /// [`Found::other_writer`] of the last listing.
+    other_writer: Option<(Millis, String)>,
 }
 
 impl Resource for OffSite {
     const KIND: &'static str = "quorate:off-site-backup";
+}
+
+/// What the destination has of this cluster, and of the clusters that share its history through a restore.
+pub struct Found {
+    /// The time of the newest complete backup, in whole seconds.
+    pub complete_at: Option<Millis>,
+    /// The time and the folder of the newest backup that this cluster did not send.
+    pub other_writer: Option<(Millis, String)>,
+}
+
+impl Found {
+    /// Corrects the status. `before` is the state from before the listing, because a backup may have ended since.
+    pub fn record(&self, before: &State, state: &State, changes: &mut Changes) {
+        let Some(mut row) = OffSite::of(state) else {
+            return;
+        };
+        let expected = OffSite::of(before).and_then(|it| it.data.complete_at);
+        let is_lost = expected == row.data.complete_at
+            && self.complete_at.map(|at| at.plus_ms(1000)) < expected;
+        if is_lost {
+            row.data.complete_at = self.complete_at;
+            row.data.volumes_at = None;
+            row.data.failure = Some("the destination no longer has its files".to_owned());
+        }
+        if is_lost || row.data.other_writer != self.other_writer {
+            row.data.other_writer.clone_from(&self.other_writer);
+            changes.put(&row);
+        }
+    }
+}
+
+/// The folder of another cluster that has sent an off-site backup since this cluster should have been the only one.
+pub(crate) fn other_writer(state: &State) -> Option<String> {
+    let (at, folder) = OffSite::of(state)?.data.other_writer?;
+    let me = identity(state);
+    (at > me.taken_over_at.unwrap_or(me.at)).then_some(folder)
 }
 
 /// Each volume that has data and whose backups are not off, with its instance and its policy.
@@ -115,7 +153,7 @@ impl OffSite {
             .filter(|_| !protected_volumes(state).iter().any(is_pending))
     }
 
-    /// An attempt is due on schedule, on request, soon after a failure, and after each new backup of a volume.
+    /// An attempt is due on schedule, on request, after a restore, soon after a failure, and after each new backup of a volume.
     pub fn is_due(&self, state: &State, now: Millis) -> bool {
         let Some(last) = self
             .attempted_at
@@ -127,10 +165,23 @@ impl OffSite {
         next_time(&self.schedule, last).is_some_and(|due| due <= now)
             || self.failure.is_some() && now.since_ms(last) > RETRY_MS
             || self.ready_request(state).is_some()
+            || (last..now).contains(&identity(state).at)
             || self.requested_at.is_none() && self.attempted_backups != backups_digest(state)
     }
 
-    pub(crate) fn condition(&self, now: Millis) -> Option<Condition> {
+    pub(crate) fn condition(&self, state: &State, now: Millis) -> Option<Condition> {
+        if let Some(folder) = other_writer(state) {
+            let advice = match identity(state).id.is_empty() {
+                true => "delete that folder",
+                false => "run: quorate backup take-over --force",
+            };
+            return Some(Condition::problem(
+                "Two clusters",
+                format!(
+                    "Another copy of this cluster also sends off-site backups, to the folder {folder}. Shut one of the two clusters down. If you keep this cluster, then {advice}"
+                ),
+            ));
+        }
         if let Some(why) = &self.failure {
             return Some(Condition::problem(
                 "Incomplete",
@@ -138,6 +189,12 @@ impl OffSite {
             ));
         }
         let last = self.complete_at.or(self.requested_at)?;
+        if last < identity(state).at {
+            return Some(Condition::problem(
+                "Incomplete",
+                "The first off-site backup since the restore is still being sent.",
+            ));
+        }
         let is_overdue =
             next_time(&self.schedule, last).is_none_or(|due| now.since_ms(due) > OVERDUE_MS);
         is_overdue.then(|| {
@@ -310,7 +367,7 @@ fn request_backup(
     match cx.state.mode() {
         Mode::Drill => {
             return Err(Exception::client(
-                "This cluster is a restore drill, so it sends no off-site backup.",
+                "This cluster is a restore drill, so it sends no off-site backup. To read from another place, run: quorate volume destination set off-site URL",
             ));
         }
         Mode::Standby => {

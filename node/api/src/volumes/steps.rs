@@ -8,6 +8,7 @@ use quorate_proto::agent::{RepositoryFile, StepVolume, VolumeStep, VolumeStepRep
 use quorate_resources::elbv2::TargetGroup;
 
 use super::destinations::check_writable;
+use super::off_site::{self, OffSite};
 use super::ownership::{Descriptor, identity};
 use super::policy::{BLOB_STORE, Consistency};
 use super::repository::{Location, is_missing};
@@ -144,6 +145,12 @@ fn wire_volume(
     let kept_snapshots = match action {
         Action::Prune => backups().map(snapshot).collect(),
         Action::Verify | Action::Load => present.map(snapshot).collect(),
+        // The operator's request also starts over at a new or emptied off-site destination.
+        _ if destination == off_site::DESTINATION
+            && OffSite::of(state).is_some_and(|it| it.data.requested_at.is_some()) =>
+        {
+            Vec::new()
+        }
         // With none, the agent creates a lost repository again. A directory that seems empty may be a share that is not mounted.
         _ => Vec::from_iter(
             backups()

@@ -25,8 +25,15 @@ impl Tone {
             "Failed" | "Failing" | "Backup failed" | "Backup overdue" | "Backup unreadable"
             | "No backup" | "Deployment failed" | "Rollback failed" | "Unhealthy" | "Alarm"
             | "Disconnected" | "Runtime down" | "Unreachable" | "Timed out" | "Expired"
-            | "Blocked" | "Impaired" | "Silent" => Self::Bad,
+            | "Blocked" | "Impaired" | "Silent" | "Backup missing" | "Backup unreachable"
+            | "Not restored" | "Original running" | "Two clusters" => Self::Bad,
             "Degraded"
+            | "Check backups"
+            | "Copy not confirmed"
+            | "Incomplete"
+            | "Not verified"
+            | "Standby"
+            | "Unknown volume"
             | "Stuck"
             | "Rolled back"
             | "Expiring"

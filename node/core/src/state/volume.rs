@@ -183,7 +183,7 @@ impl fmt::Display for VolumeBlock {
             Self::Unreported(name, instance) => write!(
                 f,
                 "Container instance {instance} has not reported since the control plane was restored, and may have the newest copy of the sticky volume {name}. \
-                 Start its agent. If its machine is gone, run: quorate instance give-up {instance}"
+                 Start its agent. After the loss of a site, use `quorate volume recover --all`. If only that machine is gone, run: quorate instance give-up {instance}"
             ),
             Self::Ambiguous(name) => write!(
                 f,

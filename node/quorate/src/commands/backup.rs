@@ -119,9 +119,12 @@ async fn take_over(
         );
         confirm("Is the original cluster gone for good?")?;
     }
-    let answer = client_args
-        .access
-        .client()?
+    let client = client_args.access.client()?;
+    // A new backup at a destination shows that the original cluster still runs.
+    for cluster in &super::cluster::describe_all(&client).await?.clusters {
+        super::volume::backups::refresh(&client, &cluster.cluster_name).await;
+    }
+    let answer = client
         .call_quorate("TakeOver", json!({"force": force}))
         .await?;
     show_text(

@@ -9,6 +9,7 @@ use quorate_api::volumes::destinations::PutRequest;
 use quorate_api::volumes::off_site::DESTINATION;
 use quorate_raft::read_backup;
 use quorate_server::destination::Store;
+use quorate_server::destination::off_site::{Entry, candidates};
 use quorate_server::disaster::Loaded;
 
 use super::off_site::BucketArgs;
@@ -57,7 +58,7 @@ impl SourceArgs {
         Ok(None)
     }
 
-    /// Reads the chosen backup's state. Also returns the names of all backups, the newest first.
+    /// Reads the chosen backup's state. Also returns a line for each backup, by cluster and with the newest first.
     pub(super) async fn load(&self, source: &Source) -> Result<(Loaded, Vec<String>), Failure> {
         let Source {
             store, keychain, ..
@@ -71,10 +72,9 @@ impl SourceArgs {
             "choose a backup with --backup. The newest are: {}",
             names[..names.len().min(OFFERED_MAX)].join(", ")
         );
-        let mut newest = Vec::from_iter(&all);
-        newest.dedup_by_key(|it| it.origin().to_owned());
+        let newest = candidates(&all);
         if self.backup.is_none() && newest.len() > 1 {
-            let newest = Vec::from_iter(newest.iter().map(|it| it.name.as_str())).join(", ");
+            let newest = Vec::from_iter(newest.into_iter().map(Entry::description)).join(", ");
             return Err(Failure::new(
                 Exit::Usage,
                 "several clusters with this key file have backups there",
@@ -107,7 +107,15 @@ impl SourceArgs {
                 "if the key file was rotated, use the newest key file. Otherwise {offer}"
             ))
         })?;
-        Ok((loaded, names))
+        let is_of_one_cluster = all.iter().all(|it| it.folder == entry.folder);
+        Ok((
+            loaded,
+            if is_of_one_cluster {
+                names
+            } else {
+                all.iter().map(Entry::description).collect()
+            },
+        ))
     }
 }
 

@@ -120,14 +120,18 @@ pub(super) async fn run(client: &Client, args: OffSiteArgs, output: Format) -> R
             .call_quorate("DeleteOffSiteBackup", json!({}))
             .await?;
         note(
-            "Volumes without a schedule of their own are no longer backed up. See: quorate volume backups",
+            "The schedule and the number of days are not remembered. Volumes without a schedule of their own are no longer backed up. See: quorate volume backups",
         );
     }
     let waits = (is_change || args.now || args.verify) && !args.detach;
     let shown = describe(client, waits).await?;
     let mut text = words(&shown);
     if args.url.is_some() {
-        text.push_str("A restore needs the URL, the bucket's key, and the key file `secret.key` from a node's data directory. Keep them away from this site.\n");
+        text.push_str(match args.bucket.access_key {
+            Some(_) => "A restore needs the URL, the bucket's key,",
+            None => "A restore needs that directory,",
+        });
+        text.push_str(" and the key file `secret.key` from a node's data directory. Keep them away from this site.\n");
     }
     show_text(output, &shown, &text)?;
     match shown.failure.filter(|_| waits) {

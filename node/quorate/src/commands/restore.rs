@@ -22,7 +22,7 @@ use crate::failure::{Exit, Failure};
 use crate::outline::outline;
 use crate::render::{Format, show_text};
 
-const EFFECTS: &str = "This creates a new cluster. Nodes of the old one must not run beside it.\nAgents that connect to it stop the tasks that the backup lacks, and keep the others.\n\
+const EFFECTS: &str = "This creates a new cluster. Nodes of the old one must not run beside it.\nAgents that connect to it keep the tasks that the backup has. They stop the other tasks, except while the copy of a task's sticky volume is in doubt.\n\
 It is on standby until an agent of the old cluster connects, or until you run `quorate backup take-over`. On standby it runs no schedules and sends no alerts.\n";
 const DRILL_EFFECTS: &str = "This creates a drill. It only reads destinations, runs no schedules, sends no alerts, and accepts no agent of the original cluster.\n";
 const NEW_AGENTS: &str = "To run the applications on new machines, join each with the line that `quorate token create` prints. Then run: quorate volume recover --all\n";
@@ -320,8 +320,13 @@ async fn set_up(
             "The old nodes' scaling-groups, floating-address, tls-cert, blob-s3-url and access-key are not in a backup. Add those that you had."
         }
     };
+    let nodes = if args.drill {
+        ""
+    } else {
+        "next: add nodes, with quorate token create --role node\n"
+    };
     let next = format!(
-        "{settings}\n\nThis machine is node {}.\n{running}\n{access}next: add nodes, with quorate token create --role node\n",
+        "{settings}\n\nThis machine is node {}.\n{running}\n{access}{nodes}",
         place.node
     );
     Ok((restored, copied, next))
@@ -362,11 +367,11 @@ impl Place {
                 .iter()
                 .map(|one| format!("node {} at {}", one.node, one.peer_address));
             let why = format!(
-                "this machine has no address that agents know for it; the backup has {}",
+                "this machine has none of the old nodes' addresses; the backup has {}",
                 Vec::from_iter(nodes).join(", ")
             );
             return Err(not_restored(Exit::Usage).because(why).next(
-                "give the machine one of these addresses. Or name another with --peer-address, and run `quorate join` again on each agent",
+                "give the machine one of these addresses. Or name another with --peer-address, and run `quorate join` again on each agent. For a rehearsal, also add --drill",
             ));
         };
         let api = args

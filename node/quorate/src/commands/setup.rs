@@ -166,7 +166,7 @@ impl Setup<Config> {
                 "nothing was restored: a node runs on this machine",
             );
             return Err(failure.next(format!(
-                "systemctl stop {}, and move its data directory away",
+                "use another machine. Only if this node is no longer needed: systemctl stop {}, and move its data directory away",
                 Unit::SERVER.name()
             )));
         }

@@ -46,7 +46,7 @@ impl Directory {
                 let _turn = turn;
                 if !root.is_dir() {
                     return Err(io::Error::other(
-                        "it is missing; mount the same directory on every node",
+                        "it is missing; mount the same directory on every node, outside /home, /root and /tmp, which the systemd unit hides",
                     ));
                 }
                 work(&root, &path)
@@ -63,6 +63,23 @@ impl Directory {
             };
             io::Error::new(error.kind(), format!("the directory {}: {error}{advice}", self.root.display()))
         })
+    }
+}
+
+pub(super) fn check_permanent(root: &Path) -> io::Result<()> {
+    let root = root.canonicalize()?;
+    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    let containing = mounts.lines().filter_map(|line| {
+        let mut fields = line.split(' ').skip(3);
+        fields
+            .next()
+            .zip(fields.next().filter(|point| root.starts_with(point)))
+    });
+    match containing.max_by_key(|(_, point)| point.len()) {
+        Some((source, _)) if source.contains("/systemd-private-") => Err(io::Error::other(
+            "it is private to the systemd unit, and is deleted when the node stops",
+        )),
+        _ => Ok(()),
     }
 }
 

@@ -185,6 +185,36 @@ impl Store {
         Ok(())
     }
 
+    /// The time of a repository's newest snapshot, in Unix milliseconds.
+    pub async fn newest_snapshot_ms(
+        &self,
+        repository: &Descriptor,
+        password: &str,
+    ) -> io::Result<Option<u64>> {
+        let mut newest = None;
+        for path in self
+            .list(&format!("{}/snapshots", repository.path()))
+            .await?
+            .keys()
+        {
+            let file = if_present(self.read(path, 0..SMALL_FILE_MAX_BYTES).await)?;
+            newest = newest
+                .max(file.and_then(|it| Some(quorate_volumes::read_snapshot(password, &it)?.1)));
+        }
+        Ok(newest)
+    }
+
+    /// Fails for a directory that systemd deletes when this node stops.
+    pub(crate) async fn check_permanent(&self) -> io::Result<()> {
+        match &self.0 {
+            Kind::Bucket(_) => Ok(()),
+            Kind::Directory(it) => {
+                it.call("", |root, _| directory::check_permanent(root))
+                    .await
+            }
+        }
+    }
+
     /// The repositories of all deployments that use the destination, or those of one ECS cluster.
     pub async fn repositories(&self, only: Option<&str>) -> io::Result<Vec<Descriptor>> {
         let mut found = Vec::new();

@@ -15,7 +15,7 @@ use std::io::{self, Read as _, Write as _};
 use bytes::Bytes;
 use quorate_api::keychain::{Encryptor, Keychain, decrypted_with};
 use quorate_api::records::Record;
-use quorate_api::volumes::off_site::copy_of;
+use quorate_api::volumes::off_site::{Found, copy_of};
 use quorate_api::volumes::ownership::identity;
 use quorate_api::volumes::policy::BLOB_STORE;
 use quorate_api::volumes::repository::{StoredFiles, layout};
@@ -35,6 +35,8 @@ const TIME: &str = "%Y%m%dT%H%M%SZ";
 const INCOMPLETE: &str = "-incomplete";
 const NEWEST_KEPT: usize = 3;
 const HOURS_KEPT: usize = 24;
+/// When two clusters have run side by side, a restore trusts the cluster that has gone on alone for this long.
+const ALONE_MS: u64 = 7 * 86_400_000;
 
 /// What one off-site backup consists of.
 #[derive(Default, Serialize, Deserialize)]
@@ -51,9 +53,12 @@ pub struct Manifest {
 /// One off-site backup, as the name of its manifest describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    pub(crate) folder: String,
+    /// The folder of the cluster that sent it.
+    pub folder: String,
     /// It begins with the backup's time.
     pub name: String,
+    /// In whole seconds.
+    pub(crate) at: Millis,
     /// The log index, which orders the backups of one cluster even after a clock jump.
     index: u64,
 }
@@ -68,14 +73,17 @@ impl Entry {
                 crate::clock::timestamp(at).strftime(TIME)
             ),
             index,
+            at: Millis(at.0 / 1000 * 1000),
         }
     }
 
     fn parse(path: &str) -> Option<Self> {
         let (folder, name) = path.rsplit_once("/backups/")?;
         let (time, index) = name.trim_end_matches(INCOMPLETE).split_once('-')?;
-        jiff::civil::DateTime::strptime(TIME, time).ok()?;
+        let time = jiff::civil::DateTime::strptime(TIME, time).ok()?;
+        let at = jiff::tz::Offset::UTC.to_timestamp(time).ok()?;
         Some(Self {
+            at: Millis(at.as_millisecond().try_into().ok()?),
             folder: folder.to_owned(),
             name: name.to_owned(),
             index: index.parse().ok()?,
@@ -91,10 +99,48 @@ impl Entry {
     }
 
     /// Differs between clusters that were founded separately with one key file.
-    #[must_use]
-    pub fn origin(&self) -> &str {
+    fn origin(&self) -> &str {
         self.folder.split('-').nth(1).unwrap_or_default()
     }
+
+    /// When the cluster that sent the backup was itself restored.
+    fn restored_at(&self) -> Option<Millis> {
+        self.folder.split('-').nth(2)?.parse().ok().map(Millis)
+    }
+
+    /// The name, and the cluster that sent the backup.
+    #[must_use]
+    pub fn description(&self) -> String {
+        match self.restored_at() {
+            Some(at) => format!(
+                "{} (from the cluster restored at {:.0})",
+                self.name,
+                crate::clock::timestamp(at)
+            ),
+            None => format!(
+                "{} (from the original cluster {})",
+                self.name,
+                self.origin()
+            ),
+        }
+    }
+}
+
+/// The newest backup of each cluster that a restore could mean. There are several if clusters were founded with one key file, or have run side by side.
+#[must_use]
+pub fn candidates(newest_first: &[Entry]) -> Vec<&Entry> {
+    let mut seen = BTreeSet::new();
+    let competes = |it: &&Entry| {
+        let newest = &newest_first[0];
+        *it == newest
+            || it.origin() != newest.origin()
+            || Some(it.at) > newest.restored_at() && newest.at.since_ms(it.at) < ALONE_MS
+    };
+    newest_first
+        .iter()
+        .filter(|it| seen.insert(&it.folder))
+        .filter(competes)
+        .collect()
 }
 
 /// The folder that the cluster with this state owns.
@@ -213,9 +259,32 @@ impl Store {
         let why = match by_cluster.concat() {
             all if !all.is_empty() => return Ok(all),
             _ if others.is_empty() => "there is no off-site backup there. Use the URL that was given to `quorate backup offsite`".to_owned(),
-            _ => format!("the off-site backups there need the key file {}, and the given key file is {}", Vec::from_iter(others).join(" or "), keychain.fingerprint()),
+            _ => format!("the off-site backups there were made with another key file. Their key file has the fingerprint {}, and the given key file has {}", Vec::from_iter(others).join(" or "), keychain.fingerprint()),
         };
         Err(io::Error::new(io::ErrorKind::NotFound, why))
+    }
+
+    /// Lists the off-site backups for the status of the cluster with this state.
+    pub(crate) async fn find_related(
+        &self,
+        state: &State,
+        keychain: &Keychain,
+    ) -> io::Result<Found> {
+        let mut all = if_present(self.off_site_backups(keychain).await)?.unwrap_or_default();
+        let (origin, own) = (state.origin(), folder_of(state, keychain));
+        all.retain(|it| it.origin() == origin);
+        Ok(Found {
+            complete_at: all
+                .iter()
+                .filter(|it| it.is_complete())
+                .map(|it| it.at)
+                .max(),
+            other_writer: all
+                .into_iter()
+                .filter(|it| it.folder != own)
+                .map(|it| (it.at, it.folder))
+                .max(),
+        })
     }
 
     async fn read_encrypted(&self, keychain: &Keychain, path: &str) -> io::Result<Vec<u8>> {
@@ -323,6 +392,22 @@ mod tests {
                     .chain([5750, 4310])
             )
         );
+    }
+
+    #[test]
+    fn a_restore_asks_which_cluster_is_meant_if_two_have_run_side_by_side() {
+        let (original, restored) = ("key-origin", "key-origin-0000000005000-abcdef");
+        for (newest, other, count) in [
+            ((restored, 9000), (original, 4000), 1),
+            ((restored, 9000), (original, 6000), 2),
+            ((original, 9000), (restored, 6000), 2),
+            ((restored, 9000 + ALONE_MS), (original, 6000), 1),
+            ((original, 9000), (original, 6000), 1),
+            ((original, 9000 + ALONE_MS), ("key-unrelated", 6000), 2),
+        ] {
+            let all = [newest, other].map(|(folder, at)| Entry::new(folder, Millis(at), at, true));
+            assert_eq!(candidates(&all).len(), count, "{all:?}");
+        }
     }
 
     #[test]

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use quorate_api::records::Record;
 use quorate_api::volumes::destinations::{self, Address, Destination};
 use quorate_api::volumes::listing::{self, Listed};
+use quorate_api::volumes::off_site;
 use quorate_api::volumes::ownership::Descriptor;
 use quorate_api::volumes::rows::{Backup, Volume};
 use quorate_api::{Caller, Operation};
@@ -146,6 +147,17 @@ impl Registry {
         cluster: Option<&str>,
     ) -> io::Result<()> {
         let store = self.open_destination(state, destination)?;
+        if destination == off_site::DESTINATION {
+            let found = store.find_related(state, self.executor.keychain()).await?;
+            self.commit(&Caller::default(), |cx, changes| {
+                if destinations::is_unchanged(state, cx.state, destination) {
+                    found.record(state, cx.state, changes);
+                }
+                Ok(())
+            })
+            .await
+            .map_err(failed)?;
+        }
         let mut by_volume =
             listing::repositories(state, destination, store.repositories(cluster).await?);
         by_volume.retain(|volume, _| cluster.is_none() || volume.split('/').next() == cluster);
@@ -249,6 +261,7 @@ impl Registry {
         let attempt = async {
             let store = self.destinations.open(&address)?;
             store.folders("").await?;
+            store.check_permanent().await?;
             if self.consensus.state().mode() == Mode::Drill {
                 return Ok(None);
             }

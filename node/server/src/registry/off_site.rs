@@ -32,6 +32,8 @@ use crate::destination::{Store, blocking, if_present, io_error, is_intact};
 const VERIFY_EVERY_MS: u64 = 30 * 86_400_000;
 /// Pruning can delete a file between its listing and its copy. The next attempt copies only what is left.
 const ATTEMPTS: usize = 3;
+/// An off-site backup that is set up again has the default retention. The earlier backups stay this long, so that the operator can correct it.
+const GRACE_MS: u64 = 7 * 86_400_000;
 
 /// One attempt.
 struct Sender<'a> {
@@ -355,7 +357,12 @@ impl Sender<'_> {
     /// Deletes the files that only expired manifests name. Nothing is deleted while a kept manifest cannot be read.
     async fn delete_expired(&self) -> io::Result<()> {
         let all = self.store.entries(&self.folder).await?;
-        let kept = kept(&all, self.settings.keep_daily);
+        let mut kept = kept(&all, self.settings.keep_daily);
+        let since = self.settings.since;
+        kept.extend(
+            all.iter()
+                .filter(|it| it.at.plus_ms(1000) <= since && self.now.since_ms(since) < GRACE_MS),
+        );
         let expired = Vec::from_iter(all.iter().filter(|it| !kept.contains(it)));
         if expired.is_empty()
             || !self

@@ -2,7 +2,7 @@
 
 use quorate_api::records::Changes;
 use quorate_api::volumes::listing::{self, Listed};
-use quorate_api::volumes::off_site::{self, OffSite, Plan};
+use quorate_api::volumes::off_site::{self, Found, OffSite, Plan};
 use quorate_api::volumes::ownership::Descriptor;
 use quorate_api::volumes::rows::Volume;
 use quorate_controllers::schedules::has_work;
@@ -157,4 +157,47 @@ fn the_off_site_copy_is_kept_and_recovered_when_the_destination_of_a_volume_is_w
     }
     assert_eq!(retained(&site), [copy.path()]);
     assert_eq!(site.described("data")["defaultBackup"]["id"], copied.id);
+}
+
+#[test]
+fn the_listing_of_the_off_site_destination_shows_a_lost_backup_and_a_second_cluster() {
+    let list = |site: &mut Site, other_writer| {
+        let mut changes = Changes::default();
+        Found {
+            complete_at: None,
+            other_writer,
+        }
+        .record(&site.api.state, &site.api.state, &mut changes);
+        site.api.apply(changes.into_command()).unwrap();
+        site.api.own_ok("DescribeAttention", json!({})).to_string()
+    };
+    let mut site = Site::new();
+    site.api.own_ok("PutOffSiteBackup", json!({"url": "/far"}));
+    site.back_up(1);
+    let mut changes = Changes::default();
+    Plan::new(&site.api.state, &site.api.keychain, site.api.state.now())
+        .record(&site.api.state, &mut changes);
+    site.api.apply(changes.into_command()).unwrap();
+    let mut restored = site.fork(Some(Mode::Standby));
+    let attention = list(&mut site, None);
+    assert!(
+        attention.contains("no longer has") && attention.contains("No off-site backup is complete"),
+        "{attention}"
+    );
+
+    let later = Some((
+        restored.api.state.now().plus_ms(DAY_MS),
+        "folder".to_owned(),
+    ));
+    assert!(list(&mut site, later.clone()).contains("Two clusters"));
+    list(&mut restored, later);
+    assert!(
+        restored
+            .api
+            .own("TakeOver", json!({}))
+            .unwrap_err()
+            .message()
+            .contains("sent an off-site backup")
+    );
+    restored.api.own_ok("TakeOver", json!({"force": true}));
 }

@@ -145,10 +145,15 @@ pub(super) async fn run(
         } => {
             let all = repositories_at(&Source::open(&url, &bucket, key_file.as_deref())?, &volume)
                 .await?;
+            if all.len() > 1 {
+                note(
+                    "The volume has several repositories there. These variables are for the repository with the newest backup. To see all, add --output json.",
+                );
+            }
             show_text(
                 output,
                 &json!({"repositories": all}),
-                &Vec::from_iter(all.iter().map(variables)).join("\n"),
+                &all.first().map(variables).unwrap_or_default(),
             )
         }
         BackupCommand::Password { bucket, .. } if bucket.access_key.is_some() => {
@@ -180,7 +185,7 @@ pub(super) async fn run(
 }
 
 /// Has a node compare the lists of backups with the destinations. An older node cannot, and the call that follows reports any other error.
-pub(super) async fn refresh(client: &Client, cluster: &str) {
+pub(crate) async fn refresh(client: &Client, cluster: &str) {
     let answer = client
         .call_quorate("RefreshVolumeBackups", json!({"cluster": cluster}))
         .await
@@ -210,7 +215,7 @@ async fn configure(
     )
 }
 
-/// The volume's repositories that the key file opens. Those of the most recently restored cluster come last.
+/// The volume's repositories that the key file opens. The repository with the newest backup comes first.
 async fn repositories_at(
     source: &Source,
     Named { name, cluster }: &Named,
@@ -221,14 +226,28 @@ async fn repositories_at(
         .await
         .map_err(|error| source.failed(error))?;
     found.retain(|it| it.volume == format!("{cluster}/{name}"));
-    found.sort_by_key(|it| it.id.owner.clone());
     let url = &source.destination.url;
-    let all = Vec::from_iter(found.iter().filter_map(|it| {
-        Some(VolumeRepository {
-            password: it.password(&source.keychain)?,
-            locations: [(url.clone(), restic_location(url, &it.path()))].into(),
-        })
-    }));
+    let mut dated = Vec::new();
+    for repository in &found {
+        let Some(password) = repository.password(&source.keychain) else {
+            continue;
+        };
+        let newest = source
+            .store
+            .newest_snapshot_ms(repository, &password)
+            .await
+            .map_err(|error| source.failed(error))?;
+        let locations = [(url.clone(), restic_location(url, &repository.path()))].into();
+        dated.push((
+            newest,
+            VolumeRepository {
+                password,
+                locations,
+            },
+        ));
+    }
+    dated.sort_by_key(|it| std::cmp::Reverse(it.0));
+    let all = Vec::from_iter(dated.into_iter().map(|it| it.1));
     if all.is_empty() {
         return Err(Failure::new(
             Exit::NotFound,

@@ -1,6 +1,6 @@
 //! `quorate volume`: the copies of sticky volumes, and which of them tasks use.
 
-mod backups;
+pub(super) mod backups;
 pub(super) mod jobs;
 mod recover;
 

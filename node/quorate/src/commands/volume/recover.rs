@@ -290,6 +290,11 @@ async fn recover_all(client: &Client, args: &RecoverArgs, output: Format) -> Res
                 .await?;
         }
     }
+    if done.is_empty() && failed.is_empty() {
+        note(
+            "No volume is on a machine that has stopped reporting. If a service waits for a volume, `quorate status` says why.",
+        );
+    }
     let count: usize = done.iter().map(|it| it.volumes.len()).sum();
     show_text(
         output,
