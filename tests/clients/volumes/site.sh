@@ -1,4 +1,5 @@
 # shellcheck shell=bash
+# shellcheck disable=SC2029 # The commands for ssh are meant to expand here.
 # The application and the bucket of tests/tests/it/runbook/site_loss.rs. That test sources this file in a shell beside the machines.
 
 s3() {
