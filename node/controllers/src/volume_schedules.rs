@@ -12,7 +12,7 @@ use quorate_api::volumes::start::Order;
 use quorate_api::volumes::users::Users;
 use quorate_core::command::{VolumeAction, VolumeChange};
 use quorate_core::restoration::Mode;
-use quorate_core::state::{ClusterStatus, Instance};
+use quorate_core::state::{ClusterStatus, DesiredStatus, Instance, StopCode, VolumeBlock};
 use quorate_core::{Command, IdGenerator, StateVersion};
 
 use crate::{ClockTrust, Controller, Observations, Step};
@@ -55,11 +55,40 @@ impl Controller for VolumeSchedules {
         Step::periodic(
             commands
                 .chain(remove_orphans(cx))
+                .chain(stop_waiting_tasks(cx))
                 .chain(adoptions(cx))
                 .collect(),
             AGAIN_MS,
         )
     }
+}
+
+/// A restored state can have a task that has yet to start with an outdated copy. Its agent would wait for the choice of a copy, and that choice for the task's end.
+fn stop_waiting_tasks(cx: &Context<'_>) -> Vec<Command> {
+    let mut stops = Vec::new();
+    for holder in cx.state.instances().filter(|it| !it.awaits_volume_report) {
+        let outdated = holder.sticky_volumes.iter().filter(|(name, volume)| {
+            volume.is_restored
+                && matches!(
+                    cx.state.volume_doubt(&holder.cluster, name),
+                    Some(VolumeBlock::NewerCopy(..) | VolumeBlock::Superseded(..))
+                )
+        });
+        for (name, _) in outdated {
+            let waiting = cx
+                .state
+                .tasks_mounting(holder, name)
+                .filter(|it| it.started_at.is_none() && it.desired == DesiredStatus::Running);
+            stops.extend(waiting.map(|task| Command::StopTask {
+                task: task.id,
+                code: StopCode::TaskFailedToStart,
+                reason: format!(
+                    "Its copy of the sticky volume {name} is not the newest. See: quorate volume ls"
+                ),
+            }));
+        }
+    }
+    stops
 }
 
 fn adoptions(cx: &Context<'_>) -> impl Iterator<Item = Command> {

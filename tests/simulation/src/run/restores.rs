@@ -197,8 +197,29 @@ async fn settle(cluster: &Cluster) -> Result<(), Breach> {
     }
     Err(breach(
         STARTS,
-        &format!("the database does not run; the doubt is {doubt:?}"),
+        &format!(
+            "the database does not run; the doubt is {doubt:?}{}",
+            leaders_backup(cluster)
+                .map(|it| copies(it.state()))
+                .unwrap_or_default()
+        ),
     ))
+}
+
+/// What the state has about the volume, with a line for each instance.
+fn copies(state: &State) -> String {
+    let lines = state.instances().map(|it| {
+        format!(
+            "\n  {}: reporting {}, awaited {}, tasks {}, {:?}, {:?}",
+            it.id,
+            it.is_reporting(),
+            it.awaits_volume_report,
+            state.tasks_mounting(it, VOLUME).count(),
+            it.sticky_volumes,
+            it.volume_copies
+        )
+    });
+    Vec::from_iter(lines).concat()
 }
 
 /// If the nodes were lost during the outage of a move, every complete copy is marked as superseded, and the operator has to choose.
