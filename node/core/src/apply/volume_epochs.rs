@@ -73,6 +73,10 @@ impl Applier<'_> {
         let id = instance.id;
         let volume = StickyVolume {
             has_data: true,
+            unconfirmed_stop: instance
+                .sticky_volumes
+                .get(name)
+                .and_then(|it| it.unconfirmed_stop),
             is_restored: true,
             ..StickyVolume::new(self.now, copy.generation, copy.marked_epoch())
         };

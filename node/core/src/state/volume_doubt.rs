@@ -152,9 +152,7 @@ impl State {
             && holder
                 .current_record(name)
                 .is_none_or(VolumeCopy::is_marked_superseded);
-        let is_idle = !volume.is_held
-            && volume.unconfirmed_stop.is_none()
-            && self.tasks_mounting(holder, name).next().is_none();
+        let is_idle = !volume.is_held && self.tasks_mounting(holder, name).next().is_none();
         if !is_replaced || !is_idle || self.unreported_instance(cluster).is_some() {
             return None;
         }
@@ -162,7 +160,10 @@ impl State {
             .newer_copies(cluster, name)
             .max_by_key(|it| (recency(it), it.0.is_reporting()))?;
         let is_current = newest.1.marked_epoch() > 0 && !newest.1.is_marked_superseded();
-        (is_current && is_usable(&newest) && newest.0.is_reporting()).then_some(newest)
+        // A task with the newer copy on the same machine keeps the agent from confirming a stop. The adopted copy then waits for that confirmation.
+        let has_no_other_writer = volume.unconfirmed_stop.is_none() || newest.0.id == holder.id;
+        (is_current && has_no_other_writer && is_usable(&newest) && newest.0.is_reporting())
+            .then_some(newest)
     }
 
     /// Whether, after a restore, this copy may be the newest while no task is allowed to start with it.
