@@ -19,6 +19,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .bytes(".quorate.blobs.v1")
         .bytes(".quorate.agent.v1.RepositoryFile")
         .bytes(".quorate.agent.v1.RepositoryData")
+        .bytes(".quorate.agent.v1.StoredTask")
         .bytes(".quorate.monitoring.v1")
         // Maps go out in the order of their keys: the same message is the same bytes, whoever made it.
         .btree_map(".")

@@ -29,3 +29,6 @@ pub mod monitoring {
 pub mod peer {
     tonic::include_proto!("quorate.peer.v1");
 }
+
+/// Follows the instance's id in the refusal that the agent of a deregistered instance gets. Agents match on it, so it cannot change.
+pub const REMOVED_FROM_CLUSTER: &str = "was removed from the cluster";

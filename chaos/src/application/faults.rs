@@ -10,10 +10,13 @@ use super::verdict::Unavoidable;
 
 type Fault = fn(&mut Site, &Load) -> io::Result<Unavoidable>;
 
-pub(super) const FAULTS: [(&str, Fault); 5] = [
+pub(super) const FAULTS: [(&str, Fault); 8] = [
     ("partition", partition),
     ("docker-restart", docker_restart),
     ("firewall-flush", firewall_flush),
+    ("clone", clone),
+    ("new-address", new_address),
+    ("no-majority", reboot_without_majority),
     ("power-cut", power_cut),
     ("restore", restore),
 ];
@@ -103,6 +106,81 @@ fn firewall_flush(site: &mut Site, _: &Load) -> io::Result<Unavoidable> {
         // A write looks the database's name up, which needs the agent's rules.
         failed_writes: true,
         restarts: [(BRIDGED.to_owned(), 2 * ended.len())].into(),
+        ..Unavoidable::default()
+    })
+}
+
+/// A snapshot of the database's machine boots beside it, with the identities of its node and its agent.
+fn clone(site: &mut Site, _: &Load) -> io::Result<Unavoidable> {
+    const CLONE: &str = "10.0.0.9";
+    let original = site.database()?;
+
+    site.machines.switch("copy", &[original, CLONE])?;
+    site.machines.switch("on", &[CLONE])?;
+    status_shows(site, "Duplicate identity")?;
+    for _ in 0..LOST_AFTER_S {
+        for (family, _) in SERVICES {
+            if !site.running(CLONE, family)?.is_empty() {
+                return Err(io::Error::other(format!(
+                    "the clone runs a task of {family}"
+                )));
+            }
+        }
+        site.wait_s(1)?;
+    }
+    site.machines.switch("off", &[CLONE])?;
+    site.machines.switch("erase", &[CLONE])?;
+    Ok(Unavoidable::default())
+}
+
+/// The database's machine gets another address while it runs, and later its old address back.
+fn new_address(site: &mut Site, load: &Load) -> io::Result<Unavoidable> {
+    let moved = site.database()?;
+    site.operator = ADDRESSES
+        .into_iter()
+        .find(|it| *it != moved)
+        .expect("there are three");
+    load.record().avoided = Some(moved);
+    for address in ["10.0.0.77", moved] {
+        site.on(moved, &format!("ip address flush dev eth0; ip address add {address}/24 dev eth0; ip route add default via 10.0.0.254"))?;
+        site.until(&format!("the node and the agent are at {address}"), || {
+            Ok(site
+                .quorate("node ls")?
+                .contains(&format!("{address}:6571"))
+                && site
+                    .quorate("instance ls")?
+                    .lines()
+                    .any(|it| it.split_whitespace().nth(7) == Some(address)))
+        })?;
+        super::recovered(site, load)?;
+    }
+    load.record().avoided = None;
+    Ok(Unavoidable {
+        failed_pages: true,
+        failed_writes: true,
+        ..Unavoidable::default()
+    })
+}
+
+/// The database's machine reboots while the other nodes are stopped. The application must work again before they return, with the same tasks.
+fn reboot_without_majority(site: &mut Site, load: &Load) -> io::Result<Unavoidable> {
+    let rebooted = site.database()?;
+    let others = || ADDRESSES.into_iter().filter(|it| *it != rebooted);
+    for address in others() {
+        site.on(address, "systemctl stop quorate-server")?;
+    }
+    site.machines.switch("off", &[rebooted])?;
+    site.machines.switch("on", &[rebooted])?;
+    load.record().streaks = [0; 2];
+    site.until("the application is whole without a leader", || {
+        super::is_whole(site, load)
+    })?;
+    for address in others() {
+        site.on(address, "systemctl start quorate-server")?;
+    }
+    Ok(Unavoidable {
+        failed_pages: true,
+        failed_writes: true,
         ..Unavoidable::default()
     })
 }

@@ -50,7 +50,7 @@ impl Machines {
         self.folder.path()
     }
 
-    /// Does `off`, `on` or `erase` to these machines.
+    /// Does `off`, `on`, `erase` or `copy` to these machines.
     ///
     /// # Errors
     /// If the script has failed.

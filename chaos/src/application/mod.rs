@@ -1,4 +1,4 @@
-//! The experiment `application`: a web service and a database in real containers, under client load, through five faults.
+//! The experiment `application`: a web service and a database in real containers, under client load, through eight faults.
 //!
 //! It judges the application and not the API, and its machines have systemd and Docker. So it has no file and no plan, unlike other experiments.
 
@@ -24,7 +24,7 @@ use crate::run::Stop;
 /// What `run` knows it by.
 pub const NAME: &str = "application";
 /// For the list of experiments.
-pub const DESCRIPTION: &str = "A web service and a database in containers, under load: a partition, a Docker restart, a firewall flush, a power cut and a restore.";
+pub const DESCRIPTION: &str = "A web service and a database in containers, under load: a partition, a Docker restart, a firewall flush, a clone, a new address, a reboot without a majority, a power cut and a restore.";
 /// What the machines need of this system, each with its Debian package.
 pub const PROGRAMS: [(&str, &str); 6] = [
     ("/usr/bin/curl", "curl"),
@@ -107,12 +107,17 @@ fn recovered(site: &Site, load: &Load) -> io::Result<()> {
         "the application is whole, and nothing needs attention",
         || {
             site.quorate("status --check >&2")?;
-            for service in SERVICES {
-                if !site.runs_exactly(&ADDRESSES, service)? {
-                    return Ok(false);
-                }
-            }
-            Ok(load.record().streaks.iter().all(|streak| *streak >= STREAK))
+            is_whole(site, load)
         },
     )
+}
+
+/// Whether every service runs its count, and requests succeed.
+fn is_whole(site: &Site, load: &Load) -> io::Result<bool> {
+    for service in SERVICES {
+        if !site.runs_exactly(&ADDRESSES, service)? {
+            return Ok(false);
+        }
+    }
+    Ok(load.record().streaks.iter().all(|streak| *streak >= STREAK))
 }

@@ -54,6 +54,19 @@ impl Addresses {
         &self.all[self.at]
     }
 
+    /// All addresses, beginning with the current one.
+    pub(crate) fn in_order(&self) -> Vec<String> {
+        [&self.all[self.at..], &self.all[..self.at]].concat()
+    }
+
+    pub(crate) fn select(&mut self, address: &str) {
+        self.at = self
+            .all
+            .iter()
+            .position(|it| it == address)
+            .unwrap_or(self.at);
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.all.len()
     }

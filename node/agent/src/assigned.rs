@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use prost::Message as _;
 use quorate_bugs::{Bug, is_seeded};
 use quorate_proto::agent as wire;
+use quorate_resources::extensions::OFFLINE_RESTART_LABEL;
 
 use crate::runtime::options::{ContainerOptions, TaskSetup};
 use crate::runtime::{
@@ -35,6 +37,8 @@ pub(crate) struct AssignedTask {
     pub(crate) error: Option<String>,
     /// Set while the control plane awaits the report that it has run for this long.
     pub(crate) confirm_after: Option<Duration>,
+    /// The assignment as it is stored. Set if the agent restarts the task while it reaches no leader.
+    pub(crate) encoded: Option<bytes::Bytes>,
 }
 
 /// All tasks of this instance.
@@ -92,6 +96,10 @@ impl Assigned {
 
     /// Takes a full set. From a node that is behind only stops are taken; the rest it cannot know.
     pub(crate) fn replace(&mut self, applied: u64, tasks: Vec<(TaskId, AssignedTask)>) {
+        if self.heard == 0 {
+            self.touched
+                .extend(std::mem::take(&mut self.tasks).into_keys());
+        }
         if applied < self.heard {
             self.floor = self.heard;
             self.merge(tasks);
@@ -105,6 +113,21 @@ impl Assigned {
         self.tasks
             .retain(|id, task| named.contains_key(id) || task.fencing > applied);
         self.merge(named);
+    }
+
+    /// Takes an assignment from the disk. It counts until the first full set.
+    pub(crate) fn recall(&mut self, stored: &wire::StoredTask, instance_id: &str) {
+        let decoded = wire::Assignment::decode(&stored.assignment[..]).ok();
+        let task = decoded.and_then(|it| parse(it, instance_id).ok());
+        self.merge(task.map(|(id, task)| {
+            (
+                id,
+                AssignedTask {
+                    began: task.began || stored.has_run,
+                    ..task
+                },
+            )
+        }));
     }
 
     /// Takes what changed.
@@ -212,8 +235,17 @@ pub(crate) fn parse(
         .map_err(malformed)?;
         containers.insert(container.name.clone(), Box::new(spec));
     }
+    let opts_out = |it: &wire::Container| {
+        it.docker_labels
+            .get(OFFLINE_RESTART_LABEL)
+            .is_some_and(|value| value == "false")
+    };
+    let restarts_offline = !assignment.service_name.is_empty()
+        && !assignment.stop
+        && !assignment.containers.iter().any(opts_out);
     let task = AssignedTask {
         fencing: assignment.fencing_index,
+        encoded: restarts_offline.then(|| assignment.encode_to_vec().into()),
         incarnation: assignment.incarnation,
         stop: assignment.stop,
         began: !matches!(

@@ -46,6 +46,8 @@ pub struct Config {
     pub docker_host: Option<String>,
     /// How long the containers of an ended task stay after its end, so that their logs can be read; 0s removes them at once.
     pub cleanup_wait: Span,
+    /// Secret files are kept in the data directory instead of in memory, so that they outlast a reboot.
+    pub keep_secret_files: bool,
     /// Disk space for container output that nodes have not confirmed yet, in MiB.
     pub log_buffer_mib: u32,
     /// When an image is pulled.
@@ -101,6 +103,7 @@ impl Default for Config {
             dynamic_ports: None,
             docker_host: None,
             cleanup_wait: CLEANUP_WAIT,
+            keep_secret_files: false,
             log_buffer_mib: 512,
             image_pull_behavior: PullBehavior::Default,
             image_cleanup_age: Span(Duration::from_secs(24 * 60 * 60)),
@@ -322,6 +325,9 @@ pub enum AgentError {
     /// The control plane will never accept this agent as it is.
     #[error("the control plane refuses this agent: {0}")]
     Refused(String),
+    /// The instance was deregistered.
+    #[error("the control plane refuses this agent: {0}")]
+    Removed(String),
     /// No node could be asked to certify this agent.
     #[error("no node of the token could be used: {0}")]
     Unreachable(String),
@@ -337,7 +343,7 @@ impl AgentError {
             Self::Config(_) => 64,
             Self::Unreachable(_) => 7,
             Self::DataDirInUse { .. } | Self::DataDir { .. } | Self::Identity { .. } => 73,
-            Self::Runtime { .. } | Self::Refused(_) | Self::Superseded(_) => 1,
+            Self::Runtime { .. } | Self::Refused(_) | Self::Removed(_) | Self::Superseded(_) => 1,
         }
     }
 }

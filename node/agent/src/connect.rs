@@ -10,35 +10,35 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use quorate_pki::{Credential, Traffic, Trust};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::transport::Endpoint;
 use tower::util::BoxCloneSyncService;
 use tower::{ServiceExt as _, service_fn};
 
-/// A live node on a working network accepts a connection well within this.
-const CONNECT_WAIT: Duration = Duration::from_secs(1);
-/// With the two of these a node that vanished without a word is noticed in less than two seconds.
-const PING_EVERY: Duration = Duration::from_millis(500);
-const PING_WAIT: Duration = Duration::from_millis(1250);
+use crate::dial;
 
-/// Bytes that a node may have in flight. The answer to a ping waits after them, so this decides the slowest link that works: about 250 kbit/s.
+/// The default limit of [`Connect::new`].
+const CONNECT_WAIT: Duration = Duration::from_secs(1);
+/// For DNS, TCP, TLS and a certificate on a bad line. A session tries other nodes meanwhile, so this does not delay a failover.
+pub(crate) const OPEN_LIMIT: Duration = Duration::from_secs(60);
+/// Pings only end a connection that is dead. A session notices a dead node by its heartbeats.
+const PING_EVERY: Duration = Duration::from_secs(20);
+const PING_WAIT: Duration = Duration::from_secs(60);
+/// Bytes that a node may have in flight. The answer to a heartbeat waits after them.
 const WINDOW_BYTES: u32 = 32 << 10;
 
 /// What a connection carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// Heartbeats and assignments: a dead node must be noticed at once.
+    /// Heartbeats and assignments.
     Control,
-    /// The same in a large fleet, whose frequent pings would overload the nodes.
-    ControlInLargeFleet,
-    /// Logs, an exec session or a certificate request: a ping may wait after much data or work.
+    /// Logs, an exec session or a certificate request.
     Bulk,
-    /// The same for images, which a node serves apart from Raft.
+    /// Images and volume backups, which a node serves apart from Raft.
     Images,
 }
-
-const BULK_PING: Duration = Duration::from_secs(20);
 
 /// What carries a conversation with one node.
 pub type Wire = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Status>;
@@ -66,7 +66,7 @@ impl Connect {
     }
 
     pub(crate) fn tcp_for(purpose: Purpose) -> Self {
-        Self::new(move |address| tcp(address.to_owned(), purpose))
+        Self::new(move |address| tcp(address.to_owned(), purpose)).with_timeout(OPEN_LIMIT)
     }
 
     /// By anything that opens a wire to an address. An agent waits a second for it, and then drops the future.
@@ -91,14 +91,16 @@ impl Connect {
 }
 
 async fn tcp(address: String, purpose: Purpose) -> Result<Wire, Status> {
-    let channel = endpoint(&address, purpose)?
-        .connect_timeout(CONNECT_WAIT)
-        .tcp_nodelay(true)
-        .connect()
-        .await;
-    Ok(BoxCloneSyncService::new(
-        channel.map_err(status)?.map_err(status),
-    ))
+    over(
+        dial::connect(&address).await.map_err(unavailable)?,
+        &address,
+        purpose,
+    )
+    .await
+}
+
+fn unavailable(error: io::Error) -> Status {
+    Status::unavailable(error.to_string())
 }
 
 /// Over mutual TLS.
@@ -113,14 +115,22 @@ pub(crate) async fn tls(
     } else {
         Traffic::Control
     };
-    let stream = Box::pin(quorate_pki::connect_for(
-        traffic,
+    let stream = dial::connect(address).await.map_err(unavailable)?;
+    let handshake = quorate_pki::handshake(stream, traffic, address, trust, Some(&credential));
+    over(
+        Box::new(Box::pin(handshake).await.map_err(unavailable)?),
         address,
-        trust,
-        Some(&credential),
-    ))
-    .await;
-    let mut stream = Some(stream.map_err(|error| Status::unavailable(error.to_string()))?);
+        purpose,
+    )
+    .await
+}
+
+async fn over(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    address: &str,
+    purpose: Purpose,
+) -> Result<Wire, Status> {
+    let mut stream = Some(stream);
     // A session ends with its connection, so there is no second one.
     let connector = service_fn(move |_| {
         ready(
@@ -140,15 +150,10 @@ pub(crate) async fn tls(
 
 fn endpoint(address: &str, purpose: Purpose) -> Result<Endpoint, Status> {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(status)?;
-    let (window_bytes, ping_every, ping_wait) = match purpose {
-        Purpose::Control => (Some(WINDOW_BYTES), PING_EVERY, PING_WAIT),
-        Purpose::ControlInLargeFleet => (Some(WINDOW_BYTES), BULK_PING, BULK_PING),
-        Purpose::Bulk | Purpose::Images => (None, BULK_PING, BULK_PING),
-    };
     Ok(endpoint
-        .initial_stream_window_size(window_bytes)
-        .http2_keep_alive_interval(ping_every)
-        .keep_alive_timeout(ping_wait)
+        .initial_stream_window_size((purpose == Purpose::Control).then_some(WINDOW_BYTES))
+        .http2_keep_alive_interval(PING_EVERY)
+        .keep_alive_timeout(PING_WAIT)
         .keep_alive_while_idle(true))
 }
 

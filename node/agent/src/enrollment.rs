@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use parking_lot::Mutex;
 use quorate_pki::{Credential, JoinToken, MachineRole, PrivateKey, Trust};
 use quorate_proto::machine::machines_client::MachinesClient;
@@ -16,13 +17,12 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
 use crate::config::{AgentError, Config};
-use crate::connect::{self, Connect, Purpose, Wire};
+use crate::connect::{self, Connect, OPEN_LIMIT, Purpose, Wire};
 use crate::durable;
-use crate::identity::{self, Identity};
+use crate::identity::{self, Duplicate, Identity};
 
 const FILE: &str = "machine.json";
-/// Up to two handshakes, and at the first time a replicated write.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(8);
+
 /// How long `quorate join` tries nodes that do not answer.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY: Duration = Duration::from_secs(1);
@@ -67,19 +67,35 @@ pub async fn join(config: &Config, token: &JoinToken) -> Result<(), AgentError> 
         )));
     }
     let directory = identity::DataDir::open(&config.data_dir)?;
-    let enrollment = Enrollment::open(
-        directory.path(),
-        Some(token.clone()),
-        &Identity::load(directory.identity())?,
-    )?;
+    let mut identity = Identity::load(directory.identity())?;
+    if let Some(duplicate) = identity.duplicate() {
+        forget_original(directory.path(), duplicate).map_err(|source| AgentError::DataDir {
+            doing: "remove the copied key from",
+            path: directory.path().to_owned(),
+            source,
+        })?;
+        identity.renew()?;
+    }
+    let enrollment = Enrollment::open(directory.path(), Some(token.clone()), &identity)?;
     let (enrollment, deadline) = (
         enrollment.expect("there is a token"),
         Instant::now() + JOIN_TIMEOUT,
     );
     loop {
         let mut failures = Vec::new();
-        for address in &token.addresses {
-            match timeout(OPEN_TIMEOUT, enrollment.certify(address, Purpose::Bulk)).await {
+        let enrollment = &enrollment;
+        // A dead node must not delay the others, and a slow line needs all the time that it can get.
+        let mut attempts = FuturesUnordered::from_iter(token.addresses.iter().zip(0..).map(
+            |(address, place)| async move {
+                sleep(RETRY * place).await;
+                (
+                    address,
+                    timeout(OPEN_LIMIT, enrollment.certify(address, Purpose::Bulk)).await,
+                )
+            },
+        ));
+        while let Some((address, result)) = attempts.next().await {
+            match result {
                 Ok(Ok(_)) => return Ok(()),
                 Ok(Err(status)) if status.code() == Code::PermissionDenied => {
                     return Err(AgentError::Refused(status.message().to_owned()));
@@ -93,6 +109,14 @@ pub async fn join(config: &Config, token: &JoinToken) -> Result<(), AgentError> 
         }
         sleep(RETRY).await;
     }
+}
+
+/// A clone joins with a key of its own. Beside its original, it must not take down the network that the copied table describes.
+fn forget_original(data_dir: &Path, duplicate: Duplicate) -> io::Result<()> {
+    if duplicate == Duplicate::OnSameEngine {
+        durable::remove_dir(&data_dir.join(crate::network::dataplane::DIRECTORY))?;
+    }
+    durable::remove_file(&data_dir.join(FILE))
 }
 
 /// The peer addresses that an agent with these settings starts with; empty if it has neither `nodes` nor has joined.
@@ -197,7 +221,7 @@ impl Enrollment {
             let (this, address) = (Arc::clone(&this), address.to_owned());
             async move { this.open_wire(&address, purpose).await }
         };
-        Connect::new(open).with_timeout(OPEN_TIMEOUT)
+        Connect::new(open).with_timeout(OPEN_LIMIT)
     }
 
     /// What the cluster said last, unless there is a token that has not been used yet.
@@ -232,14 +256,8 @@ impl Enrollment {
     }
 
     async fn open_wire(&self, address: &str, purpose: Purpose) -> Result<Wire, Status> {
-        // The caller's timeout applies. Frequent pings would give up on a node that is only busy.
-        let first = match purpose {
-            Purpose::Control => Purpose::ControlInLargeFleet,
-            other => other,
-        };
-        let (reply, wire) = self.certify(address, first).await?;
-        let purpose = if reply.is_large_fleet { first } else { purpose };
-        if reply.certifies_connection && purpose == first {
+        let (reply, wire) = self.certify(address, purpose).await?;
+        if reply.certifies_connection {
             return Ok(wire);
         }
         drop(wire);

@@ -44,20 +44,10 @@ pub(crate) struct Hooks {
 
 impl Hooks {
     pub(crate) fn new(config: &Config) -> Self {
-        let read = |path| fs::read_to_string(path).unwrap_or_default();
-        let init = read("/proc/1/stat");
-        let init_started = init
-            .rsplit(')')
-            .next()
-            .and_then(|fields| fields.split_whitespace().nth(19))
-            .unwrap_or_default();
         Self {
             commands: config.hooks.clone(),
             directory: std::path::absolute(config.data_dir.join("hook")).unwrap_or_default(),
-            boot: format!(
-                "{} {init_started}",
-                read("/proc/sys/kernel/random/boot_id").trim()
-            ),
+            boot: crate::host::boot_id(),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs as _, UdpSocket};
+
 use std::path::{Path, PathBuf};
 
 use quorate_proto::agent as wire;
@@ -15,6 +15,8 @@ use crate::runtime::{Port, Protocol};
 const UNITS_PER_CORE: usize = 1024;
 /// How other machines reach this one: what discovery (EC2 and SSM on the API) shows of it.
 pub(crate) const ADDRESS: &str = "quorate.address";
+/// The attribute that says why an instance is not on the task network.
+pub(crate) const NETWORK_PROBLEM: &str = "quorate.task-network.problem";
 const MIB: u64 = 1024 * 1024;
 /// Versions of Docker's remote API that task definitions ask for by name; each engine of today speaks them all.
 const DOCKER_API_MINORS: std::ops::RangeInclusive<u32> = 17..=44;
@@ -56,7 +58,10 @@ impl Host {
             - i64::from(config.reserved_memory))
         .max(0);
         let mut attributes = found_attributes(runtime.0);
-        attributes.extend(address(&config.nodes).map(|address| (ADDRESS.to_owned(), address)));
+        attributes.extend(
+            crate::own_address::detect(&config.nodes, None)
+                .map(|address| (ADDRESS.to_owned(), address.to_string())),
+        );
         let hostname = rustix::system::uname()
             .nodename()
             .to_string_lossy()
@@ -177,20 +182,19 @@ fn found_attributes(runtime: &str) -> BTreeMap<String, String> {
     attributes
 }
 
-/// The address of this machine on the way to the first node that has a way. Connecting a datagram socket sends nothing; it asks the kernel for the route.
-fn address(nodes: &[String]) -> Option<String> {
-    let to = |node: &String| {
-        let node = node.to_socket_addrs().ok()?.next()?;
-        let any: IpAddr = if node.is_ipv4() {
-            Ipv4Addr::UNSPECIFIED.into()
-        } else {
-            Ipv6Addr::UNSPECIFIED.into()
-        };
-        let socket = UdpSocket::bind((any, 0)).ok()?;
-        socket.connect(node).ok()?;
-        Some(socket.local_addr().ok()?.ip().to_string())
-    };
-    nodes.iter().find_map(to)
+/// Identifies this boot of the machine. A container has the kernel's id of its host, so the start of process 1 counts too.
+pub(crate) fn boot_id() -> String {
+    let read = |path| fs::read_to_string(path).unwrap_or_default();
+    let init = read("/proc/1/stat");
+    let init_started = init
+        .rsplit(')')
+        .next()
+        .and_then(|fields| fields.split_whitespace().nth(19))
+        .unwrap_or_default();
+    format!(
+        "{} {init_started}",
+        read("/proc/sys/kernel/random/boot_id").trim()
+    )
 }
 
 /// The memory of the machine, or of the tightest cgroup this process lives in.

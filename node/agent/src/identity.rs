@@ -5,13 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::fs::{self, File, TryLockError};
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use quorate_proto::agent::Superseded;
+use quorate_proto::agent::{Claim, Superseded};
 use serde::{Deserialize, Serialize};
 
 use crate::config::{AgentError, RuntimeChoice};
+use crate::stored::{AssignmentFile, AssignmentStore};
 use crate::{clock, durable};
+
+/// A claim names this many earlier claims, because it cannot know which of them the cluster has accepted.
+const EARLIER_CLAIMS_KEPT: usize = 8;
+const FILE: &str = "identity.json";
 
 /// Identities given up are remembered so that what they still run is stopped and, its cleanup wait over, removed; an instance that
 /// is deregistered more often than this within one cleanup wait is not a case.
@@ -58,7 +65,7 @@ impl DataDir {
 
     /// Where the identity is kept. Use it only while this lives.
     pub(crate) fn identity(&self) -> IdentityFile {
-        IdentityFile(self.path.join("identity.json"))
+        IdentityFile(self.path.join(FILE))
     }
 }
 
@@ -78,6 +85,44 @@ pub trait IdentityStore: fmt::Debug + Send + 'static {
     /// # Errors
     /// If they may not be kept.
     fn store(&self, bytes: &[u8]) -> io::Result<()>;
+
+    /// What tells this agent from a clone. Without it, the agent's newest session always gets the instance.
+    fn boot(&self) -> Option<Boot> {
+        None
+    }
+
+    /// Where the agent keeps its assignments. Without it, nothing restarts after a reboot until a leader is reached.
+    fn assignments(&self) -> Option<Arc<dyn AssignmentStore>> {
+        None
+    }
+}
+
+/// One data directory during one boot of its machine.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Boot {
+    /// Differs between machines, and between the boots of one machine.
+    pub id: String,
+    /// Differs between a directory and a copy of it on the same machine.
+    pub directory: String,
+}
+
+/// An agent whose instance belongs to another agent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Duplicate {
+    /// The containers and volumes that it sees are copies.
+    OnOwnMachine,
+    /// The containers and volumes that it sees are those of the other agent, so it must leave them alone.
+    OnSameEngine,
+}
+
+/// The agent's newest claim on its instance.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct StoredClaim {
+    /// The id of this claim, and then those of the earlier claims.
+    ids: Vec<String>,
+    boot: Boot,
+    address: String,
 }
 
 /// `identity.json` in a data directory.
@@ -100,6 +145,18 @@ impl IdentityStore for IdentityFile {
     fn store(&self, bytes: &[u8]) -> io::Result<()> {
         durable::write(&self.0, bytes)
     }
+
+    fn boot(&self) -> Option<Boot> {
+        let directory = self.0.parent()?.metadata().ok()?;
+        Some(Boot {
+            id: crate::host::boot_id(),
+            directory: format!("{}:{}", directory.dev(), directory.ino()),
+        })
+    }
+
+    fn assignments(&self) -> Option<Arc<dyn AssignmentStore>> {
+        Some(Arc::new(AssignmentFile::in_directory(self.0.parent()?)))
+    }
 }
 
 /// What is kept, as JSON. What another version adds is passed over.
@@ -118,6 +175,13 @@ struct Record {
     /// The Raft clusters that a recovery has replaced, each with its proof.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     superseded: BTreeMap<String, String>,
+    #[serde(default)]
+    claim: StoredClaim,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    duplicate: Option<Duplicate>,
+    /// The peer port of a node that has had this machine's address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    local_node_port: Option<u16>,
 }
 
 /// Peer addresses of nodes. Those in the settings may all have been replaced since they were written.
@@ -167,6 +231,9 @@ impl Identity {
             nodes: Nodes::default(),
             runtime: None,
             superseded: BTreeMap::new(),
+            claim: StoredClaim::default(),
+            duplicate: None,
+            local_node_port: None,
         });
         let store = Box::new(store);
         let identity = Self { store, record };
@@ -188,6 +255,9 @@ impl Identity {
 
     /// Every instance id whose containers are this agent's: the present one and those given up.
     pub(crate) fn all(&self) -> Vec<String> {
+        if self.record.duplicate == Some(Duplicate::OnSameEngine) {
+            return Vec::new();
+        }
         let present = Some(self.record.instance_id.clone()).filter(|id| !id.is_empty());
         present
             .into_iter()
@@ -292,9 +362,74 @@ impl Identity {
         }
     }
 
-    /// The instance was deregistered: become nobody, with a new token.
+    /// Reads the identity in a data directory, whose agent may be running. Only for looking at.
+    pub(crate) fn peek(data_dir: &Path) -> Option<Self> {
+        let path = Some(data_dir.join(FILE)).filter(|it| it.exists())?;
+        Self::load(IdentityFile(path)).ok()
+    }
+
+    pub(crate) fn store(&self) -> &dyn IdentityStore {
+        &*self.store
+    }
+
+    /// The claim for a registration from `address`. It is a new claim if the boot or the address has changed.
+    pub(crate) fn claim(&mut self, address: &str) -> Option<Claim> {
+        let boot = self.store.boot()?;
+        let claim = &mut self.record.claim;
+        if claim.boot != boot || claim.address != address || claim.ids.is_empty() {
+            claim.ids.truncate(EARLIER_CLAIMS_KEPT);
+            claim.ids.insert(0, clock::unique());
+            claim.boot = boot.clone();
+            address.clone_into(&mut claim.address);
+            self.save_or_warn();
+        }
+        let (id, earlier) = self.record.claim.ids.split_first()?;
+        Some(Claim {
+            id: id.clone(),
+            boot: boot.id,
+            directory: boot.directory,
+            earlier_ids: earlier.to_vec(),
+            disk_time_ms: 0,
+            is_duplicate: self.record.duplicate.is_some(),
+        })
+    }
+
+    pub(crate) fn duplicate(&self) -> Option<Duplicate> {
+        self.record.duplicate
+    }
+
+    /// The agent stays a duplicate until it joins as a new machine.
+    pub(crate) fn note_duplicate(&mut self, duplicate: Duplicate) {
+        self.record.duplicate = Some(duplicate);
+        self.save_or_warn();
+    }
+
+    pub(crate) fn local_node_port(&self) -> Option<u16> {
+        self.record.local_node_port
+    }
+
+    pub(crate) fn note_local_node(&mut self, port: u16) {
+        if self.record.local_node_port.replace(port) != Some(port) {
+            self.save_or_warn();
+        }
+    }
+
+    /// A full disk must not keep an agent from its cluster.
+    fn save_or_warn(&self) {
+        if let Err(error) = self.save() {
+            tracing::warn!(
+                error = crate::runtime::with_causes(&error),
+                "the agent's identity file is out of date"
+            );
+        }
+    }
+
+    /// Gives up the instance, which was deregistered or belongs to another agent, and draws a new token.
     pub(crate) fn renew(&mut self) -> Result<(), AgentError> {
         self.retire();
+        if self.record.duplicate.take() == Some(Duplicate::OnSameEngine) {
+            self.record.former.clear();
+        }
         self.record.registration_token = clock::unique();
         self.save()
     }

@@ -37,11 +37,11 @@ use crate::monitor::{Contact, Monitor};
 use crate::node_wire::Nodes;
 use crate::runtime::REGISTRY_ADDRESS;
 
-/// How long a request goes on trying without progress. The agent abandons a pull after a minute.
-const RETRY_FOR: Duration = Duration::from_secs(45);
+/// How long a request goes on trying without progress.
+const RETRY_FOR: Duration = Duration::from_secs(90);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// For one message of a node: 512 KiB at about 140 kbit/s.
-const MESSAGE_WAIT: Duration = Duration::from_secs(30);
+/// For one message of a node: 128 KiB of each of three layers at about 50 kbit/s.
+const MESSAGE_WAIT: Duration = Duration::from_secs(60);
 const MANIFEST_PIECES_MAX: usize = 8;
 const CONNECTIONS_MAX: usize = 256;
 

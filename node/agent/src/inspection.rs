@@ -32,6 +32,9 @@ pub(crate) struct Inspection {
 
 #[derive(Default)]
 struct Known {
+    instance_id: String,
+    /// The machine is a clone, so its copies are to be marked as superseded.
+    is_duplicate: bool,
     /// `None` before the first check.
     health: Option<MachineHealth>,
     /// `None` until a node has said which volumes it knows here.
@@ -103,10 +106,21 @@ impl Inspection {
         }
     }
 
-    /// Takes what the last heartbeat of the node said.
-    pub(crate) fn take_orders(&self, orders: Option<VolumeOrders>) {
+    pub(crate) fn set_instance(&self, instance_id: &str) {
+        instance_id.clone_into(&mut self.known.lock().instance_id);
+    }
+
+    /// A clone's copies have the marks of the original's. A restored cluster must not take them for the current copies.
+    pub(crate) fn supersede_copies(&self) {
+        self.known.lock().is_duplicate = true;
+        self.volumes_changed.notify_one();
+    }
+
+    /// Takes what the last heartbeat of the node said. Returns whether the orders are new.
+    pub(crate) fn take_orders(&self, orders: Option<VolumeOrders>) -> bool {
         let mut known = self.known.lock();
-        if known.orders != orders {
+        let are_new = known.orders != orders;
+        if are_new {
             // A restored control plane must not get a listing from before the last change of a mark.
             known
                 .copies
@@ -114,6 +128,7 @@ impl Inspection {
             known.orders = orders;
             self.volumes_changed.notify_one();
         }
+        are_new
     }
 
     pub(crate) fn note_usage(&self, assignments_index: u64, in_use: BTreeSet<String>) {
@@ -161,6 +176,15 @@ impl Inspection {
             let has_changed = timeout(LIST_EVERY, self.volumes_changed.notified())
                 .await
                 .is_ok();
+            if self.known.lock().is_duplicate {
+                if let Err(error) = supersede_all(runtime).await {
+                    warn!(
+                        error = with_causes(&error),
+                        "the cloned volumes are not marked yet"
+                    );
+                }
+                continue;
+            }
             let Some(orders) = self.known.lock().orders.clone() else {
                 continue;
             };
@@ -174,6 +198,16 @@ impl Inspection {
                     }
                 }
                 Err(error) => debug!(error = with_causes(&error), "volumes not listed"),
+            }
+            let instance_id = self.known.lock().instance_id.clone();
+            // A restored state may not know the copy that is most worth keeping.
+            if !orders.awaits_report
+                && let Err(error) = runtime.keep_volume_copies(&instance_id, &orders.keep).await
+            {
+                warn!(
+                    error = with_causes(&error),
+                    "a sticky volume is not protected from `docker system prune`"
+                );
             }
         }
     }
@@ -221,6 +255,17 @@ async fn carry_out(runtime: &impl Runtime, orders: &VolumeOrders) -> Option<Stri
         note(copy, "deleted", delete(runtime, copy).await);
     }
     failure
+}
+
+async fn supersede_all(runtime: &impl Runtime) -> Result<(), RuntimeError> {
+    for copy in runtime.volume_copies(&[]).await? {
+        runtime
+            .update_copy_mark(&copy.name, copy.generation, |mark| {
+                mark.with_decision(mark.epoch, true)
+            })
+            .await?;
+    }
+    Ok(())
 }
 
 async fn delete_if_unwritten(

@@ -28,16 +28,36 @@ pub(crate) struct Launcher<R> {
 }
 
 impl<R: Runtime> Launcher<R> {
-    /// Starts a container that ended again, as its restart policy says.
+    /// Starts a container again that has ended, also after a reboot. That needs a node only for secrets that the machine no longer has.
     pub(crate) async fn restart(
         &self,
-        spec: ContainerSpec,
+        mut spec: ContainerSpec,
         cancel: &CancellationToken,
     ) -> Result<Started, StartError> {
-        match self.runtime.restart(&spec).await? {
-            Some(started) => Ok(started),
-            None => self.start(spec, cancel).await,
+        if self.runtime.has_lost_files(&spec.tag.key) {
+            let has_secret_files = spec
+                .options
+                .secrets
+                .iter()
+                .any(|it| it.name.starts_with('/'));
+            if has_secret_files {
+                tracing::warn!(container = %spec.tag.key, "the container's secret files were in memory, so it restarts only once a node answers; see the setting keep-secret-files");
+            }
+            let fetched = cancel
+                .run_until_cancelled(Box::pin(self.resolve(&mut spec, has_secret_files)))
+                .await;
+            fetched.ok_or(StartError::Cancelled)??;
         }
+        self.open_metadata(&mut spec).await?;
+        self.mark_copies_written(&spec).await?;
+        if let Some(started) = self.runtime.restart(&spec).await? {
+            return Ok(started);
+        }
+        // The assignment may be older than the volumes' first data. A missing volume must not be created empty.
+        Arc::make_mut(&mut spec.task)
+            .existing_volumes
+            .clone_from(&spec.tag.sticky_volumes);
+        self.start(spec, cancel).await
     }
 
     pub(crate) async fn start(
@@ -49,8 +69,20 @@ impl<R: Runtime> Launcher<R> {
             .run_until_cancelled(Box::pin(self.prepare(&mut spec)))
             .await;
         let pulled = prepared.ok_or(StartError::Cancelled)??;
+        self.open_metadata(&mut spec).await?;
+        self.mark_copies_written(&spec).await?;
+        let started = self.runtime.start(&spec, cancel).await?;
+        Ok(Started {
+            image_digest: pulled.digest,
+            pull_ms: pulled.pull_ms,
+            ..started
+        })
+    }
+
+    /// Listens where the container reaches the metadata endpoint, and adds the URLs to its environment.
+    async fn open_metadata(&self, spec: &mut ContainerSpec) -> Result<(), StartError> {
         if let Some(endpoint) = &self.metadata
-            && let Some(route) = self.runtime.metadata_route(&spec).await?
+            && let Some(route) = self.runtime.metadata_route(spec).await?
         {
             spec.resolved
                 .environment
@@ -64,13 +96,7 @@ impl<R: Runtime> Launcher<R> {
                 })?);
             }
         }
-        self.mark_copies_written(&spec).await?;
-        let started = self.runtime.start(&spec, cancel).await?;
-        Ok(Started {
-            image_digest: pulled.digest,
-            pull_ms: pulled.pull_ms,
-            ..started
-        })
+        Ok(())
     }
 
     /// Refuses a copy of a sticky volume that was superseded after the node's state chose it.
@@ -115,17 +141,27 @@ impl<R: Runtime> Launcher<R> {
                 })?;
             }
         }
-        if spec.options.has_secrets() {
+        self.resolve(spec, spec.options.has_secrets()).await?;
+        match self.images.as_ref().filter(|_| spec.is_in_registry) {
+            Some(proxy) => self.pull_from_cluster(spec, proxy).await,
+            None => self.pull(spec).await,
+        }
+    }
+
+    /// Fills in the container's secrets, and the configuration of its log router.
+    async fn resolve(
+        &self,
+        spec: &mut ContainerSpec,
+        needs_secrets: bool,
+    ) -> Result<(), StartError> {
+        if needs_secrets {
             let values = self.secrets(spec, &spec.tag.key.container).await?;
             apply_secrets(spec, &values)?;
         }
         if let Some(router) = spec.task.clone().firelens.as_ref() {
             self.configure_firelens(spec, router).await?;
         }
-        match self.images.as_ref().filter(|_| spec.is_in_registry) {
-            Some(proxy) => self.pull_from_cluster(spec, proxy).await,
-            None => self.pull(spec).await,
-        }
+        Ok(())
     }
 
     /// A node resolves the tag and authorizes the pull. The engine then pulls that digest through the proxy.

@@ -3,7 +3,7 @@
 //!
 //! `plan` decides and is pure; `observe` and `assigned` are what it decides from; `session` talks, `runtime` does, `agent` is the
 //! loop around them, and `start` puts it on a real machine. [`run_in`] is the same loop in surroundings of one's own choice.
-//! Without a control plane the tasks go on, and the rules of essential containers and stop timeouts hold.
+//! Without a control plane the tasks go on, and the tasks of services are restarted when they exit.
 //! Nothing of the control plane's own crates is used here but `quorate-proto`, `quorate-pki` and `quorate-logstore`.
 
 mod addresses;
@@ -12,6 +12,7 @@ mod assigned;
 mod clock;
 mod config;
 mod connect;
+mod dial;
 mod durable;
 mod enrollment;
 mod firelens;
@@ -22,6 +23,7 @@ mod identity;
 mod image_proxy;
 mod inspection;
 mod launch;
+mod leftovers;
 mod machine_check;
 mod metadata;
 mod monitor;
@@ -29,6 +31,7 @@ mod network;
 mod node_client;
 mod node_wire;
 mod observe;
+mod own_address;
 mod plan;
 mod report;
 pub mod runtime;
@@ -36,6 +39,7 @@ mod s3;
 mod session;
 mod setup;
 mod start;
+mod stored;
 mod volumes;
 
 pub use addresses::Addresses;
@@ -48,7 +52,8 @@ pub use connect::{Connect, Wire};
 pub use enrollment::{first_nodes, join};
 pub use hooks::HookRunner;
 pub use host::Host;
-pub use identity::{Identity, IdentityStore};
+pub use identity::{Boot, Identity, IdentityStore};
+pub use leftovers::leftovers;
 pub use machine_check::{TaskProbes, host_firewall, probe_tasks, served_ports, target_ports};
 pub use network::probe::{BlockedHop, HostFirewall, HostPort, Reach, Zones, reach_from_outside};
 pub use network::{DATAPLANE_COMMAND, NetworkMember};
@@ -58,6 +63,7 @@ pub use runtime::choice::{
 };
 pub use runtime::process::{PROCESS_SHIM, shim_main};
 pub use start::{clean, run};
+pub use stored::AssignmentStore;
 pub use volumes::VolumeRunner;
 pub use volumes::pause::{VOLUME_PAUSE, pause_main};
 

@@ -10,8 +10,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::runtime::TaskId;
 
-/// A node answers within four seconds. One of the first release never does.
-const ANSWER_WAIT: Duration = Duration::from_secs(5);
+/// A node answers within four seconds, and a bad line adds its share. A request is also repeated when its session ends.
+const ANSWER_WAIT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Requests that wait for the session; further callers wait for room.
 const QUEUE: usize = 64;

@@ -23,6 +23,8 @@ pub(crate) struct Reporter {
     untold: BTreeSet<TaskId>,
     /// Reports that are not acknowledged, by number, with the tasks that they say are STOPPED.
     under_way: VecDeque<(u64, Vec<TaskId>)>,
+    /// The tasks that wait for proof of a leader, each with the number of the report whose commit is that proof.
+    probes: BTreeMap<TaskId, Option<u64>>,
     /// The node has sent its full set, and not yet had ours.
     owes_full: bool,
     /// Before the full set nothing is said.
@@ -39,6 +41,19 @@ impl Reporter {
     pub(crate) fn open(&mut self) {
         self.is_open = true;
         self.owes_full = true;
+    }
+
+    /// Puts the task into the next report even if it has not changed, to learn whether a leader commits that report.
+    pub(crate) fn probe(&mut self, task: TaskId) {
+        self.probes.entry(task).or_default();
+    }
+
+    /// The probed tasks whose report is among those up to `seq`.
+    pub(crate) fn take_answered(&mut self, seq: u64) -> Vec<TaskId> {
+        let answered = self
+            .probes
+            .extract_if(.., |_, sent| sent.is_some_and(|it| it <= seq));
+        answered.map(|(task, _)| task).collect()
     }
 
     /// The report to send now, if any. `current` says what the given tasks amount to now, or all where none are given.
@@ -66,7 +81,7 @@ impl Reporter {
                 Some(told) => told == observed,
                 None => is_as_assigned(observed),
             };
-            full || !is_known
+            full || !is_known || self.probes.get(id) == Some(&None)
         });
         let mut bytes = 0;
         tasks.retain(|id, observed| {
@@ -81,6 +96,15 @@ impl Reporter {
             return None;
         }
         self.seq += 1;
+        let mut has_probe = false;
+        for (_, sent) in self
+            .probes
+            .iter_mut()
+            .filter(|(id, sent)| sent.is_none() && tasks.contains_key(id))
+        {
+            *sent = Some(self.seq);
+            has_probe = true;
+        }
         let stopped = tasks.iter().filter(|(_, task)| task.status == "STOPPED");
         let stopped = stopped.map(|(id, _)| *id).collect();
         self.under_way.push_back((self.seq, stopped));
@@ -88,7 +112,7 @@ impl Reporter {
             seq: self.seq,
             tasks: tasks.values().cloned().collect(),
             full: full && self.untold.is_empty(),
-            goes_on: self.under_way.len() < UNDER_WAY,
+            goes_on: self.under_way.len() < UNDER_WAY && !has_probe,
         };
         self.told.extend(tasks);
         Some(report)

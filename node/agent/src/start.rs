@@ -22,18 +22,20 @@ use crate::monitor::Monitor;
 use crate::network::ProxyOnly;
 use crate::network::{self, TaskNetwork};
 use crate::node_wire::Nodes;
+use crate::own_address::OwnAddress;
 use crate::runtime::choice::{self, Selected};
 use crate::runtime::{
     Docker, Process, Release, Runtime, RuntimeError, Seen, StopSignal, with_causes,
 };
 use crate::s3::S3;
+use crate::stored::AssignmentFile;
 
 /// A killed container is gone in far less than this many times the pause below.
 const CLEAN_TRIES: u32 = 100;
 const CLEAN_AGAIN: Duration = Duration::from_millis(50);
 
-/// The attribute that says why an instance is not on the task network.
-const NETWORK_PROBLEM: &str = "quorate.task-network.problem";
+/// How long the start waits for DNS. The agent catches up if the nodes' names resolve later.
+const RESOLVE_WAIT: Duration = Duration::from_secs(2);
 const ATTRIBUTE_MAX_CHARS: usize = 255;
 
 /// Pause between attempts to reach an engine that is down when the agent starts.
@@ -81,22 +83,14 @@ pub async fn run(
     else {
         return Ok(());
     };
-    let selected = selected?;
+    let resolving =
+        futures::future::join_all(config.nodes.iter().map(|node| crate::dial::resolve(node)));
+    let _ = tokio::time::timeout(RESOLVE_WAIT, resolving).await;
     let (mut services, metadata_port) = services(&config, has_key, s3)?;
-    match selected {
+    let ended = match selected? {
         Selected::Docker(docker) => {
             identity.record_runtime(RuntimeChoice::Docker)?;
-            let monitor = Monitor::new(&config, docker.access(), connect(Purpose::Bulk));
-            services.images = Some(ImageProxy::new(&config, connect(Purpose::Images), &monitor));
-            services.volumes = Some(
-                crate::volumes::start(
-                    &config,
-                    docker.volume_access(),
-                    Nodes::new(connect(Purpose::Images), &monitor),
-                )
-                .await,
-            );
-            services.monitor = Some(monitor);
+            add_docker_services(&mut services, &config, &docker, connect).await;
             let mut environment = here(*docker, &config, nodes, identity);
             if let Err(why) =
                 Box::pin(join_network(&mut environment, &config, metadata_port)).await?
@@ -125,7 +119,25 @@ pub async fn run(
             )?;
             Box::pin(run_with(environment, services, shutdown, turn)).await
         }
+    };
+    if let Err(AgentError::Removed(_)) = ended {
+        remove_network(&config.data_dir).await?;
     }
+    ended
+}
+
+async fn add_docker_services(
+    services: &mut Services,
+    config: &Config,
+    docker: &Docker,
+    connect: impl Fn(Purpose) -> Connect,
+) {
+    let monitor = Monitor::new(config, docker.access(), connect(Purpose::Bulk));
+    let nodes = Nodes::new(connect(Purpose::Images), &monitor);
+    services.images = Some(ImageProxy::new(config, connect(Purpose::Images), &monitor));
+    services.volumes = Some(crate::volumes::start(config, docker.volume_access(), nodes).await);
+    services.monitor = Some(monitor);
+    services.has_remote_engine = !docker.is_local();
 }
 
 /// Those that do not depend on the runtime, and the port of the metadata endpoint.
@@ -145,10 +157,13 @@ fn services(config: &Config, has_key: bool, s3: Option<S3>) -> Result<(Services,
             metadata: Some(metadata),
             proxy: Some(Arc::new(proxy)),
             s3,
-            monitor: None,
-            images: None,
-            volumes: None,
             hooks: Some(Hooks::new(config).into_runner()),
+            own_address: match config.attributes.contains_key(host::ADDRESS) {
+                true => OwnAddress::Configured { is_local: false },
+                false => OwnAddress::Detected,
+            },
+            has_key,
+            ..Services::default()
         },
         port,
     ))
@@ -164,11 +179,7 @@ async fn join_network(
         remove_network(&config.data_dir).await?;
         return Ok(Err("task-network is off".to_owned()));
     }
-    let (address, bridge) = (
-        environment.host.attributes.get(host::ADDRESS),
-        environment.runtime.bridge(),
-    );
-    let opened = TaskNetwork::open(config, address, bridge, metadata_port).await;
+    let opened = TaskNetwork::open(config, environment.runtime.bridge(), metadata_port).await;
     Ok(opened
         .map(|network| environment.runtime.use_network(network))
         .map_err(|error| error.to_string()))
@@ -185,7 +196,7 @@ fn without_network(config: &Config, host: &mut Host, why: String) -> Result<(), 
         "tasks get no addresses, security groups or DNS names on this instance"
     );
     host.attributes.insert(
-        NETWORK_PROBLEM.to_owned(),
+        host::NETWORK_PROBLEM.to_owned(),
         why.chars().take(ATTRIBUTE_MAX_CHARS).collect(),
     );
     Ok(())
@@ -365,6 +376,12 @@ pub async fn clean(config: &Config) -> Result<usize, AgentError> {
     let directory = DataDir::open(&config.data_dir)?;
     let mut identity = Identity::load(directory.identity())?;
     let instances = identity.all();
+    let forgotten = AssignmentFile::in_directory(directory.path()).remove();
+    forgotten.map_err(|source| AgentError::DataDir {
+        doing: "remove the assignments in",
+        path: directory.path().to_owned(),
+        source,
+    })?;
     let process = processes(directory.path())?;
     let mut removed =
         end_all(&process, &instances)
@@ -391,6 +408,9 @@ pub async fn clean(config: &Config) -> Result<usize, AgentError> {
 }
 
 async fn end_all<R: Runtime>(runtime: &R, instances: &[String]) -> Result<usize, RuntimeError> {
+    for instance in instances {
+        runtime.keep_volume_copies(instance, &[]).await?;
+    }
     let all = runtime.list(instances).await?;
     for sighting in &all {
         runtime

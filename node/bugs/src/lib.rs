@@ -113,6 +113,10 @@ bugs! {
     WrittenCopyDiscarded = "written-copy-discarded",
     /// An agent does not record that a copy was superseded.
     SupersededNotMarked = "superseded-not-marked",
+    /// The newest session gets an instance, even if it is that of a clone.
+    NewestAgentWins = "newest-agent-wins",
+    /// An agent keeps a stopped task in its stored assignments, and restarts it after a reboot.
+    StopNotStored = "stop-not-stored",
 }
 
 #[cfg(feature = "seeded")]

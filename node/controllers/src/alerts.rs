@@ -2,6 +2,7 @@
 //!
 //! What was reported is in the state, so a new leader neither repeats a problem nor misses its end. It only starts the waits again.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use quorate_api::Context;
@@ -21,6 +22,8 @@ const SIGHTINGS: u32 = 3;
 const QUIET_MS: u64 = 25_000;
 /// One that returns within this time has to stay away as long.
 const FLAPPING_MS: u64 = 15 * 60_000;
+/// A reported problem gets a lower severity after it was seen with that severity this often in a row. Its next outage is then reported again.
+const MILDER_SIGHTINGS: u32 = 12;
 const HEARTBEAT_MS: u64 = 55_000;
 
 /// The controller.
@@ -38,6 +41,35 @@ struct Seen {
     /// Its end was reported.
     has_ended: bool,
     is_flapping: bool,
+    /// How often it was seen with a higher severity than the reported one, since that last changed.
+    worse: u32,
+    /// How often in a row it was seen with the reported severity or a lower one.
+    not_worse: u32,
+    /// How often in a row it was seen with a lower severity.
+    milder: u32,
+}
+
+impl Seen {
+    /// Counts one sighting. Returns whether the reported severity is to be replaced.
+    fn note_severity(&mut self, change: Ordering) -> bool {
+        self.milder = if change.is_lt() { self.milder + 1 } else { 0 };
+        self.not_worse = if change.is_le() {
+            self.not_worse + 1
+        } else {
+            0
+        };
+        // A service in a crash loop is up in some of the sightings.
+        self.worse = if self.not_worse >= SIGHTINGS {
+            0
+        } else {
+            self.worse + u32::from(change.is_gt())
+        };
+        let is_due = self.worse >= SIGHTINGS || self.milder >= MILDER_SIGHTINGS;
+        if is_due {
+            (self.worse, self.milder) = (0, 0);
+        }
+        is_due
+    }
 }
 
 impl Controller for Alerts {
@@ -133,6 +165,30 @@ impl Alerts {
         }
     }
 
+    /// Records the severities of reported problems that have changed, and returns the problems that have become worse.
+    fn follow_severities(
+        &mut self,
+        cx: &Context<'_>,
+        present: &BTreeMap<String, Alert>,
+        changes: &mut Changes,
+    ) -> Vec<Alert> {
+        let changed = present.iter().filter_map(|(id, alert)| {
+            let reported = Record::<Alert>::get(cx.state, id)?;
+            let change = alert.severity.cmp(&reported.data.severity);
+            self.seen
+                .get_mut(id)?
+                .note_severity(change)
+                .then_some((reported, alert, change))
+        });
+        let mut worse = Vec::new();
+        for (mut reported, alert, change) in changed.take(ITEMS_MAX / 2) {
+            reported.data = alert.clone();
+            changes.put(&reported);
+            worse.extend(change.is_gt().then_some(reported.data));
+        }
+        worse
+    }
+
     fn report(
         &mut self,
         cx: &Context<'_>,
@@ -142,6 +198,7 @@ impl Alerts {
     ) -> Option<Command> {
         self.observe(present.keys(), now_ms);
         let (mut changes, mut resolved) = (Changes::default(), Vec::new());
+        let mut problems = self.follow_severities(cx, &present, &mut changes);
         for row in cx.state.table().resources(Alert::KIND, "") {
             present.remove(&row.key.id);
             let seen = self.seen.entry(row.key.id.clone()).or_insert(Seen {
@@ -164,18 +221,22 @@ impl Alerts {
             }
         }
         let sightings = |id: &String| self.seen[id].sightings;
-        if resolved.is_empty() && present.keys().all(|id| sightings(id) < SIGHTINGS) {
-            return None;
+        if problems.is_empty()
+            && resolved.is_empty()
+            && present.keys().all(|id| sightings(id) < SIGHTINGS)
+        {
+            return (!changes.is_empty()).then(|| changes.into_command());
         }
         // What is due with the next look goes with this message.
         let due = present
             .into_iter()
             .filter(|(id, _)| sightings(id) + 1 >= SIGHTINGS)
-            .take(ITEMS_MAX);
-        let problems = Vec::from_iter(due.map(|(id, alert)| {
+            .take(ITEMS_MAX - problems.len());
+        problems.extend(due.map(|(id, alert)| {
             changes.put(&Record::new(&id, alert.clone()));
             alert
         }));
+        problems.sort_by_key(|it| std::cmp::Reverse(it.severity));
         alerts::send(cx, (&problems, &resolved), to, &mut changes);
         Some(changes.into_command())
     }

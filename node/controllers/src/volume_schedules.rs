@@ -176,7 +176,7 @@ fn start(
         due.min_by_key(|(order, row)| (order.kind != JobKind::Backup, row.data.attempted_at))
     else {
         for (name, row) in &mut all {
-            if row.data.follow_labels(users, name, cx.wall) {
+            if row.data.follow(users, name, cx.wall) {
                 changes.put(row);
             }
         }

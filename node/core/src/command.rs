@@ -411,6 +411,22 @@ pub enum Command {
     ExpectUnusedImages(Box<UnusedImages>),
     /// Begins a restored cluster: ends holds and deletions of sticky volumes, and waits for every instance to report its copies.
     DistrustVolumes,
+    /// [`Self::RegisterInstance`], unless another agent with the same identity keeps the instance.
+    ClaimInstance {
+        /// The registration.
+        new: Box<NewInstance>,
+        /// What tells the agent from its clones.
+        claim: Box<crate::state::Claim>,
+    },
+    /// An instance's agent has shown that it was alive after these rival claims were made.
+    DefendInstance {
+        /// The instance.
+        instance: InstanceId,
+        /// The session that carried the answer.
+        session: SessionId,
+        /// The ids of the claims.
+        rivals: Vec<String>,
+    },
 }
 
 impl Command {
@@ -471,6 +487,8 @@ pub enum Reply {
         /// Rises each time that its tasks were given up.
         incarnation: u64,
     },
+    /// The registration was recorded as a rival, and another agent keeps the instance.
+    ClaimRefused(crate::state::ClaimRefusal),
     /// Custom attributes that were put, or deleted.
     Attributes(Vec<InstanceAttribute>),
     /// Instances that were changed, or already were as asked.

@@ -50,8 +50,10 @@ impl StateVersion {
     pub const COMPOSE: Self = Self(15);
     /// Adds the epochs and marks of volume copies, the owners of repositories, and the off-site backup.
     pub const RESTORES: Self = Self(16);
+    /// Adds the claims that tell an agent from its clone, and health checkers that abstain.
+    pub const CLAIMS: Self = Self(17);
     /// The newest that this program knows.
-    pub const NEWEST: Self = Self(Self::RESTORES.0 + cfg!(feature = "next-version") as u32);
+    pub const NEWEST: Self = Self(Self::CLAIMS.0 + cfg!(feature = "next-version") as u32);
 }
 
 impl Default for StateVersion {

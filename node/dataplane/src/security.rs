@@ -52,8 +52,8 @@ pub(crate) struct Policy {
     /// By group, then by key.
     rules: HashMap<String, BTreeMap<String, Rule>>,
     tasks: HashMap<Ipv4Addr, Party>,
-    /// The address and the gateway of each instance on the task network, by its id.
-    hosts: BTreeMap<String, (Ipv4Addr, Ipv4Addr)>,
+    /// The address and the subnet of each instance on the task network, by its id.
+    hosts: BTreeMap<String, (Ipv4Addr, Ipv4Net)>,
     range: Option<Ipv4Net>,
     bridge: Option<Ipv4Net>,
     pub(crate) rule_removed_at: Option<tokio::time::Instant>,
@@ -99,13 +99,9 @@ impl Policy {
                     );
                 }
                 Some(Value::Host(host)) => {
-                    let gateway = host
-                        .subnet
-                        .and_then(|subnet| subnet.net())
-                        .map(crate::gateway);
-                    self.hosts.extend(
-                        gateway.map(|gateway| (key.clone(), (host.address.into(), gateway))),
-                    );
+                    let subnet = host.subnet.and_then(|subnet| subnet.net());
+                    self.hosts
+                        .extend(subnet.map(|subnet| (key.clone(), (host.address.into(), subnet))));
                 }
                 _ => {}
             }
@@ -117,7 +113,18 @@ impl Policy {
     }
 
     pub(crate) fn gateway_of(&self, instance: &str) -> Option<Ipv4Addr> {
-        self.hosts.get(instance).map(|(_, gateway)| *gateway)
+        self.hosts
+            .get(instance)
+            .map(|(_, subnet)| crate::gateway(*subnet))
+    }
+
+    /// The address of a task's machine, on the network on which the task has `address`.
+    pub(crate) fn machine_of(&self, address: Ipv4Addr) -> Ipv4Addr {
+        let found = self
+            .hosts
+            .values()
+            .find(|(_, subnet)| subnet.contains(&address));
+        found.map_or(address, |(_, subnet)| crate::gateway(*subnet))
     }
 
     /// Whether two instances are agents of one machine.
@@ -150,7 +157,7 @@ impl Policy {
                 || self
                     .hosts
                     .values()
-                    .any(|(host, gateway)| address == *host || address == *gateway),
+                    .any(|(host, subnet)| address == *host || address == crate::gateway(*subnet)),
         })
     }
 

@@ -21,7 +21,7 @@ pub use self::server_certificate::{
     CertificateError, ServerCertificate, is_reserved_name, to_pem, validity,
 };
 pub use self::tls::{
-    BULK_PROTOCOL, Credential, Traffic, Trust, connect, connect_for, is_untrusted,
+    BULK_PROTOCOL, Credential, Traffic, Trust, connect, connect_for, handshake, is_untrusted,
     peer_server_config, provider,
 };
 pub use self::token::{JoinToken, MachineRole, TokenError};

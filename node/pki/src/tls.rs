@@ -114,6 +114,28 @@ pub async fn connect_for(
     trust: Trust,
     credential: Option<&Credential>,
 ) -> io::Result<TlsStream<TcpStream>> {
+    let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
+    let handshake = timeout(
+        HANDSHAKE_TIMEOUT,
+        handshake(stream, traffic, address, trust, credential),
+    )
+    .await;
+    handshake.map_err(|_| {
+        io::Error::new(
+            io::ErrorKind::TimedOut,
+            format!("the TLS handshake with {address} timed out"),
+        )
+    })?
+}
+
+/// Starts TLS on a connection to the peer port at `address`. The caller limits the time.
+pub async fn handshake(
+    stream: TcpStream,
+    traffic: Traffic,
+    address: &str,
+    trust: Trust,
+    credential: Option<&Credential>,
+) -> io::Result<TlsStream<TcpStream>> {
     let builder =
         ClientConfig::builder_with_provider(peer_provider()).with_safe_default_protocol_versions();
     let builder = builder
@@ -128,20 +150,11 @@ pub async fn connect_for(
     config
         .alpn_protocols
         .extend((traffic == Traffic::Bulk).then(|| BULK_PROTOCOL.to_vec()));
-    let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
     stream.set_nodelay(true)?;
     let name = ServerName::try_from(NODE_NAME).expect("it is a DNS name");
-    let handshake = timeout(
-        HANDSHAKE_TIMEOUT,
-        TlsConnector::from(Arc::new(config)).connect(name, stream),
-    )
-    .await;
-    let handshake = handshake.map_err(|_| {
-        io::Error::new(
-            io::ErrorKind::TimedOut,
-            format!("the TLS handshake with {address} timed out"),
-        )
-    })?;
+    let handshake = TlsConnector::from(Arc::new(config))
+        .connect(name, stream)
+        .await;
     handshake.map_err(|error| {
         let text = match error.get_ref().and_then(|cause| cause.downcast_ref()) {
             Some(Error::Other(why)) => format!("{address} {UNTRUSTED}: {why}"),

@@ -39,6 +39,8 @@ pub struct ConsensusConfig {
     pub cluster_name: String,
     /// Whether the operator has asked for a new cluster, as `--init` does. Otherwise an empty disk may be that of an earlier founder.
     pub is_new_cluster: bool,
+    /// Whether the operator has named this node's address. Otherwise a member does not move to a loopback address.
+    pub is_address_explicit: bool,
     /// What ARNs say here; nodes that found a cluster have to agree on it.
     pub realm: ArnScope,
     /// The founding nodes, the same on each of them. An initialized node uses only its own addresses from it.
@@ -87,6 +89,7 @@ impl ConsensusConfig {
             node,
             cluster_name: "quorate".to_owned(),
             is_new_cluster: false,
+            is_address_explicit: true,
             realm: ArnScope {
                 region: "us-east-1".to_owned(),
                 account: "000000000000".to_owned(),

@@ -1,6 +1,7 @@
 //! How a node takes up its part: it opens its disk, makes sure that it may vote, and finds or founds its cluster.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use openraft::storage::RaftLogStorage;
@@ -321,6 +322,7 @@ async fn others(shared: &Shared) -> Result<Vec<Member>, StartError> {
     let mut members = known
         .await
         .map_err(|fatal| StartError::Raft(fatal.into()))?;
+    check_own_address(shared, &members)?;
     if members.is_empty() {
         members.clone_from(&shared.log.identity().hosts);
     }
@@ -336,4 +338,27 @@ async fn others(shared: &Shared) -> Result<Vec<Member>, StartError> {
     members.extend(elsewhere);
     members.retain(|member| member.node != shared.me.node);
     Ok(members)
+}
+
+/// Settings that were reset, as by a purge of the package, listen on loopback.
+fn check_own_address(shared: &Shared, members: &[Member]) -> Result<(), StartError> {
+    let is_local = |address: &str| {
+        address.starts_with("localhost:")
+            || address
+                .parse::<SocketAddr>()
+                .is_ok_and(|it| it.ip().is_loopback() || it.ip().is_unspecified())
+    };
+    let me = &shared.me;
+    for known in members
+        .iter()
+        .filter(|it| it.node == me.node && !shared.config.is_address_explicit)
+    {
+        if is_local(&me.peer_address) && !is_local(&known.peer_address) {
+            return Err(StartError::Unreachable {
+                recorded: known.peer_address.clone(),
+                new: me.peer_address.clone(),
+            });
+        }
+    }
+    Ok(())
 }

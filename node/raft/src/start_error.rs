@@ -5,6 +5,7 @@ use std::io;
 
 use quorate_core::StateVersion;
 
+use crate::storage::engine::EngineError;
 use crate::storage::log_store::StoreError;
 use crate::storage::snapshot::SnapshotError;
 
@@ -14,6 +15,17 @@ pub enum StartError {
     /// The settings do not name this node among the members.
     #[error("node {0} is not among the members of the cluster")]
     NotAMember(quorate_core::ids::NodeId),
+    /// The settings would move a member to an address that no other machine reaches.
+    #[error(
+        "the cluster knows this node at {recorded}, and its settings would move it to {new}, which no other machine can reach. \
+     Set peer = \"0.0.0.0:6571\" and api = \"0.0.0.0:6570\", with the ports that the node had. If the new address is intended, name it in the setting `advertise`"
+    )]
+    Unreachable {
+        /// The address in the membership.
+        recorded: String,
+        /// The address that the settings give.
+        new: String,
+    },
     /// The settings cannot work together.
     #[error("the consensus settings are inconsistent")]
     Settings(#[source] Box<dyn Error + Send + Sync>),
@@ -58,6 +70,24 @@ pub enum StartError {
     /// The system gives no threads.
     #[error("start the threads of consensus")]
     Threads(#[source] io::Error),
+}
+
+impl StartError {
+    /// Whether the node will start once its disk has room.
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        let mut causes = std::iter::successors(self.source(), |&it| it.source());
+        causes.any(|it| {
+            let kind = it
+                .downcast_ref()
+                .map(io::Error::kind)
+                .or(it.downcast_ref().map(EngineError::kind));
+            matches!(
+                kind,
+                Some(io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+            )
+        })
+    }
 }
 
 impl From<SnapshotError> for StartError {

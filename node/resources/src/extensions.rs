@@ -16,6 +16,8 @@ pub const SEED_ROOT: &str = "volume";
 pub const WRITERS_LABEL: &str = "quorate.writers";
 /// On a container, with any value: it is not created while its image declares a volume on which nothing is mounted.
 pub const REQUIRE_MOUNTS_LABEL: &str = "quorate.require-mounts";
+/// On any container of a task, with the value `false`: the agent does not restart the task while it reaches no leader.
+pub const OFFLINE_RESTART_LABEL: &str = "quorate.offline-restart";
 /// Ends the name of a sticky volume that only keeps services on one instance.
 pub const COLOCATION_SUFFIX: &str = "_quorate-colocation";
 /// The ports that a service with [`Extensions::optional_ports`] can publish.

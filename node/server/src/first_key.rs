@@ -142,17 +142,25 @@ pub(crate) async fn keep_endpoints(consensus: Consensus, path: PathBuf) {
     let mut written = Vec::new();
     loop {
         sleep(MEMBERS_EVERY).await;
-        let members = consensus.status().members.into_iter();
-        let urls: Vec<String> = members
-            .map(|one| format!("https://{}", one.api_address))
-            .collect();
-        if urls.len() < 2 || urls == written {
+        let members = consensus.status().members;
+        let url = |one: &quorate_raft::Member| format!("https://{}", one.api_address);
+        let urls = Vec::from_iter(members.iter().map(url));
+        let own = members.iter().find(|it| it.node == consensus.node());
+        let Some(own) = own.filter(|_| urls != written).map(url) else {
             continue;
-        }
+        };
         let (path, list) = (path.clone(), urls.join(","));
         let rewrite = move || {
             let text = String::from_utf8(Fs.read(&path)?).map_err(io::Error::other)?;
-            with_endpoints(&text, &list).map_or(Ok(()), |text| write_secret(&path, &text))
+            let moved = with_own_url(&text, &own);
+            let new = with_endpoints(&moved, &list)
+                .filter(|_| list != own)
+                .unwrap_or(moved);
+            if new == text {
+                Ok(())
+            } else {
+                write_secret(&path, &new)
+            }
         };
         match consensus.spawn_blocking(rewrite).await.flatten() {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -162,6 +170,15 @@ pub(crate) async fn keep_endpoints(consensus: Consensus, path: PathBuf) {
         }
         written = urls;
     }
+}
+
+/// Points the AWS tools at the node's present address.
+fn with_own_url(text: &str, url: &str) -> String {
+    let old = text
+        .lines()
+        .find_map(|line| line.strip_prefix("export AWS_ENDPOINT_URL_ECS="));
+    old.filter(|it| it.starts_with("'https://"))
+        .map_or_else(|| text.to_owned(), |old| text.replace(old, &quoted(url)))
 }
 
 /// `None` if the text names no endpoint at all, or has this list.

@@ -17,6 +17,7 @@ pub mod registry;
 pub mod telemetry;
 
 mod backups;
+mod error;
 mod first_key;
 mod founding;
 mod heartbeats;
@@ -27,19 +28,22 @@ mod monitoring;
 mod node;
 mod oidc;
 mod outbound;
+mod own_address;
 mod released;
 mod security;
 mod services;
 mod setup;
 
 pub use config::{Config, ConfigError};
+pub use error::ServerError;
 pub use first_key::FILE as FIRST_ACCESS_KEY;
 pub use founding::FIRST_TOKENS;
 pub use joining::{JoinError, arrive};
 pub use listeners::BeginError;
 pub use listeners::address_toward;
 pub use members_file::last_known_peers;
-pub use node::{ServerError, run};
+pub use node::run;
+pub use own_address::{foreign_address, store_detected_address};
 pub use quorate_api::keychain::{self, KeyFileError, Keychain};
 pub use quorate_raft::{entropy, files};
 #[doc(hidden)]

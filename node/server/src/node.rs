@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::net::IpAddr;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,9 +12,7 @@ use quorate_api::keychain::{KeyFileError, Keychain, remove_secret};
 use quorate_core::history::HistoryLimits;
 use quorate_core::ids::NodeId;
 use quorate_pki::Trust;
-use quorate_raft::{
-    Consensus, ConsensusConfig, Member, StartError, StopReason, StoreError, StoreIdentity,
-};
+use quorate_raft::{Consensus, ConsensusConfig, Member, StartError, StopReason, StoreIdentity};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -29,13 +27,13 @@ use crate::files::Fs;
 use crate::gateway::Gateway;
 use crate::http::health::{self, Check, Checks};
 use crate::http::{self, Handlers, HttpConfig};
-use crate::joining::{self, JoinError};
+use crate::joining;
 use crate::listeners::{self, BeginError, Listeners};
 use crate::monitoring::{self, Monitor};
 use crate::security::{self, ApiIdentity, AuditLog, Security, store};
 use crate::services::NodeServices;
-use crate::telemetry::{Metrics, TelemetryError};
-use crate::{first_key, founding, members_file};
+use crate::telemetry::Metrics;
+use crate::{ServerError, first_key, founding, members_file, own_address};
 
 /// A node that applies slower than it commits serves old reads late; beyond this many entries it says that it is not ready.
 const LAG_READY_MAX: u64 = 5_000;
@@ -46,102 +44,46 @@ const WATCHDOG_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the last listeners may take to finish what they are at.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Why a node did not start, or ended by itself.
-#[derive(Debug, thiserror::Error)]
-pub enum ServerError {
-    /// A setting that cannot be.
-    #[error(transparent)]
-    Config(#[from] ConfigError),
-    /// A socket or the data directory.
-    #[error(transparent)]
-    Begin(#[from] BeginError),
-    /// There is no key file, or it is not to be used.
-    #[error(transparent)]
-    KeyFile(#[from] KeyFileError),
-    /// The settings found or join a cluster, but the data directory is already initialized.
-    #[error(
-        "data-dir: {} already belongs to node {node} of cluster {cluster_id}. To continue as that node, start without --init and --join; to start a new node, choose another directory",
-        directory.display()
-    )]
-    AlreadyInitialized {
-        /// The data directory.
-        directory: PathBuf,
-        /// Whose it is.
-        node: u64,
-        /// And of which cluster.
-        cluster_id: String,
-    },
-    /// The data directory is empty, and no setting founds or joins a cluster. Founding one by default would turn a member that lost its disk into a new cluster.
-    #[error(
-        "data-dir: {} holds no node, and no setting creates one. Found a cluster with `quorate init`, or join one with `quorate join` (the flags --init, --nodes and --join work too). If this machine was a member before, its disk is gone: `quorate node replace` at another node prints how to rejoin",
-        directory.display()
-    )]
-    NotConfigured {
-        /// The data directory.
-        directory: PathBuf,
-    },
-    /// This machine was not admitted.
-    #[error(transparent)]
-    Join(#[from] JoinError),
-    /// Metrics could not be set up.
-    #[error(transparent)]
-    Telemetry(#[from] TelemetryError),
-    /// The disk, or what it holds.
-    #[error("start consensus")]
-    Consensus(#[from] StartError),
-    /// Consensus ended while the node ran: a disk that failed, or that another node found to lack acknowledged data.
-    #[error("{0}")]
-    Stopped(StopReason),
-}
-
-impl ServerError {
-    /// The exit code of a process that ends with this: as `sysexits.h` where it has one, 98 for a port that is taken.
-    #[must_use]
-    pub fn exit_code(&self) -> u8 {
-        match self {
-            Self::Config(_)
-            | Self::KeyFile(_)
-            | Self::AlreadyInitialized { .. }
-            | Self::NotConfigured { .. } => 64,
-            Self::Join(JoinError::Store(_) | JoinError::Security(_)) => 73,
-            Self::Join(JoinError::Unreachable(_)) => 7,
-            Self::Join(_) | Self::Stopped(StopReason::OtherRealm(_)) => 64,
-            Self::Begin(BeginError::PortTaken { .. }) => 98,
-            Self::Begin(BeginError::Listen { .. }) => 64,
-            Self::Begin(BeginError::DataDirectory { .. }) => 73,
-            Self::Consensus(StartError::Store(
-                StoreError::Unusable { .. } | StoreError::InUse { .. },
-            )) => 73,
-            Self::Consensus(
-                StartError::Store(_) | StartError::SnapshotLost { .. } | StartError::Snapshot(_),
-            ) => 74,
-            Self::Consensus(StartError::StateTooNew { .. } | StartError::WrongState(_)) => 74,
-            Self::Stopped(
-                StopReason::Refused(_)
-                | StopReason::Copy(_)
-                | StopReason::Overruled(_)
-                | StopReason::Removed(_)
-                | StopReason::Outdated(_)
-                | StopReason::WrongState(_),
-            ) => 74,
-            Self::Telemetry(_) | Self::Consensus(_) | Self::Stopped(_) => 1,
-        }
-    }
-}
-
 /// Runs a node until `stop` is cancelled, then closes it in order: no new calls, calls under way finished, agents sent elsewhere,
 /// leadership handed over, the log closed.
 ///
 /// `turn` is called once the node serves, and from then on twice a second as long as Raft's loop turns: who hears no more of it has a node
 /// that hangs.
+///
+/// A node that follows its machine's address closes and opens again when that address changes.
 pub async fn run(
-    config: Config,
+    mut config: Config,
     stop: CancellationToken,
-    turn: impl FnMut(),
+    mut turn: impl FnMut(),
 ) -> Result<(), ServerError> {
     config.check()?;
     listeners::open_many_files();
     listeners::prepare_directory(&config.data_dir)?;
+    let metrics = Metrics::start()?;
+    if let Some(address) = own_address::foreign_address(&config) {
+        tracing::warn!(%address, "the settings give this node an address that the machine does not have. Unless the node is behind NAT, run: quorate doctor");
+    }
+    while !stop.is_cancelled() {
+        Box::pin(run_at_one_address(
+            config.clone(),
+            metrics.clone(),
+            &stop,
+            &mut turn,
+        ))
+        .await?;
+        config.init = false;
+    }
+    Ok(())
+}
+
+async fn run_at_one_address(
+    config: Config,
+    metrics: Metrics,
+    stop: &CancellationToken,
+    turn: &mut impl FnMut(),
+) -> Result<(), ServerError> {
+    let follows_address = own_address::is_followed(&config);
+    let is_address_explicit = config.advertise.is_some() || !config.nodes.0.is_empty();
     let listeners = Listeners::bind(&config)?;
     let Some((config, initialized)) = stop
         .run_until_cancelled(identify(config))
@@ -151,6 +93,7 @@ pub async fn run(
         return Ok(());
     };
     let mut consensus_config = consensus_config(&config, initialized.as_ref())?;
+    consensus_config.is_address_explicit = is_address_explicit;
     let node_id = consensus_config.node;
     let first = consensus_config.members.iter().map(|member| member.node);
     // An admitted node was given the key file.
@@ -162,7 +105,6 @@ pub async fn run(
     let is_first = is_founder && !is_initialized && first.min() == Some(node_id);
     let makes_key_file = is_first && !config.key_file().exists();
     let keychain = Arc::new(keychain(&config, is_first)?);
-    let metrics = Metrics::start()?;
     let security = security(&config, node_id.0, &keychain)?;
     consensus_config.connect = security.connect();
     let blob_settings = config.blob_settings(security.connect_bulk())?;
@@ -187,6 +129,10 @@ pub async fn run(
     let node = Node::open(&config, services, listeners, metrics, &keychain, security);
     let ended = tokio::select! {
         () = stop.cancelled() => None,
+        address = own_address::changed(&config), if follows_address => {
+            tracing::warn!(%address, "this machine has a new address; the node restarts at that address");
+            None
+        }
         reason = node.services.consensus().stopped() => Some(reason),
         never = feed_watchdog(node.services.consensus(), turn) => match never {},
     };
@@ -240,22 +186,14 @@ async fn identify(mut config: Config) -> Result<(Config, Option<StoreIdentity>),
             .collect(),
         (None, None) => Vec::new(),
     };
-    default_advertise(&mut config, &hosts);
+    if own_address::is_followed(&config) {
+        config.advertise = own_address::at_start(&config, &hosts);
+    }
     if let Some(token) = config.join.as_ref().filter(|_| initialized.is_none()) {
         joining::join(&config, token, &directory, Trust::Anyone).await?;
         initialized = identity()?;
     }
     Ok((config, initialized))
-}
-
-/// A node that listens on all addresses advertises the one by which it reaches `hosts`.
-pub(crate) fn default_advertise(config: &mut Config, hosts: &[String]) {
-    if config.advertise.is_none() && config.peer.ip().is_unspecified() {
-        config.advertise = listeners::address_toward(hosts).map(|ip| match ip {
-            IpAddr::V4(ip) => ip.to_string(),
-            IpAddr::V6(ip) => format!("[{ip}]"),
-        });
-    }
 }
 
 fn security(

@@ -18,19 +18,17 @@ use crate::files::Fs;
 use crate::founding;
 use crate::joining::{self, JoinError};
 use crate::listeners::{self, BeginError, Listeners};
-use crate::node::{ServerError, default_advertise};
 use crate::security::connect_as_stranger;
 use crate::security::store::{self, Stored};
+use crate::{ServerError, own_address};
 
-/// Reserved for documentation, so the way to it is the default route. Nothing is sent to it.
-const ANY_OTHER_HOST: &str = "192.0.2.1:9";
 /// How long a joining machine tries nodes that do not answer.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Makes the next start found a closed cluster. Sets `advertise` if the node listens on all addresses.
 pub fn prepare_founding(config: &mut Config) -> Result<(), ServerError> {
-    prepare(config, &[ANY_OTHER_HOST.to_owned()])?;
+    prepare(config, &[])?;
     let stored = Stored {
         settings: Settings::founded(),
         has_verified_nodes: true,
@@ -112,7 +110,9 @@ fn prepare(config: &mut Config, hosts: &[String]) -> Result<(), ServerError> {
         });
     }
     Listeners::bind(config)?;
-    default_advertise(config, hosts);
+    if own_address::is_followed(config) {
+        config.advertise = own_address::detect(hosts).map(own_address::as_host);
+    }
     if config.advertise.is_none() && config.peer.ip().is_unspecified() {
         return Err(ConfigError {
             key: "advertise",

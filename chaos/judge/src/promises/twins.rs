@@ -1,4 +1,5 @@
-//! I6: a container of a task starts once, on one host; there is never a second one beside it, nor one after it.
+//! I6: a container of a task is created once, on one host; there is never a second one beside it, nor one after it. An agent that reaches no
+//! leader may restart that same container.
 
 use std::collections::BTreeMap;
 
@@ -40,9 +41,9 @@ impl Promise for Twins {
             .or_default();
         // A copy of a machine does what its original does, until one of them is told that it is not the one.
         let original = |host: &u32| *self.clones.get(host).unwrap_or(host);
-        let twin = started
-            .iter()
-            .find(|(other, _)| other == host || original(other) != original(host));
+        let twin = started.iter().find(|(other, first)| {
+            other == host && first != id || original(other) != original(host)
+        });
         if let Some((other, first)) = twin {
             let text = format!(
                 "container {name} of task {task} starts on h{host} as {id}, and started on h{other} as {first}"

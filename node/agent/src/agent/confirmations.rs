@@ -30,8 +30,9 @@ impl Confirmations {
         now: Instant,
     ) {
         for id in touched {
-            let is_waiting =
-                |seen: &ObservedTask| seen.ran && seen.cause.is_none() && !seen.is_steady;
+            let is_waiting = |seen: &ObservedTask| {
+                seen.ran && seen.cause.is_none() && !seen.is_steady && !seen.has_held_exit()
+            };
             let after = assigned.task(id).and_then(|task| task.confirm_after);
             match after.filter(|_| observed.task(id).is_some_and(is_waiting)) {
                 Some(after) => _ = self.due.entry(*id).or_insert(now + after),

@@ -1,14 +1,14 @@
 //! The agent itself: one loop that hears the session, the runtime and the clock, keeps the picture, asks `plan` what to do, has
-//! it done, and tells the control plane what it sees. It holds no wish that it could not find again from labels and a full set.
+//! it done, and tells the control plane what it sees. It holds nothing that it could not find again from labels, its stored assignments and a full set.
 
 mod confirmations;
+mod messages;
 mod wiring;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_proto::agent as wire;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -19,7 +19,7 @@ pub use wiring::{Environment, run_in, run_with_hooks, run_with_runners};
 pub(crate) use wiring::{Services, run_with};
 
 use self::confirmations::{Confirmations, Question};
-use crate::assigned::{self, Assigned};
+use crate::assigned::Assigned;
 use crate::clock::Clock;
 use crate::config::AgentError;
 use crate::gpus;
@@ -35,6 +35,7 @@ use crate::runtime::{
     StopSignal, TaskId, with_causes,
 };
 use crate::session::{Heard, Numbered, Session};
+use crate::stored::Stored;
 
 /// Deadlines (stop timeouts, cleanups) are looked at this often.
 const TICK: Duration = Duration::from_millis(500);
@@ -81,6 +82,11 @@ struct Agent<R> {
     /// Whose containers are this agent's: the present instance id and those given up.
     instances: Vec<String>,
     assigned: Assigned,
+    stored: Arc<Stored>,
+    /// Identifies this boot of the machine.
+    boot: String,
+    /// No container is started before this, because a full set may be on its way.
+    starts_from: Instant,
     observed: Observed,
     reporter: Reporter,
     reports: mpsc::Sender<Numbered>,
@@ -113,11 +119,25 @@ impl<R: Runtime> Agent<R> {
         let mut tick = interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut ticks = 0_u32;
+        let stored = Arc::clone(&self.stored);
+        let mut removal = None;
         let ended = loop {
             self.go_on();
             turn();
+            if let Some(error) =
+                removal.take_if(|_| self.is_removal_complete() || shutdown.is_cancelled())
+            {
+                break Err(error);
+            }
             tokio::select! {
-                ended = &mut talking => break ended,
+                ended = &mut talking, if removal.is_none() => match ended {
+                    Err(error @ AgentError::Removed(_)) => {
+                        self.begin_removal();
+                        removal = Some(error);
+                    }
+                    ended => break ended,
+                },
+                () = stored.stop_written.notified() => {}
                 never = &mut watching => match never {},
                 Some(word) = heard.recv() => self.hear(word),
                 Some((task, respond)) = queries.recv() => drop(respond.send(self.view(&task))),
@@ -167,6 +187,10 @@ impl<R: Runtime> Agent<R> {
         self.confirmations
             .note(&touched, (&self.assigned, &self.observed), now);
         self.note_ports(&touched);
+        for id in &touched {
+            self.stored
+                .set_task(*id, self.observed.to_store(id, &self.assigned, &self.boot));
+        }
         self.report(touched);
     }
 
@@ -185,6 +209,9 @@ impl<R: Runtime> Agent<R> {
     }
 
     fn note_volume_usage(&self) {
+        if self.stored.lacks_stop() {
+            return;
+        }
         let in_use = self
             .observed
             .holders()
@@ -224,11 +251,22 @@ impl<R: Runtime> Agent<R> {
 
     /// Tells the control plane what is new of these tasks, and of those that it could not be told of before.
     fn report(&mut self, touched: BTreeSet<TaskId>) {
-        let Ok(room) = self.reports.try_reserve() else {
+        let Some(room) = self
+            .reports
+            .try_reserve()
+            .ok()
+            .filter(|_| !self.stored.lacks_stop())
+        else {
             self.observed.touch(touched);
             return;
         };
         let (assigned, observed) = (&self.assigned, &self.observed);
+        for (id, _) in observed
+            .among(&touched)
+            .filter(|(_, task)| task.has_held_exit())
+        {
+            self.reporter.probe(*id);
+        }
         let report = self.reporter.next(touched, |ids| match ids {
             Some(ids) => observed.summary_of(ids, assigned),
             None => observed.summary(assigned),
@@ -265,7 +303,8 @@ impl<R: Runtime> Agent<R> {
 
     fn begin(&mut self, action: Action, now: Instant) {
         match action {
-            Action::Start(_) | Action::Restart(_) if self.runtime_error.borrow().is_some() => {}
+            Action::Start(_) | Action::Restart(_)
+                if self.runtime_error.borrow().is_some() || now < self.starts_from => {}
             Action::Start(spec) => self.start(*spec, false, now),
             Action::Restart(spec) => self.start(*spec, true, now),
             Action::Cancel(key) => {
@@ -459,52 +498,6 @@ impl<R: Runtime> Agent<R> {
                 info!(container = %key, health = health.status.as_str(), ?output, "checked");
             }
         }
-    }
-
-    fn hear(&mut self, word: Heard) {
-        match word {
-            Heard::Welcome {
-                session,
-                instance_id,
-                all_ids,
-                is_new,
-            } => {
-                self.session = session;
-                self.reporter.start_over();
-                if is_new {
-                    self.assigned.start_over();
-                }
-                self.observed.instance_id = instance_id;
-                self.observed.touch_all(&self.assigned);
-                self.instances = all_ids;
-            }
-            Heard::FullSet(set) => {
-                let tasks = self.parse(set.assignments);
-                self.assigned.replace(set.applied_index, tasks);
-                self.reporter.open();
-                self.release_unknown();
-            }
-            Heard::Delta(delta) => {
-                let tasks = self.parse(delta.assignments);
-                let forgotten = delta
-                    .forgotten_task_ids
-                    .iter()
-                    .filter_map(|id| TaskId::parse(id))
-                    .collect();
-                self.assigned.change(delta.applied_index, tasks, forgotten);
-            }
-            Heard::Ack(seq) => {
-                for id in self.reporter.acknowledge(seq) {
-                    self.observed.acknowledge(id);
-                }
-            }
-            Heard::Parted => self.reporter.start_over(),
-        }
-    }
-
-    fn parse(&self, assignments: Vec<wire::Assignment>) -> Vec<(TaskId, assigned::AssignedTask)> {
-        let parse = |assignment| assigned::parse_or_fail(assignment, &self.observed.instance_id);
-        assignments.into_iter().filter_map(parse).collect()
     }
 
     /// Lets starts come to their end or give up; what runs, runs on.

@@ -27,10 +27,12 @@ use crate::monitor::Monitor;
 use crate::network::ProxyOnly;
 use crate::node_client::NodeClient;
 use crate::observe::Observed;
+use crate::own_address::OwnAddress;
 use crate::report::Reporter;
 use crate::runtime::Runtime;
 use crate::s3::S3;
 use crate::session::Session;
+use crate::stored::Stored;
 use crate::volumes::VolumeRunner;
 
 /// Words from the session that wait for the agent; it is always quicker than a node.
@@ -43,6 +45,9 @@ const REPORTS: usize = 4;
 pub(crate) struct Services {
     pub(crate) metadata: Option<(Endpoint, mpsc::UnboundedReceiver<Listening>)>,
     pub(crate) s3: Option<S3>,
+    pub(crate) own_address: OwnAddress,
+    pub(crate) has_remote_engine: bool,
+    pub(crate) has_key: bool,
     pub(crate) images: Option<ImageProxy>,
     pub(crate) hooks: Option<HookRunner>,
     pub(crate) volumes: Option<VolumeRunner>,
@@ -164,6 +169,18 @@ pub(crate) async fn run_with<R: Runtime>(
         servers.spawn(async move { match running.await {} });
     }
     observed.absorb(found, began, clock.wall_ms());
+    let stored = Arc::new(Stored::open(
+        identity.store().assignments(),
+        identity.instance_id(),
+    ));
+    let boot = identity.store().boot().unwrap_or_default().id;
+    let mut assigned = Assigned::default();
+    for (id, task) in stored.tasks() {
+        assigned.recall(&task, identity.instance_id());
+        observed.recall(id, &task, &boot);
+    }
+    let storing = Arc::clone(&stored).run();
+    servers.spawn(async move { match storing.await {} });
     // The first turn fills it, before the session speaks.
     let (own_ports, own_ports_out) = watch::channel(BTreeMap::new());
     let (gpus, zone) = (
@@ -212,6 +229,10 @@ pub(crate) async fn run_with<R: Runtime>(
         hooks: services.hooks,
         volumes: services.volumes,
         reconnect_spread: Duration::ZERO,
+        stored: Arc::clone(&stored),
+        own_address: services.own_address,
+        has_remote_engine: services.has_remote_engine,
+        has_key: services.has_key,
     };
     let agent = Agent {
         launcher: Arc::new(Launcher {
@@ -233,7 +254,10 @@ pub(crate) async fn run_with<R: Runtime>(
         cleanup_wait,
         gpus,
         instances,
-        assigned: Assigned::default(),
+        assigned,
+        stored,
+        boot,
+        starts_from: Instant::now() + super::messages::FULL_SET_WAIT,
         observed,
         reporter: Reporter::default(),
         reports,
@@ -246,7 +270,10 @@ pub(crate) async fn run_with<R: Runtime>(
         must_look_again: false,
         removed_at: None,
     };
-    agent
+    let ended = agent
         .run(session, (heard, queries_out), shutdown, turn)
-        .await
+        .await;
+    // These tasks hold the task network, which the caller may remove next.
+    servers.shutdown().await;
+    ended
 }

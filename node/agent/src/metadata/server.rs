@@ -32,7 +32,7 @@ const CONNECTIONS_MAX: usize = 256;
 /// A connection carries one request, and is closed after this in any case.
 const CONNECTION_WAIT: Duration = Duration::from_secs(15);
 /// How long a request that needs the control plane waits for it.
-const NODE_WAIT: Duration = Duration::from_secs(5);
+const NODE_WAIT: Duration = Duration::from_secs(10);
 /// SDKs give up after one or two seconds.
 const REFRESH_WAIT: Duration = Duration::from_millis(500);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -16,8 +16,9 @@ use crate::clock;
 use crate::connect::Wire;
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(5);
-/// A full shipment takes this long at about 150 kbit/s.
-const SHIP_WAIT: Duration = Duration::from_secs(60);
+/// A full shipment takes this long at about 30 kbit/s.
+const SHIP_WAIT: Duration = Duration::from_secs(300);
+const REPORT_WAIT: Duration = Duration::from_secs(30);
 /// Lets the blocks of quiet containers gather into one call.
 const SHIP_PAUSE: Duration = Duration::from_millis(50);
 const RETRY_FIRST: Duration = Duration::from_millis(250);
@@ -182,6 +183,6 @@ async fn report(
             traffic: quorate_dataplane::take_traffic(&monitor.traffic_directory),
         };
         *readings = new;
-        let _ = timeout(SAMPLE_EVERY, client.report(report)).await;
+        let _ = timeout(REPORT_WAIT, client.report(report)).await;
     }
 }

@@ -44,6 +44,18 @@ fn command_line(pid: u32) -> Option<Vec<Vec<u8>>> {
     (words.first()? == DATAPLANE_COMMAND.as_bytes()).then_some(words)
 }
 
+/// The data planes in this network namespace, each with its directory.
+pub(crate) fn processes() -> Vec<(u32, PathBuf)> {
+    let own = fs::read_link("/proc/self/ns/net").ok();
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let found = entries.filter_map(|entry| {
+        let pid = entry.file_name().to_str()?.parse().ok()?;
+        let directory = PathBuf::from(std::ffi::OsStr::from_bytes(command_line(pid)?.get(1)?));
+        (fs::read_link(entry.path().join("ns/net")).ok() == own).then_some((pid, directory))
+    });
+    found.collect()
+}
+
 /// A process whose command line cannot be read, as without file descriptors, may still be a data plane.
 fn may_run(pid: u32) -> bool {
     command_line(pid).is_some()

@@ -60,7 +60,8 @@ const READY_LIMIT: Duration = Duration::from_secs(30);
 pub(crate) struct TaskNetwork {
     config: Config,
     offer: NetworkOffer,
-    mtu: u32,
+    /// Of tasks; `None` until an interface has this machine's address.
+    mtu: parking_lot::Mutex<Option<u32>>,
     metadata_port: u16,
     netlink: Netlink,
     dataplane: Dataplane,
@@ -94,23 +95,17 @@ impl TaskNetwork {
     /// Fails if this machine cannot have the network. `bridge` is Docker's default bridge: this machine's address, with the prefix.
     pub(crate) async fn open(
         config: &Config,
-        address: Option<&String>,
+
         bridge: Option<Ipv4Net>,
         metadata_port: u16,
     ) -> io::Result<Self> {
         let netlink = Netlink::connect()?;
-        let (offer, mtu) = support::examine(
-            &netlink,
-            config,
-            address,
-            bridge.map(|bridge| bridge.addr()),
-        )
-        .await?;
+        let offer = support::examine(&netlink, config, bridge.map(|bridge| bridge.addr())).await?;
         let (journal, table) = JournalWriter::open(&config.data_dir.join(DIRECTORY));
         Ok(Self {
             config: config.clone(),
             offer,
-            mtu,
+            mtu: parking_lot::Mutex::default(),
             metadata_port,
             netlink,
             dataplane: Dataplane::new(config, bridge)?,
@@ -237,15 +232,23 @@ impl TaskNetwork {
         let Some(own) = own else {
             return written.and(self.dataplane.ensure_for_ingress(table).await);
         };
+        if subnet.is_none() || self.mtu.lock().is_none() {
+            let mtu = support::task_mtu(&self.netlink, &self.config, own.host)
+                .await
+                .unwrap_or_default();
+            if std::mem::replace(&mut *self.mtu.lock(), mtu) != mtu {
+                *subnet = None;
+            }
+        }
         let subnet = match subnet {
             Some(subnet) => subnet
                 .follow(&self.netlink, &changes)
                 .await
                 .map(|()| subnet)?,
             None => {
-                info!(subnet = %own.subnet, mtu = self.mtu, "joining the task network");
+                info!(subnet = %own.subnet, mtu = self.mtu(), "joining the task network");
                 repair = Some(true);
-                subnet.insert(Subnet::claim(own, table, self.mtu, self.metadata_port)?)
+                subnet.insert(Subnet::claim(own, table, self.mtu(), self.metadata_port)?)
             }
         };
         if let Some(is_thorough) = repair {
@@ -267,6 +270,12 @@ impl TaskNetwork {
                 self.dataplane.directory.display()
             ))
         })
+    }
+
+    fn mtu(&self) -> u32 {
+        self.mtu
+            .lock()
+            .unwrap_or(support::ETHERNET_MTU - VXLAN_OVERHEAD)
     }
 
     /// After each repair, the tasks that have an address and no link. Those that run need [`Self::attach`] again.

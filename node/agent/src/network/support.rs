@@ -1,7 +1,7 @@
 //! Decides whether this machine can join the task network, and describes it to the node.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs as _, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
 use ipnet::Ipv4Net;
 use quorate_dataplane::OwnNetwork;
@@ -18,13 +18,12 @@ const ROUTES_MAX: usize = 4096;
 const ROUTE_PREFIX_MIN: u8 = 8;
 pub(super) const ETHERNET_MTU: u32 = 1500;
 
-/// The offer and the MTU of tasks, or why there can be none. `bridge` is this machine's address on Docker's default bridge.
+/// The offer, or why there can be none. Each registration fills in its `host`. `bridge` is this machine's address on Docker's default bridge.
 pub(super) async fn examine(
     netlink: &Netlink,
     config: &Config,
-    address: Option<&String>,
     bridge: Option<Ipv4Addr>,
-) -> io::Result<(NetworkOffer, u32)> {
+) -> io::Result<NetworkOffer> {
     let lacking = |text: &str| io::Error::other(text.to_owned());
     if !rustix::process::geteuid().is_root() {
         return Err(lacking("the agent does not run as root"));
@@ -34,38 +33,11 @@ pub(super) async fn examine(
             "Docker's default bridge is not on this machine, or not in the agent's network namespace",
         ));
     }
-    let host: Ipv4Addr = address.and_then(|text| text.parse().ok()).ok_or_else(|| {
-        lacking(
-            "the machine has no IPv4 address towards the nodes; set the attribute quorate.address",
-        )
-    })?;
-    let mtu = if host.is_loopback() {
-        ETHERNET_MTU
-    } else {
-        let owner = netlink
-            .addresses()
-            .await?
-            .into_iter()
-            .find(|(_, one)| *one == host);
-        let link = netlink
-            .links()
-            .await?
-            .into_iter()
-            .find(|link| owner.is_some_and(|(index, _)| index == link.index));
-        let link = link.ok_or_else(|| {
-            lacking("no interface of this machine has the address in the attribute quorate.address")
-        })?;
-        if link.name == "lo" {
-            ETHERNET_MTU
-        } else {
-            link.mtu
-        }
-    };
     // Any range will do: nothing is applied.
     let sample = Ipv4Net::new_assert(Ipv4Addr::new(192, 0, 2, 0), 24);
     let script = Firewall::new(
         OwnNetwork {
-            host,
+            host: sample.addr(),
             subnet: sample,
             range: sample,
             vxlan_port: 1,
@@ -78,8 +50,8 @@ pub(super) async fn examine(
             "nftables is needed, from the package nftables: {error}"
         ))
     })?;
-    let offer = NetworkOffer {
-        host: host.into(),
+    Ok(NetworkOffer {
+        host: 0,
         routes: used_ranges(netlink, config)
             .await?
             .into_iter()
@@ -87,13 +59,36 @@ pub(super) async fn examine(
             .collect(),
         is_required: config.task_network == TaskNetworkChoice::Required,
         claimed: subnet::claimed().into_iter().map(Into::into).collect(),
-    };
-    Ok((
-        offer,
-        config
-            .task_mtu
-            .map_or(mtu.saturating_sub(VXLAN_OVERHEAD), u32::from),
-    ))
+    })
+}
+
+/// The MTU of tasks on a machine with the address `host`; `None` while no interface has that address.
+pub(super) async fn task_mtu(
+    netlink: &Netlink,
+    config: &Config,
+    host: Ipv4Addr,
+) -> io::Result<Option<u32>> {
+    if let Some(mtu) = config.task_mtu {
+        return Ok(Some(mtu.into()));
+    }
+    let owner = netlink
+        .addresses()
+        .await?
+        .into_iter()
+        .find(|(_, one)| *one == host);
+    let link = netlink
+        .links()
+        .await?
+        .into_iter()
+        .find(|link| owner.is_some_and(|(index, _)| index == link.index));
+    Ok(link.map(|it| {
+        if it.name == "lo" {
+            ETHERNET_MTU
+        } else {
+            it.mtu
+        }
+        .saturating_sub(VXLAN_OVERHEAD)
+    }))
 }
 
 /// What the task network must not hide: the machine's routes, and the nodes and name servers, which it may reach by its default route.
@@ -106,8 +101,7 @@ pub(super) async fn used_ranges(netlink: &Netlink, config: &Config) -> io::Resul
     let nodes = config
         .nodes
         .iter()
-        .filter_map(|node| node.to_socket_addrs().ok())
-        .flatten()
+        .flat_map(|node| crate::dial::last_resolved(node))
         .map(|node| node.ip());
     // With systemd-resolved the first names only its stub.
     let files = [

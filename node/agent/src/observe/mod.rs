@@ -5,6 +5,7 @@
 //! planned for and reported. Time alone changes only those that are to end or have ended: these, and tasks that are still starting, are touched with every tick.
 
 pub(crate) mod order;
+mod restart;
 mod settle;
 mod summary;
 
@@ -27,6 +28,10 @@ pub(crate) struct Observed {
     pub(crate) instance_id: String,
     /// The sticky volumes on which the control plane has yet to decide.
     pub(crate) undecided: crate::inspection::UndecidedVolumes,
+    /// A leader has just sent its full set, so the next settling holds no exit back.
+    pub(crate) has_fresh_leader: bool,
+    /// The instance was removed from its cluster, so the tasks of services and the writers of sticky volumes stop.
+    pub(crate) is_removed: bool,
     tasks: BTreeMap<TaskId, ObservedTask>,
     /// Tasks that may be other than when they were settled last.
     touched: BTreeSet<TaskId>,
@@ -47,6 +52,10 @@ pub(crate) struct ObservedTask {
     pub(crate) ended: bool,
     /// The control plane has committed that it is STOPPED, or counts on nothing of it any more.
     acknowledged: bool,
+    /// The containers that a reboot has ended, and that have not run since.
+    rebooted: BTreeSet<String>,
+    /// By container, how often in a row its exit was held back.
+    restarts: BTreeMap<String, usize>,
     pull_started_ms: i64,
     pull_stopped_ms: i64,
 }
@@ -60,6 +69,7 @@ pub(crate) enum Cause {
     GivenUp,
     EssentialExited,
     FailedToStart(String),
+    Rebooted,
 }
 
 /// One container as it is here.
@@ -78,6 +88,10 @@ pub(crate) struct ObservedContainer {
     pub(crate) health: Option<Health>,
     /// It runs, though it is over for us: the engine came to a start that an agent of before had asked for. Nobody is told; it is stopped.
     pub(crate) runs_on: bool,
+    /// Set while its exit is held back: when it is restarted, unless a leader answers first.
+    restart_at: Option<Instant>,
+    /// A leader has answered, so its exit is not held back again.
+    is_exit_final: bool,
     image_digest: String,
     /// A listing begun before this knows less than we do.
     changed_at: Instant,
@@ -90,7 +104,7 @@ pub(crate) enum Phase {
     Starting,
     Created,
     Running,
-    /// It ended, and its restart policy starts it again unless the task is stopping.
+    /// It ended, and is started again unless the task is stopping: by its restart policy, or because no leader answers.
     AwaitingRestart(Exit),
     Exited(Exit),
 }
@@ -107,6 +121,8 @@ impl ObservedContainer {
             is_being_removed: false,
             health: None,
             runs_on: false,
+            restart_at: None,
+            is_exit_final: false,
             image_digest: String::new(),
             changed_at: now,
         })
@@ -171,6 +187,12 @@ impl ObservedTask {
     fn is_former(&self, instance_id: &str) -> bool {
         self.each()
             .any(|container| container.tag.instance_id != instance_id)
+    }
+
+    /// Whether it must not run on as an orphan when its instance is removed. Other tasks run to their end, as in ECS.
+    pub(crate) fn stops_on_removal(&self) -> bool {
+        self.each()
+            .any(|it| !it.tag.service.is_empty() || !it.tag.sticky_volumes.is_empty())
     }
 
     /// ECS's `lastStatus`.
@@ -270,7 +292,7 @@ impl Observed {
         let ending = self
             .tasks
             .iter()
-            .filter(|(_, task)| task.cause.is_some() || !task.ran);
+            .filter(|(_, task)| task.cause.is_some() || !task.ran || task.awaits_restart());
         self.touched.extend(ending.map(|(id, _)| *id));
     }
 
@@ -358,6 +380,8 @@ impl Observed {
         // Of what has ended, the last that was seen says how well it was.
         if container.phase == Phase::Running {
             container.health = sighting.health;
+            container.restart_at = None;
+            task.rebooted.remove(&container.tag.key.container);
         }
         if !is_same || signs != container.signs() {
             self.touched.insert(container.tag.key.task);
@@ -394,6 +418,7 @@ impl Observed {
             Ok(started) => {
                 container.phase = Phase::Running;
                 container.runtime_id = Some(started.runtime_id);
+                task.rebooted.remove(&key.container);
                 container.image_digest = started.image_digest;
                 if let Some((from, to)) = started.pull_ms {
                     let earliest = if task.pull_started_ms == 0 {

@@ -20,6 +20,7 @@ impl Observed {
     ) -> BTreeSet<TaskId> {
         let mut touched = std::mem::take(&mut self.touched);
         touched.extend(assigned.take_touched());
+        let has_fresh_leader = std::mem::take(&mut self.has_fresh_leader);
         for id in &touched {
             let task = assigned.task(id);
             if task.is_some() {
@@ -31,6 +32,12 @@ impl Observed {
             if let Some(task) = task.filter(|task| task.began || seen.ran) {
                 add_lost(task, seen, now, wall_ms);
             }
+            if let Some(task) = task {
+                super::restart::hold_exits(task, seen, now);
+            }
+            if has_fresh_leader || task.is_none() {
+                seen.release_exits();
+            }
             if let Some(task) = task.filter(|_| seen.cause.is_none()) {
                 fail_blocked(task, seen, now, wall_ms);
             }
@@ -38,6 +45,7 @@ impl Observed {
                 .each()
                 .any(|one| one.is_holding() && self.undecided.has_any(&one.tag.sticky_volumes));
             let is_given_up = seen.is_former(&self.instance_id)
+                || self.is_removed && seen.stops_on_removal()
                 || !is_kept && assigned.is_given_up(id, seen.fencing());
             draw_conclusions(task, seen, is_given_up, wall_ms);
             // Neither assigned nor given up: a word about other tasks can change that, so it is looked at again.
@@ -138,6 +146,7 @@ fn cause(
         return Some(Cause::FailedToStart(error));
     }
     match seen.essential_exit() {
+        Some(_) if seen.was_ended_by_reboot() => Some(Cause::Rebooted),
         Some(exit) if exit.never_started => Some(Cause::FailedToStart(exit.reason.clone())),
         Some(_) => Some(Cause::EssentialExited),
         // Without an essential container a task ends with its last one.

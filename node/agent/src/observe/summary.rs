@@ -27,6 +27,10 @@ pub(super) fn summarise(
             "EssentialContainerExited",
             "Essential container in task exited".to_owned(),
         ),
+        Some(Cause::Rebooted) => (
+            "TerminationNotice",
+            "The container instance was rebooted.".to_owned(),
+        ),
         Some(Cause::FailedToStart(reason)) => ("TaskFailedToStart", reason.clone()),
         Some(Cause::Requested | Cause::GivenUp) | None => ("", String::new()),
     };

@@ -27,7 +27,7 @@ const KILL_AGAIN: Duration = Duration::from_secs(5);
 pub(crate) enum Action {
     /// Pull if needed, make and start.
     Start(Box<ContainerSpec>),
-    /// Start an ended container again, as its restart policy says.
+    /// Start an ended container again.
     Restart(Box<ContainerSpec>),
     /// Give up a start that has not come to a container yet.
     Cancel(Key),
@@ -80,6 +80,7 @@ fn start_missing(
             None if readiness(task, seen, spec, now) != Readiness::Ready => {}
             None | Some(Phase::Created) if observed.is_volume_busy(&spec.tag.key.task, spec) => {}
             None | Some(Phase::Created) => actions.push(Action::Start(spec.clone())),
+            Some(Phase::AwaitingRestart(_)) if !observed.may_restart(seen, spec, now) => {}
             Some(Phase::AwaitingRestart(_)) => actions.push(Action::Restart(spec.clone())),
             Some(Phase::Starting | Phase::Running | Phase::Exited(_)) => {}
         }

@@ -155,6 +155,20 @@ pub trait Runtime: Send + Sync + 'static {
         ready(Ok(()))
     }
 
+    /// Protects these copies from the engine's prune commands, and ends the instance's protection of any other copy.
+    fn keep_volume_copies(
+        &self,
+        _instance_id: &str,
+        _copies: &[VolumeCopy],
+    ) -> impl Future<Output = Result<(), RuntimeError>> + Send {
+        ready(Ok(()))
+    }
+
+    /// Whether the files of [`Resolved`](super::Resolved) that an ended container had are gone, as after a reboot.
+    fn has_lost_files(&self, _key: &Key) -> bool {
+        false
+    }
+
     /// Its part in the task network, if it can give tasks addresses.
     fn network(&self) -> Option<Arc<dyn NetworkMember>> {
         None

@@ -17,8 +17,8 @@ use tonic::{Code, Response, Status};
 use crate::connect::Wire;
 use crate::node_wire::Nodes;
 
-/// A pack at about 500 kbit/s.
-const CALL_LIMIT: Duration = Duration::from_secs(300);
+/// A pack at about 75 kbit/s.
+const CALL_LIMIT: Duration = Duration::from_mins(30);
 /// Longer than an election and a new session.
 const RETRY_FOR: Duration = Duration::from_secs(45);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);

@@ -151,6 +151,7 @@ impl Conversation {
         self.say(Said::Welcome(wire::Welcome {
             volume_orders: None,
             has_table: false,
+            cluster_time_ms: 1,
             instance_id: instance.to_owned(),
             instance_arn: format!(
                 "arn:aws:ecs:us-east-1:000000000000:container-instance/default/{instance}"
@@ -172,6 +173,7 @@ impl Conversation {
     pub(crate) fn refuse(&self, code: wire::refused::Code) {
         self.say(Said::Refused(wire::Refused {
             code: code.into(),
+            shares_machine: false,
             message: format!("{code:?} by the test"),
         }));
     }

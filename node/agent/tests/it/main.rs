@@ -5,5 +5,6 @@ mod agent;
 mod docker;
 mod environment;
 mod gateway;
+mod offline;
 mod process;
 mod session;

@@ -162,7 +162,7 @@ async fn an_agent_takes_a_longer_interval_and_silence_from_a_heartbeat() {
     talk.welcome(&[first.address, second.address]);
     talk.say(wire::to_agent::Body::Heartbeat(wire::Heartbeat {
         heartbeat_ms: 1000,
-        silence_ms: 3100,
+        silence_ms: 4000,
         ..wire::Heartbeat::default()
     }));
     second.visit().await;

@@ -9,7 +9,7 @@ pub(super) fn cause_name(command: &str) -> &str {
         "Tag" => "TagResource",
         "Untag" => "UntagResource",
         "StartTasks" | "QueueTasks" => "RunTask",
-        "RegisterInstance" => "RegisterContainerInstance",
+        "RegisterInstance" | "ClaimInstance" => "RegisterContainerInstance",
         "DeregisterInstance" => "DeregisterContainerInstance",
         "SetDraining" => "UpdateContainerInstancesState",
         "MakePrimary" => "UpdateServicePrimaryTaskSet",
@@ -23,9 +23,8 @@ pub(super) fn cause_name(command: &str) -> &str {
         "StepService" | "PlaceTasks" => "scheduler",
         "Composite" => "Express Mode",
         "Atomic" => "schedule or rule",
-        "Observe" | "SetRuntimeHealth" | "SetMachineHealth" | "ReportVolumes" | "PinImage" => {
-            "agent report"
-        }
+        "Observe" | "SetRuntimeHealth" | "SetMachineHealth" | "ReportVolumes" | "PinImage"
+        | "DefendInstance" => "agent report",
         "Disconnect" => "agent disconnected",
         "LoseInstance" | "MarkTasksLost" => "instance lost",
         "EvictTasks" => "runtime down",

@@ -73,7 +73,14 @@ pub fn record_check(
     let check = Record::<Check>::get(state, ID).filter(|check| check.data.round == round)?;
     let id = instance.to_string();
     let mut report = Record::get(state, &id).unwrap_or_else(|| Record::new(&id, Report::default()));
-    if report.data.round == round {
+    // The other instances have removed their probes by the time that a newcomer runs its check.
+    let is_late = Some(
+        state
+            .instance(&instance)?
+            .connection_changed_at
+            .plus_ms(KEPT_MS),
+    ) > check.expires_at;
+    if report.data.round == round || is_late {
         return None;
     }
     let problems = problems

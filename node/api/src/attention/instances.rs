@@ -4,7 +4,7 @@ use quorate_core::MassSilence;
 use quorate_core::balancing::INGRESS_ATTRIBUTE;
 use quorate_core::state::{Instance, InstanceStatus, VolumeBlock};
 
-use super::{Condition, Item, Kind, span};
+use super::{Condition, Item, Kind, Severity, span};
 use crate::context::Context;
 use crate::fleet::roll::{Phase, Roll, Status};
 use crate::records::Record;
@@ -16,7 +16,7 @@ pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
             "{silent} of {total} instances fell silent together, so their tasks are not replaced. Check that agents can reach the nodes' peer \
              port. If the machines are really gone: quorate instance give-up --disconnected"
         );
-        Item::new(Kind::Fleet, "instances", Condition::problem("Silent", detail))
+        Item::new(Kind::Fleet, "instances", Condition::problem("Silent", detail).at_least(Severity::Critical))
     });
     let each = cx.state.instances().filter_map(|instance| {
         let mut condition = Some(condition(cx, instance)).filter(|it| it.needs_attention)?;
@@ -36,8 +36,44 @@ pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
         .into_iter()
         .chain(each)
         .chain(newer)
+        .chain(cx.state.instances().filter_map(|one| duplicates(cx, one)))
         .chain(failed_rolls(cx))
         .collect()
+}
+
+fn duplicates(cx: &Context<'_>, instance: &Instance) -> Option<Item> {
+    let owner = instance.ownership.as_ref()?;
+    let addresses = Vec::from_iter(
+        owner
+            .duplicates(cx.now)
+            .map(|it| it.location.address.as_str()),
+    );
+    if addresses.is_empty() {
+        return None;
+    }
+    let detail = format!(
+        "A second agent at {} has this instance's identity, as a cloned machine does. The second agent runs nothing, and the machine at {} keeps the instance. \
+         Switch the clone off, or join it as a new machine: run `quorate token create`, and run the printed line on the clone.",
+        addresses.join(", "),
+        owner.location.address
+    );
+    Some(
+        Item::new(
+            Kind::Instance,
+            instance.id.to_string(),
+            Condition::problem("Duplicate identity", detail),
+        )
+        .in_cluster(&instance.cluster),
+    )
+}
+
+/// Whether every health checker abstains on one of its tasks.
+fn is_unreachable(cx: &Context<'_>, instance: &Instance) -> bool {
+    let mut targets = cx
+        .state
+        .live_tasks_on(&instance.id)
+        .flat_map(|task| task.target_healths());
+    targets.any(|(_, health)| health.is_unreachable())
 }
 
 /// Listed also while a task runs with the older copy.
@@ -69,10 +105,15 @@ pub(crate) fn condition(cx: &Context<'_>, instance: &Instance) -> Condition {
         Condition::problem("Runtime down", &*outage.error)
     } else if let Some(impairment) = instance.impairment(cx.now) {
         Condition::problem("Impaired", impairment.cause)
-    } else if let Some(warning) = warning {
-        Condition::problem("Degraded", warning)
-    } else if let Some(problem) = crate::admin::network_problem(cx.state, instance.id) {
+    } else if is_unreachable(cx, instance) {
         Condition::problem(
+            "Unreachable",
+            "No load balancer reaches this machine, so its tasks get no requests. The tasks keep running. To find the cause, run: quorate network check",
+        )
+    } else if let Some(warning) = warning {
+        Condition::warning("Degraded", warning)
+    } else if let Some(problem) = crate::admin::network_problem(cx.state, instance.id) {
+        Condition::warning(
             "Degraded",
             format!("The last `quorate network check` found: {problem}"),
         )
@@ -84,11 +125,19 @@ pub(crate) fn condition(cx: &Context<'_>, instance: &Instance) -> Condition {
              aws ecs put-attributes --cluster {} --attributes name={INGRESS_ATTRIBUTE},value=true,targetId={}",
             instance.cluster, instance.id
         );
-        Condition::problem("Ingress refused", detail)
+        Condition::warning("Ingress refused", detail)
     } else if instance.status == InstanceStatus::Draining {
         Condition::fine("Draining")
     } else {
         Condition::fine("Active")
+    }
+}
+
+/// What names the instance in a command.
+fn arguments(instance: &Instance) -> String {
+    match instance.cluster.as_str() {
+        "default" => instance.id.to_string(),
+        cluster => format!("{} --cluster {cluster}", instance.id),
     }
 }
 
@@ -100,12 +149,17 @@ fn lost(cx: &Context<'_>, instance: &Instance) -> String {
         .map(|task| cx.state.sticky_volumes_of(task).first())
         .collect();
     let step = match volumes.as_deref() {
-        Some([]) => return String::new(),
+        Some([]) => {
+            return format!(
+                " If the machine is gone for good: quorate instance remove {}",
+                arguments(instance)
+            );
+        }
         // Giving up keeps these tasks.
         Some([volume, ..]) => format!(
             "switch it off. To restore a backup: quorate volume recover {volume}. For other copies: quorate volume ls"
         ),
-        None => format!("quorate instance give-up {}", instance.id),
+        None => format!("quorate instance give-up {}", arguments(instance)),
     };
     format!(
         " Tasks that may still run there: {}. If the machine is gone: {step}",

@@ -15,7 +15,7 @@ use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_core::ids::ClusterName;
 use quorate_responses::admin;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 pub use self::nodes::NodeReport;
@@ -25,7 +25,32 @@ use crate::context::{Context, json_body};
 /// Items in one response; `total` counts all.
 const ITEMS_MAX: usize = 1000;
 
-/// What an item is about, in the order of the list.
+/// How urgent an item is. The list begins with the greatest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Nothing has failed yet.
+    #[default]
+    Warning,
+    /// Something has failed.
+    Error,
+    /// A service has no healthy task, or most machines are out of reach.
+    Critical,
+}
+
+impl Severity {
+    /// Its name in responses and alerts.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Warning => "warning",
+            Self::Error => "error",
+            Self::Critical => "critical",
+        }
+    }
+}
+
+/// What an item is about. Items of equal severity are listed in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// A node of the control plane, its disk or its certificate.
@@ -125,6 +150,8 @@ pub struct Condition {
     pub detail: String,
     /// Whether it is on the list.
     pub needs_attention: bool,
+    /// Its place on the list.
+    pub severity: Severity,
 }
 
 impl Condition {
@@ -133,6 +160,7 @@ impl Condition {
             status,
             detail: String::new(),
             needs_attention: false,
+            severity: Severity::Warning,
         }
     }
 
@@ -141,6 +169,21 @@ impl Condition {
             status,
             detail: detail.into(),
             needs_attention: true,
+            severity: Severity::Error,
+        }
+    }
+
+    pub(crate) fn warning(status: &'static str, detail: impl Into<String>) -> Self {
+        Self {
+            severity: Severity::Warning,
+            ..Self::problem(status, detail)
+        }
+    }
+
+    fn at_least(self, severity: Severity) -> Self {
+        Self {
+            severity: self.severity.max(severity),
+            ..self
         }
     }
 }
@@ -188,6 +231,7 @@ impl Item {
 
     fn render(&self) -> admin::AttentionItem {
         admin::AttentionItem {
+            severity: self.condition.severity.as_str().to_owned(),
             kind: self.kind.as_str().to_owned(),
             cluster: self.cluster.as_ref().map(ToString::to_string),
             name: self.name.clone(),
@@ -201,6 +245,7 @@ impl Item {
 #[must_use]
 pub fn list(cx: &Context<'_>, nodes: &[NodeReport], checked: &rows::Checked) -> Vec<Item> {
     let mut items: Vec<Item> = nodes.iter().flat_map(nodes::items).collect();
+    items.extend(nodes::two_voters(nodes));
     items.extend(instances::items(cx));
     items.extend(services::items(cx));
     items.extend(resources::items(cx));
@@ -209,7 +254,14 @@ pub fn list(cx: &Context<'_>, nodes: &[NodeReport], checked: &rows::Checked) -> 
     items.extend(volumes::items(cx));
     items.extend(backups::items(cx));
     items.extend(notifications::items(cx));
-    items.sort_by_key(|item| item.kind);
+    items.sort_by_cached_key(|it| {
+        (
+            std::cmp::Reverse(it.condition.severity),
+            it.kind,
+            it.cluster.clone(),
+            it.condition.status,
+        )
+    });
     items
 }
 
@@ -270,5 +322,5 @@ fn expiry((not_before_s, not_after_s): (i64, i64), now_s: i64) -> Option<Conditi
         ));
     }
     (left_s < NOTICE_MAX_S.min(not_after_s.saturating_sub(not_before_s) / 6))
-        .then(|| Condition::problem("Expiring", format!("The certificate expires in {left}.")))
+        .then(|| Condition::warning("Expiring", format!("The certificate expires in {left}.")))
 }

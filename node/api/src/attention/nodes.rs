@@ -20,6 +20,19 @@ pub struct NodeReport {
     pub status: Option<StatusReply>,
     /// What makes it a bad leader.
     pub issues: Vec<String>,
+    /// Whether it is a voter, and not a learner.
+    pub votes: bool,
+}
+
+pub(super) fn two_voters(nodes: &[NodeReport]) -> Option<Item> {
+    let detail = "Only two nodes vote, so the control plane stops if either node fails. Add a third node: quorate token create --role node";
+    (nodes.iter().filter(|it| it.votes).count() == 2).then(|| {
+        Item::new(
+            Kind::Node,
+            "control plane",
+            Condition::warning("Two voters", detail),
+        )
+    })
 }
 
 pub(super) fn items(node: &NodeReport) -> Vec<Item> {
@@ -32,7 +45,7 @@ pub(super) fn items(node: &NodeReport) -> Vec<Item> {
         return vec![item(Kind::Node, Condition::problem("Unreachable", detail))];
     };
     let issues = (!node.issues.is_empty()).then(|| {
-        Condition::problem(
+        Condition::warning(
             "Degraded",
             format!("It has a {}.", node.issues.join(" and a ")),
         )
@@ -43,8 +56,10 @@ pub(super) fn items(node: &NodeReport) -> Vec<Item> {
         .map(|it| (it.not_before_s, it.not_after_s));
     let certificate =
         validity.and_then(|validity| expiry(validity, (status.wall_ms / 1000).cast_signed()));
-    let certificate = certificate
-        .map(|it| Condition::problem(it.status, it.detail + " Replace the file in tls-cert."));
+    let certificate = certificate.map(|it| Condition {
+        detail: it.detail + " Replace the file in tls-cert.",
+        ..it
+    });
     let of_node = [issues, disk(status), certificate].into_iter().flatten();
     let backup = status.backup.as_ref().and_then(|it| backup(it, status));
     let of_node = of_node.map(|condition| item(Kind::Node, condition));
@@ -58,7 +73,7 @@ fn disk(status: &StatusReply) -> Option<Condition> {
     (free < DISK_FREE_ENOUGH.min(total / 10)).then(|| {
         let (free, total) = (free >> 20, total >> 20);
         let detail = format!("The disk of its data directory has {free} of {total} MiB free. A node stops when that is full.");
-        Condition::problem("Disk filling", detail)
+        Condition::warning("Disk filling", detail)
     })
 }
 
@@ -80,7 +95,7 @@ fn backup(backup: &BackupStatus, node: &StatusReply) -> Option<Condition> {
                 .saturating_mul(2)
                 .saturating_add(BACKUP_GRACE_MS);
     is_old.then(|| {
-        Condition::problem(
+        Condition::warning(
             "Old",
             format!("No backup was written to {directory} for {}.", span(age_ms)),
         )

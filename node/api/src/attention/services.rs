@@ -5,7 +5,7 @@ use quorate_core::state::{
     Deployment, Pause, PauseStatus, Rollout, Service, ServiceStatus, Task, TaskStatus, Topic,
 };
 
-use super::{Condition, Item, Kind, span};
+use super::{Condition, Item, Kind, Severity, span};
 use crate::context::Context;
 
 /// A deployment, or the start of a task, that takes longer is stuck.
@@ -21,11 +21,22 @@ const ROLLBACK_SHOWN_MS: u64 = 60 * 60 * 1000;
 pub(super) fn items<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = Item> + 'a {
     cx.state.services().filter_map(|service| {
         let condition = Some(condition(cx, service)).filter(|it| it.needs_attention)?;
+        let condition = condition.at_least(shortage(cx, service));
         Some(
             Item::new(Kind::Service, service.key.name.as_str(), condition)
                 .in_cluster(&service.key.cluster),
         )
     })
+}
+
+/// How much the service lacks of the healthy tasks that it should have.
+fn shortage(cx: &Context<'_>, service: &Service) -> Severity {
+    let tasks = cx.state.live_tasks_of(&service.key);
+    match tasks.filter(|task| is_healthy(task, cx.now)).count() as u64 {
+        healthy if healthy >= service.spec.desired_count => Severity::Warning,
+        0 => Severity::Critical,
+        _ => Severity::Error,
+    }
 }
 
 pub(crate) fn condition(cx: &Context<'_>, service: &Service) -> Condition {
@@ -54,7 +65,10 @@ pub(crate) fn condition(cx: &Context<'_>, service: &Service) -> Condition {
         .iter()
         .find_map(|(one, count)| failure(cx, service, one, *count))
     {
-        return Condition::problem(failure.status, format!("{counts} {}", failure.detail));
+        return Condition {
+            detail: format!("{counts} {}", failure.detail),
+            ..failure
+        };
     }
     if let Some(obstacle) = obstacle(service).filter(|_| is_deploying || running < desired) {
         return Condition::problem("Blocked", format!("{counts} {obstacle}"));
@@ -64,7 +78,7 @@ pub(crate) fn condition(cx: &Context<'_>, service: &Service) -> Condition {
     }
     match primary {
         _ if is_deploying => Condition::fine("Deploying"),
-        Some(_) if running + pending < desired => Condition::problem("Degraded", counts),
+        Some(_) if running + pending < desired => Condition::warning("Degraded", counts),
         _ if running != desired => Condition::fine("Scaling"),
         _ if desired == 0 => Condition::fine("Idle"),
         _ => Condition::fine("Healthy"),
@@ -141,6 +155,7 @@ fn failure(
             span(CRASH_WINDOW_MS)
         ),
     )
+    .map(|it| Condition::warning(it.status, it.detail))
 }
 
 /// A sentence on how a task failed, with a space before it.
@@ -188,7 +203,7 @@ fn halt(
     if newest.is_some_and(|one| {
         !one.status.is_final() && one.waits_at().is_some_and(|pause| pause.runs.is_none())
     }) {
-        return Some(Condition::problem(
+        return Some(Condition::warning(
             "Paused",
             "The deployment waits for someone to continue it.",
         ));

@@ -70,7 +70,7 @@ fn of_copies(cx: &Context<'_>, cluster: &ClusterName, name: &str) -> Option<Cond
             .state
             .volume_doubt(cluster, name)
             .filter(|it| holder.is_reporting() && matches!(it, VolumeBlock::Unreported(..)))?;
-        return Some(Condition::problem(
+        return Some(Condition::warning(
             "Copy not confirmed",
             format!("No new task starts with it. {doubt}"),
         ));

@@ -228,8 +228,15 @@ pub(super) fn describe_health(
 
 fn health(cx: &Context<'_>, target: Option<&Described>, is_used: bool) -> types::TargetHealth {
     let failure = target.and_then(|one| one.health.failure());
-    let (state, reason, description) = match target.map(|one| (one.is_draining, one.health.status))
-    {
+    // No traffic reaches such a target, although the scheduler does not replace its task.
+    let shown = |one: &Described| {
+        if one.health.is_unreachable() {
+            Health::Unhealthy
+        } else {
+            one.health.status
+        }
+    };
+    let (state, reason, description) = match target.map(|one| (one.is_draining, shown(one))) {
         None => (
             "unused",
             "Target.NotRegistered",

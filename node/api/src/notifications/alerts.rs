@@ -30,6 +30,8 @@ pub struct Alert {
     name: String,
     status: String,
     detail: String,
+    #[serde(default)]
+    pub severity: attention::Severity,
 }
 
 impl Resource for Alert {
@@ -48,6 +50,7 @@ impl Alert {
             name: line(&item.name),
             status: item.condition.status.to_owned(),
             detail: line(&item.condition.detail),
+            severity: item.condition.severity,
         }
     }
 

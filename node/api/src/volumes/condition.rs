@@ -55,7 +55,7 @@ pub(crate) fn condition(
         return Condition::fine("Backups off");
     }
     let warning = volume.warning.as_ref().map(|warning| {
-        Condition::problem(
+        Condition::warning(
             "Check backups",
             format!("{warning} If this is intended, run: quorate volume acknowledge {name}"),
         )
@@ -133,7 +133,7 @@ fn of_files(state: &State, name: &str, record: &Record<Volume>) -> Option<Condit
         ));
     }
     let why = volume.verify_failure.as_ref()?;
-    Some(Condition::problem(
+    Some(Condition::warning(
         "Not verified",
         format!(
             "The backups could not be read back: {why}. To try again, run: quorate volume verify {name} --all"
@@ -143,7 +143,7 @@ fn of_files(state: &State, name: &str, record: &Record<Volume>) -> Option<Condit
 
 fn of_age(cx: &Context<'_>, name: &str, volume: &Volume, policy: &Policy) -> Option<Condition> {
     if policy.schedule.is_some() && policy.next_after(cx.wall).is_none() {
-        return Some(Condition::problem(
+        return Some(Condition::warning(
             "Backup overdue",
             "Its schedule has no time in the future.",
         ));
@@ -152,7 +152,7 @@ fn of_age(cx: &Context<'_>, name: &str, volume: &Volume, policy: &Policy) -> Opt
         "Run `quorate volume configure {name} schedule=daily`, or accept that with schedule=off."
     );
     let Some(last) = volume.history().next_back() else {
-        return Some(Condition::problem(
+        return Some(Condition::warning(
             "No backup",
             match policy.schedule {
                 Some(_) => "Its first backup is not complete yet.".to_owned(),
@@ -168,7 +168,7 @@ fn of_age(cx: &Context<'_>, name: &str, volume: &Volume, policy: &Policy) -> Opt
         None if age_ms > UNSCHEDULED_MS => format!("It has no schedule. {advice}"),
         _ => return None,
     };
-    Some(Condition::problem(
+    Some(Condition::warning(
         "Backup overdue",
         format!("Its newest backup is {} old. {detail}", span(age_ms)),
     ))

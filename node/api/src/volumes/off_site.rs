@@ -198,7 +198,7 @@ impl OffSite {
         let is_overdue =
             next_time(&self.schedule, last).is_none_or(|due| now.since_ms(due) > OVERDUE_MS);
         is_overdue.then(|| {
-            Condition::problem(
+            Condition::warning(
                 "Old",
                 format!(
                     "No off-site backup was completed for {}. See: quorate backup offsite",

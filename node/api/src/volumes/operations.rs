@@ -184,7 +184,7 @@ pub(crate) fn configure(
     }
     // A deployment's change must get its warning before this change hides it.
     for (name, row) in names.iter().zip(&mut rows) {
-        row.data.follow_labels(&users, name, cx.wall);
+        row.data.follow(&users, name, cx.wall);
         row.data.warning.take_if(|_| request.acknowledge);
     }
     for (key, value) in request.settings {

@@ -48,6 +48,41 @@ impl Volume {
         }
     }
 
+    /// Warns about what has happened to the volume since it was last looked at. Returns whether the row has changed.
+    pub fn follow(&mut self, users: &Users<'_>, name: &str, now: Millis) -> bool {
+        self.follow_labels(users, name, now)
+            | self.note_rollback(users.holder(name), name, now).is_some()
+    }
+
+    /// Warns once if the holder has booted from a disk that is older than a backup of the volume.
+    fn note_rollback(
+        &mut self,
+        holder: Option<&quorate_core::state::Instance>,
+        name: &str,
+        now: Millis,
+    ) -> Option<()> {
+        let holder = holder?;
+        let owner = holder
+            .ownership
+            .as_ref()
+            .filter(|it| it.id != self.rolled_back_claim && it.disk_time > Millis(0))?;
+        if holder.sticky_volumes[name].tied_at > owner.since {
+            return None;
+        }
+        let newer = self
+            .history()
+            .rfind(|it| (owner.disk_time.plus_ms(1)..owner.since).contains(&it.started_at))?;
+        self.warning = Some(format!(
+            "The disk of container instance {} was rolled back, and backup {id} is newer than the volume on that disk. \
+         To get the newer data, run `quorate volume restore {name} --backup {id}`. {KEPT}",
+            holder.id,
+            id = newer.id
+        ));
+        self.protect_backups(now);
+        self.rolled_back_claim.clone_from(&owner.id);
+        Some(())
+    }
+
     /// Takes the labels of the volume's writer, and warns if they keep less than before. Returns whether the row has changed.
     pub fn follow_labels(&mut self, users: &Users<'_>, name: &str, now: Millis) -> bool {
         let labels = users.labels(name, self);
@@ -121,6 +156,15 @@ impl Volume {
 /// Adds the job's backup to each of its volumes, whose `rows` are in the job's order, and expires the backups that the policy no longer keeps.
 pub fn record_backup(state: &State, id: &str, job: &Job, rows: &mut [Record<Volume>]) {
     for (at, (row, volume)) in rows.iter_mut().zip(&job.volumes).enumerate() {
+        // A backup that began before a reboot and has ended after it is no sign of a rollback.
+        let holder = state.volume_holder(&job.cluster, &volume.name);
+        if let Some(owner) = holder
+            .and_then(|it| it.ownership.as_ref())
+            .filter(|it| it.since > job.since)
+        {
+            row.data.note_rollback(holder, &volume.name, owner.since);
+            row.data.rolled_back_claim.clone_from(&owner.id);
+        }
         let backup = Backup {
             id: id.to_owned(),
             started_at: job.since,

@@ -62,6 +62,9 @@ pub struct Volume {
     pub(super) companion_schedules: BTreeSet<String>,
     /// Why the backups may not be what the operator expects. It stays until the operator acknowledges it.
     pub(super) warning: Option<String>,
+    /// The agent's claim for which a rollback of the disk has been reported or ruled out.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) rolled_back_claim: String,
     /// When the next scheduled verification is counted from.
     pub verify_from: Option<Millis>,
     /// When all backups in its repository were last read back.

@@ -378,7 +378,7 @@ impl Order {
             }
             None => {}
         }
-        row.follow_labels(users, name, cx.wall);
+        row.follow(users, name, cx.wall);
         row.pin_manual_backups(cx.state);
         volume.policy = users.policy(name, row)?;
         destinations::check_writable(cx.state, &volume.policy.destination).map_err(refused)?;

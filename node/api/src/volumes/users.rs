@@ -64,6 +64,11 @@ impl<'a> Users<'a> {
         })
     }
 
+    /// The instance that has the volume's current copy.
+    pub(super) fn holder(&self, name: &str) -> Option<&'a Instance> {
+        self.state.volume_holder(self.cluster, name)
+    }
+
     /// The volume, and those that have to be on one machine with it.
     pub(super) fn group(&self, name: &str) -> Vec<String> {
         let (mut group, mut at) = (vec![name.to_owned()], 0);

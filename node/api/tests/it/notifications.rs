@@ -1,6 +1,6 @@
 //! Topics, alerts and their deliveries, with the controllers' decisions applied in process.
 
-use quorate_api::attention::{Condition, Item as Problem, Kind as About};
+use quorate_api::attention::{Condition, Item as Problem, Kind as About, Severity};
 use quorate_api::notifications::outgoing::Rendered;
 use quorate_api::outbound::Guard;
 use quorate_controllers::alerts::Alerts;
@@ -201,12 +201,25 @@ api.call_service("events", "CreateApiDestination", json!({"Name": "d", "Connecti
 
 #[test]
 fn alerts_are_grouped_and_do_not_flap() {
-    // Ten seconds a place. A digit is the number of problems that are seen, reported as new, or reported as resolved. At `|` another node leads.
-    let [seen, new, resolved] = [
+    check_alerts([
         "1.......122222|22.....111....111....11.1",
         "..........2...|.........1...............",
         "..............|....2....................",
-    ];
+    ]);
+}
+
+#[test]
+fn an_alert_is_sent_again_when_its_subject_gets_worse() {
+    check_alerts([
+        "111!111!1!!!!|!!!1!!!111111111111!!!",
+        "..1.......1..|.....................1",
+        ".............|......................",
+    ]);
+}
+
+/// Ten seconds a place. A digit is the number of problems that are seen, reported as new, or reported as resolved. `!` is one problem that is
+/// critical. At `|` another node leads.
+fn check_alerts([seen, new, resolved]: [&str; 3]) {
     let (mut api, mut controller, mut said) = (
         TestApi::today(),
         Alerts::default(),
@@ -228,13 +241,22 @@ fn alerts_are_grouped_and_do_not_flap() {
                 status: "Failing",
                 detail: String::new(),
                 needs_attention: true,
+                severity: if sign == '!' {
+                    Severity::Critical
+                } else {
+                    Severity::Warning
+                },
             },
         };
         api.control(
             &mut controller,
             Observations {
                 uptime_ms,
-                attention: Some((0..sign.to_digit(10).unwrap_or(0)).map(problem).collect()),
+                attention: Some(
+                    (0..sign.to_digit(10).unwrap_or((sign == '!').into()))
+                        .map(problem)
+                        .collect(),
+                ),
                 ..Default::default()
             },
         );

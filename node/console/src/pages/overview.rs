@@ -20,7 +20,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let (nodes, items) = join!(control_plane::nodes(cx), attention);
     let (mut attention, mut clusters, mut unread) = (Vec::new(), Vec::new(), Vec::new());
     match items {
-        Ok(items) => attention = items.items,
+        Ok(items) => attention = items.grouped(),
         Err(error) => {
             // Without a quorum nothing can be read, and only the nodes can say why.
             let health = nodes
@@ -30,6 +30,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
                 .map(health::control_plane);
             attention.extend(health.filter(Health::needs_attention).map(|health| {
                 admin::AttentionItem {
+                    severity: "critical".to_owned(),
                     kind: "node".to_owned(),
                     cluster: None,
                     name: "Control plane".to_owned(),
@@ -51,6 +52,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let items = Columns::of(&attention)
         .with("Name", Kind::Text, |it| &it.name)
         .with("Status", Kind::Status, |it| &it.status)
+        .with("Severity", Kind::Text, |it| words(&it.severity))
         .with("Kind", Kind::Text, |it| words(&it.kind.replace('-', " ")))
         .with("Cluster", Kind::Text, |it| &it.cluster)
         .with("Detail", Kind::Prose, |it| &it.detail)
@@ -67,7 +69,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         .link(|it| cx.in_cluster(it.name, &["services"]).to_string());
     let body = html! {
         @for message in &unread { (notice(Tone::Warn, message)) }
-        @if !attention.is_empty() { (List::new(cx, "Needs attention", items).sorted("status").show( "")) }
+        @if !attention.is_empty() { (List::new(cx, "Needs attention", items).show( "")) }
         @else if unread.is_empty() { (notice(Tone::Good, "Nothing needs attention.")) }
         @if unread.is_empty() || !clusters.is_empty() {
             (capacity(&clusters, nodes.ok().filter(|_| cx.at.is_none())))
@@ -80,16 +82,23 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
 
 /// The page of an item.
 fn link(cx: &Context, item: &admin::AttentionItem) -> Option<String> {
+    let is_group = item.name.ends_with(" items)");
     let in_cluster = |section| {
+        let path = [section, item.name.as_str()];
         Some(
-            cx.in_cluster(item.cluster.as_ref()?, &[section, &item.name])
-                .to_string(),
+            cx.in_cluster(
+                item.cluster.as_ref()?,
+                if is_group { &path[..1] } else { &path },
+            )
+            .to_string(),
         )
     };
     match item.kind.as_str() {
         "service" => in_cluster("services"),
         "instance" => in_cluster("instances"),
         "fleet" => Some(cx.link(&["instances"])),
+        "load-balancer" if is_group => Some(cx.link(&["balancers"])),
+        "alarm" if is_group => Some(cx.link(&["alarms"])),
         "load-balancer" => Some(cx.link(&["balancers", &item.name])),
         "alarm" => Some(super::alarms::link(cx, &item.name)),
         "image" => Some(cx.link(&["images"])),

@@ -9,7 +9,8 @@ use super::Applier;
 use crate::command::{Change, NewInstance, Rejection, Reply};
 use crate::ids::{InstanceId, SessionId, TaskId};
 use crate::state::{
-    DesiredStatus, Instance, InstanceStatus, Resources, RuntimeOutage, StopCode, Task,
+    Claim, ClaimRefusal, DesiredStatus, Instance, InstanceStatus, Ownership, Resources,
+    RuntimeOutage, StopCode, Task,
 };
 use crate::time::Millis;
 
@@ -23,7 +24,11 @@ pub(super) const DEREGISTERED_REASON: &str = "Container instance deregistered.";
 
 impl Applier<'_> {
     /// A first registration makes an instance; a repeated one (same token) and a returning one find theirs.
-    pub(super) fn register_instance(&mut self, new: &NewInstance) -> Result<Reply, Rejection> {
+    pub(super) fn register_instance(
+        &mut self,
+        new: &NewInstance,
+        claim: Option<&Claim>,
+    ) -> Result<Reply, Rejection> {
         self.active_cluster(&new.cluster)?;
         let by_token = self
             .state
@@ -45,6 +50,13 @@ impl Applier<'_> {
             None => self.new_instance(new),
             Some(id) => self.returning_instance(id, new)?,
         };
+        instance.ownership = match claim
+            .map(|it| self.admit_claim(before.as_ref(), it))
+            .transpose()
+        {
+            Ok(ownership) => ownership,
+            Err(refusal) => return Ok(Reply::ClaimRefused(refusal)),
+        };
         self.join_network(&mut instance, new.network);
         let reply = Reply::Instance {
             id: instance.id,
@@ -56,6 +68,51 @@ impl Applier<'_> {
         self.mark_followers_due(&new.cluster);
         self.welcome(before.as_ref(), id);
         Ok(reply)
+    }
+
+    /// The ownership with which the instance is registered. A refused claim is recorded as a rival.
+    fn admit_claim(
+        &mut self,
+        known: Option<&Instance>,
+        claim: &Claim,
+    ) -> Result<Arc<Ownership>, ClaimRefusal> {
+        let established = known
+            .and_then(|it| Some((it, it.ownership.clone()?)))
+            .filter(|_| !is_seeded(Bug::NewestAgentWins));
+        let Some((instance, mut ownership)) = established else {
+            return match claim.is_duplicate {
+                true => Err(ClaimRefusal::Duplicate {
+                    shares_machine: false,
+                }),
+                false => Ok(Arc::new(Ownership::new(claim, self.now))),
+            };
+        };
+        if let Err(refusal) =
+            Arc::make_mut(&mut ownership).admit(claim, instance.connected, self.now)
+        {
+            self.state.put_instance(Instance {
+                ownership: Some(ownership),
+                ..instance.clone()
+            });
+            self.touch(Change::Instance(instance.id));
+            return Err(refusal);
+        }
+        Ok(ownership)
+    }
+
+    pub(super) fn defend_instance(
+        &mut self,
+        id: InstanceId,
+        session: SessionId,
+        rivals: &[String],
+    ) -> Result<Reply, Rejection> {
+        let mut instance = self.instance_in_session(id, session)?.clone();
+        if let Some(ownership) = &mut instance.ownership {
+            Arc::make_mut(ownership).defeat(rivals);
+            self.state.put_instance(instance);
+            self.touch(Change::Instance(id));
+        }
+        Ok(Reply::Done)
     }
 
     fn new_instance(&self, new: &NewInstance) -> Instance {
@@ -88,6 +145,7 @@ impl Applier<'_> {
             health: None,
             network: None,
             proxy: None,
+            ownership: None,
         }
     }
 

@@ -194,7 +194,7 @@ impl Applier<'_> {
                 self.start_tasks(token.as_ref(), tasks, &[])
             }
             Command::StopTask { task, code, reason } => self.stop_task(*task, *code, reason),
-            Command::RegisterInstance(new) => self.register_instance(new),
+            Command::RegisterInstance(new) => self.register_instance(new, None),
             Command::Disconnect { instance, session } => self.disconnect(*instance, *session),
             Command::DeregisterInstance { instance, force } => {
                 self.deregister_instance(*instance, *force)
@@ -302,6 +302,12 @@ impl Applier<'_> {
                 problem.as_deref(),
                 warning.as_deref(),
             ),
+            Command::ClaimInstance { new, claim } => self.register_instance(new, Some(claim)),
+            Command::DefendInstance {
+                instance,
+                session,
+                rivals,
+            } => self.defend_instance(*instance, *session, rivals),
             Command::AssignProxy(assignment) => self.assign_proxy(assignment),
             Command::ReportProxy(report) => self.report_proxy(report),
             Command::ReleaseTasks { tasks } => Ok(self.release_tasks(tasks)),
@@ -364,6 +370,7 @@ fn is_worth_remembering(command: &Command) -> bool {
         | Command::StartTasks { .. }
         | Command::StopTask { .. }
         | Command::RegisterInstance(_)
+        | Command::ClaimInstance { .. }
         | Command::DeregisterInstance { .. }
         | Command::PutAttributes { .. }
         | Command::DeleteAttributes { .. }
@@ -400,6 +407,7 @@ fn is_worth_remembering(command: &Command) -> bool {
         | Command::EvictTasks { .. }
         | Command::MarkTasksLost { .. }
         | Command::SetMachineHealth { .. }
+        | Command::DefendInstance { .. }
         | Command::ReportVolumes { .. }
         | Command::DistrustVolumes
         | Command::PinImage { .. }

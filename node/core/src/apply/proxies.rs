@@ -39,6 +39,7 @@ impl Applier<'_> {
         let frees_ports = !proxy.ports.is_subset(&assignment.ports);
         (proxy.role, proxy.is_lost) = (assignment.role, assignment.is_lost);
         proxy.ports.clone_from(&assignment.ports);
+        proxy.has_abstained &= !stops_voting;
         proxy.is_serving |= proxy.role != ProxyRole::None;
         let cluster = instance.cluster.clone();
         self.touch(Change::Instance(id));
@@ -60,6 +61,7 @@ impl Applier<'_> {
         proxy.status = report.status.clone();
         proxy.is_serving &= proxy.role != ProxyRole::None || !report.is_idle;
         let is_checker = proxy.role == ProxyRole::Checker;
+        proxy.has_abstained |= is_checker && report.has_abstention();
         self.state.put_instance(instance);
         for verdict in report.verdicts.iter().filter(|_| is_checker) {
             self.change_health(&verdict.owner, |group, health| {

@@ -32,6 +32,9 @@ pub struct Proxy {
     pub is_serving: bool,
     /// Its agent was silent for `lost-after` and has not registered since. No stop waits for it.
     pub is_lost: bool,
+    /// It has abstained on some target since it became a checker.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_abstained: bool,
     /// Its newest report.
     pub status: ProxyStatus,
 }

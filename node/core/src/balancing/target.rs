@@ -78,9 +78,12 @@ pub struct CheckFailure {
     pub reason: String,
     /// The same for people.
     pub description: String,
+    /// The checker does not reach the target's machine. That says nothing about the target, so the checker abstains.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unreachable: bool,
 }
 
-/// The health of a target. It is unhealthy only if most checkers say so, so one proxy with a broken network replaces no task.
+/// The health of a target. It is unhealthy only if most of the checkers that reach its machine say so, so one proxy with a broken network replaces no task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TargetHealth {
     /// The newest verdict of each checker; `None` is healthy.
@@ -95,12 +98,34 @@ impl TargetHealth {
     /// One of the failures that the checkers report.
     #[must_use]
     pub fn failure(&self) -> Option<&CheckFailure> {
-        self.votes.values().flatten().next()
+        self.votes
+            .values()
+            .flatten()
+            .min_by_key(|it| it.is_unreachable)
+    }
+
+    /// The checkers that reach the target's machine, each with whether its check has failed.
+    pub(crate) fn counted_votes(&self) -> impl Iterator<Item = (&InstanceId, bool)> {
+        let counted = self
+            .votes
+            .iter()
+            .filter(|(_, vote)| vote.as_ref().is_none_or(|it| !it.is_unreachable));
+        counted.map(|(checker, vote)| (checker, vote.is_some()))
+    }
+
+    /// Whether every checker that has tried abstains.
+    #[must_use]
+    pub fn is_unreachable(&self) -> bool {
+        !self.votes.is_empty() && self.counted_votes().next().is_none()
     }
 
     /// Derives `status` after `votes` changed.
     pub(crate) fn count_votes(&mut self, now: Millis) {
-        let status = match (self.votes.values().flatten().count(), self.votes.len()) {
+        let failed = self
+            .counted_votes()
+            .filter(|(_, has_failed)| *has_failed)
+            .count();
+        let status = match (failed, self.counted_votes().count()) {
             (_, 0) => self.status,
             (failed, all) if failed * 2 > all => Health::Unhealthy,
             _ => Health::Healthy,
@@ -181,6 +206,7 @@ mod tests {
             let failure = CheckFailure {
                 reason: String::new(),
                 description: String::new(),
+                is_unreachable: false,
             };
             health.votes.insert(
                 InstanceId::from_u128(checker),

@@ -38,6 +38,15 @@ pub struct ProxyReport {
     pub verdicts: Vec<Verdict>,
 }
 
+impl ProxyReport {
+    pub(crate) fn has_abstention(&self) -> bool {
+        self.verdicts
+            .iter()
+            .filter_map(|it| it.failure.as_ref())
+            .any(|it| it.is_unreachable)
+    }
+}
+
 /// A checker's verdict on one target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {

@@ -56,6 +56,8 @@ impl Command {
             Command::CreateTaskSet(new) if !new.deploy.spec.balancing.is_empty() => {
                 StateVersion::BALANCING
             }
+            Command::ClaimInstance { .. } | Command::DefendInstance { .. } => StateVersion::CLAIMS,
+            Command::ReportProxy(report) if report.has_abstention() => StateVersion::CLAIMS,
             Command::AssignProxy(_) | Command::ReportProxy(_) | Command::ReleaseTasks { .. } => {
                 StateVersion::BALANCING
             }

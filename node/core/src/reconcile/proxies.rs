@@ -46,21 +46,13 @@ pub(super) fn due_commands(
 
 fn assignments(state: &State, heard: &Liveness, policy: &Policy) -> Vec<Command> {
     let ingress = ingress(state);
-    let mut candidates: Vec<&Instance> = ingress
-        .iter()
-        .copied()
-        .filter(|one| can_check(one))
-        .collect();
-    candidates.sort_by_key(|one| one.proxy_role() != ProxyRole::Checker);
-    candidates.truncate(CHECKERS_MAX);
+    let checkers = checkers(state, &ingress);
     let ingress: BTreeSet<InstanceId> = ingress.iter().map(|one| one.id).collect();
     let (ports, no_ports) = (rows::listener_ports(state), BTreeSet::new());
     let is_any_draining = state.draining_tasks().next().is_some();
     let assignment = |instance: &Instance| {
         let (role, ports) = match ingress.contains(&instance.id) {
-            true if candidates.iter().any(|one| one.id == instance.id) => {
-                (ProxyRole::Checker, &ports)
-            }
+            true if checkers.contains(&instance.id) => (ProxyRole::Checker, &ports),
             true => (ProxyRole::Ingress, &ports),
             false if instance.proxy.is_some() || is_any_draining && instance.network.is_some() => {
                 (ProxyRole::None, &no_ports)
@@ -89,6 +81,38 @@ fn assignments(state: &State, heard: &Liveness, policy: &Policy) -> Vec<Command>
         .filter_map(assignment)
         .take(ASSIGNMENTS_MAX)
         .collect()
+}
+
+/// Three of the ingress instances. For a target that those three do not reach, also the ingress instance nearest to it: its own, or one of its cluster.
+fn checkers(state: &State, ingress: &[&Instance]) -> BTreeSet<InstanceId> {
+    let mut candidates = Vec::from_iter(ingress.iter().copied().filter(|one| can_check(one)));
+    candidates.sort_by_key(|one| one.proxy_role() != ProxyRole::Checker);
+    let (first, others) = candidates.split_at(CHECKERS_MAX.min(candidates.len()));
+    let mut checkers = BTreeSet::from_iter(first.iter().map(|one| one.id));
+    if others.is_empty()
+        || !first
+            .iter()
+            .filter_map(|one| one.proxy.as_ref())
+            .any(|it| it.has_abstained)
+    {
+        return checkers;
+    }
+    let is_unreached = |task: &Task| {
+        task.target_healths().any(|(_, health)| {
+            health.votes.keys().any(|id| checkers.contains(id))
+                && !health.counted_votes().any(|(id, _)| checkers.contains(id))
+        })
+    };
+    let unreached = state
+        .instances()
+        .filter(|one| one.connected && state.live_tasks_on(&one.id).any(is_unreached));
+    let nearest = Vec::from_iter(unreached.filter_map(|host| {
+        others
+            .iter()
+            .min_by_key(|one| (one.id != host.id, one.cluster != host.cluster))
+    }));
+    checkers.extend(nearest.iter().map(|one| one.id));
+    checkers
 }
 
 /// The marked instances. If none is marked: those on the task network, because they reach every task, or else all.

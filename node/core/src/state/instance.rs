@@ -124,6 +124,9 @@ pub struct Instance {
     /// Its proxy, once it had a role or reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proxy: Option<Arc<Proxy>>,
+    /// Which of the agents with its identity has it. Absent with an agent of an older release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ownership: Option<Arc<super::Ownership>>,
 }
 
 impl Instance {

@@ -41,6 +41,7 @@ pub(crate) fn command(mut command: Value) -> Value {
             json!({"code": "UserInitiated", "reason": "stopped by hand"}),
         ),
         "RegisterInstance" => instance(body),
+        "ClaimInstance" => instance(&mut body["new"]),
         "Disconnect" | "LoseInstance" => under(body, json!({"session": "s1"})),
         "ChangeVolume" => under(body, json!({"cluster": "default", "name": "data"})),
         "ReportVolumes" => volume_report(body),

@@ -1,5 +1,6 @@
 //! Active health checks. Every ingress instance checks every target and routes by its own verdict, so it needs no control plane for that.
 
+use std::io::ErrorKind;
 use std::net::SocketAddrV4;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +26,13 @@ const EMPTY_MESSAGE: &[u8] = &[0; 5];
 /// ELB's reason code, and its description.
 pub(super) type Failure = (&'static str, String);
 
+/// The description of a failure on which this proxy abstains.
+pub(super) const UNREACHABLE: &str = "The load balancer does not reach the target's machine";
+
+fn is_unreachable(result: &Result<(), Failure>) -> bool {
+    result.as_ref().is_err_and(|(_, text)| text == UNREACHABLE)
+}
+
 /// What is known of one target's health. Pure.
 pub(super) struct Checks {
     /// The cluster's verdict, which counts until this proxy has one.
@@ -33,6 +41,8 @@ pub(super) struct Checks {
     was_healthy: bool,
     /// The number of results in a row that contradict the verdict.
     streak: u32,
+    /// The number of results since the target's machine was last out of reach.
+    since_unreachable: u32,
     counted_at: Instant,
     /// Absent while a check runs.
     due_at: Option<Instant>,
@@ -45,6 +55,7 @@ impl Checks {
             verdict: None,
             was_healthy: is_healthy,
             streak: 0,
+            since_unreachable: u32::MAX,
             counted_at: now,
             due_at: Some(now),
         }
@@ -69,7 +80,16 @@ impl Checks {
         self.due_at.take_if(|at| *at <= now).is_some()
     }
 
-    fn record(&mut self, result: Result<(), Failure>, group: &TargetGroup, began: Instant) {
+    fn record(&mut self, mut result: Result<(), Failure>, group: &TargetGroup, began: Instant) {
+        self.since_unreachable = if is_unreachable(&result) {
+            0
+        } else {
+            self.since_unreachable.saturating_add(1)
+        };
+        // A vote against the target needs a whole threshold of failures with its machine in reach.
+        if self.since_unreachable < group.unhealthy_threshold_count {
+            result = result.map_err(|(reason, _)| (reason, UNREACHABLE.to_owned()));
+        }
         let interval = Duration::from_secs(group.health_check_interval_seconds);
         let needed = match (&result, &self.verdict) {
             (Ok(()), Some(Err(_))) if self.was_healthy => group.healthy_threshold_count,
@@ -84,7 +104,8 @@ impl Checks {
             self.was_healthy |= result.is_ok();
             self.streak = 0;
             // The first failure stays, so that changing details write nothing to the Raft log.
-            if result.is_ok() || !matches!(self.verdict, Some(Err(_))) {
+            let kind = |it: &Result<(), Failure>| (it.is_ok(), is_unreachable(it));
+            if self.verdict.as_ref().map(kind) != Some(kind(&result)) {
                 self.verdict = Some(result);
             }
         }
@@ -111,23 +132,56 @@ pub(super) async fn check(shared: Arc<Shared>, settings: Arc<Settings>, backend:
             .parse()
             .unwrap_or(backend.address.port()),
     );
+    let limit = Duration::from_secs(group.health_check_timeout_seconds);
+    let mut answered_at = None;
     let result = timeout(
-        Duration::from_secs(group.health_check_timeout_seconds),
-        probe(&shared, &settings, group, address),
+        limit,
+        probe(&shared, &settings, group, address, &mut answered_at),
     )
     .await;
-    let result = result.unwrap_or_else(|_| Err(("Target.Timeout", "Request timed out".to_owned())));
+    let mut result =
+        result.unwrap_or_else(|_| Err(("Target.Timeout", "Request timed out".to_owned())));
+    // A check with TLS takes three round trips. On a slower line than that allows, a healthy target would fail.
+    let round_trip_max = limit / 3;
+    if let Err((_, description)) = &mut result
+        && is_task_id(&backend.owner)
+        && answered_at.is_none_or(|at| at > began + round_trip_max)
+        && timeout(round_trip_max, reaches_machine(&shared, address)).await != Ok(true)
+    {
+        UNREACHABLE.clone_into(description);
+    }
     if result.is_ok() {
         backend.end_ejection();
     }
     backend.update(|checks| checks.record(result, group, began));
 }
 
+/// Any other owner is a target that was registered by hand, whose machine is not known.
+fn is_task_id(owner: &str) -> bool {
+    owner.len() == 32 && owner.bytes().all(|it| it.is_ascii_hexdigit())
+}
+
+/// Whether the target's machine accepts or refuses a connection, to the target's port or to the port of its own DNS server.
+async fn reaches_machine(shared: &Shared, target: SocketAddrV4) -> bool {
+    let machine = shared.policy.read().machine_of(*target.ip());
+    let answers = async |port| match tokio::net::TcpStream::connect((machine, port)).await {
+        Ok(_) => true,
+        Err(error) => error.kind() == ErrorKind::ConnectionRefused,
+    };
+    tokio::select! {
+        true = answers(crate::DNS_PORT) => true,
+        true = answers(target.port()) => true,
+        else => false,
+    }
+}
+
+/// Sets `answered_at` once the connection is accepted, or has failed for a reason other than the network.
 async fn probe(
     shared: &Shared,
     settings: &Settings,
     group: &TargetGroup,
     address: SocketAddrV4,
+    answered_at: &mut Option<Instant>,
 ) -> Result<(), Failure> {
     let failed = |error: &dyn std::fmt::Display| {
         (
@@ -146,9 +200,15 @@ async fn probe(
         party: settings.balancer.as_ref(),
         client: None,
     };
-    let stream = dial::connect(shared, address, &origin, how)
-        .await
-        .map_err(|error| failed(&error))?;
+    let stream = dial::connect(shared, address, &origin, how).await;
+    let is_lost = stream.as_ref().is_err_and(|it| {
+        matches!(
+            it.kind(),
+            ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable | ErrorKind::TimedOut
+        )
+    });
+    *answered_at = (!is_lost).then(Instant::now);
+    let stream = stream.map_err(|error| failed(&error))?;
     if group.health_check_protocol == Protocol::Tcp {
         return Ok(());
     }
@@ -218,7 +278,7 @@ fn is_among(code: u16, codes: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// The verdict after each result, with checks as early as they are due: `+` healthy, `-` unhealthy, `?` none.
+    /// The verdict after each result, with checks as early as they are due: `+` healthy, `-` unhealthy, `x` out of reach, `?` none.
     fn verdicts(results: &str) -> String {
         let group = TargetGroup {
             target_group_arn: String::new(),
@@ -247,15 +307,20 @@ mod tests {
                 if result == '+' {
                     Ok(())
                 } else {
-                    Err(("", String::new()))
+                    Err(("", if result == 'x' { UNREACHABLE } else { "" }.to_owned()))
                 },
                 &group,
                 now,
             );
-            checks
-                .verdict
-                .as_ref()
-                .map_or('?', |verdict| if verdict.is_ok() { '+' } else { '-' })
+            checks.verdict.as_ref().map_or('?', |verdict| {
+                if verdict.is_ok() {
+                    '+'
+                } else if is_unreachable(verdict) {
+                    'x'
+                } else {
+                    '-'
+                }
+            })
         };
         results.chars().map(next).collect()
     }
@@ -264,5 +329,11 @@ mod tests {
     fn thresholds_count_results_in_a_row_and_a_new_target_needs_one_success() {
         assert_eq!(verdicts("------+"), "????--+");
         assert_eq!(verdicts("+-+--++-+++"), "++++------+");
+    }
+
+    #[test]
+    fn only_failures_with_the_machine_in_reach_are_a_vote() {
+        assert_eq!(verdicts("+xx-+++"), "++xxxx+");
+        assert_eq!(verdicts("+x---x"), "++x--x");
     }
 }

@@ -135,9 +135,11 @@ impl Targets {
             else {
                 continue;
             };
-            if votes.get(&own.instance_id).map(String::is_empty) != Some(verdict.is_ok()) {
-                let (reason, description) = verdict.clone().err().unwrap_or_default();
+            let kind = |text: &str| (text.is_empty(), text == health::UNREACHABLE);
+            let (reason, description) = verdict.clone().err().unwrap_or_default();
+            if votes.get(&own.instance_id).map(|it| kind(it)) != Some(kind(&description)) {
                 verdicts.push(Verdict {
+                    is_unreachable: description == health::UNREACHABLE,
                     owner: backend.owner.clone(),
                     group: group.name.clone(),
                     reason: reason.to_owned(),

@@ -17,6 +17,7 @@ pub(crate) const ROLE: Role = Role {
         Key::new("nodes", Shape::Texts),
         Key::with_flag("attributes", "--attribute", Shape::Pairs),
         Key::new("cpu", Shape::Number),
+        Key::new("keep-secret-files", Shape::Truth),
         Key::new("memory", Shape::Number),
         Key::new("reserved-memory", Shape::Number),
         Key::new("efs", Shape::Pairs),
@@ -96,6 +97,10 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "SPAN")]
     #[serde(skip_serializing_if = "Option::is_none")]
     cleanup_wait: Option<String>,
+    /// Keep secret files on disk instead of in memory, so that their tasks can restart after a reboot while no node is in reach
+    #[arg(long)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    keep_secret_files: bool,
     /// When images are pulled: default, always, once or prefer-cached [default: default]
     #[arg(long, value_name = "WHEN")]
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -260,6 +260,7 @@ async fn set_up(
     });
     let place = Place::choose(args, &about, is_local, own_host.flatten())?;
     let mut setup = Setup::of_restored(&place.settings(args, &about)?)?;
+    setup.follows_address = args.peer_address.is_none();
     if let Some(why) = running_original(args, &about).await {
         return Err(not_restored(Exit::Usage)
             .because(why)

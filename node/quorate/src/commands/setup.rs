@@ -82,6 +82,8 @@ pub(super) struct Setup<C> {
     file: Option<PathBuf>,
     /// systemd runs it, with the package's settings file.
     is_packaged: bool,
+    /// Nobody has named the node's address, so the node follows its machine.
+    pub(super) follows_address: bool,
 }
 
 impl<C: DeserializeOwned> Setup<C> {
@@ -114,6 +116,7 @@ impl<C: DeserializeOwned> Setup<C> {
             given: table,
             file,
             is_packaged,
+            follows_address: false,
         })
     }
 
@@ -143,6 +146,7 @@ impl Setup<Config> {
     /// Unlike `quorate server`, it listens on all addresses by default.
     fn of_node(args: &ServerArgs) -> Result<Self, Failure> {
         let mut setup = Self::load(&server::ROLE, &Unit::SERVER, args, args.config.clone())?;
+        setup.follows_address = setup.config.advertise.is_none();
         let defaults = Config::default();
         for (key, address, default) in [
             ("api", &mut setup.config.api, defaults.api),
@@ -220,6 +224,10 @@ impl Setup<Config> {
             .get_or_insert(default_backups)
             .display()
             .to_string();
+        if self.follows_address {
+            self.given.remove("advertise");
+            quorate_server::store_detected_address(&mut self.config)?;
+        }
         let config = self.config.clone();
         let found = [
             ("backup-dir", backups),
@@ -256,9 +264,20 @@ impl Setup<Config> {
             return Failure::with_code(error.exit_code(), "no node was set up").because(error);
         };
         let start = if self.is_packaged {
-            format!("systemctl start {}", Unit::SERVER.name())
+            format!("systemctl enable --now {}", Unit::SERVER.name())
         } else {
             Unit::SERVER.command_line(&file)
+        };
+        let settings = fs::read_to_string(&file)
+            .ok()
+            .and_then(|it| it.parse::<Table>().ok());
+        let restore = match self.is_packaged && settings.is_some_and(|it| !it.contains_key("peer"))
+        {
+            true => format!(
+                "an earlier installation left this directory, and its settings are gone. Copy {} from another node, and remove any address of that other machine from the copy. Then ",
+                file.display()
+            ),
+            false => String::new(),
         };
         Failure::new(
             Exit::Config,
@@ -268,7 +287,7 @@ impl Setup<Config> {
             ),
         )
         .next(format!(
-            "start that node ({start}), or use an empty data directory"
+            "{restore}start that node ({start}), or use an empty data directory"
         ))
     }
 }
@@ -278,8 +297,15 @@ pub(crate) async fn init(args: ServerArgs) -> Result<(), Failure> {
     confirm_beside_agent()?;
     quorate_server::prepare_founding(&mut setup.config).map_err(|error| setup.refused(error))?;
     warn_about_firewall(&setup.config).await;
+    let advertise = setup.config.advertise.clone();
     let running = setup.install()?;
-    let announced = announce(setup.config.clone(), running);
+    let announced = announce(
+        Config {
+            advertise,
+            ..setup.config.clone()
+        },
+        running,
+    );
     if setup.is_packaged {
         return announced.await;
     }
@@ -464,6 +490,9 @@ pub(crate) async fn join_as_agent(token: JoinToken, args: AgentArgs) -> Result<(
         );
     }
     let file = setup.save(&Unit::AGENT, &config.data_dir)?;
+    for (what, fix) in Box::pin(quorate_agent::leftovers(&config)).await {
+        warn(&format!("{what}\n  fix: {fix}"));
+    }
     Box::pin(warn_about_engine(&config)).await;
     if setup.is_packaged {
         Unit::AGENT.systemctl("enable")?;

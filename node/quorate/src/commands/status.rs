@@ -75,16 +75,29 @@ fn attention_table(attention: &admin::Attention) -> String {
         return "Nothing needs attention.\n".to_owned();
     }
     let row = |item: &admin::AttentionItem| {
-        row![item.kind, item.cluster, item.name, item.status, item.detail]
+        row![
+            item.severity,
+            item.kind,
+            item.cluster,
+            item.name,
+            item.status,
+            item.detail
+        ]
     };
-    let rows = attention.items.iter().take(ITEMS_SHOWN).map(row);
-    let more = match total.saturating_sub(ITEMS_SHOWN) {
-        0 => String::new(),
-        more => format!("and {more} more\n"),
+    let grouped = attention.grouped();
+    let rows = grouped.iter().take(ITEMS_SHOWN).map(row);
+    let more = match rows.len() < total {
+        true => {
+            format!("There are {total} items. To list them one by one: quorate status -o json\n")
+        }
+        false => String::new(),
     };
     format!(
         "Needs attention:\n{}{more}",
-        table(&["KIND", "CLUSTER", "NAME", "STATUS", "DETAIL"], rows)
+        table(
+            &["SEVERITY", "KIND", "CLUSTER", "NAME", "STATUS", "DETAIL"],
+            rows
+        )
     )
 }
 
@@ -96,5 +109,5 @@ fn advice(nodes: &admin::NodeList) -> &'static str {
         return "a majority is reachable, so an election should end within seconds. If not, run `quorate doctor` on each node: its disk or links \
                 may need a longer `election` setting";
     }
-    "start the nodes that are not reachable; more than half of the voters must run. Only if they are permanently lost, stop one that is left and run there: quorate recover --data-dir ITS_DATA_DIR"
+    "start the nodes that are not reachable; more than half of the voters must run. If the nodes have new addresses, follow \"Renumber all nodes\" in the runbook. Only if they are permanently lost, stop one that is left and run there: quorate recover --data-dir ITS_DATA_DIR"
 }

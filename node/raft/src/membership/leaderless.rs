@@ -42,7 +42,7 @@ impl Leaderless {
             );
         }
         format!(
-            "{self}. Start them again. Only if they are permanently lost, stop node {node} and run there: quorate recover --data-dir {data_dir}"
+            "{self}. Start them again. If they have new addresses, follow \"Renumber all nodes\" in the runbook. Only if they are permanently lost, stop node {node} and run there: quorate recover --data-dir {data_dir}"
         )
     }
 }

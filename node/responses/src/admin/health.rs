@@ -12,6 +12,8 @@ responses! {
     }
 
     pub struct AttentionItem {
+        /// `critical`, `error` or `warning`. Empty from a node of an earlier release.
+        pub severity: String,
         pub kind: String,
         pub cluster: Option<String>,
         pub name: String,
@@ -120,5 +122,43 @@ responses! {
         pub request_id: Option<String>,
         pub index: u64,
         pub at: f64,
+    }
+}
+
+impl Attention {
+    /// The items for people to read. Many items of one kind, cluster and status become one row, which has the detail of the first.
+    #[must_use]
+    pub fn grouped(&self) -> Vec<AttentionItem> {
+        const NAMES_SHOWN: usize = 20;
+        let key = |it: &AttentionItem| {
+            (
+                it.severity.clone(),
+                it.kind.clone(),
+                it.cluster.clone(),
+                it.status.clone(),
+            )
+        };
+        let mut rows = Vec::new();
+        for group in self.items.chunk_by(|one, other| key(one) == key(other)) {
+            let first = &group[0];
+            // The causes of failures differ, so more of them keep their own rows.
+            if group.len() <= if first.severity == "warning" { 3 } else { 9 } {
+                rows.extend_from_slice(group);
+                continue;
+            }
+            let names = Vec::from_iter(group.iter().take(NAMES_SHOWN).map(|it| it.name.as_str()))
+                .join(", ");
+            let more = if group.len() > NAMES_SHOWN {
+                " and more"
+            } else {
+                ""
+            };
+            rows.push(AttentionItem {
+                name: format!("({} items)", group.len()),
+                detail: format!("{names}{more}. About {}: {}", first.name, first.detail),
+                ..first.clone()
+            });
+        }
+        rows
     }
 }

@@ -170,7 +170,7 @@ pub(super) fn report(
         .iter()
         .filter(|_| recorded.role == ProxyRole::Checker)
         .take(VERDICTS_MAX);
-    let verdicts: Vec<Verdict> = verdicts.map(verdict).collect();
+    let verdicts: Vec<Verdict> = verdicts.map(|it| verdict(it, state.version())).collect();
     let confirms = awaited().any(|task| {
         !instance.has_drained(task)
             && task
@@ -195,7 +195,7 @@ pub(super) fn report(
     })
 }
 
-fn verdict(given: &wire::Verdict) -> Verdict {
+fn verdict(given: &wire::Verdict, version: StateVersion) -> Verdict {
     let failure = || CheckFailure {
         reason: REASONS
             .into_iter()
@@ -203,6 +203,7 @@ fn verdict(given: &wire::Verdict) -> Verdict {
             .unwrap_or(REASONS[0])
             .to_owned(),
         description: cut(&given.description, TEXT_MAX_CHARS),
+        is_unreachable: given.is_unreachable && version >= StateVersion::CLAIMS,
     };
     Verdict {
         owner: cut(&given.owner, TEXT_MAX_CHARS),

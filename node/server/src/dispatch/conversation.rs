@@ -17,7 +17,7 @@ use super::session::{Ending, Outbox, Session};
 use super::submit::{item, submit};
 
 /// How long a new stream may take to say who it is.
-const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long this node goes on saying that an agent is gone. After that the leader has noticed its silence by itself.
 const LAST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
 

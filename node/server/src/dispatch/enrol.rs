@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_api::security::has_key;
-use quorate_core::command::NewInstance;
+
 use quorate_core::documents::{Capacity, Document};
 use quorate_core::ids::{ClusterName, InstanceId, SessionId};
 use quorate_core::network::PROBLEM_ATTRIBUTE;
@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::messages::refused;
 use super::submit::{Settled, item, submit};
-use super::{Dispatcher, identity, network, registration};
+use super::{Dispatcher, claims, identity, network, registration};
 use crate::entropy;
 
 /// How long a registration may take. Agents wait five seconds for a welcome; an election fits in, and the answer has to come before they leave.
@@ -31,8 +31,11 @@ pub(super) struct Enrolled {
     pub(super) accepts_pieces: bool,
     /// Only an agent with a certificate gets secrets and credentials.
     pub(super) is_certified: bool,
-    /// The agent can join the task network once the cluster has the state version for it, by registering again.
-    pub(super) awaits_network_version: bool,
+    /// The state version that the agent's network offer or claim needs, if the cluster lacks it. The agent registers again when the cluster has it.
+    pub(super) awaited_version: Option<StateVersion>,
+    pub(super) has_claim: bool,
+    /// As the agent reported it last.
+    pub(super) round_trip_ms: u64,
 }
 
 /// Registers an agent. On return this node's state has the registration.
@@ -44,11 +47,19 @@ pub(super) async fn enrol(
     identity::check_not_superseded(dispatcher, &register.superseded)?;
     identity::check_not_founded_again(dispatcher, &register.raft_cluster_id)?;
     let (accepts_pieces, offer) = (register.accepts_pieces, register.network.take());
+    let claim = register.claim.take();
+    let round_trip_ms = register.round_trip_ms;
     let fresh = entropy::mint().instance();
     let mut new = registration::parse(register, fresh, dispatcher.node, &dispatcher.arn_scope)
         .map_err(|invalid| refused(Code::Invalid, invalid.to_string()))?;
     identity::check_not_drill(&new, key, &dispatcher.consensus.state())?;
     identity::bind(&mut new, key, &dispatcher.consensus.state())?;
+    let deadline = Instant::now() + ENROL_TIMEOUT;
+    // A node that is behind must not leave out the claim, and so let a clone in.
+    if claim.is_some() && dispatcher.consensus.state().version() < StateVersion::CLAIMS {
+        let caught_up = dispatcher.consensus.barrier(deadline).await;
+        caught_up.map_err(|error| refused(Code::Retry, error.to_string()))?;
+    }
     let state = dispatcher.consensus.state();
     network::admit(&mut new, offer.as_ref(), dispatcher.network, &state);
     let awaits_network_version = offer.is_some() && state.version() < StateVersion::NETWORK;
@@ -66,18 +77,15 @@ pub(super) async fn enrol(
             problem,
         ));
     }
-    let deadline = Instant::now() + ENROL_TIMEOUT;
-    let mut settled = register_once(dispatcher, &new, deadline).await?;
-    if is_missing_default(&settled) {
-        create_default(dispatcher, deadline).await?;
-        settled = register_once(dispatcher, &new, deadline).await?;
-    }
-    let (id, incarnation) = match settled.outcome {
-        Ok(Reply::Instance { id, incarnation }) => (id, incarnation),
-        Ok(other) => unreachable!("RegisterInstance replies with an instance, not {other:?}"),
-        Err(rejection) => return Err(refusal(&rejection)),
+    let awaits_claims = claim.is_some() && state.version() < StateVersion::CLAIMS;
+    let command = match &claim {
+        Some(claim) if !awaits_claims || claim.is_duplicate => Command::ClaimInstance {
+            claim: Box::new(claims::parse(claim, &new)),
+            new: Box::new(new.clone()),
+        },
+        _ => Command::RegisterInstance(Box::new(new.clone())),
     };
-    catch_up(dispatcher, settled.index, deadline).await?;
+    let (id, incarnation) = commit(dispatcher, command, new.id, deadline).await?;
     // This node may have been behind when it checked first.
     let is_own = match key {
         Some(_) => id == new.id,
@@ -97,7 +105,11 @@ pub(super) async fn enrol(
     }
     Ok(Enrolled {
         is_certified: key.is_some(),
-        awaits_network_version,
+        awaited_version: awaits_network_version
+            .then_some(StateVersion::NETWORK)
+            .or(awaits_claims.then_some(StateVersion::CLAIMS)),
+        has_claim: claim.is_some(),
+        round_trip_ms,
         instance: id,
         session: new.session,
         cluster: new.cluster,
@@ -106,15 +118,29 @@ pub(super) async fn enrol(
     })
 }
 
-async fn register_once(
+/// Returns the instance and its incarnation, once this node's state has them.
+async fn commit(
     dispatcher: &Dispatcher,
-    new: &NewInstance,
+    command: Command,
+    claimed: InstanceId,
     deadline: Instant,
-) -> Result<Settled, Refused> {
-    let command = Command::RegisterInstance(Box::new(new.clone()));
-    submit(&dispatcher.consensus, item(command), deadline)
-        .await
-        .map_err(|error| unsettled(&error))
+) -> Result<(InstanceId, u64), Refused> {
+    let register = || submit(&dispatcher.consensus, item(command.clone()), deadline);
+    let mut settled = register().await.map_err(|error| unsettled(&error))?;
+    if is_missing_default(&settled) {
+        create_default(dispatcher, deadline).await?;
+        settled = register().await.map_err(|error| unsettled(&error))?;
+    }
+    match settled.outcome {
+        Ok(Reply::Instance { id, incarnation }) => catch_up(dispatcher, settled.index, deadline)
+            .await
+            .map(|()| (id, incarnation)),
+        Ok(Reply::ClaimRefused(why)) => {
+            Err(claims::refusal(&dispatcher.consensus.state(), claimed, why))
+        }
+        Ok(other) => unreachable!("a registration replies with an instance, not {other:?}"),
+        Err(rejection) => Err(refusal(&rejection)),
+    }
 }
 
 /// ECS's agents create the cluster `default` if it is missing; any other has to be created explicitly.

@@ -126,7 +126,13 @@ pub(super) fn volume_orders(state: &State, instance: InstanceId) -> Option<wire:
     let (discard, delete): (Vec<_>, Vec<_>) =
         deleting.partition(|copy| copy.is_discarded && instance.stores_marks());
     let undecided = copies().filter(|copy| state.is_undecided(instance, copy));
+    let is_needed = |copy: &&VolumeCopy| {
+        let has_data = instance.is_current(copy) && instance.sticky_volumes[&copy.name].has_data;
+        copy.status == CopyStatus::Present
+            && (has_data || copy.is_partial || state.is_undecided(instance, copy))
+    };
     Some(wire::VolumeOrders {
+        keep: copies().filter(is_needed).map(named).collect(),
         names: Vec::from_iter(names),
         delete: delete.into_iter().map(named).collect(),
         discard: discard.into_iter().map(named).collect(),

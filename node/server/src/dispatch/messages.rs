@@ -6,11 +6,18 @@ use quorate_core::State;
 use quorate_proto::agent::refused::Code;
 use quorate_proto::agent::to_agent::Body;
 use quorate_proto::agent::{
-    Ack, Delta, FullSet, Heartbeat, Nodes, Refused, Response, TableUpdate, ToAgent, Welcome,
+    Ack, Challenge, Delta, FullSet, Heartbeat, Nodes, Refused, Response, TableUpdate, ToAgent,
+    Welcome,
 };
 
 /// How long either side waits for the other: a working connection does not lose five heartbeats in a row.
 pub(super) const SILENCE: Duration = Duration::from_secs(5);
+
+/// The time that an agent gets beyond [`SILENCE`] on a slow line. TCP needs about four round trips to resend a packet that was lost twice.
+pub(super) fn line_allowance(round_trip_ms: u64) -> Duration {
+    const ALLOWANCE_MAX: Duration = Duration::from_secs(25);
+    Duration::from_millis(round_trip_ms.saturating_mul(4)).min(ALLOWANCE_MAX)
+}
 
 impl From<Body> for Message {
     fn from(body: Body) -> Self {
@@ -32,7 +39,7 @@ macro_rules! messages {
 }
 
 messages!(
-    Welcome, Refused, FullSet, Delta, Ack, Nodes, Heartbeat, Response
+    Welcome, Refused, FullSet, Delta, Ack, Nodes, Heartbeat, Response, Challenge
 );
 
 impl From<TableUpdate> for Message {
@@ -46,6 +53,7 @@ pub(super) fn refused(code: Code, message: impl Into<String>) -> Refused {
     Refused {
         code: code.into(),
         message: message.into(),
+        shares_machine: false,
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod assignment;
 mod balancing;
+mod claims;
 mod conversation;
 mod delta;
 mod endpoints;
@@ -16,6 +17,7 @@ mod network;
 mod redaction;
 mod registration;
 mod report;
+mod report_queue;
 mod requests;
 mod roster;
 mod session;

@@ -9,12 +9,13 @@ use futures::future::{BoxFuture, Fuse, FusedFuture};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use quorate_api::admin::record_network_check;
 use quorate_api::fleet::hooks;
-use quorate_core::command::TaskObserved;
+
 use quorate_core::ids::TaskId;
 use quorate_core::network::PROBLEM_ATTRIBUTE;
-use quorate_core::{Command, IdGenerator, Item, Rejection, Reply, State, StateVersion};
+use quorate_core::{Command, IdGenerator, Item, Rejection, State};
 use quorate_proto::agent::{
-    Ack, FromAgent, Heartbeat, Nodes, Report, Request, Response, TableUpdate, Welcome, from_agent,
+    Ack, Challenge, FromAgent, Heartbeat, Nodes, Report, Request, Response, TableUpdate, Welcome,
+    from_agent,
 };
 use quorate_raft::ProposeError;
 use tokio::time::{Duration, Instant, sleep, sleep_until, timeout};
@@ -23,22 +24,19 @@ use tonic::{Status, Streaming};
 use super::delta::{Sent, Standing, delta, delta_of, standing};
 use super::endpoints::Subscription;
 use super::enrol::Enrolled;
-use super::messages::{Message, SILENCE, as_ms, nodes};
+use super::messages::{Message, SILENCE, as_ms, line_allowance, nodes};
 use super::network::{DelayedStops, full_set_delay};
+use super::report_queue::{ReportCommitError, Reports, commit};
 use super::roster::{Entered, PendingChanges};
-use super::submit::{item, submit};
-use super::{Dispatcher, assignment, machine, report, requests};
+use super::submit::item;
+use super::{Dispatcher, assignment, claims, machine, requests};
 use crate::{entropy, heartbeats};
 
 /// The ordered messages to one agent.
 pub(super) type Outbox = tokio::sync::mpsc::Sender<Result<quorate_proto::agent::ToAgent, Status>>;
 
-/// How long a report may take to be committed. Agents take a node that needs longer than five seconds for one that is cut off.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(4);
 /// Tasks in one command: with the limits of each part, a command stays far below what one proposal may have.
 const TASKS_PER_COMMAND: usize = 25;
-/// Tasks that may wait while an earlier report is being committed: two full reports of the fullest instance.
-const TASKS_WAITING: usize = 20_000;
 /// Requests of one agent that are handled at once. Further ones get a retry response.
 const REQUESTS_MAX: usize = 256;
 
@@ -139,11 +137,7 @@ impl Session {
                 () = &mut leaving => return Err(Ending::Leaving),
                 () = &mut parting => return Err(Ending::Parted),
                 () = &mut silence => {
-                    let due = self.heard_at + self.silence();
-                    if due <= Instant::now() {
-                        return Err(Ending::Silent);
-                    }
-                    silence.as_mut().reset(due);
+                    silence.as_mut().reset(self.check_silence()?);
                 }
                 word = hear.message() => {
                     self.take(word).await?;
@@ -178,6 +172,7 @@ impl Session {
             superseded: super::identity::proofs(&self.dispatcher),
             volume_orders: machine::volume_orders(&state, me.instance)
                 .filter(|it| it.awaits_report || !it.undecided.is_empty()),
+            cluster_time_ms: self.cluster_time_ms(),
             has_network: network.is_some(),
             has_table: self.endpoints.is_some(),
             network_problem: instance
@@ -243,6 +238,7 @@ impl Session {
         if news.instance || news.everything {
             self.subscribe(&state);
             stands(standing(&state, self.me.instance, self.me.session))?;
+            self.send_challenges(&state).await?;
         }
         if (news.everything || news.nodes) && nodes(&state) != self.nodes {
             self.nodes = nodes(&state);
@@ -250,6 +246,15 @@ impl Session {
         }
         self.delayed_stops.take_from(&state, &mut news.tasks);
         self.send_tasks(&state, &news.tasks).await
+    }
+
+    /// A rival changes the instance with each of its attempts, so a challenge is repeated until its answer is recorded.
+    async fn send_challenges(&mut self, state: &State) -> Result<(), Ending> {
+        let claim_ids = claims::challenges(state, self.me.instance);
+        if claim_ids.is_empty() {
+            return Ok(());
+        }
+        self.say(Challenge { claim_ids }).await
     }
 
     async fn send_updates(&mut self, updates: Vec<TableUpdate>) -> Result<(), Ending> {
@@ -298,6 +303,31 @@ impl Session {
         SILENCE.max(heartbeats::silence(self.heartbeat))
     }
 
+    /// When to check again. While an agent on a slow line uses its allowance, the leader is told that the agent is there.
+    fn check_silence(&self) -> Result<Instant, Ending> {
+        let now = Instant::now();
+        let due = self.heard_at + self.silence();
+        let last = due + line_allowance(self.me.round_trip_ms);
+        if now >= last {
+            return Err(Ending::Silent);
+        }
+        if now < due {
+            return Ok(due);
+        }
+        if last > now + self.heartbeat {
+            self.dispatcher.consensus.hear(&self.me.instance);
+        }
+        Ok(last.min(now + SILENCE))
+    }
+
+    /// Zero for an agent that does not store it.
+    fn cluster_time_ms(&self) -> u64 {
+        match self.me.has_claim {
+            true => self.dispatcher.consensus.clock().wall().0,
+            false => 0,
+        }
+    }
+
     /// A reply with the fleet's interval, if that has become longer than the agent's.
     fn slow_down(&mut self) -> Heartbeat {
         let (mut reply, latest) = (Heartbeat::default(), self.dispatcher.heartbeat.latest());
@@ -317,6 +347,8 @@ impl Session {
     async fn take_heartbeat(&mut self, heartbeat: Heartbeat) -> Result<(), Ending> {
         let state = self.dispatcher.consensus.state();
         let (id, me) = (self.me.instance, (self.me.instance, self.me.session));
+        self.me.round_trip_ms = heartbeat.round_trip_ms;
+        self.record(claims::defence(&state, me, &heartbeat.challenges));
         self.record(machine::runtime_health(
             &state,
             me,
@@ -360,7 +392,11 @@ impl Session {
                 .volumes
                 .and_then(|report| machine::volumes(&state, me, &report)),
         );
-        if self.me.awaits_network_version && state.version() >= StateVersion::NETWORK {
+        if self
+            .me
+            .awaited_version
+            .is_some_and(|it| state.version() >= it)
+        {
             return Err(Ending::Lapsed);
         }
         metrics::counter!("quorate_agent_heartbeats_total").increment(1);
@@ -370,6 +406,7 @@ impl Session {
         let reply = self.slow_down();
         self.say(Heartbeat {
             sent_ms: heartbeat.sent_ms,
+            cluster_time_ms: self.cluster_time_ms(),
             hook,
             volume_orders: machine::volume_orders(&state, id),
             volume_steps: jobs.steps,
@@ -475,7 +512,12 @@ impl Session {
     async fn say(&mut self, word: impl Into<Message>) -> Result<(), Ending> {
         let Message(word) = word.into();
         let has_to_wait = self.say.capacity() == 0;
-        match timeout(SILENCE, self.say.send(Ok(word))).await {
+        match timeout(
+            SILENCE + line_allowance(self.me.round_trip_ms),
+            self.say.send(Ok(word)),
+        )
+        .await
+        {
             Ok(Ok(())) => {
                 if has_to_wait {
                     self.note_sign_of_life();
@@ -498,87 +540,5 @@ fn stands(standing: Standing) -> Result<(), Ending> {
         Standing::Superseded => Err(Ending::Superseded),
         Standing::Lapsed => Err(Ending::Lapsed),
         Standing::Gone => Err(Ending::Gone),
-    }
-}
-
-/// Why observations are not in the state.
-enum ReportCommitError {
-    RetryReason(ProposeError),
-    Rejected(Rejection),
-}
-
-/// Commits one after the other. However many they are, each has its time: a large report that is getting on is not given up.
-async fn commit(dispatcher: Arc<Dispatcher>, items: Vec<Item>) -> Result<(), ReportCommitError> {
-    for item in items {
-        let deadline = Instant::now() + REPORT_TIMEOUT;
-        let settled = submit(&dispatcher.consensus, item, deadline)
-            .await
-            .map_err(ReportCommitError::RetryReason)?;
-        let _: Reply = settled.outcome.map_err(ReportCommitError::Rejected)?;
-    }
-    Ok(())
-}
-
-/// Reports by their numbers: one lot is being committed, the others wait together, in order, for the next.
-struct Reports {
-    committing: Fuse<BoxFuture<'static, Result<(), ReportCommitError>>>,
-    /// The newest report in the lot that is being committed.
-    underway: u64,
-    waiting: Vec<TaskObserved>,
-    /// The newest report that waits, or was taken from there.
-    newest: u64,
-    /// The newest whose agent waits for the acknowledgement.
-    awaited: u64,
-    /// The newest that is in the log for good.
-    committed: u64,
-    /// The newest of which the agent knows that.
-    acknowledged: u64,
-}
-
-impl Default for Reports {
-    fn default() -> Self {
-        Self {
-            committing: Fuse::terminated(),
-            underway: 0,
-            waiting: Vec::new(),
-            newest: 0,
-            awaited: 0,
-            committed: 0,
-            acknowledged: 0,
-        }
-    }
-}
-
-impl Reports {
-    /// Adds a report; one that is here already was only sent again.
-    fn add(&mut self, report: Report, dispatcher: &Dispatcher) -> Result<(), Ending> {
-        if report.seq <= self.newest {
-            return Ok(());
-        }
-        if self.waiting.len() > TASKS_WAITING {
-            return Err(Ending::Backlog);
-        }
-        for mut observed in report
-            .tasks
-            .into_iter()
-            .filter_map(report::parse_or_salvage)
-        {
-            super::redaction::redact(dispatcher, &mut observed);
-            self.waiting.push(observed);
-        }
-        self.newest = report.seq;
-        if !report.goes_on {
-            self.awaited = report.seq;
-        }
-        Ok(())
-    }
-
-    /// What waits, if a report does; it may be empty.
-    fn take_waiting(&mut self) -> Option<Vec<TaskObserved>> {
-        if self.newest == self.underway {
-            return None;
-        }
-        self.underway = self.newest;
-        Some(std::mem::take(&mut self.waiting))
     }
 }

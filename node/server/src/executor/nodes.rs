@@ -63,7 +63,9 @@ pub(super) async fn reports(executor: &Executor, deadline: Instant) -> Vec<NodeR
     )
     .await;
     let issues = issues(executor, &nodes);
+    let voters = executor.consensus.status().voters;
     let report = |((member, status), issues): ((Member, _), _)| NodeReport {
+        votes: voters.contains(&member.node),
         id: member.node.0,
         peer_address: member.peer_address,
         status,

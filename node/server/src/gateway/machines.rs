@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate_api::security::{self, Machine};
 use quorate_aws::sigv4::CallContext;
 use quorate_pki::{JoinToken, PublicKey, Subject};
+use quorate_proto::REMOVED_FROM_CLUSTER;
 use quorate_proto::machine::machines_server::{Machines, MachinesServer};
 use quorate_proto::machine::{CertifyReply, CertifyRequest, InviteReply, InviteRequest};
 use serde_json::{Value, json};
@@ -139,10 +140,21 @@ impl MachineService {
             let state = self.0.consensus.state();
             Machine::find(&state, &fingerprint).map(|machine| (machine.is_revoked(&state), machine))
         };
+        let mut token_refusal = String::new();
         if find().is_none_or(|(is_revoked, _)| is_revoked) && !request.token.is_empty() {
             let more = json!({"instanceId": request.instance_id, "registrationToken": request.registration_token});
-            self.use_token(&fingerprint, &request.token, "agent", more)
-                .await?;
+            let used = self
+                .use_token(&fingerprint, &request.token, "agent", more)
+                .await;
+            match used {
+                Err(status) if status.code() == Code::PermissionDenied && find().is_some() => {
+                    token_refusal = format!(". About the token that it has: {}", status.message());
+                }
+                other => drop(other?),
+            }
+        }
+        // An agent stops its services when it hears of its removal, so that answer must not come from an outdated state.
+        if find().map_or(!request.token.is_empty(), |(is_revoked, _)| is_revoked) {
             let caught_up = self.0.barrier(Instant::now() + TIMEOUT).await;
             caught_up.map_err(|error| Status::unavailable(error.message()))?;
         }
@@ -150,7 +162,7 @@ impl MachineService {
             Some((false, machine)) => machine,
             Some((true, machine)) => {
                 return Err(Status::permission_denied(format!(
-                    "the instance {} was removed from the cluster; it needs a new token to join again",
+                    "the instance {} {REMOVED_FROM_CLUSTER}; it needs a new token to join again{token_refusal}",
                     machine.instance
                 )));
             }

@@ -20,7 +20,7 @@ use super::Monitor;
 
 const REQUESTS_QUEUED: usize = 64;
 const FRAMES_QUEUED: usize = 64;
-const ATTACH_WAIT: Duration = Duration::from_secs(10);
+const ATTACH_WAIT: Duration = Duration::from_secs(30);
 /// An agent may be moving to another node.
 const REPEAT_EVERY: Duration = Duration::from_millis(500);
 

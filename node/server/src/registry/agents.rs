@@ -13,6 +13,9 @@ use tonic::{Request, Response, Status};
 
 use super::Registry;
 
+/// An agent sees progress only in whole messages, and its line may be slow.
+const MESSAGE_BYTES: usize = 128 << 10;
+
 impl Registry {
     /// Adds its services and the blob store's.
     pub(crate) fn routes(self: &Arc<Self>, routes: Routes) -> Routes {
@@ -69,11 +72,16 @@ impl Images for Registry {
             .read(&parsed, blob.size, start.min(blob.size)..blob.size)
             .await?;
         let chunks = content
-            .map_ok(|data| Pulled {
-                data,
-                ..Pulled::default()
+            .map_ok(|data| {
+                let pieces = data.chunks(MESSAGE_BYTES).map(|piece| {
+                    Ok(Pulled {
+                        data: data.slice_ref(piece),
+                        ..Pulled::default()
+                    })
+                });
+                stream::iter(Vec::from_iter(pieces))
             })
-            .err_into();
+            .try_flatten();
         Ok(Response::new(
             stream::iter([Ok(head)]).chain(chunks).boxed(),
         ))

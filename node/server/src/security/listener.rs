@@ -38,7 +38,8 @@ use crate::clock;
 
 /// The first byte of a TLS connection.
 pub(crate) const TLS_HANDSHAKE: u8 = 0x16;
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Enough for a round trip of 3 s with lost packets. [`UNPROVEN_MAX`] limits what stalled handshakes can hold.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A connection that has been granted nothing but joining is closed after this.
 const UNPROVEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Beyond this many unproven connections the oldest is closed, so that stalled ones cannot keep a node out.
@@ -48,7 +49,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// A connection that is silent this long is pinged, and closed if there is no answer: a machine that loses power closes nothing. Callers watch
 /// their own connections, so this only frees resources, and is rare enough for a large fleet.
 const PING_AFTER: Duration = Duration::from_secs(60);
-const PING_TIMEOUT: Duration = Duration::from_secs(20);
+const PING_TIMEOUT: Duration = Duration::from_secs(60);
 const WARN_EVERY: Duration = Duration::from_secs(10);
 
 /// One connection. Every request has it as an extension.

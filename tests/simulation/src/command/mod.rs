@@ -69,6 +69,9 @@ struct Arguments {
     /// Worlds in which backups from earlier moments are restored while a database is moved.
     #[arg(long, conflicts_with_all = ["usual", "services", "schedules", "application", "controllers", "permanent_faults", "slow"])]
     restores: bool,
+    /// The same worlds, in which machines are also cloned, rolled back, and rebooted without a leader.
+    #[arg(long, conflicts_with_all = ["usual", "services", "schedules", "application", "controllers", "restores", "permanent_faults", "slow"])]
+    clones: bool,
     /// Add faults that never end to every world.
     #[arg(long, conflicts_with = "schedules")]
     permanent_faults: bool,
@@ -142,6 +145,9 @@ fn command(arguments: &Arguments) -> Result<bool> {
 
 impl Arguments {
     fn draw(&self, seed: u64) -> Plan {
+        if self.clones {
+            return Plan::of_upkeep(seed, Upkeep::Clones);
+        }
         if self.restores {
             return Plan::of_upkeep(seed, Upkeep::Restores);
         }

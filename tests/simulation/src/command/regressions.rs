@@ -77,6 +77,7 @@ fn plan(text: &str) -> Result<Plan> {
             Ok(Plan::draw_lasting(seed).draw_services().draw_replacements())
         }
         (Ok(seed), "with an application") => Ok(Plan::of_application(seed, Application::of(seed))),
+        (Ok(seed), "with clones") => Ok(Plan::of_upkeep(seed, Upkeep::Clones)),
         (Ok(seed), "with restores") => Ok(Plan::of_upkeep(seed, Upkeep::Restores)),
         (Ok(seed), "with controllers") => Ok(Plan::of_upkeep(seed, Upkeep::of(seed))),
         (Ok(seed), "without services") => Ok(Plan::draw_lasting(seed).without_services()),

@@ -37,6 +37,7 @@ impl Plan {
             Bug::WrittenCopyDiscarded | Bug::SupersededNotMarked => {
                 Self::of_upkeep(seed, Upkeep::Restores)
             }
+            Bug::NewestAgentWins | Bug::StopNotStored => Self::of_upkeep(seed, Upkeep::Clones),
             Bug::MoveWithoutHold => Self::of_upkeep(seed, Upkeep::Moves),
             Bug::RollTooWide | Bug::DeliveryForgotten => Self::of_upkeep(seed, Upkeep::Rolls),
             Bug::OccurrenceMissed | Bug::OccurrenceTwice | Bug::CursorNotSaved => {

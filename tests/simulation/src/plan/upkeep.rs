@@ -26,13 +26,15 @@ pub enum Upkeep {
     Moves,
     /// Beside those moves, machines join, and backups from earlier moments are restored.
     Restores,
+    /// Beside moves and restores, machines are cloned, rolled back, and rebooted without a leader.
+    Clones,
 }
 
 impl Upkeep {
     /// Whether the world has a database whose volume is moved.
     #[must_use]
     pub fn has_moves(self) -> bool {
-        matches!(self, Self::Moves | Self::Restores)
+        matches!(self, Self::Moves | Self::Restores | Self::Clones)
     }
 
     /// The kinds take turns.
@@ -51,11 +53,13 @@ impl Plan {
             Upkeep::Scaling => (1, 420_000),
             Upkeep::Rolls => (5, 360_000),
             Upkeep::Images => (1, 240_000),
+            Upkeep::Clones => (3, 180_000),
             Upkeep::Moves | Upkeep::Restores => (3, 240_000),
         };
         let (mut faults, mut at_ms) = (Vec::new(), FIRST_FAULT_MS);
         while at_ms < safety_ms {
             let what = match rng.random_range(0..6) {
+                _ if upkeep == Upkeep::Clones => What::Kill(Target::Leader),
                 0 | 1 if upkeep == Upkeep::Images => {
                     let node = Target::Node(rng.random_range(1..=3));
                     let faults = [
@@ -78,7 +82,13 @@ impl Plan {
                         .expect("it is not empty"),
                 ),
             };
-            let for_ms = rng.random_range(500..if upkeep.has_moves() { 50_000 } else { 12_000 });
+            let longest_ms = match upkeep {
+                // Nothing is promised of a clone or an old disk that finds no leader.
+                Upkeep::Clones => 2_000,
+                Upkeep::Moves | Upkeep::Restores => 50_000,
+                Upkeep::Scaling | Upkeep::Rolls | Upkeep::Images => 12_000,
+            };
+            let for_ms = rng.random_range(500..longest_ms);
             faults.push(Fault {
                 at_ms,
                 for_ms,

@@ -51,7 +51,7 @@ fn untrue(task: &Task, container: &Container, scene: &Scene<'_>) -> Option<Strin
             })
         }
         (ContainerStatus::Stopped, Some(code)) => {
-            let ends: Vec<_> = real.map(|(_, one)| one.ended.flatten()).collect();
+            let ends: Vec<_> = real.flat_map(|(_, one)| one.exit_codes.clone()).collect();
             (!ends.contains(&Some(code))).then(|| {
                 format!(
                     "container {} is said to have ended with {code}, and ended so: {ends:?}",

@@ -30,6 +30,8 @@ pub(super) struct Container {
     pub(super) fencing: u64,
     /// The exit code with which it ended, if it did; inside, nothing if it has none.
     pub(super) ended: Option<Option<i32>>,
+    /// Those of all its runs.
+    pub(super) exit_codes: Vec<Option<i32>>,
     pub(super) is_removed: bool,
 }
 
@@ -127,12 +129,16 @@ impl Truth {
                 name: name.clone(),
                 fencing: *fencing,
                 ended: None,
+                exit_codes: Vec::new(),
                 is_removed: false,
             });
         self.by_task.insert((task, id.clone()));
         match now {
-            ContainerNow::Started => {}
-            ContainerNow::Ended { code } => known.ended = Some(*code),
+            ContainerNow::Started => known.ended = None,
+            ContainerNow::Ended { code } => {
+                known.ended = Some(*code);
+                known.exit_codes.push(*code);
+            }
             ContainerNow::Removed => known.is_removed = true,
         }
     }
@@ -142,10 +148,13 @@ impl Truth {
         let mut news = Vec::new();
         for view in views {
             let known = self.containers.get(&view.id);
-            if known.is_none() {
+            let is_restarted = known.is_some_and(|one| {
+                one.ended.is_some() && one.ended != view.ended.map(|(_, code)| Some(code))
+            });
+            if known.is_none() || is_restarted {
                 news.push(container(host, view, ContainerNow::Started));
             }
-            let has_ended = known.is_some_and(|one| one.ended.is_some());
+            let has_ended = !is_restarted && known.is_some_and(|one| one.ended.is_some());
             if let Some((_, code)) = view.ended.filter(|_| !has_ended) {
                 news.push(container(
                     host,

@@ -1,8 +1,7 @@
 //! Keeps the agent of one machine alive: starts it with the identity that it stored, notices its end, and starts it again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::path::Path;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,11 +20,11 @@ use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 
 use crate::moment::HostView;
-use crate::plan::Plan;
+use crate::plan::{Plan, Upkeep};
 use crate::trace::{Event, Trace};
 use crate::workload::upkeep::HOOK;
 use crate::world::clocks::WallClock;
-use crate::world::machine::{Engine, Machine};
+use crate::world::machine::{AgentFiles, Engine, Machine};
 use crate::world::network::Network;
 use crate::world::{Life, Place};
 
@@ -45,7 +44,7 @@ struct Shared {
     number: u32,
     clone_of: Option<u32>,
     machine: Machine,
-    store: Store,
+    store: AgentFiles,
     /// Only a machine that joined with a token has one.
     key: std::sync::OnceLock<AgentKey>,
     nodes: Vec<String>,
@@ -66,27 +65,6 @@ struct Now {
     down: Duration,
 }
 
-/// What an agent stores of its identity; it is on the disk at once.
-#[derive(Clone, Debug, Default)]
-struct Store {
-    bytes: Arc<Mutex<Option<Vec<u8>>>>,
-}
-
-impl IdentityStore for Store {
-    fn path(&self) -> &Path {
-        Path::new("/agent/identity.json")
-    }
-
-    fn load(&self) -> io::Result<Option<Vec<u8>>> {
-        Ok(self.bytes.lock().clone())
-    }
-
-    fn store(&self, bytes: &[u8]) -> io::Result<()> {
-        *self.bytes.lock() = Some(bytes.to_vec());
-        Ok(())
-    }
-}
-
 impl Host {
     /// A machine without containers; its agent has the identity of `clone_of`, or none yet.
     pub(super) fn new(
@@ -98,17 +76,20 @@ impl Host {
     ) -> Self {
         let clock = WallClock::new(0);
         let seed = plan.seed.rotate_left(24) ^ u64::from(number);
-        let store = Store::default();
-        if let Some(original) = clone_of {
-            store
-                .bytes
-                .lock()
-                .clone_from(&original.shared.store.bytes.lock());
+        let machine = Machine::new(number, seed, clock, trace.clone());
+        // Outside the worlds of clones, a copy stands for an agent of an older release, whose newest session wins.
+        let is_older = number == 3 || clone_of.is_some() && plan.upkeep != Some(Upkeep::Clones);
+        let store = AgentFiles {
+            machine: machine.clone(),
+            is_older,
+        };
+        if let Some(Ok(Some(identity))) = clone_of.map(|it| it.shared.store.load()) {
+            store.store(&identity).expect("it is kept in memory");
         }
         let shared = Shared {
             number,
             clone_of: clone_of.map(Host::number),
-            machine: Machine::new(number, seed, clock, trace.clone()),
+            machine,
             store,
             key: std::sync::OnceLock::new(),
             nodes: (1..=plan.nodes + plan.newcomers())
@@ -140,9 +121,18 @@ impl Host {
 
     /// Whether its agent has stored that a cluster was replaced.
     pub(super) fn has_seen_a_recovery(&self) -> bool {
-        let stored = self.shared.store.bytes.lock().clone().unwrap_or_default();
+        self.has_stored("superseded")
+    }
+
+    /// Whether its agent has been refused as a clone.
+    pub(super) fn is_duplicate(&self) -> bool {
+        self.has_stored("duplicate")
+    }
+
+    fn has_stored(&self, member: &str) -> bool {
+        let stored = self.shared.store.load().ok().flatten().unwrap_or_default();
         serde_json::from_slice::<serde_json::Value>(&stored)
-            .is_ok_and(|record| record.get("superseded").is_some())
+            .is_ok_and(|record| record.get(member).is_some())
     }
 
     /// Its agent is killed; another starts after `down`.

@@ -4,6 +4,7 @@
 //! has nodes come and go, `looking` shows every moment to the promises, `gate` is the clients' way in, `availability` checks that writes succeed.
 
 mod availability;
+mod clones;
 mod cluster;
 mod gate;
 mod hosts;
@@ -168,7 +169,7 @@ async fn stages(cluster: &Cluster, plan: &Plan) -> Result<(), Breach> {
     }
     cluster.start_faults();
     let faults_over = cluster.faults_over().clone();
-    if plan.upkeep == Some(Upkeep::Restores) {
+    if matches!(plan.upkeep, Some(Upkeep::Restores | Upkeep::Clones)) {
         start_upkeep(cluster, &gate).await?;
         return restores::run(cluster).await;
     }

@@ -38,7 +38,7 @@ const SETTLING_S: u32 = 300;
 /// By then every machine has reported, and the operator answers a doubt that is left.
 const CHOICE_AFTER_S: u32 = 100;
 
-fn leaders_backup(cluster: &Cluster) -> Option<Backup> {
+pub(super) fn leaders_backup(cluster: &Cluster) -> Option<Backup> {
     let mut running = cluster
         .nodes()
         .into_values()
@@ -53,7 +53,11 @@ pub(super) async fn run(cluster: &Cluster) -> Result<(), Breach> {
     let mut rng = SmallRng::seed_from_u64(!cluster.plan().seed);
     let end = Instant::now() + cluster.plan().safety();
     let mut backups = Vec::<Backup>::new();
-    tokio::spawn(join_machines(cluster.clone(), rng.random()));
+    if cluster.plan().upkeep == Some(crate::plan::Upkeep::Clones) {
+        tokio::spawn(super::clones::run(cluster.clone()));
+    } else {
+        tokio::spawn(join_machines(cluster.clone(), rng.random()));
+    }
     while Instant::now() < end {
         let restore_at = Instant::now() + Duration::from_millis(rng.random_range(20_000..120_000));
         while Instant::now() < restore_at {

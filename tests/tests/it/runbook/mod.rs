@@ -1,7 +1,7 @@
 //! The runbook's commands as they stand, one after the other, by an operator at a shell of his own, on machines that each have a systemd; and a
 //! task that does not notice any of it.
 
-mod site_loss;
+mod machine_changes; mod site_loss;
 
 use std::fs;
 use std::path::Path;
@@ -30,10 +30,10 @@ fn every_command_of_the_runbook_does_what_stands_below_it() {
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
     let text = fs::read_to_string(deploy.join("runbook.md")).expect("the runbook is there");
     let mut steps = steps(&text);
-    // These machines have no Docker, so `volume_backups` and `site_loss` run those sections.
+    // These machines have no Docker, so `volume_backups`, `site_loss` and `machine_changes` run those sections.
     steps.retain(|step| {
         step.section != "A database's machine is lost"
-            && !site_loss::SECTIONS.contains(&step.section.as_str())
+            && step.section != machine_changes::SECTION && !site_loss::SECTIONS.contains(&step.section.as_str())
     });
     assert!(steps.len() > 5, "the runbook has commands");
     let mut machines = Machines::start(&[], &MACHINES);

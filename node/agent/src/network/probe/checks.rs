@@ -170,7 +170,7 @@ impl Checks {
             io::Result::Ok(with_fixes(&blocked?, targets.own).await)
         };
         let between = async {
-            let by_gateway = gateways::problems(targets.own, network.mtu, &targets.peers).await?;
+            let by_gateway = gateways::problems(targets.own, network.mtu(), &targets.peers).await?;
             let answering = targets
                 .peers
                 .iter()
@@ -179,7 +179,7 @@ impl Checks {
                 Some(probes) => {
                     peers::unreached(
                         &probes.task,
-                        network.mtu,
+                        network.mtu(),
                         &Vec::from_iter(answering.cloned()),
                     )
                     .await?
@@ -220,7 +220,7 @@ async fn start(network: &TaskNetwork, docker: &Docker, own: OwnNetwork) -> io::R
         docker,
         &network.netlink,
         site,
-        network.mtu,
+        network.mtu(),
     ))
     .await
 }

@@ -10,15 +10,15 @@ pub(super) use bollard::models::{
     ContainerCreateBody, ContainerCreateResponse, ContainerInspectResponse, ContainerState,
     ContainerStateStatusEnum, ContainerSummary, ContainerSummaryStateEnum, CreateImageInfo,
     DeviceMapping, DeviceRequest, HealthConfig, HealthStatusEnum, HostConfig, HostConfigLogConfig,
-    ImageInspect, Mount, MountType, MountVolumeOptions, PortBinding, ResourcesUlimits, SystemInfo,
-    SystemInfoCgroupDriverEnum, SystemInfoCgroupVersionEnum, Volume as EngineVolume,
-    VolumeCreateRequest,
+    ImageInspect, Mount, MountType, MountVolumeOptions, PortBinding, ResourcesUlimits,
+    RestartPolicy, RestartPolicyNameEnum, SystemInfo, SystemInfoCgroupDriverEnum,
+    SystemInfoCgroupVersionEnum, Volume as EngineVolume, VolumeCreateRequest,
 };
 pub(super) use bollard::query_parameters::{
     CreateContainerOptionsBuilder, CreateImageOptionsBuilder, EventsOptionsBuilder,
     KillContainerOptionsBuilder, ListContainersOptionsBuilder, ListVolumesOptionsBuilder,
     LogsOptionsBuilder, RemoveContainerOptionsBuilder, RemoveImageOptions, RemoveVolumeOptions,
-    StatsOptionsBuilder, UploadToContainerOptionsBuilder,
+    StatsOptionsBuilder, StopContainerOptionsBuilder, UploadToContainerOptionsBuilder,
 };
 pub(super) use bollard::{Docker as Engine, body_full, body_try_stream};
 

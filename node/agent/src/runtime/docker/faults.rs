@@ -66,7 +66,7 @@ impl Disk {
 
 impl Docker {
     /// Whether the engine's paths are this machine's.
-    pub(super) fn is_local(&self) -> bool {
+    pub(crate) fn is_local(&self) -> bool {
         let host = self.config.docker_host.clone();
         let host = host.or_else(|| std::env::var("DOCKER_HOST").ok());
         host.is_none_or(|host| host.is_empty() || host.starts_with("unix://"))

@@ -25,6 +25,8 @@ use crate::runtime::{
 
 /// A pull that shows no progress for this long is abandoned, as by Amazon's agent.
 const INACTIVITY: Duration = Duration::from_secs(60);
+/// The engine shows progress every 512 KiB, which takes minutes on a slow line. The agent's own proxy notices a stall sooner.
+const INACTIVITY_FROM_CLUSTER: Duration = Duration::from_secs(300);
 /// For the manifest of an image that is cached. A task does not wait longer for a registry that it does not need.
 const KEEP_DIGEST_WAIT: Duration = Duration::from_secs(5);
 /// After a failure, starts do not wait for a registry again for this long.
@@ -328,14 +330,19 @@ async fn attempt(
         .tag(tag)
         .build();
     let mut progress = Box::pin(engine.create_image(Some(options), None, credentials));
-    let stalled = |_| format!("the pull of {image} made no progress for {INACTIVITY:?}");
-    let (mut layers, mut deadline) = (Layers::default(), Instant::now() + INACTIVITY);
+    let limit = if image.starts_with(REGISTRY_ADDRESS) {
+        INACTIVITY_FROM_CLUSTER
+    } else {
+        INACTIVITY
+    };
+    let stalled = |_| format!("the pull of {image} made no progress for {limit:?}");
+    let (mut layers, mut deadline) = (Layers::default(), Instant::now() + limit);
     while let Some(step) = timeout_at(deadline, progress.next())
         .await
         .map_err(stalled)?
     {
         if layers.is_progress(step.map_err(|error| text(&error))?) {
-            deadline = Instant::now() + INACTIVITY;
+            deadline = Instant::now() + limit;
         }
     }
     Ok(())

@@ -19,7 +19,7 @@ const DEPENDS_ON: &str = "org.quorate.depends-on";
 const RESTART_POLICY: &str = "org.quorate.restart-policy";
 const STICKY_VOLUMES: &str = "org.quorate.sticky-volumes";
 const ORDERED: &str = "org.quorate.ordered";
-const SERVICE: &str = "org.quorate.service";
+pub(super) const SERVICE: &str = "org.quorate.service";
 const MULTILINE_PATTERN: &str = "org.quorate.multiline-pattern";
 /// On the holder of a task's namespaces: it stays while no container of the task runs.
 pub(super) const KEPT: &str = "org.quorate.kept";
@@ -27,6 +27,8 @@ pub(super) const KEPT: &str = "org.quorate.kept";
 pub(super) const ADDRESS: &str = "org.quorate.address";
 /// On the holder: the DNS server also answers at 127.0.0.11.
 pub(super) const DOCKER_DNS: &str = "org.quorate.docker-dns";
+/// On a container that only keeps a volume in use: the Docker name of that volume.
+pub(super) const KEEPS_VOLUME: &str = "org.quorate.keeps-volume";
 const ECS_TASK_ARN: &str = "com.amazonaws.ecs.task-arn";
 const ECS_CONTAINER: &str = "com.amazonaws.ecs.container-name";
 const ECS_CLUSTER: &str = "com.amazonaws.ecs.cluster";

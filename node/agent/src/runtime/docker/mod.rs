@@ -27,6 +27,7 @@ mod task_cgroup;
 mod task_files;
 mod task_network;
 pub(super) mod volume_access;
+mod volume_guard;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -139,10 +140,7 @@ impl Docker {
             bridge: metadata::bridge(&engine).await,
             task_network: None,
             cgroups: task_cgroup::Driver::of(&info),
-            task_files: TaskFiles::new(
-                &config.data_dir,
-                Mode::all_of(&info).contains(&Mode::SeLinux),
-            ),
+            task_files: TaskFiles::new(config, Mode::all_of(&info).contains(&Mode::SeLinux)),
             engine,
             info,
             config: config.clone(),
@@ -339,6 +337,7 @@ impl Runtime for Docker {
             .ok_or(StartError::Cancelled)?
             .expect("nobody closes the starts");
         self.share(spec).await?;
+        Box::pin(self.require_sole_writer(spec)).await?;
         let (runtime_id, has_been_started) = self.create(spec, prepared).await?;
         if !has_been_started
             && let Err(error) = self.engine.start_container(&runtime_id, None).await
@@ -441,6 +440,18 @@ impl Runtime for Docker {
         Box::pin(self.delete_copy(name, generation)).await
     }
 
+    async fn keep_volume_copies(
+        &self,
+        instance_id: &str,
+        copies: &[VolumeCopy],
+    ) -> Result<(), RuntimeError> {
+        Box::pin(self.sync_keepers(instance_id, copies)).await
+    }
+
+    fn has_lost_files(&self, key: &Key) -> bool {
+        !self.task_files.has_secrets(key)
+    }
+
     fn network(&self) -> Option<Arc<dyn NetworkMember>> {
         self.task_network.clone().map(|network| network as _)
     }
@@ -484,12 +495,19 @@ impl Runtime for Docker {
         // After a reboot it is gone, and the engine would create it without limits.
         let cgroup = self.create_cgroup(spec).await;
         cgroup.map_err(|error| StartError::CannotStart(error.to_string()))?;
-        self.share(spec).await?;
-        let found = self
+        let runtime_id = match self
             .engine
             .inspect_container(&container_name(&spec.tag.key), None)
-            .await;
-        let runtime_id = found.map_err(cannot)?.id.unwrap_or_default();
+            .await
+        {
+            Err(error) if is_status(&error, 404) => return Ok(None),
+            found => found.map_err(cannot)?.id.unwrap_or_default(),
+        };
+        let written = self.task_files.write_secrets(spec);
+        written.map_err(|error| StartError::CannotInitialize(error.to_string()))?;
+        let _turn = self.starts.acquire().await;
+        self.share(spec).await?;
+        Box::pin(self.require_sole_writer(spec)).await?;
         self.engine
             .start_container(&runtime_id, None)
             .await
@@ -502,6 +520,7 @@ impl Runtime for Docker {
     }
 
     async fn release(&self, task: TaskId, stage: Release) -> Result<(), RuntimeError> {
+        self.remove_holder(&network::name(&task)).await?;
         if !self.task_files.has_directory(task) {
             return Ok(());
         }
@@ -510,7 +529,6 @@ impl Runtime for Docker {
             source,
         };
         self.task_files.remove_secrets(task).map_err(system)?;
-        self.remove_holder(&network::name(&task)).await?;
         let cgroup = match self.cgroups {
             Some(driver) => driver.remove(task).await,
             None => Ok(()),

@@ -2,7 +2,8 @@
 //! A container that does nothing holds them, as with Amazon's agent, and has the task's ports. Its name keeps a second one from being made.
 //!
 //! A holder is removed by the first listing that shows no container of its task running. One that must outlast such a moment, because containers
-//! start in order or restart, is labelled as kept and is removed when the task is released.
+//! start in order or restart, is labelled as kept and is removed when the task is released. The holder of a service's task is only stopped until then: the task may be
+//! restarted without a leader, and its containers refer to the holder by its id.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::Ipv4Addr;
@@ -13,7 +14,8 @@ use tracing::warn;
 use super::api::{
     ContainerCreateBody, ContainerSummary, ContainerSummaryStateEnum,
     CreateContainerOptionsBuilder, HostConfig, HostConfigLogConfig, PortBinding,
-    RemoveContainerOptionsBuilder, absent_is_fine, failed, is_status, text,
+    RemoveContainerOptionsBuilder, StopContainerOptionsBuilder, absent_is_fine, failed, is_status,
+    text,
 };
 use super::create::{extra_hosts, name_servers, non_blank, non_empty, sysctls};
 use super::{Docker, STARTS_AT_ONCE, labels, pause};
@@ -82,10 +84,20 @@ impl Docker {
     ) -> Result<(), RuntimeError> {
         let turns = self.starts.acquire_many(STARTS_AT_ONCE).await;
         let _turns = turns.expect("nobody closes the starts");
-        let unused = unused(&self.summaries().await?, instances);
-        let removals = unused.into_iter().map(|id| async move {
+        let listing = &self.summaries().await?;
+        let removals = unused(listing, instances).into_iter().map(|id| async move {
+            let result = if listing
+                .iter()
+                .any(|it| it.id.as_ref() == Some(&id) && may_restart(it, listing))
+            {
+                let at_once = StopContainerOptionsBuilder::default().t(0).build();
+                absent_is_fine(self.engine.stop_container(&id, Some(at_once)).await)
+                    .map_err(failed("stop the holder of a task's namespaces"))
+            } else {
+                self.remove_holder(&id).await
+            };
             // The next listing shows it again.
-            if let Err(error) = self.remove_holder(&id).await {
+            if let Err(error) = result {
                 warn!(%id, %error, "network not removed");
             }
         });
@@ -119,11 +131,20 @@ pub(super) fn unused(listing: &[ContainerSummary], instances: &[String]) -> Vec<
         label(one, labels::KEPT).is_none()
             && label(one, labels::INSTANCE).is_some_and(|instance| instances.contains(instance))
             && label(one, labels::TASK).is_some_and(|task| !used.contains(task))
+            && (one.state == Some(ContainerSummaryStateEnum::RUNNING) || !may_restart(one, listing))
     });
     unused.filter_map(|one| one.id.clone()).collect()
 }
 
-fn label<'a>(one: &'a ContainerSummary, name: &str) -> Option<&'a String> {
+/// Whether the holder's task is of a service, and still has a container.
+fn may_restart(holder: &ContainerSummary, listing: &[ContainerSummary]) -> bool {
+    let mut members = listing
+        .iter()
+        .filter(|it| label(it, labels::TASK) == label(holder, labels::TASK));
+    members.any(|it| label(it, labels::SERVICE).is_some_and(|name| !name.is_empty()))
+}
+
+pub(super) fn label<'a>(one: &'a ContainerSummary, name: &str) -> Option<&'a String> {
     one.labels.as_ref()?.get(name)
 }
 

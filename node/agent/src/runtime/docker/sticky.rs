@@ -172,6 +172,8 @@ impl Docker {
         let Ok(volume) = found.map_err(failed("inspect a volume"))? else {
             return Ok(());
         };
+        self.remove_holder(&super::volume_guard::keeper_name(&volume.name))
+            .await?;
         let filters = HashMap::from([
             ("volume", vec![volume.name.as_str()]),
             ("label", vec![labels::INSTANCE]),

@@ -1,16 +1,17 @@
-//! The files of a task on the host: its directory in the agent's data directory, and its secret files on tmpfs.
+//! The files of a task on the host: its directory in the agent's data directory, and its secret files, by default on tmpfs.
 //!
 //! The directory is created before anything else that has to be removed with the task, so it is how a later agent finds what is left.
 
 use std::fs::{self, DirBuilder, Permissions};
-use std::io;
+use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use super::api::Mount;
 use super::volumes::bind;
+use crate::config::Config;
 use crate::durable;
-use crate::runtime::{ContainerSpec, TaskId};
+use crate::runtime::{ContainerSpec, Key, TaskId};
 
 const SHARED_MEMORY: &str = "/dev/shm";
 /// `f_type` of tmpfs (`linux/magic.h`).
@@ -20,21 +21,37 @@ const CONTAINER_LABEL: &[u8] = b"system_u:object_r:container_file_t:s0";
 
 pub(super) struct TaskFiles {
     tasks: PathBuf,
+    /// Where secret files are written, and where they were written before the setting `keep-secret-files` changed.
     secrets: PathBuf,
+    other_secrets: PathBuf,
     /// The engine enforces SELinux, and does not label what it mounts by path.
     needs_labels: bool,
 }
 
 impl TaskFiles {
-    pub(super) fn new(data_dir: &Path, needs_labels: bool) -> Self {
+    pub(super) fn new(config: &Config, needs_labels: bool) -> Self {
+        let in_memory = Path::new(SHARED_MEMORY).join(format!(
+            "quorate-secrets-{}",
+            rustix::process::geteuid().as_raw()
+        ));
+        let on_disk = config.data_dir.join("secrets");
+        let (secrets, other_secrets) = if config.keep_secret_files {
+            (on_disk, in_memory)
+        } else {
+            (in_memory, on_disk)
+        };
         Self {
+            tasks: config.data_dir.join("tasks"),
+            secrets,
+            other_secrets,
             needs_labels,
-            tasks: data_dir.join("tasks"),
-            secrets: Path::new(SHARED_MEMORY).join(format!(
-                "quorate-secrets-{}",
-                rustix::process::geteuid().as_raw()
-            )),
         }
+    }
+
+    pub(super) fn has_secrets(&self, key: &Key) -> bool {
+        [&self.secrets, &self.other_secrets]
+            .iter()
+            .any(|it| it.join(key.task.to_string()).join(&key.container).exists())
     }
 
     /// Whether secret files would stay in memory.
@@ -72,7 +89,7 @@ impl TaskFiles {
         Ok(directory)
     }
 
-    /// Writes the container's files to tmpfs and returns their mounts. Any user of the container can read them, and on the host only the agent's.
+    /// Writes the container's files and returns their mounts. Any user of the container can read them, and on the host only the agent's.
     pub(super) fn write_secrets(&self, spec: &ContainerSpec) -> io::Result<Vec<Mount>> {
         if spec.resolved.files.is_empty() {
             return Ok(Vec::new());
@@ -103,7 +120,8 @@ impl TaskFiles {
             .enumerate()
             .map(|(number, (target, content))| {
                 let path = directory.join(number.to_string());
-                fs::write(&path, content)?;
+                let mut file = fs::File::create(&path)?;
+                file.write_all(content.as_bytes())?;
                 let wanted = spec.options.extensions.file_modes.get(target);
                 fs::set_permissions(
                     &path,
@@ -113,6 +131,11 @@ impl TaskFiles {
                     std::os::unix::fs::chown(&path, Some(it.uid), Some(it.gid))?;
                 }
                 self.label(&path)?;
+                file.sync_all()?;
+                directory
+                    .ancestors()
+                    .take(3)
+                    .try_for_each(|it| fs::File::open(it)?.sync_all())?;
                 Ok(bind(&path, target, true))
             });
         files.collect()
@@ -127,6 +150,7 @@ impl TaskFiles {
     }
 
     pub(super) fn remove_secrets(&self, task: TaskId) -> io::Result<()> {
+        let _ = durable::remove_dir(&self.other_secrets.join(task.to_string()));
         durable::remove_dir(&self.secrets.join(task.to_string()))
     }
 
@@ -143,9 +167,15 @@ mod tests {
     fn under_selinux_a_mounted_directory_is_labelled_for_containers() {
         let directory = tempfile::tempdir().unwrap();
         let task = crate::gpus::tests::asking("a", 0).tag.key.task;
-        let path = TaskFiles::new(directory.path(), true)
-            .socket_directory(task)
-            .unwrap();
+        let path = TaskFiles::new(
+            &Config {
+                data_dir: directory.path().to_owned(),
+                ..Config::default()
+            },
+            true,
+        )
+        .socket_directory(task)
+        .unwrap();
         let mut label = [0; 64];
         let length = rustix::fs::getxattr(&path, "security.selinux", &mut label[..]).unwrap();
         assert!(label[..length].starts_with(CONTAINER_LABEL));

@@ -175,6 +175,9 @@ impl VolumeAccess {
             .await
             .map_err(failed)?
         {
+            if super::network::label(&listed, labels::KEEPS_VOLUME).is_some() {
+                continue;
+            }
             let id = listed.id.unwrap_or_default();
             let state = match self.0.inspect_container(&id, None).await {
                 Err(error) if is_status(&error, 404) => continue,

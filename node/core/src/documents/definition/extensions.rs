@@ -1,6 +1,8 @@
 //! The labels of [`quorate_resources::extensions`] in a definition.
 
-use quorate_resources::extensions::{CAPABILITY, Extensions, LABEL, SEED_LABEL, WRITERS_LABEL};
+use quorate_resources::extensions::{
+    CAPABILITY, Extensions, LABEL, OFFLINE_RESTART_LABEL, SEED_LABEL, WRITERS_LABEL,
+};
 use serde_json::{Map, Value};
 
 use super::features::items;
@@ -14,6 +16,15 @@ impl DefinitionSpec {
     ) -> Result<(), DefinitionError> {
         let mut needs_capability = false;
         for container in &self.containers {
+            if container
+                .docker_labels
+                .get(OFFLINE_RESTART_LABEL)
+                .is_some_and(|it| it.parse::<bool>().is_err())
+            {
+                return Err(container.setting(format!(
+                    "The label {OFFLINE_RESTART_LABEL} must be 'true' or 'false'."
+                )));
+            }
             let Some(text) = container.docker_labels.get(LABEL) else {
                 continue;
             };

@@ -52,6 +52,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Finding> {
             "the cpu and memory controllers are enabled".to_owned(),
         ),
         ("clock", clock(facts), "synchronized".to_owned()),
+        ("leftovers", facts.leftovers.iter().map(|(what, fix)| warn(what, fix)).collect(), "none".to_owned()),
         (
             "ports",
             ports(facts),
@@ -130,6 +131,12 @@ fn settings(facts: &Facts) -> Vec<Problem> {
             .iter()
             .map(|error| fail(error, "correct it; the other checks assume the defaults")),
     );
+    problems.extend(facts.foreign_address.map(|address| {
+    warn(
+        format!("the node's settings have the address {address}, which this machine does not have"),
+        "unless the node is behind NAT, remove `advertise`, use 0.0.0.0 in `peer` and `api`, and restart the node. The node then follows the machine's address",
+    )
+}));
     if !facts.is_root {
         problems.push(warn(
             "without root, the engine, the ports and the firewall cannot be fully checked",

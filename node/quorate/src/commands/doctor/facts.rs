@@ -24,6 +24,10 @@ pub(super) struct Facts {
     pub(super) is_root: bool,
     pub(super) settings_errors: Vec<String>,
     pub(super) ignored_ecs_settings: Vec<String>,
+    /// An address in the node's settings that the machine does not have.
+    pub(super) foreign_address: Option<std::net::IpAddr>,
+    /// What an earlier installation left, each with its fix.
+    pub(super) leftovers: Vec<(String, String)>,
     /// `None` if the agent runs processes.
     pub(super) engine: Option<Result<String, String>>,
     /// `None` unless an engine answers.
@@ -93,6 +97,9 @@ pub(super) async fn read(agent_file: Option<PathBuf>, node_file: Option<PathBuf>
         .map_err(|error| facts.settings_errors.push(Failure::from(error).to_string()))
         .unwrap_or_default();
     (facts.ignored_ecs_settings, facts.task_mtu) = (ignored, agent.task_mtu.map(u64::from));
+    facts.foreign_address = quorate_server::foreign_address(&node);
+    facts.leftovers = Box::pin(quorate_agent::leftovers(&agent)).await;
+    facts.leftovers.extend(node_without_settings(&node));
     if agent.runtime != RuntimeChoice::Process {
         let docker = quorate_agent::Config {
             runtime: RuntimeChoice::Docker,
@@ -159,6 +166,18 @@ pub(super) async fn read(agent_file: Option<PathBuf>, node_file: Option<PathBuf>
         .filter_map(disk)
         .collect();
     facts
+}
+
+/// A member's data directory, with settings that a purge has reset.
+fn node_without_settings(node: &quorate_server::Config) -> Option<(String, String)> {
+    let peers = quorate_server::last_known_peers(node)?;
+    let is_remote = |peer: &String| !peer.starts_with("127.") && !peer.starts_with("localhost:");
+    (node.peer.ip().is_loopback() && peers.iter().any(is_remote)).then(|| {
+        (
+            format!("{} holds a node of the cluster at {}, but the settings make that node listen only on loopback", node.data_dir.display(), peers.join(", ")),
+            "restore the node's settings. If the node was removed from its cluster, delete the directory".to_owned(),
+        )
+    })
 }
 
 /// A link or a route, as `ip -json` prints it.

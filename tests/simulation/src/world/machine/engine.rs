@@ -83,21 +83,7 @@ impl Machine {
                 spec.tag.key
             );
         }
-        for (name, generation) in &spec.task.volume_generations {
-            let is_new = !inner.volumes.contains_key(&(name.clone(), *generation));
-            let copy = inner
-                .volumes
-                .entry((name.clone(), *generation))
-                .or_default();
-            copy.writes += 1;
-            copy.was_mounted = true;
-            inner.writers += 1;
-            let had_data = spec.task.existing_volumes.contains(name);
-            assert!(
-                !(is_new && had_data),
-                "generation {generation} of {name} held data and is gone"
-            );
-        }
+        inner.mount_volumes(spec);
         inner.made += 1;
         let id = format!("h{}-{}", self.number, inner.made);
         let container = Container {
@@ -126,6 +112,23 @@ impl Machine {
             .containers
             .get(key)
             .is_none_or(|container| matches!(container.state, Seen::Exited(_)))
+    }
+}
+
+impl super::Inner {
+    /// Each run of a container counts as one write to its sticky volumes.
+    fn mount_volumes(&mut self, spec: &ContainerSpec) {
+        for (name, generation) in &spec.task.volume_generations {
+            let key = (name.clone(), *generation);
+            assert!(
+                self.volumes.contains_key(&key) || !spec.task.existing_volumes.contains(name),
+                "generation {generation} of {name} held data and is gone"
+            );
+            let copy = self.volumes.entry(key).or_default();
+            copy.writes += 1;
+            copy.was_mounted = true;
+            self.writers += 1;
+        }
     }
 }
 
@@ -199,6 +202,31 @@ impl Runtime for Engine {
             runtime_id,
             ..Started::default()
         })
+    }
+
+    async fn restart(&self, spec: &ContainerSpec) -> Result<Option<Started>, StartError> {
+        let key = &spec.tag.key;
+        assert!(
+            !spec.tag.service.is_empty(),
+            "{key} is restarted, and is of no service"
+        );
+        self.take(START).await;
+        self.check("start a container")
+            .map_err(|error| StartError::CannotStart(error.to_string()))?;
+        let reset = self.machine.change(key, |container, _| {
+            if container.ended.take().is_some() {
+                container.state = Seen::Created;
+            }
+            Some(container.id.clone())
+        });
+        Ok(reset.map(|runtime_id| {
+            self.machine.inner.lock().mount_volumes(spec);
+            self.machine.begin(key);
+            Started {
+                runtime_id,
+                ..Started::default()
+            }
+        }))
     }
 
     async fn signal(&self, runtime_id: &str, signal: StopSignal) -> Result<(), RuntimeError> {

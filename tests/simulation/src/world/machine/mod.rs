@@ -3,6 +3,7 @@
 //!
 //! `engine` is the product's `Runtime` on a machine. What a container does follows from the name of its image, see [`Behaviour`].
 
+mod disk;
 mod dns;
 mod engine;
 mod volumes;
@@ -22,6 +23,7 @@ use super::clocks::WallClock;
 use crate::moment::ContainerView;
 use crate::trace::{Event, Trace};
 
+pub use disk::{AgentFiles, DiskImage};
 pub use dns::{Answers, Routes};
 pub use engine::Engine;
 
@@ -95,6 +97,10 @@ struct Inner {
     rng: SmallRng,
     containers: BTreeMap<Key, Container>,
     made: u32,
+    boots: u32,
+    /// What the agent has stored.
+    identity: Option<Vec<u8>>,
+    assignments: Vec<u8>,
     /// The copies of sticky volumes, by name and generation.
     volumes: BTreeMap<(String, u64), volumes::DiskCopy>,
     /// A copy was deleted after a container had been made with it.
@@ -110,6 +116,7 @@ struct Inner {
     view: Option<Arc<Vec<ContainerView>>>,
 }
 
+#[derive(Clone)]
 struct Container {
     id: String,
     tag: Tag,
@@ -129,6 +136,9 @@ impl Machine {
             rng: SmallRng::seed_from_u64(seed),
             containers: BTreeMap::new(),
             made: 0,
+            boots: 0,
+            identity: None,
+            assignments: Vec::new(),
             volumes: BTreeMap::new(),
             writers: 0,
             has_deleted_writes: false,
@@ -182,6 +192,7 @@ impl Machine {
 
     /// The power goes: every container ends.
     pub fn lose_power(&self) {
+        self.inner.lock().boots += 1;
         let running: Vec<Key> = {
             let inner = self.inner.lock();
             let running = inner

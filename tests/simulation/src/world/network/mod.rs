@@ -40,8 +40,7 @@ const SENT_AGAIN: Duration = Duration::from_millis(400);
 const SENT_AFTER_ALL: Duration = Duration::from_secs(30);
 /// How long a connection between two places goes unprobed and unanswered before either side gives it up.
 const PROBES_BETWEEN_NODES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(4));
-const PROBES_OF_AGENTS: (Duration, Duration) =
-    (Duration::from_millis(1250), Duration::from_millis(1750));
+const PROBES_OF_AGENTS: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(80));
 
 /// Pace at which what is left of a dead process may try again.
 const REMAINS_TRY_AGAIN: Duration = Duration::from_secs(1);

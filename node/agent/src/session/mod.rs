@@ -1,34 +1,48 @@
 //! The conversation with the control plane: find a node, register, listen and speak, and when the node dies, closes or falls
 //! silent, go to another. It carries words; what they mean for tasks is the agent's affair.
 
+mod dialer;
+mod line;
+mod stream;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_proto::agent as wire;
 use quorate_proto::agent::agent_gateway_client::AgentGatewayClient;
 use quorate_proto::agent::from_agent::Body as Say;
 use quorate_proto::agent::to_agent::Body as Hear;
-use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use quorate_proto::{REMOVED_FROM_CLUSTER, agent as wire};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::{Code, Status, Streaming};
-use tracing::{debug, info, warn};
+use tonic::{Status, Streaming};
+use tracing::{debug, error, info, warn};
 
+use self::dialer::{Dialer, Opened};
 use crate::addresses::Addresses;
 use crate::clock;
 use crate::config::AgentError;
 use crate::connect::Connect;
 use crate::hooks::HookRunner;
-use crate::host::Host;
-use crate::identity::Identity;
+use crate::host::{ADDRESS, Host, NETWORK_PROBLEM};
+use crate::identity::{Duplicate, Identity};
 use crate::inspection::Inspection;
 use crate::monitor::Contact;
 use crate::network::NetworkMember;
 use crate::node_client::Pending;
+use crate::own_address::OwnAddress;
 use crate::runtime::{Port, TaskId};
+use crate::stored::Stored;
 
+/// What a duplicate is to do. `quorate doctor` says it too.
+pub(crate) const DUPLICATE_ADVICE: &str = "to join as a new machine, run `quorate token create` with an administrator's key, and run the printed line on this machine";
+/// The pause before a contested claim is tried again.
+const CONTESTED_PAUSE: Duration = Duration::from_secs(1);
+/// How often a duplicate calls, so that `status` shows it.
+const DUPLICATE_PAUSE: Duration = Duration::from_secs(10);
 /// Registering is a replicated write: an election may lie in between, more than one should not.
 const WELCOME_WAIT: Duration = Duration::from_secs(5);
 /// Heartbeats and silence, where a Welcome gives none.
@@ -63,6 +77,10 @@ pub(crate) enum Heard {
     FullSet(wire::FullSet),
     Delta(wire::Delta),
     Ack(u64),
+    /// A leader is there, and has yet to decide whether this agent is a clone.
+    Contested,
+    /// Another agent keeps the instance.
+    Duplicate(Duplicate),
     /// The stream ended; nothing said in it will be acknowledged any more.
     Parted,
 }
@@ -95,50 +113,12 @@ pub(crate) struct Session {
     pub(crate) inspection: Arc<Inspection>,
     /// The longest random delay before reconnecting; see [`reconnect_spread`].
     pub(crate) reconnect_spread: Duration,
-}
-
-/// What one stream has carried that is not complete yet.
-#[derive(Default)]
-struct InFlight {
-    /// Absent before the node's first heartbeat.
-    volume_steps: Option<Vec<wire::VolumeStep>>,
-    /// Of the node at the other end.
-    raft_cluster_id: String,
-    owed: Owed,
-    /// The pieces of a full set.
-    assignments: Vec<wire::Assignment>,
-    /// The pieces of an update of the endpoint table.
-    table: wire::TableUpdate,
-    /// The last assignment that carried its definition.
-    previous: wire::Assignment,
-    last_request: u64,
-    /// The run that the last heartbeat asked for.
-    hook: Option<wire::HookRequest>,
-    responses: BTreeMap<u64, oneshot::Sender<wire::Response>>,
-}
-
-impl InFlight {
-    /// Restores definitions that were sent only once. Receiving assignments is progress, and acknowledgements may be queued after them.
-    fn receive(&mut self, assignments: &mut [wire::Assignment]) {
-        self.owed.since = Some(Instant::now());
-        for assignment in assignments {
-            if assignment.repeats_previous {
-                assignment.expand(&self.previous);
-            } else {
-                self.previous = assignment.clone();
-            }
-        }
-    }
-
-    fn register(&mut self, (request, respond): Pending) -> wire::Request {
-        self.responses.retain(|_, waiting| !waiting.is_closed());
-        self.last_request += 1;
-        self.responses.insert(self.last_request, respond);
-        wire::Request {
-            id: self.last_request,
-            ..request
-        }
-    }
+    pub(crate) stored: Arc<Stored>,
+    pub(crate) own_address: OwnAddress,
+    /// The Docker engine is on another machine, so a clone of this machine uses the same engine.
+    pub(crate) has_remote_engine: bool,
+    /// The agent has joined with a token, so TLS tells it whether a node is of its cluster.
+    pub(crate) has_key: bool,
 }
 
 /// How a conversation ended.
@@ -147,6 +127,10 @@ enum End {
     Parted(String),
     /// It came to nothing.
     Failed(String),
+    /// Its node fell silent, and this connection was opened meanwhile.
+    Moved(Opened),
+    Contested(String),
+    Duplicate(wire::Refused),
     Inactive(String),
     Superseded(String),
     Fatal(AgentError),
@@ -155,27 +139,65 @@ enum End {
 impl Session {
     /// Talks until told to stop, or until the control plane refuses this agent for good.
     pub(crate) async fn run(mut self, shutdown: CancellationToken) -> Result<(), AgentError> {
+        let talking = async {
+            let duplicate = match self.identity.duplicate() {
+                Some(known) => known,
+                None => self.talk().await?,
+            };
+            self.stand_by(duplicate).await
+        };
+        shutdown
+            .run_until_cancelled(Box::pin(talking))
+            .await
+            .unwrap_or(Ok(()))
+    }
+
+    /// Has one session after another. Returns if this agent turns out to be a duplicate.
+    async fn talk(&mut self) -> Result<Duplicate, AgentError> {
         let mut failures = 0;
         let mut number = 0;
         let mut abandoned_at: Option<Instant> = None;
         let mut has_waited = false;
+        let mut next = None;
         loop {
-            let address = self.addresses.current().to_owned();
+            let opened = match next.take() {
+                Some(opened) => opened,
+                None => self
+                    .dialer()
+                    .dial()
+                    .await
+                    .map_err(|status| self.denied(&status))?,
+            };
+            let address = opened.address.clone();
+            self.addresses.select(&address);
             number += 1;
             let began = Instant::now();
-            let end = tokio::select! {
-                () = shutdown.cancelled() => return Ok(()),
-                end = self.converse(&address, number) => end,
-            };
+            let end = self.converse(opened, number).await;
+            // A dropped receiver means that the agent is ending.
+            let _ = self.heard.send(Heard::Parted).await;
+            // One echo of a registration given up is forgiven, and no second: then there really is another agent.
+            let may_be_echo = abandoned_at.is_some_and(|at| at.elapsed() < ECHO_OF_ONESELF);
+            abandoned_at = (!matches!(end, End::Superseded(_))).then(Instant::now);
             match end {
                 End::Fatal(error) => return Err(error),
-                // One echo of a registration given up is forgiven, and no second: then there really is another agent.
-                End::Superseded(text) => match abandoned_at.take() {
-                    Some(at) if at.elapsed() < ECHO_OF_ONESELF => failures += 1,
-                    _ => return Err(AgentError::Superseded(text)),
-                },
+                End::Duplicate(refused) => return Ok(self.become_duplicate(&refused)),
+
+                End::Superseded(_) if may_be_echo => failures += 1,
+                End::Superseded(text) => return Err(AgentError::Superseded(text)),
+                End::Contested(why) => {
+                    info!(%why, "waiting to register");
+                    let _ = self.heard.send(Heard::Contested).await;
+                    sleep(CONTESTED_PAUSE).await;
+                    continue;
+                }
+                End::Moved(opened) => {
+                    info!(node = %address, why = "it fell silent", "left node");
+                    next = Some(opened);
+                    failures = 0;
+                    continue;
+                }
                 End::Inactive(text) => {
-                    warn!(%text, "this instance was deregistered; joining as a new one");
+                    warn!(%text, "this instance was deregistered");
                     self.identity.renew()?;
                 }
                 End::Parted(why) => {
@@ -185,28 +207,94 @@ impl Session {
                     } else {
                         0
                     };
-                    abandoned_at = Some(Instant::now());
                 }
                 End::Failed(why) => {
                     failures += 1;
-                    abandoned_at = Some(Instant::now());
                     if failures == self.addresses.len() {
-                        warn!(node = %address, %why, "no node accepts this agent; retrying. --nodes takes peer addresses (port 6571 by default), not API addresses (6570)");
+                        warn_no_node(&address, &why);
                     }
                     debug!(node = %address, %why, "node did not take this agent");
                 }
             }
-            // A dropped receiver means that the agent is ending; the token says so in the next turn.
-            let _ = self.heard.send(Heard::Parted).await;
             self.addresses.advance();
-            // An attempt that a dead node refused at once was no load, and two delays in a row could cost this instance its tasks.
+            // An attempt that a node refused at once was no load, and two delays in a row could cost this instance its tasks.
             has_waited = !has_waited || began.elapsed() >= BRIEF;
             let spread = clock::up_to(self.reconnect_spread * u32::from(has_waited));
-            tokio::select! {
-                () = shutdown.cancelled() => return Ok(()),
-                () = sleep(back_off(failures, self.addresses.len()) + spread) => {}
-            }
+            sleep(back_off(failures, self.addresses.len()) + spread).await;
         }
+    }
+
+    fn become_duplicate(&mut self, refused: &wire::Refused) -> Duplicate {
+        warn!(why = refused.message, "the nodes refuse this agent");
+        let duplicate = if refused.shares_machine || self.has_remote_engine {
+            Duplicate::OnSameEngine
+        } else {
+            Duplicate::OnOwnMachine
+        };
+        self.identity.note_duplicate(duplicate);
+        duplicate
+    }
+
+    /// Runs nothing, and keeps calling the nodes so that `status` shows the duplicate.
+    async fn stand_by(&mut self, duplicate: Duplicate) -> Result<(), AgentError> {
+        error!(
+            instance = self.identity.instance_id(),
+            "another agent has this identity, as after cloning a machine, so this agent runs nothing; {DUPLICATE_ADVICE}"
+        );
+        let _ = self.heard.send(Heard::Duplicate(duplicate)).await;
+        if duplicate == Duplicate::OnOwnMachine {
+            self.leave_network();
+        }
+        self.contact
+            .iter()
+            .for_each(|it| drop(it.send_replace(None)));
+        loop {
+            if let Ok(opened) = self.dialer().dial().await {
+                let (say, outbox) = mpsc::channel(OUTBOX);
+                let _ = self.register(opened, &say, outbox).await;
+            }
+            self.addresses.advance();
+            sleep(DUPLICATE_PAUSE).await;
+        }
+    }
+
+    /// Drops the endpoint table, which ends DNS and the load balancers on this machine.
+    fn leave_network(&self) {
+        self.network.iter().for_each(|it| it.registered("", false));
+    }
+
+    /// A restored cluster may know this agent's key by an instance of long ago, whose removal says nothing about the tasks here.
+    fn denied(&self, status: &Status) -> AgentError {
+        let text = status.message().to_owned();
+        if self
+            .identity
+            .all()
+            .first()
+            .is_some_and(|id| text.contains(&format!("{id} {REMOVED_FROM_CLUSTER}")))
+        {
+            self.leave_network();
+            return AgentError::Removed(text);
+        }
+        AgentError::Refused(text)
+    }
+
+    fn dialer(&self) -> Dialer {
+        Dialer {
+            connect: self.connect.clone(),
+            addresses: self.addresses.in_order().into(),
+            local_node: self
+                .identity
+                .local_node_port()
+                .filter(|_| self.has_key)
+                .map(|port| format!("127.0.0.1:{port}")),
+            spread: self.reconnect_spread,
+        }
+    }
+
+    /// Returns whether the machine's address has changed.
+    fn refresh_address(&mut self) -> bool {
+        self.own_address
+            .refresh(&mut self.host, &self.addresses.in_order())
     }
 
     /// Takes the members that a node named.
@@ -215,6 +303,18 @@ impl Session {
             return;
         };
         self.addresses.learn(&nodes.addresses);
+        let is_here = |node: &SocketAddr| {
+            !node.ip().is_loopback()
+                && self.host.attributes.get(ADDRESS) == Some(&node.ip().to_string())
+        };
+        if let Some(node) = nodes
+            .addresses
+            .iter()
+            .filter_map(|it| it.parse().ok())
+            .find(is_here)
+        {
+            self.identity.note_local_node(node.port());
+        }
         let configured = &self.addresses.configured;
         if let Err(error) = self
             .identity
@@ -224,9 +324,11 @@ impl Session {
         }
     }
 
-    async fn converse(&mut self, address: &str, session: u64) -> End {
+    async fn converse(&mut self, opened: Opened, session: u64) -> End {
+        let address = opened.address.clone();
+        let round_trip = opened.round_trip();
         let (say, outbox) = mpsc::channel(OUTBOX);
-        let (welcome, mut inbound) = match self.register(address, &say, outbox).await {
+        let (welcome, mut inbound) = match self.register(opened, &say, outbox).await {
             Ok(accepted) => accepted,
             Err(end) => return end,
         };
@@ -248,7 +350,7 @@ impl Session {
         self.learn(welcome.nodes.as_ref(), &welcome.raft_cluster_id);
         if let Some(contact) = &self.contact {
             contact.send_replace(Some(Contact {
-                address: address.to_owned(),
+                address,
                 token: self.identity.registration_token().to_owned(),
             }));
         }
@@ -277,25 +379,24 @@ impl Session {
         if self.heard.send(first).await.is_err() {
             return End::Parted("the agent is ending".to_owned());
         }
-        self.listen(session, &welcome, &say, &mut inbound).await
+        self.stored.set_cluster_time_ms(welcome.cluster_time_ms);
+        self.listen(session, &welcome, round_trip, &say, &mut inbound)
+            .await
     }
 
     async fn register(
         &mut self,
-        address: &str,
+        opened: Opened,
         say: &mpsc::Sender<wire::FromAgent>,
         outbox: mpsc::Receiver<wire::FromAgent>,
     ) -> Result<(wire::Welcome, Streaming<wire::ToAgent>), End> {
         let failed =
             |what: &str, why: &dyn std::fmt::Display| End::Failed(format!("{what}: {why}"));
-        let wire = match self.connect.open(address).await {
-            Ok(wire) => wire,
-            Err(status) if status.code() == Code::PermissionDenied => {
-                return Err(End::Fatal(AgentError::Refused(status.message().to_owned())));
-            }
-            Err(status) => return Err(failed("connect", &status.message())),
-        };
-        let register = self.registration();
+        let register = self
+            .registration(opened.round_trip())
+            .map_err(|why| failed("task-network is required", &why))?;
+        let limit = WELCOME_WAIT + 4 * opened.round_trip();
+        let Opened { address, wire, .. } = opened;
         say.try_send(from_agent(Say::Register(register)))
             .expect("the outbox is new and has room");
         let opened = async {
@@ -307,12 +408,12 @@ impl Session {
             let first = inbound.message().await?;
             Ok::<_, Status>((first, inbound))
         };
-        let (first, inbound) = match timeout(WELCOME_WAIT, opened).await {
+        let (first, inbound) = match timeout(limit, opened).await {
             Ok(Ok(opened)) => opened,
             Ok(Err(status)) => return Err(failed("register", &status.message())),
             Err(_) => {
                 let why = format!(
-                    "no answer from {address} within {WELCOME_WAIT:?}; check that this is the peer port of a node (6571 by default), not its API port"
+                    "no answer from {address} within {limit:.0?}; check that this is the peer port of a node (6571 by default), not its API port"
                 );
                 return Err(failed("register", &why));
             }
@@ -326,7 +427,29 @@ impl Session {
         }
     }
 
-    fn registration(&self) -> wire::Register {
+    /// Fails if the task network is required and the machine has no address for it yet.
+    fn registration(&mut self, round_trip: Duration) -> Result<wire::Register, &'static str> {
+        self.refresh_address();
+        let mut attributes = self.host.attributes();
+        let mut network = self.network.as_ref().and_then(|network| network.offer());
+        match network
+            .as_mut()
+            .zip(self.own_address.for_task_network(&self.host))
+        {
+            Some((offer, Ok(address))) => offer.host = address.into(),
+            Some((offer, Err(why))) if offer.is_required => return Err(why),
+            Some((_, Err(why))) => {
+                network = None;
+                attributes.push(wire::Attribute {
+                    name: NETWORK_PROBLEM.to_owned(),
+                    value: why.to_owned(),
+                });
+            }
+            None => {}
+        }
+        let claim = self
+            .identity
+            .claim(self.host.attributes.get(ADDRESS).map_or("", String::as_str));
         let own_ports: BTreeSet<Port> = self
             .own_ports
             .borrow()
@@ -336,13 +459,18 @@ impl Session {
             .collect();
         let ports = self.host.dynamic_ports;
         let raft_cluster = self.identity.cluster_of_several(&self.addresses.configured);
-        wire::Register {
+        Ok(wire::Register {
+            claim: claim.map(|it| wire::Claim {
+                disk_time_ms: self.stored.cluster_time_ms(),
+                ..it
+            }),
+            round_trip_ms: as_ms(round_trip),
             cluster: self.host.cluster.clone(),
             instance_id: self.identity.instance_id().to_owned(),
             registration_token: self.identity.registration_token().to_owned(),
             session: clock::unique(),
             resources: self.host.resources(&own_ports),
-            attributes: self.host.attributes(),
+            attributes,
             tags: Vec::new(),
             version: Some(self.host.version()),
             hostname: self.host.hostname.clone(),
@@ -351,190 +479,9 @@ impl Session {
             dynamic_port_last: ports.map_or(0, |range| range.last().into()),
             accepts_pieces: true,
             superseded: self.identity.superseded(),
-            network: self.network.as_ref().and_then(|network| network.offer()),
+            network,
             raft_cluster_id: raft_cluster.unwrap_or_default().to_owned(),
-        }
-    }
-
-    async fn listen(
-        &mut self,
-        session: u64,
-        welcome: &wire::Welcome,
-        say: &mpsc::Sender<wire::FromAgent>,
-        inbound: &mut Streaming<wire::ToAgent>,
-    ) -> End {
-        let mut silence = millis_or(welcome.silence_ms, SILENCE);
-        let mut beat = ticks(millis_or(welcome.heartbeat_ms, HEARTBEAT));
-        let began = Instant::now();
-        let mut heard_at = began;
-        let mut stream = InFlight {
-            raft_cluster_id: welcome.raft_cluster_id.clone(),
-            ..InFlight::default()
-        };
-        loop {
-            let word = tokio::select! {
-                message = inbound.message() => match message {
-                    Ok(Some(message)) => message,
-                    Ok(None) => return End::Parted("it closed the stream".to_owned()),
-                    Err(status) => return End::Parted(status.message().to_owned()),
-                },
-                numbered = self.reports.recv() => {
-                    let Some(Numbered { session: of, report }) = numbered else { return End::Parted("the agent is ending".to_owned()) };
-                    if of != session {
-                        continue;
-                    }
-                    stream.owed.report(report.seq);
-                    if say.try_send(from_agent(Say::Report(report))).is_err() {
-                        return End::Parted("it does not take what it is told".to_owned());
-                    }
-                    continue;
-                }
-                Some(pending) = self.requests.recv(), if say.capacity() > OUTBOX_RESERVED => {
-                    let _ = say.try_send(from_agent(Say::Request(stream.register(pending))));
-                    continue;
-                }
-                _ = beat.tick() => {
-                    let _ = say.try_send(from_agent(Say::Heartbeat(self.heartbeat(began, &stream))));
-                    if heard_at.elapsed() > silence {
-                        return End::Parted("it fell silent".to_owned());
-                    }
-                    if stream.owed.is_stuck(silence.max(WELCOME_WAIT)) {
-                        return End::Parted("it does not commit what it is told".to_owned());
-                    }
-                    continue;
-                }
-            };
-            heard_at = Instant::now();
-            if let Some(Hear::Heartbeat(reply)) = &word.body {
-                if reply.heartbeat_ms > 0 {
-                    beat = ticks(Duration::from_millis(reply.heartbeat_ms));
-                    silence = millis_or(reply.silence_ms, silence);
-                    self.reconnect_spread = reconnect_spread(beat.period());
-                }
-                if reply.expects_volume_step {
-                    beat.reset_after(crate::volumes::HEARTBEAT);
-                }
-            }
-            if let Some(end) = self.take(word, &mut stream).await {
-                return end;
-            }
-        }
-    }
-
-    fn heartbeat(&self, began: Instant, stream: &InFlight) -> wire::Heartbeat {
-        let (network, hook) = (
-            self.network.as_ref(),
-            self.hooks.as_ref().zip(stream.hook.as_ref()),
-        );
-        wire::Heartbeat {
-            sent_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
-            runtime_error: self.runtime_error.borrow().clone().unwrap_or_default(),
-            check: network.and_then(|network| network.check()),
-            proxy: network.and_then(|network| network.proxy_status()),
-            hook_report: hook.map(|(hooks, request)| hooks(request)),
-            machine: self.inspection.health(),
-            volumes: self.inspection.volumes(),
-            volume_step_reports: self.run_volume_steps(stream),
-            ..wire::Heartbeat::default()
-        }
-    }
-
-    fn run_volume_steps(&self, stream: &InFlight) -> Vec<wire::VolumeStepReport> {
-        self.volumes
-            .as_ref()
-            .zip(stream.volume_steps.as_ref())
-            .map(|(run, steps)| run(steps))
-            .unwrap_or_default()
-    }
-
-    async fn take(&mut self, word: wire::ToAgent, stream: &mut InFlight) -> Option<End> {
-        let heard = match word.body {
-            Some(Hear::FullSet(mut set)) => {
-                stream.receive(&mut set.assignments);
-                stream.assignments.append(&mut set.assignments);
-                if set.more {
-                    return None;
-                }
-                set.assignments = std::mem::take(&mut stream.assignments);
-                Heard::FullSet(set)
-            }
-            Some(Hear::Delta(mut delta)) => {
-                stream.receive(&mut delta.assignments);
-                Heard::Delta(delta)
-            }
-            Some(Hear::Network(mut update)) => {
-                // Acknowledgements may be queued after it, as after assignments.
-                stream.owed.since = Some(Instant::now());
-                stream.table.replaces |= update.replaces;
-                stream.table.entries.append(&mut update.entries);
-                if !update.more {
-                    let whole = std::mem::take(&mut stream.table);
-                    self.network.as_ref()?.receive(whole);
-                }
-                return None;
-            }
-            Some(Hear::Response(response)) => {
-                let _ = stream.responses.remove(&response.id)?.send(response);
-                return None;
-            }
-            Some(Hear::Ack(ack)) => {
-                stream.owed.acknowledge(ack.seq);
-                Heard::Ack(ack.seq)
-            }
-            Some(Hear::Nodes(nodes)) => {
-                self.learn(Some(&nodes), &stream.raft_cluster_id);
-                return None;
-            }
-            Some(Hear::Refused(refused)) => return Some(refusal(refused)),
-            Some(Hear::Heartbeat(heartbeat)) => {
-                stream.hook = heartbeat.hook;
-                if stream
-                    .volume_steps
-                    .as_ref()
-                    .is_some_and(|steps| *steps != heartbeat.volume_steps)
-                {
-                    self.inspection.note_start();
-                }
-                stream.volume_steps = Some(heartbeat.volume_steps);
-                self.run_volume_steps(stream);
-                self.inspection.take_orders(heartbeat.volume_orders);
-                return None;
-            }
-            Some(Hear::Welcome(_)) | None => return None,
-        };
-        self.heard
-            .send(heard)
-            .await
-            .err()
-            .map(|_| End::Parted("the agent is ending".to_owned()))
-    }
-}
-
-/// Acknowledgements that a node owes. One that cannot commit is as good as silent.
-#[derive(Default)]
-struct Owed {
-    reported: u64,
-    acknowledged: u64,
-    /// When something was acknowledged last, or first owed since nothing was.
-    since: Option<Instant>,
-}
-
-impl Owed {
-    fn report(&mut self, seq: u64) {
-        if self.acknowledged == self.reported {
-            self.since = Some(Instant::now());
-        }
-        self.reported = seq;
-    }
-
-    fn acknowledge(&mut self, seq: u64) {
-        self.acknowledged = seq;
-        self.since = Some(Instant::now());
-    }
-
-    fn is_stuck(&self, patience: Duration) -> bool {
-        let waits = self.acknowledged < self.reported;
-        waits && self.since.is_some_and(|since| since.elapsed() > patience)
+        })
     }
 }
 
@@ -544,6 +491,8 @@ fn from_agent(body: Say) -> wire::FromAgent {
 
 fn refusal(refused: wire::Refused) -> End {
     match refused.code() {
+        wire::refused::Code::Contested => End::Contested(refused.message),
+        wire::refused::Code::Duplicate => End::Duplicate(refused),
         wire::refused::Code::Retry => End::Failed(refused.message),
         wire::refused::Code::Invalid => End::Fatal(AgentError::Refused(refused.message)),
         wire::refused::Code::Superseded => End::Superseded(refused.message),
@@ -551,10 +500,12 @@ fn refusal(refused: wire::Refused) -> End {
     }
 }
 
-fn ticks(period: Duration) -> tokio::time::Interval {
-    let mut ticks = interval(period);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    ticks
+fn warn_no_node(node: &str, why: &str) {
+    warn!(%node, %why, "no node accepts this agent; retrying. --nodes takes peer addresses (port 6571 by default), not API addresses (6570). If all nodes have new addresses, name one in the setting `nodes`");
+}
+
+fn as_ms(span: Duration) -> u64 {
+    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn millis_or(millis: u64, default: Duration) -> Duration {

@@ -1,5 +1,7 @@
 //! `quorate instance`: the machines that run tasks.
 
+mod remove;
+
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -41,6 +43,9 @@ pub(crate) enum InstanceCommand {
     Activate(InstancesArgs),
     /// Say that silent machines are gone: their tasks become STOPPED at once, except those with a sticky volume
     GiveUp(GiveUpArgs),
+    /// Retire machines for good: move their services away if they still run, then deregister them and revoke their keys
+    #[command(alias = "rm")]
+    Remove(remove::RemoveArgs),
     /// Patch instances zone by zone: drain, run a hook of the machine, wait until it is back, activate
     Roll(super::roll::RollArgs),
 }
@@ -94,6 +99,7 @@ pub(crate) async fn run(
     let client = client_args.access.client()?;
     if let InstanceCommand::Describe(which)
     | InstanceCommand::Activate(which)
+    | InstanceCommand::Remove(remove::RemoveArgs { which, .. })
     | InstanceCommand::Drain(DrainArgs { which, .. }) = &mut command
     {
         which.instances = Kind::Instance
@@ -111,6 +117,7 @@ pub(crate) async fn run(
             refused(&answer).map_or(Ok(()), Err)
         }
         InstanceCommand::GiveUp(args) => give_up(&client, args, client_args.output).await,
+        InstanceCommand::Remove(args) => remove::run(&client, args, client_args.output).await,
         InstanceCommand::Roll(args) => super::roll::run(&client, &args, client_args.output).await,
         InstanceCommand::Drain(args) => drain(&client, &args, client_args.output).await,
         InstanceCommand::Activate(which) => {
@@ -173,7 +180,7 @@ async fn give_up(client: &Client, args: GiveUpArgs, output: Format) -> Result<()
         _ => " Tasks with a sticky volume are kept. See: quorate volume ls",
     };
     let text = format!(
-        "{}Tasks given up: {}.{kept}\n",
+        "{}Tasks given up: {}.{kept}\nTo take a machine out of the cluster for good: quorate instance remove INSTANCE\n",
         instances_table(&answer),
         before.saturating_sub(left)
     );

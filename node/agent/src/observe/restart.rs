@@ -1,0 +1,184 @@
+//! Keeps the tasks of services running while the agent reaches no leader. Pure.
+//!
+//! When an essential container of such a task exits, the agent holds the exit back and checks whether a leader is there. If a leader answers, the exit
+//! is released, the task stops, and the scheduler replaces the task. Otherwise the container is restarted. The cluster then never hears of the exit.
+
+use std::time::Duration;
+
+use quorate_proto::agent::StoredTask;
+use tokio::time::Instant;
+
+use super::{Cause, Observed, ObservedContainer, ObservedTask, Phase};
+use crate::assigned::{Assigned, AssignedTask};
+use crate::runtime::options::Condition;
+use crate::runtime::{ContainerSpec, Exit, HealthStatus, TaskId};
+
+/// The pauses before successive restarts, in seconds. A leader gets at least the time of an election to answer.
+const BACKOFF_S: [u64; 6] = [5, 5, 5, 10, 20, 30];
+/// A container that has run for this long begins with the first pause again.
+const STABLE_AFTER: Duration = Duration::from_secs(60);
+
+pub(super) fn hold_exits(task: &AssignedTask, seen: &mut ObservedTask, now: Instant) {
+    if task.encoded.is_none() || task.stop || seen.cause.is_some() {
+        return;
+    }
+    for (name, container) in &mut seen.containers {
+        let Phase::Exited(exit) = &container.phase else {
+            continue;
+        };
+        let has_crashed = container.tag.essential
+            && (seen.ran || !exit.never_started)
+            && !has_completed(task, exit);
+        if container.is_exit_final || !(has_crashed || seen.rebooted.contains(name)) {
+            continue;
+        }
+        container.phase = Phase::AwaitingRestart(exit.clone());
+        if container.restart_at.is_none() {
+            let restarts = seen.restarts.entry(name.clone()).or_default();
+            if now >= container.changed_at + STABLE_AFTER {
+                *restarts = 0;
+            }
+            container.restart_at = Some(now + Duration::from_secs(BACKOFF_S[*restarts]));
+            *restarts = (*restarts + 1).min(BACKOFF_S.len() - 1);
+        }
+    }
+}
+
+/// Whether the task is a one-off job of a Compose file that has succeeded.
+fn has_completed(task: &AssignedTask, exit: &Exit) -> bool {
+    let ran_s = exit
+        .started_ms
+        .map_or(i64::MAX, |started| (exit.at_ms - started).max(0) / 1000);
+    exit.code == Some(0)
+        && task
+            .containers
+            .values()
+            .any(|it| ran_s < it.options.extensions.completes_within.into())
+}
+
+impl ObservedTask {
+    /// Whether an exit waits for the answer of a leader.
+    pub(crate) fn has_held_exit(&self) -> bool {
+        self.cause.is_none() && self.each().any(|it| it.restart_at.is_some())
+    }
+
+    pub(super) fn awaits_restart(&self) -> bool {
+        self.each()
+            .any(|it| matches!(it.phase, Phase::AwaitingRestart(_)))
+    }
+
+    pub(super) fn was_ended_by_reboot(&self) -> bool {
+        self.each().any(|it| {
+            it.tag.essential && it.exit().is_some() && self.rebooted.contains(&it.tag.key.container)
+        })
+    }
+
+    pub(super) fn release_exits(&mut self) {
+        for container in self.containers.values_mut() {
+            if container.restart_at.take().is_some() {
+                container.is_exit_final = true;
+                if let Phase::AwaitingRestart(exit) = &container.phase {
+                    container.phase = Phase::Exited(exit.clone());
+                }
+            }
+        }
+    }
+}
+
+impl Observed {
+    /// A leader has answered since the task's exits were held back.
+    pub(crate) fn release_exits(&mut self, id: TaskId) {
+        if let Some(task) = self.tasks.get_mut(&id) {
+            task.release_exits();
+            self.touched.insert(id);
+        }
+    }
+
+    /// Takes a stored task after the first listing. Its containers that ran in another boot than `boot`, and do not run now, were ended by a reboot.
+    pub(crate) fn recall(&mut self, id: TaskId, stored: &StoredTask, boot: &str) {
+        let task = self.tasks.entry(id).or_default();
+        let has_ended = |name: &&String| {
+            stored.boot != boot
+                && task
+                    .containers
+                    .get(*name)
+                    .is_none_or(|it| it.phase != Phase::Running)
+        };
+        task.rebooted = stored.running.iter().filter(has_ended).cloned().collect();
+        self.touched.insert(id);
+    }
+
+    /// What the next agent on this machine has to know of the task.
+    pub(crate) fn to_store(
+        &self,
+        id: &TaskId,
+        assigned: &Assigned,
+        boot: &str,
+    ) -> Option<StoredTask> {
+        let seen = self.task(id)?;
+        if let Some(cause) = &seen.cause {
+            let is_unreported = *cause == Cause::Rebooted && !seen.acknowledged;
+            return is_unreported.then(|| StoredTask {
+                running: seen.rebooted.iter().cloned().collect(),
+                ..StoredTask::default()
+            });
+        }
+        let runs = |it: &&ObservedContainer| it.is_holding() && (seen.ran || it.has_been_started());
+        let running = Vec::from_iter(
+            seen.each()
+                .filter(runs)
+                .map(|it| it.tag.key.container.clone()),
+        );
+        // Only a leader knows whether a sticky volume is ready for a task that has not had it yet.
+        let may_start = |task: &&AssignedTask| {
+            !running.is_empty()
+                || task
+                    .containers
+                    .values()
+                    .all(|it| it.tag.sticky_volumes.is_empty())
+        };
+        let assignment = assigned
+            .task(id)
+            .filter(may_start)
+            .and_then(|it| it.encoded.clone());
+        let is_up = running.iter().all(|name| !seen.rebooted.contains(name));
+        (assignment.is_some() || !running.is_empty()).then(|| StoredTask {
+            running,
+            boot: if is_up { boot } else { "" }.to_owned(),
+            has_run: seen.ran,
+            assignment: assignment.unwrap_or_default(),
+        })
+    }
+
+    /// Whether a container that awaits its restart may start now. After a reboot, the containers of a task start in their order again.
+    pub(crate) fn may_restart(
+        &self,
+        seen: &ObservedTask,
+        spec: &ContainerSpec,
+        now: Instant,
+    ) -> bool {
+        let name = &spec.tag.key.container;
+        let restart_at = seen.containers.get(name).and_then(|it| it.restart_at);
+        if restart_at.is_none() && !seen.rebooted.contains(name) {
+            return true;
+        }
+        let is_met = |name: &String, condition| {
+            seen.containers
+                .get(name)
+                .is_none_or(|other| match (&other.phase, condition) {
+                    (Phase::Exited(_), _) | (Phase::Running, Condition::Start) => true,
+                    (Phase::Running, Condition::Healthy) => {
+                        other.health_status() != HealthStatus::Unknown
+                    }
+                    _ => false,
+                })
+        };
+        restart_at.is_none_or(|at| at <= now)
+            && !self.is_volume_busy(&spec.tag.key.task, spec)
+            && spec
+                .options
+                .depends_on
+                .iter()
+                .all(|it| is_met(&it.container_name, it.condition))
+    }
+}

@@ -1,0 +1,201 @@
+//! Protects sticky volumes from the engine's other users: from a second writer, and from `docker system prune`.
+//!
+//! Prune spares a volume only while a running container has it. So each copy that the cluster needs has a keeper: a container that mounts the copy
+//! read-only and does nothing. The engine restarts a keeper by itself, so the copy is protected while no agent runs.
+
+use std::collections::HashMap;
+use std::path::Path;
+
+use quorate_proto::agent::VolumeCopy;
+
+use super::api::{
+    ContainerCreateBody, ContainerSummary, ContainerSummaryStateEnum,
+    CreateContainerOptionsBuilder, EngineVolume, HostConfig, ListContainersOptionsBuilder, Mount,
+    MountType, RestartPolicy, RestartPolicyNameEnum, failed, is_status, text,
+};
+use super::network::{label, no_logs};
+use super::sticky::find_copy;
+use super::volumes::bind;
+use super::{Docker, labels, pause};
+use crate::runtime::{ContainerSpec, RuntimeError, StartError};
+
+pub(super) fn keeper_name(docker_name: &str) -> String {
+    format!("quorate-{docker_name}.keep")
+}
+
+impl Docker {
+    /// Refuses to start a writer of a sticky volume while a container that the scheduler does not account for can write to that volume.
+    pub(super) async fn require_sole_writer(&self, spec: &ContainerSpec) -> Result<(), StartError> {
+        let written = spec
+            .options
+            .mount_points
+            .iter()
+            .filter(|it| !it.read_only)
+            .map(|it| &it.source_volume);
+        for name in written.filter(|it| spec.tag.sticky_volumes.contains(it)) {
+            let cannot =
+                |why: String| StartError::CannotInitialize(format!("volume {name}: {why}"));
+            let generation = spec.task.volume_generations.get(name).copied().unwrap_or(1);
+            let found = find_copy(&self.engine, name, generation).await;
+            let volume = found
+                .map_err(|error| cannot(text(&error)))?
+                .map_err(|_| cannot("it is gone from this instance".to_owned()))?;
+            let running = self
+                .engine
+                .list_containers(Some(ListContainersOptionsBuilder::default().build()))
+                .await;
+            let is_scheduled = |one: &ContainerSummary| {
+                let tag = one.labels.as_ref().and_then(labels::tag);
+                tag.is_some_and(|it| {
+                    it.instance_id == spec.tag.instance_id && it.sticky_volumes.contains(name)
+                })
+            };
+            let running = running.map_err(|error| cannot(text(&error)))?;
+            if let Some(other) = running
+                .iter()
+                .find(|it| can_write(it, &volume) && !is_scheduled(it))
+            {
+                let other = shown_name(other);
+                return Err(cannot(format!(
+                    "the container {other} has this volume mounted for writing, and a second writer could corrupt the data. Stop that container on its machine: docker stop {other}"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts the missing keepers of `copies`, and removes the instance's other keepers.
+    pub(super) async fn sync_keepers(
+        &self,
+        instance_id: &str,
+        copies: &[VolumeCopy],
+    ) -> Result<(), RuntimeError> {
+        let filters = HashMap::from([("label", vec![labels::KEEPS_VOLUME])]);
+        let options = ListContainersOptionsBuilder::default()
+            .all(true)
+            .filters(&filters)
+            .build();
+        let mut keepers = self
+            .engine
+            .list_containers(Some(options))
+            .await
+            .map_err(failed("list containers"))?;
+        for copy in copies {
+            let found = find_copy(&self.engine, &copy.name, copy.generation)
+                .await
+                .map_err(failed("inspect a volume"))?;
+            // Prune leaves volumes with another driver or with options alone.
+            let Some(volume) = found
+                .ok()
+                .filter(|it| it.driver == "local" && it.options.is_empty())
+            else {
+                continue;
+            };
+            let keeper = keepers
+                .extract_if(.., |it| {
+                    label(it, labels::KEEPS_VOLUME) == Some(&volume.name)
+                })
+                .next();
+            if keeper.is_none_or(|it| {
+                !matches!(
+                    it.state,
+                    Some(ContainerSummaryStateEnum::RUNNING | ContainerSummaryStateEnum::PAUSED)
+                )
+            }) {
+                self.start_keeper(instance_id, &volume.name).await?;
+            }
+        }
+        for keeper in keepers
+            .iter()
+            .filter(|it| label(it, labels::INSTANCE).is_some_and(|id| id == instance_id))
+        {
+            self.remove_holder(shown_name(keeper)).await?;
+        }
+        Ok(())
+    }
+
+    async fn start_keeper(&self, instance_id: &str, docker_name: &str) -> Result<(), RuntimeError> {
+        {
+            let _turn = self.networks.acquire().await;
+            self.provide_pause_image().await?;
+        }
+        let labels = [
+            (labels::INSTANCE, instance_id),
+            (labels::KEEPS_VOLUME, docker_name),
+        ];
+        let body = ContainerCreateBody {
+            image: Some(pause::IMAGE.to_owned()),
+            labels: Some(
+                labels
+                    .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                    .into(),
+            ),
+            // As process 1 it ignores SIGTERM, which would delay every shutdown.
+            stop_signal: Some("SIGKILL".to_owned()),
+            host_config: Some(HostConfig {
+                mounts: Some(vec![Mount {
+                    typ: Some(MountType::VOLUME),
+                    ..bind(Path::new(docker_name), "/volume", true)
+                }]),
+                network_mode: Some("none".to_owned()),
+                log_config: Some(no_logs()),
+                restart_policy: Some(RestartPolicy {
+                    name: Some(RestartPolicyNameEnum::ALWAYS),
+                    maximum_retry_count: None,
+                }),
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        let name = keeper_name(docker_name);
+        let options = CreateContainerOptionsBuilder::default().name(&name).build();
+        match Box::pin(self.engine.create_container(Some(options), body)).await {
+            Err(error) if !is_status(&error, 409) => {
+                Err(failed("create the keeper of a volume")(error))
+            }
+            _ => self
+                .engine
+                .start_container(&name, None)
+                .await
+                .map_err(failed("start the keeper of a volume")),
+        }
+    }
+
+    /// Every container that an agent has made here, as its instance and whether it runs.
+    pub(crate) async fn containers_by_instance(&self) -> Vec<(String, bool)> {
+        let all = self.summaries().await.unwrap_or_default();
+        all.iter()
+            .filter_map(|it| {
+                Some((
+                    label(it, labels::INSTANCE)?.clone(),
+                    it.state == Some(ContainerSummaryStateEnum::RUNNING),
+                ))
+            })
+            .collect()
+    }
+}
+
+/// Whether the container mounts the volume for writing, by its name or by a path inside it.
+fn can_write(container: &ContainerSummary, volume: &EngineVolume) -> bool {
+    let is_inside = |path: &String| {
+        !volume.mountpoint.is_empty() && Path::new(path).starts_with(&volume.mountpoint)
+    };
+    let mut writable = container
+        .mounts
+        .iter()
+        .flatten()
+        .filter(|it| it.rw != Some(false));
+    writable.any(|it| {
+        it.name.as_ref() == Some(&volume.name) || it.source.as_ref().is_some_and(is_inside)
+    })
+}
+
+fn shown_name(container: &ContainerSummary) -> &str {
+    let name = container
+        .names
+        .iter()
+        .flatten()
+        .min_by_key(|it| it.matches('/').count());
+    name.or(container.id.as_ref())
+        .map_or("", |it| it.trim_start_matches('/'))
+}

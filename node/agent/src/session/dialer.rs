@@ -1,0 +1,112 @@
+//! Finds a node that answers. A slow attempt is never abandoned for a new one: the attempts run side by side, and the first to succeed wins.
+//! So a dead node on a LAN costs a second, and a slow line gets all the time that it needs.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep, sleep_until};
+use tonic::{Code, Status};
+use tracing::debug;
+
+use super::{back_off, warn_no_node};
+use crate::connect::{Connect, Wire};
+
+/// A live node on a LAN accepts a connection well within this.
+const NEXT_NODE_AFTER: Duration = Duration::from_secs(1);
+/// How much earlier a quiet node is asked for a new connection than the other nodes are.
+const HEAD_START: Duration = Duration::from_millis(250);
+/// A clone must find the original's nodes before it finds its own copy of one.
+const LOCAL_NODE_AFTER: Duration = Duration::from_secs(5);
+
+/// A connection on which the agent can register.
+pub(super) struct Opened {
+    pub(super) address: String,
+    pub(super) wire: Wire,
+    took: Duration,
+}
+
+impl Opened {
+    /// An estimate: TCP, TLS and the certificate have taken one round trip each.
+    pub(super) fn round_trip(&self) -> Duration {
+        (self.took / 3).min(super::line::ROUND_TRIP_MAX)
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Dialer {
+    pub(super) connect: Connect,
+    /// In the order in which they are tried.
+    pub(super) addresses: VecDeque<String>,
+    /// A node on this machine, by loopback. When the machine gets a new address, no other node may be there to tell it.
+    pub(super) local_node: Option<String>,
+    /// Above zero in a large fleet, whose nodes are slow while a dead node's agents arrive.
+    pub(super) spread: Duration,
+}
+
+impl Dialer {
+    /// Tries until a node answers. Fails only if a node refuses this agent for good.
+    pub(super) async fn dial(mut self) -> Result<Opened, Status> {
+        let began = Instant::now();
+        let count = self.addresses.len();
+        let connect = &self.connect;
+        let mut attempts = FuturesUnordered::new();
+        let mut next_at = began;
+        let mut failures = 0;
+        loop {
+            tokio::select! {
+                biased;
+                Some((address, result, took)) = attempts.next() => {
+                    let status: Status = match result {
+                        Ok(wire) => return Ok(Opened { address, wire, took }),
+                        Err(status) => status,
+                    };
+                    if status.code() == Code::PermissionDenied {
+                        return Err(status);
+                    }
+                    failures += 1;
+                    if failures == count {
+                        warn_no_node(&address, status.message());
+                    }
+                    debug!(node = %address, why = status.message(), "cannot connect");
+                    self.addresses.push_back(address);
+                    // An attempt that took long has paused enough.
+                    next_at = Instant::now() + back_off(failures, count).saturating_sub(took);
+                }
+                () = sleep_until(next_at) => {
+                    self.addresses.extend(self.local_node.take_if(|_| began.elapsed() >= LOCAL_NODE_AFTER));
+                    attempts.extend(self.addresses.pop_front().map(|address| async move {
+                        let began = Instant::now();
+                        let result = connect.open(&address).await;
+                        (address, result, began.elapsed())
+                    }));
+                    next_at = Instant::now() + NEXT_NODE_AFTER + self.spread / 4;
+                }
+            }
+        }
+    }
+
+    /// Replaces the connection to the first address, whose node has become quiet. The caller drops this future when that node speaks again.
+    ///
+    /// A node that still accepts connections is only busy, and is left no sooner than `silent_at`.
+    pub(super) async fn replace_quiet(mut self, silent_at: Instant) -> Result<Opened, Status> {
+        let quiet = self.addresses.pop_front().unwrap_or_default();
+        if self.spread.is_zero() {
+            let others = async {
+                sleep(HEAD_START).await;
+                self.clone().dial().await
+            };
+            tokio::select! {
+                biased;
+                Ok(_) = self.connect.open(&quiet) => {}
+                opened = others => return opened,
+                () = sleep_until(silent_at) => {}
+            }
+        }
+        sleep_until(silent_at).await;
+        sleep(crate::clock::up_to(self.spread)).await;
+        self.addresses.push_back(quiet);
+        self.dial().await
+    }
+}

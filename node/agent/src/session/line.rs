@@ -1,0 +1,85 @@
+//! The timing of one session: its heartbeats, the measured round trip, and the limits of silence that follow from it.
+
+use std::time::Duration;
+
+use quorate_proto::agent as wire;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
+
+use super::{HEARTBEAT, SILENCE, millis_or};
+
+/// A longer delay is an outage, and extends no limit further.
+pub(super) const ROUND_TRIP_MAX: Duration = Duration::from_secs(6);
+/// The longest round trip counts for one to two of these periods.
+const WINDOW: Duration = Duration::from_secs(30);
+/// How late the answer to a heartbeat may be on a LAN before the agent looks for another node.
+const LATE: Duration = Duration::from_millis(400);
+
+pub(super) struct Line {
+    pub(super) began: Instant,
+    pub(super) beat: Interval,
+    /// As the node has set it.
+    pub(super) silence: Duration,
+    pub(super) heard_at: Instant,
+    /// The longest round trips of the previous and of the present window.
+    longest: [Duration; 2],
+    window_ends_at: Instant,
+}
+
+impl Line {
+    /// The estimate `round_trip` counts until the first heartbeat is answered.
+    pub(super) fn new(welcome: &wire::Welcome, round_trip: Duration) -> Self {
+        let now = Instant::now();
+        Self {
+            began: now,
+            beat: ticks(millis_or(welcome.heartbeat_ms, HEARTBEAT)),
+            silence: millis_or(welcome.silence_ms, SILENCE),
+            heard_at: now,
+            longest: [round_trip, Duration::ZERO],
+            window_ends_at: now,
+        }
+    }
+
+    pub(super) fn round_trip(&self) -> Duration {
+        self.longest[0].max(self.longest[1])
+    }
+
+    /// How long an answer has been missing. It tells the node that the line has just become slow.
+    pub(super) fn overdue(&self) -> Duration {
+        self.heard_at.elapsed().saturating_sub(self.beat.period())
+    }
+
+    /// When the agent begins to look for another node.
+    pub(super) fn quiet_at(&self) -> Instant {
+        self.heard_at + self.beat.period() + LATE.max(self.round_trip())
+    }
+
+    /// When the agent also leaves a node that still accepts connections.
+    pub(super) fn silent_at(&self) -> Instant {
+        self.heard_at + self.silence + 4 * self.round_trip()
+    }
+
+    /// Takes the answer to a heartbeat, and returns when that heartbeat was sent.
+    pub(super) fn take_reply(&mut self, reply: &wire::Heartbeat) -> Instant {
+        let now = Instant::now();
+        let took = (now - self.began).saturating_sub(Duration::from_millis(reply.sent_ms));
+        if now >= self.window_ends_at {
+            self.longest = [self.longest[1], Duration::ZERO];
+            self.window_ends_at = now + WINDOW;
+        }
+        self.longest[1] = self.longest[1].max(took.min(ROUND_TRIP_MAX));
+        if reply.heartbeat_ms > 0 {
+            self.beat = ticks(Duration::from_millis(reply.heartbeat_ms));
+            self.silence = millis_or(reply.silence_ms, self.silence);
+        }
+        if reply.expects_volume_step {
+            self.beat.reset_after(crate::volumes::HEARTBEAT);
+        }
+        now - took
+    }
+}
+
+fn ticks(period: Duration) -> Interval {
+    let mut ticks = interval(period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
+}

@@ -1,0 +1,121 @@
+//! `quorate instance remove`: retires machines, dead or alive. An interrupted run continues when it is repeated.
+
+use clap::Args;
+use quorate_client::Client;
+use quorate_responses::admin::VolumeList;
+use serde_json::json;
+
+use super::{DrainArgs, InstancesArgs, describe, empty, instances_table, refused, set_status};
+use crate::commands::volume::jobs::{move_all, note};
+use crate::failure::{Exit, Failure};
+use crate::render::{Format, short, show_text};
+use crate::response::Typed;
+
+#[derive(Args, Debug)]
+pub(crate) struct RemoveArgs {
+    #[command(flatten)]
+    pub(super) which: InstancesArgs,
+    /// First move their sticky volumes to other instances
+    #[arg(long)]
+    move_volumes: bool,
+    /// Do not wait for tasks to move, and remove an instance even if it has the current copy of a sticky volume. No volume is deleted
+    #[arg(long)]
+    force: bool,
+    /// Seconds to wait for tasks to move
+    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+    timeout: u64,
+}
+
+pub(super) async fn run(client: &Client, args: RemoveArgs, output: Format) -> Result<(), Failure> {
+    let which = &args.which;
+    let found = describe(client, which).await?;
+    refused(&found).map_or(Ok(()), Err)?;
+    let mut registered = Vec::from_iter(
+        found
+            .container_instances
+            .iter()
+            .filter(|it| it.status != "INACTIVE"),
+    );
+    registered.sort_by_key(|it| &it.container_instance_arn);
+    registered.dedup_by_key(|it| &it.container_instance_arn);
+    let alive = Vec::from_iter(
+        registered
+            .iter()
+            .filter(|it| it.agent_connected)
+            .map(|it| it.container_instance_arn.clone()),
+    );
+    if args.move_volumes {
+        Box::pin(move_all(client, &which.cluster, &alive)).await?;
+    }
+    if !args.force && !registered.is_empty() {
+        check_no_volumes(client, which, &alive).await?;
+        drain(
+            client,
+            InstancesArgs {
+                instances: alive,
+                cluster: which.cluster.clone(),
+            },
+            args.timeout,
+        )
+        .await?;
+    }
+    for instance in registered {
+        let input = json!({"cluster": which.cluster, "containerInstance": instance.container_instance_arn, "force": true});
+        client.call("DeregisterContainerInstance", input).await?;
+    }
+    let answer = describe(client, which).await?;
+    let next = "A removed machine stops its services and load balancers as soon as it reaches a node. Its volumes stay on its disk.\n\
+                If the machine still runs, turn its agent off there: systemctl disable --now quorate-agent\n";
+    show_text(output, &answer, &(instances_table(&answer) + next))
+}
+
+async fn check_no_volumes(
+    client: &Client,
+    which: &InstancesArgs,
+    alive: &[String],
+) -> Result<(), Failure> {
+    let list: VolumeList = client
+        .call_quorate("ListVolumes", json!({"cluster": which.cluster}))
+        .await?
+        .typed()?;
+    for volume in list.volumes.into_iter().map(|it| it.location) {
+        let holder = short(&volume.container_instance_arn);
+        if which.instances.iter().any(|it| short(it) == holder) {
+            let name = &volume.name;
+            let keep = match alive.contains(&volume.container_instance_arn) {
+                true => "add --move-volumes".to_owned(),
+                false => format!(
+                    "restore its backup on another machine with `quorate volume recover {name}`"
+                ),
+            };
+            let what = format!(
+                "nothing was removed: {holder} has the current copy of the sticky volume {name}"
+            );
+            return Err(Failure::new(Exit::Failed, what).next(format!(
+                "{keep}. If the volume is no longer needed, run `quorate volume release {name}`"
+            )));
+        }
+    }
+    Ok(())
+}
+
+async fn drain(client: &Client, which: InstancesArgs, timeout: u64) -> Result<(), Failure> {
+    if which.instances.is_empty() {
+        return Ok(());
+    }
+    refused(&set_status(client, &which, "DRAINING").await?).map_or(Ok(()), Err)?;
+    note(
+        "Draining. Waiting until services have moved to other instances, and other tasks have ended.",
+    );
+    let emptied = empty(
+        client,
+        &DrainArgs {
+            which,
+            move_volumes: false,
+            wait: true,
+            timeout,
+        },
+    )
+    .await;
+    emptied.map(drop).inspect_err(|_| note("Nothing was removed, and the instances stay drained. To remove them with their tasks, add --force."))
+}

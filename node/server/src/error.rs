@@ -1,0 +1,103 @@
+//! Why a node ends, and its exit codes.
+
+use std::path::PathBuf;
+
+use quorate_api::keychain::KeyFileError;
+use quorate_raft::{StartError, StopReason, StoreError};
+
+use crate::config::ConfigError;
+use crate::joining::JoinError;
+use crate::listeners::BeginError;
+use crate::telemetry::TelemetryError;
+
+/// Why a node did not start, or ended by itself.
+#[derive(Debug, thiserror::Error)]
+pub enum ServerError {
+    /// A setting that cannot be.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// A socket or the data directory.
+    #[error(transparent)]
+    Begin(#[from] BeginError),
+    /// There is no key file, or it is not to be used.
+    #[error(transparent)]
+    KeyFile(#[from] KeyFileError),
+    /// The settings found or join a cluster, but the data directory is already initialized.
+    #[error(
+        "data-dir: {} already belongs to node {node} of cluster {cluster_id}. To continue as that node, start without --init and --join; to start a new node, choose another directory",
+        directory.display()
+    )]
+    AlreadyInitialized {
+        /// The data directory.
+        directory: PathBuf,
+        /// Whose it is.
+        node: u64,
+        /// And of which cluster.
+        cluster_id: String,
+    },
+    /// The data directory is empty, and no setting founds or joins a cluster. Founding one by default would turn a member that lost its disk into a new cluster.
+    #[error(
+        "data-dir: {} holds no node, and no setting creates one. Found a cluster with `quorate init`, or join one with `quorate join` (the flags --init, --nodes and --join work too). If this machine was a member before, its disk is gone: `quorate node replace` at another node prints how to rejoin",
+        directory.display()
+    )]
+    NotConfigured {
+        /// The data directory.
+        directory: PathBuf,
+    },
+    /// This machine was not admitted.
+    #[error(transparent)]
+    Join(#[from] JoinError),
+    /// Metrics could not be set up.
+    #[error(transparent)]
+    Telemetry(#[from] TelemetryError),
+    /// The disk, or what it holds.
+    #[error("start consensus")]
+    Consensus(#[from] StartError),
+    /// Consensus ended while the node ran: a disk that failed, or that another node found to lack acknowledged data.
+    #[error("{0}")]
+    Stopped(StopReason),
+}
+
+impl ServerError {
+    /// The exit code of a process that ends with this: as `sysexits.h` where it has one, 98 for a port that is taken.
+    #[must_use]
+    pub fn exit_code(&self) -> u8 {
+        match self {
+            Self::Config(_)
+            | Self::KeyFile(_)
+            | Self::AlreadyInitialized { .. }
+            | Self::NotConfigured { .. } => 64,
+            Self::Join(JoinError::Store(_) | JoinError::Security(_)) => 73,
+            Self::Join(JoinError::Unreachable(_)) => 7,
+            Self::Join(_) | Self::Stopped(StopReason::OtherRealm(_)) => 64,
+            Self::Begin(BeginError::PortTaken { .. }) => 98,
+            // The network may not be up yet, and systemd tries again after any other code than 64 and 74.
+            Self::Begin(BeginError::Listen { source, .. })
+                if source.kind() == std::io::ErrorKind::AddrNotAvailable
+                    && std::env::var_os("NOTIFY_SOCKET").is_some() =>
+            {
+                75
+            }
+            Self::Begin(BeginError::Listen { .. })
+            | Self::Consensus(StartError::Unreachable { .. }) => 64,
+            Self::Consensus(error) if error.is_disk_full() => 73,
+            Self::Begin(BeginError::DataDirectory { .. }) => 73,
+            Self::Consensus(StartError::Store(
+                StoreError::Unusable { .. } | StoreError::InUse { .. },
+            )) => 73,
+            Self::Consensus(
+                StartError::Store(_) | StartError::SnapshotLost { .. } | StartError::Snapshot(_),
+            ) => 74,
+            Self::Consensus(StartError::StateTooNew { .. } | StartError::WrongState(_)) => 74,
+            Self::Stopped(
+                StopReason::Refused(_)
+                | StopReason::Copy(_)
+                | StopReason::Overruled(_)
+                | StopReason::Removed(_)
+                | StopReason::Outdated(_)
+                | StopReason::WrongState(_),
+            ) => 74,
+            Self::Telemetry(_) | Self::Consensus(_) | Self::Stopped(_) => 1,
+        }
+    }
+}
