@@ -130,7 +130,10 @@ pub fn first_nodes(config: &Config) -> Vec<String> {
         .and_then(|bytes| serde_json::from_slice::<Record>(&bytes).ok());
     record
         .and_then(|record| record.joined)
-        .map(|joined| joined.nodes)
+        .map(|joined| {
+            let learnt = Identity::peek(&config.data_dir).map(|it| it.nodes(&joined.nodes));
+            learnt.filter(|it| !it.is_empty()).unwrap_or(joined.nodes)
+        })
         .unwrap_or_default()
 }
 

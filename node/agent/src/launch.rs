@@ -50,6 +50,9 @@ impl<R: Runtime> Launcher<R> {
         }
         self.open_metadata(&mut spec).await?;
         self.mark_copies_written(&spec).await?;
+        if cancel.is_cancelled() {
+            return Err(StartError::Cancelled);
+        }
         if let Some(started) = self.runtime.restart(&spec).await? {
             return Ok(started);
         }

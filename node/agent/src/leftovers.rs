@@ -51,21 +51,21 @@ fn has_agent(data_dir: &Path) -> bool {
 
 async fn in_engine(docker: &Docker, identity: Option<&Identity>) -> Vec<(String, String)> {
     let own = identity.map(Identity::all).unwrap_or_default();
-    let mut counts = BTreeMap::<String, (usize, usize)>::new();
-    for (instance, is_running) in docker
+    let mut counts = BTreeMap::<String, (Vec<String>, usize)>::new();
+    for (instance, container, is_running) in docker
         .containers_by_instance()
         .await
         .into_iter()
-        .filter(|(id, _)| !own.contains(id))
+        .filter(|(id, ..)| !own.contains(id))
     {
         let (all, running) = counts.entry(instance).or_default();
-        *all += 1;
+        all.push(container);
         *running += usize::from(is_running);
     }
     let mut found = Vec::from_iter(counts.iter().map(|(instance, (all, running))| {
         (
-            format!("Docker has containers of the instance {instance}, which this agent does not manage ({running} of {all} are running)"),
-            format!("unless another agent on this machine has that instance: docker rm -f $(docker ps -aq --filter label=org.quorate.instance-id={instance})"),
+            format!("Docker has containers of the instance {instance}, which this agent does not manage ({running} of {} are running)", all.len()),
+            format!("if a second agent on this machine manages them, do nothing. Otherwise run: docker rm -f {}", all.join(" ")),
         )
     }));
     // Once the agent has registered, the cluster lists the volumes.
@@ -78,7 +78,7 @@ async fn in_engine(docker: &Docker, identity: Option<&Identity>) -> Vec<(String,
         found.extend((!names.is_empty()).then(|| {
             (
                 format!("Docker has sticky volumes of an earlier instance: {names}"),
-                "they are kept. Once this machine has joined, `quorate volume ls` shows them, `quorate volume use` chooses one, and `quorate volume delete` deletes one".to_owned(),
+                "nothing deletes these volumes. Join this machine with a new token, if you have not done so. Then `quorate volume ls` shows them, `quorate volume use` chooses one, and `quorate volume delete` deletes one".to_owned(),
             )
         }));
     }

@@ -35,6 +35,8 @@ impl OwnAddress {
             }
             Self::Detected => {
                 let new = detect(nodes, current).filter(|it| Some(*it) != current);
+                // While the network is down, only a node on this machine has a route.
+                let new = new.filter(|it| !it.is_loopback() || current.is_none());
                 host.attributes
                     .extend(new.map(|it| (ADDRESS.to_owned(), it.to_string())));
                 new.is_some()

@@ -97,7 +97,12 @@ pub async fn run(
             {
                 without_network(&config, &mut environment.host, why)?;
             }
-            Box::pin(run_with(environment, services, shutdown, turn)).await
+            let network = environment.runtime.task_network();
+            let ended = Box::pin(run_with(environment, services, shutdown, turn)).await;
+            if let Some(network) = network {
+                network.release_subnet().await;
+            }
+            ended
         }
         Selected::Process { why } => {
             identity.record_runtime(RuntimeChoice::Process)?;

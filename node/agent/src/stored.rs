@@ -32,7 +32,7 @@ pub trait AssignmentStore: fmt::Debug + Send + Sync + 'static {
     /// What was stored last; empty before the first time.
     fn load(&self) -> io::Result<Vec<u8>>;
 
-    /// Replaces the content atomically and durably. After a failure, the old content must be gone.
+    /// Replaces the content atomically and durably. After a failure, the old content should be gone.
     fn store(&self, bytes: Vec<u8>) -> BoxFuture<'static, io::Result<()>>;
 }
 
@@ -84,6 +84,8 @@ struct Content {
     /// How many assignments were removed from `record`, and how many of those from the disk.
     stops: u64,
     stops_written: u64,
+    /// Why the disk still has an older record.
+    stale_error: Option<String>,
 }
 
 impl Stored {
@@ -154,6 +156,12 @@ impl Stored {
         content.stops_written < content.stops
     }
 
+    /// Why the agent cannot report. The cluster treats that like a runtime that is down, and so takes no task for stopped.
+    pub(crate) fn blocking_error(&self) -> Option<String> {
+        let error = self.content.lock().stale_error.clone();
+        error.filter(|_| self.lacks_stop())
+    }
+
     /// The age of the disk, by which the cluster notices a rollback.
     pub(crate) fn cluster_time_ms(&self) -> u64 {
         self.content.lock().record.cluster_time_ms
@@ -176,7 +184,15 @@ impl Stored {
                 (content.record.encode_to_vec(), content.stops)
             };
             let written = store.store(bytes).await;
-            self.content.lock().stops_written = stops;
+            let stale_error = written
+                .as_ref()
+                .err()
+                .filter(|_| !store.load().is_ok_and(|old| old.is_empty()));
+            self.content.lock().stale_error = stale_error
+                .map(|error| format!("the agent cannot write to its data directory: {error}"));
+            if stale_error.is_none() {
+                self.content.lock().stops_written = stops;
+            }
             self.stop_written.notify_one();
             if let Err(error) = &written {
                 warn!(%error, "the assignments cannot be stored; after a reboot, no service restarts until a leader is reached");

@@ -52,8 +52,10 @@ impl StateVersion {
     pub const RESTORES: Self = Self(16);
     /// Adds the claims that tell an agent from its clone, and health checkers that abstain.
     pub const CLAIMS: Self = Self(17);
+    /// The newest that a release has. Builds for the tests of upgrades know one more.
+    pub const CURRENT: Self = Self::CLAIMS;
     /// The newest that this program knows.
-    pub const NEWEST: Self = Self(Self::CLAIMS.0 + cfg!(feature = "next-version") as u32);
+    pub const NEWEST: Self = Self(Self::CURRENT.0 + cfg!(feature = "next-version") as u32);
 }
 
 impl Default for StateVersion {

@@ -118,13 +118,14 @@ impl Policy {
             .map(|(_, subnet)| crate::gateway(*subnet))
     }
 
-    /// The address of a task's machine, on the network on which the task has `address`.
-    pub(crate) fn machine_of(&self, address: Ipv4Addr) -> Ipv4Addr {
-        let found = self
-            .hosts
-            .values()
-            .find(|(_, subnet)| subnet.contains(&address));
-        found.map_or(address, |(_, subnet)| crate::gateway(*subnet))
+    /// The gateway of the machine that has the task or host `address`, if that machine and this one are on the task network.
+    pub(crate) fn gateway_for(&self, address: Ipv4Addr) -> Option<Ipv4Addr> {
+        let found = self.hosts.values().find(|(host, subnet)| {
+            subnet.contains(&address) || *host == address && !host.is_loopback()
+        });
+        self.range
+            .and(found)
+            .map(|(_, subnet)| crate::gateway(*subnet))
     }
 
     /// Whether two instances are agents of one machine.

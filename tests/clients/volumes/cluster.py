@@ -105,4 +105,4 @@ def main(check):
         # An agent would start the task again.
         for agent in {"a1", "a2"} - killed:
             harness("kill", agent)
-        sh(f"docker ps -aq --filter label=test={NAME} | xargs -r docker rm -f; docker volume ls -q --filter name={NAME}_ | xargs -r docker volume rm")
+        sh(f"(docker ps -aq --filter label=test={NAME}; docker ps -aq --filter name=quorate-{NAME}_) | xargs -r docker rm -f; docker volume ls -q --filter name={NAME}_ | xargs -r docker volume rm")

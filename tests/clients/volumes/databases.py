@@ -94,7 +94,7 @@ def backups():
         assert volume(f"backup {VOLUME}")["pauseMs"] > 0
         volume(f"restore {VOLUME} --as {NAME}_{number}")
         check(wanted, f"{NAME}_{number}")
-        sh(f"docker volume rm {NAME}_{number}")
+        sh(f"docker ps -aq --filter volume={NAME}_{number} | xargs -r docker rm -f; docker volume rm {NAME}_{number}")
 
 
 def moves():

@@ -35,13 +35,13 @@ impl<R: Runtime> Agent<R> {
                 self.observed.instance_id = instance_id;
                 self.observed.touch_all(&self.assigned);
                 self.instances = all_ids;
-                self.starts_from = Instant::now() + FULL_SET_WAIT;
+                self.starts_from = None;
             }
-            Heard::Contested => self.starts_from = Instant::now() + FULL_SET_WAIT,
+            Heard::Contested => self.starts_from = Some(Instant::now() + FULL_SET_WAIT),
             Heard::FullSet(set) => {
                 let tasks = self.parse(set.assignments);
                 self.assigned.replace(set.applied_index, tasks);
-                self.starts_from = Instant::now();
+                self.starts_from = Some(Instant::now());
                 self.observed.has_fresh_leader = true;
                 self.reporter.open();
                 self.release_unknown();
@@ -63,7 +63,11 @@ impl<R: Runtime> Agent<R> {
                     self.observed.release_exits(id);
                 }
             }
-            Heard::Parted => self.reporter.start_over(),
+            Heard::Parted => {
+                self.reporter.start_over();
+                self.starts_from
+                    .get_or_insert(Instant::now() + FULL_SET_WAIT);
+            }
             Heard::Duplicate(duplicate) => self.give_up_instance(duplicate),
         }
     }

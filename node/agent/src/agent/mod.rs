@@ -85,8 +85,8 @@ struct Agent<R> {
     stored: Arc<Stored>,
     /// Identifies this boot of the machine.
     boot: String,
-    /// No container is started before this, because a full set may be on its way.
-    starts_from: Instant,
+    /// No container is started before this, because a full set may be on its way. `None` while it is.
+    starts_from: Option<Instant>,
     observed: Observed,
     reporter: Reporter,
     reports: mpsc::Sender<Numbered>,
@@ -304,7 +304,8 @@ impl<R: Runtime> Agent<R> {
     fn begin(&mut self, action: Action, now: Instant) {
         match action {
             Action::Start(_) | Action::Restart(_)
-                if self.runtime_error.borrow().is_some() || now < self.starts_from => {}
+                if self.runtime_error.borrow().is_some()
+                    || self.starts_from.is_none_or(|at| now < at) => {}
             Action::Start(spec) => self.start(*spec, false, now),
             Action::Restart(spec) => self.start(*spec, true, now),
             Action::Cancel(key) => {

@@ -156,7 +156,7 @@ pub(crate) async fn run_with<R: Runtime>(
         })?;
     info!(
         containers = found.len(),
-        "found containers of an earlier life"
+        "found the containers of the previous agent"
     );
     let (heard_by, heard) = mpsc::channel(INBOX);
     let (reports, reports_out) = mpsc::channel(REPORTS);
@@ -175,7 +175,15 @@ pub(crate) async fn run_with<R: Runtime>(
     ));
     let boot = identity.store().boot().unwrap_or_default().id;
     let mut assigned = Assigned::default();
+    let mut has_remote_engine = services.has_remote_engine;
     for (id, task) in stored.tasks() {
+        // An agent in a container boots by itself, while the engine and its containers keep running.
+        let runs = observed.task(&id).is_some_and(|it| {
+            it.containers
+                .values()
+                .any(|one| one.phase == crate::observe::Phase::Running)
+        });
+        has_remote_engine |= runs && !task.boot.is_empty() && task.boot != boot;
         assigned.recall(&task, identity.instance_id());
         observed.recall(id, &task, &boot);
     }
@@ -231,7 +239,7 @@ pub(crate) async fn run_with<R: Runtime>(
         reconnect_spread: Duration::ZERO,
         stored: Arc::clone(&stored),
         own_address: services.own_address,
-        has_remote_engine: services.has_remote_engine,
+        has_remote_engine,
         has_key: services.has_key,
     };
     let agent = Agent {
@@ -257,7 +265,7 @@ pub(crate) async fn run_with<R: Runtime>(
         assigned,
         stored,
         boot,
-        starts_from: Instant::now() + super::messages::FULL_SET_WAIT,
+        starts_from: Some(Instant::now() + super::messages::FULL_SET_WAIT),
         observed,
         reporter: Reporter::default(),
         reports,

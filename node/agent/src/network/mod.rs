@@ -272,6 +272,11 @@ impl TaskNetwork {
         })
     }
 
+    /// Gives up the claim on the subnet, so that [`remove`] takes the subnet down.
+    pub(crate) async fn release_subnet(&self) {
+        self.installed.lock().await.subnet = None;
+    }
+
     fn mtu(&self) -> u32 {
         self.mtu
             .lock()

@@ -18,17 +18,37 @@ const BACKOFF_S: [u64; 6] = [5, 5, 5, 10, 20, 30];
 /// A container that has run for this long begins with the first pause again.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
 
+/// A restart of Docker ends all containers within this time. A sidecar that has ended together with an essential container is restarted with it.
+const SAME_CAUSE_MS: i64 = 15_000;
+
 pub(super) fn hold_exits(task: &AssignedTask, seen: &mut ObservedTask, now: Instant) {
     if task.encoded.is_none() || task.stop || seen.cause.is_some() {
         return;
     }
+    let crashes = seen
+        .each()
+        .filter(|it| it.tag.essential && !it.is_exit_final)
+        .filter_map(|it| match &it.phase {
+            Phase::Exited(exit) => Some(exit),
+            Phase::AwaitingRestart(exit) => it.restart_at.and(Some(exit)),
+            _ => None,
+        });
+    let is_crash = |exit: &Exit| (seen.ran || !exit.never_started) && !has_completed(task, exit);
+    let crashed_at_ms = crashes.filter(|it| is_crash(it)).map(|it| it.at_ms).min();
     for (name, container) in &mut seen.containers {
         let Phase::Exited(exit) = &container.phase else {
             continue;
         };
-        let has_crashed = container.tag.essential
-            && (seen.ran || !exit.never_started)
-            && !has_completed(task, exit);
+        let is_lost_sidecar = || {
+            crashed_at_ms.is_some_and(|at| exit.at_ms + SAME_CAUSE_MS >= at)
+                && !exit.never_started
+                && !is_awaited(task, name)
+        };
+        let has_crashed = if container.tag.essential {
+            is_crash(exit)
+        } else {
+            is_lost_sidecar()
+        };
         if container.is_exit_final || !(has_crashed || seen.rebooted.contains(name)) {
             continue;
         }
@@ -42,6 +62,18 @@ pub(super) fn hold_exits(task: &AssignedTask, seen: &mut ObservedTask, now: Inst
             *restarts = (*restarts + 1).min(BACKOFF_S.len() - 1);
         }
     }
+}
+
+/// Whether another container waits for the end of this one.
+fn is_awaited(task: &AssignedTask, name: &str) -> bool {
+    let mut dependencies = task
+        .containers
+        .values()
+        .flat_map(|it| &it.options.depends_on);
+    dependencies.any(|it| {
+        it.container_name == name
+            && matches!(it.condition, Condition::Complete | Condition::Success)
+    })
 }
 
 /// Whether the task is a one-off job of a Compose file that has succeeded.

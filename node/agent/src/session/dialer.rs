@@ -110,3 +110,52 @@ impl Dialer {
         self.dial().await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each address is the number of milliseconds that a connection to it takes.
+    fn dialer(addresses: [&str; 2]) -> Dialer {
+        let open = |address: &str| {
+            let takes = Duration::from_millis(address.parse().unwrap());
+            async move {
+                sleep(takes).await;
+                Ok(Wire::new(tower::service_fn(|_| async {
+                    Err(Status::unimplemented(""))
+                })))
+            }
+        };
+        Dialer {
+            connect: Connect::new(open).with_timeout(crate::connect::OPEN_LIMIT),
+            addresses: addresses.map(str::to_owned).into(),
+            local_node: None,
+            spread: Duration::ZERO,
+        }
+    }
+
+    async fn took_ms(dialing: impl Future<Output = Result<Opened, Status>>) -> u128 {
+        let began = Instant::now();
+        assert!(dialing.await.is_ok());
+        began.elapsed().as_millis()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_dead_node_costs_a_second_and_a_slow_line_gets_its_time() {
+        assert_eq!(took_ms(dialer(["999000", "2"]).dial()).await, 1_002);
+        assert_eq!(took_ms(dialer(["25000", "25000"]).dial()).await, 25_000);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_quiet_node_is_left_at_once_only_if_it_accepts_no_connection() {
+        let silent_at = || Instant::now() + Duration::from_secs(4);
+        assert_eq!(
+            took_ms(dialer(["999000", "2"]).replace_quiet(silent_at())).await,
+            252
+        );
+        assert_eq!(
+            took_ms(dialer(["3", "2"]).replace_quiet(silent_at())).await,
+            4_002
+        );
+    }
+}

@@ -501,7 +501,7 @@ fn refusal(refused: wire::Refused) -> End {
 }
 
 fn warn_no_node(node: &str, why: &str) {
-    warn!(%node, %why, "no node accepts this agent; retrying. --nodes takes peer addresses (port 6571 by default), not API addresses (6570). If all nodes have new addresses, name one in the setting `nodes`");
+    warn!(%node, "no node accepts this agent; retrying. The last error was: {why}. If the nodes are running, check that the setting `nodes` has a current peer address (port 6571 by default), and not an API address (6570)");
 }
 
 fn as_ms(span: Duration) -> u64 {

@@ -140,7 +140,12 @@ impl Session {
             sent_ms: as_ms(line.began.elapsed()),
             round_trip_ms: as_ms(line.round_trip().max(line.overdue())),
             challenges: std::mem::take(&mut stream.challenges),
-            runtime_error: self.runtime_error.borrow().clone().unwrap_or_default(),
+            runtime_error: self
+                .runtime_error
+                .borrow()
+                .clone()
+                .or_else(|| self.stored.blocking_error())
+                .unwrap_or_default(),
             check: network.and_then(|network| network.check()),
             proxy: network.and_then(|network| network.proxy_status()),
             hook_report: hook.map(|(hooks, request)| hooks(request)),

@@ -20,7 +20,7 @@ use crate::node_wire::Nodes;
 /// A pack at about 75 kbit/s.
 const CALL_LIMIT: Duration = Duration::from_mins(30);
 /// Longer than an election and a new session.
-const RETRY_FOR: Duration = Duration::from_secs(45);
+const RETRY_FOR: Duration = Duration::from_secs(90);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The listing of a repository of 10 TiB.
 const RESPONSE_MAX_BYTES: usize = 64 << 20;

@@ -206,7 +206,7 @@ pub(crate) fn may_be_in_use(name: &str, holder: InstanceId) -> Exception {
         format!(
             "A task may still be writing to the volume {name} on container instance {holder}, whose agent has not confirmed that it stopped. \
              Wait for the agent, or switch the machine off and use --force. With --force and a machine that still runs, two copies take writes \
-             until its agent is back, and they are never merged."
+             until its agent is back, and they are never merged. If the machine has joined again as a new instance, use --force to choose that instance's copy."
         ),
     )
 }

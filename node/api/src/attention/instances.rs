@@ -1,5 +1,7 @@
 //! How a container instance is doing.
 
+use std::collections::BTreeSet;
+
 use quorate_core::MassSilence;
 use quorate_core::balancing::INGRESS_ATTRIBUTE;
 use quorate_core::state::{Instance, InstanceStatus, VolumeBlock};
@@ -14,7 +16,7 @@ pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
     let silence = MassSilence::of(cx.state, cx.policy, cx.now).map(|MassSilence { silent, total }| {
         let detail = format!(
             "{silent} of {total} instances fell silent together, so their tasks are not replaced. Check that agents can reach the nodes' peer \
-             port. If the machines are really gone: quorate instance give-up --disconnected"
+             port, and that the nodes' addresses have not changed. If the machines are really gone: quorate instance give-up --disconnected"
         );
         Item::new(Kind::Fleet, "instances", Condition::problem("Silent", detail).at_least(Severity::Critical))
     });
@@ -43,11 +45,11 @@ pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
 
 fn duplicates(cx: &Context<'_>, instance: &Instance) -> Option<Item> {
     let owner = instance.ownership.as_ref()?;
-    let addresses = Vec::from_iter(
+    let addresses = Vec::from_iter(BTreeSet::from_iter(
         owner
             .duplicates(cx.now)
             .map(|it| it.location.address.as_str()),
-    );
+    ));
     if addresses.is_empty() {
         return None;
     }
@@ -97,7 +99,13 @@ pub(crate) fn condition(cx: &Context<'_>, instance: &Instance) -> Condition {
     } else if !instance.connected {
         let since = span(cx.now.since_ms(instance.connection_changed_at));
         let detail = format!(
-            "Its agent has been disconnected for {since}.{}",
+            "Its agent has been disconnected for {since}.{}{}",
+            String::from_iter(
+                instance
+                    .sticky_volumes
+                    .keys()
+                    .map(|name| cx.state.rejoin_advice(&instance.cluster, name))
+            ),
             lost(cx, instance)
         );
         Condition::problem("Disconnected", detail)

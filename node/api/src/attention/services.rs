@@ -115,7 +115,14 @@ fn failure(
         let tasks = cx.state.live_tasks_of(key).filter(is_of_it);
         (tasks.filter(|task| is_healthy(task, cx.now)).count() as u64) < desired
     };
-    if deployment.failed_in_row > 0 && is_short() {
+    // If the last replacement has run until its instance was lost, the earlier failures no longer explain the shortage.
+    let newest = cx
+        .state
+        .live_tasks_of(key)
+        .max_by_key(|task| task.created_at);
+    let is_lost = desired == 1
+        && newest.is_some_and(|task| task.lost_at.is_some() && task.started_at.is_some());
+    if deployment.failed_in_row > 0 && is_short() && !is_lost {
         let (count, definition) = (deployment.failed_in_row, &deployment.definition);
         return with_cause(
             "Failing",

@@ -113,7 +113,7 @@ pub enum Rejection {
     #[error("service {0} is scaled above 0")]
     ServiceScaled(ServiceKey),
     /// The service moved since the decision; look again.
-    #[error("service {0} is not any more what it was")]
+    #[error("service {0} has changed meanwhile")]
     ServiceMoved(ServiceKey),
     /// No such service deployment.
     #[error("service deployment {0} does not exist")]
@@ -161,7 +161,7 @@ pub enum Rejection {
     #[error("too many tasks wait for capacity in cluster {0}")]
     TooManyWaiting(ClusterName),
     /// The tasks that wait in a cluster are not any more what they were; look again.
-    #[error("what waits in cluster {0} is not any more what it was")]
+    #[error("the waiting tasks of cluster {0} have changed meanwhile")]
     QueueMoved(ClusterName),
     /// ReleaseVolume of a volume that is tied to no instance.
     #[error("volume {0} is not tied to a container instance")]

@@ -77,6 +77,8 @@ pub struct Ownership {
     pub since: Millis,
     /// The claim's [`Claim::disk_time`] at that moment. If the machine made a backup between the two times, its disk was rolled back.
     pub disk_time: Millis,
+    /// The address from which the instance last went to another boot at another address. That may have been a clone, so the machine at this address may claim the instance again.
+    pub displaced_address: Option<String>,
     /// The rival that called last is at the end.
     pub rivals: Vec<Rival>,
 }
@@ -101,6 +103,7 @@ impl Ownership {
             since: now,
             disk_time: claim.disk_time,
             rivals: Vec::new(),
+            displaced_address: None,
         }
     }
 
@@ -127,6 +130,11 @@ impl Ownership {
             RivalStatus::Waiting(ms) if ms >= self.wait_ms(claim, is_connected) => {
                 *self = Self {
                     rivals: std::mem::take(&mut self.rivals),
+                    displaced_address: if self.is_usual(claim) {
+                        self.displaced_address.take()
+                    } else {
+                        Some(self.location.address.clone())
+                    },
                     ..Self::new(claim, now)
                 };
                 // A waiting rival starts again, against the new claim.
@@ -154,12 +162,13 @@ impl Ownership {
     fn next_status(&self, claim: &Claim, now: Millis) -> RivalStatus {
         // An outdated disk at the same address is a rollback of the machine. At another address, it is a clone.
         let is_outdated = !claim.earlier_ids.contains(&self.id) && claim.disk_time < self.since;
+        let address = &claim.location.address;
+        let is_elsewhere =
+            *address != self.location.address && Some(address) != self.displaced_address.as_ref();
         let known = self.rivals.iter().find(|it| it.id == claim.id);
         match known.map(|it| (it.status, now.since_ms(it.seen_at))) {
             _ if claim.is_duplicate => RivalStatus::Duplicate,
-            _ if is_outdated && claim.location.address != self.location.address => {
-                RivalStatus::Defeated
-            }
+            _ if is_outdated && is_elsewhere => RivalStatus::Defeated,
             None => RivalStatus::Waiting(0),
             Some((RivalStatus::Waiting(ms), gap_ms)) => {
                 RivalStatus::Waiting(ms + gap_ms.min(ATTEMPT_MS_MAX))
@@ -169,10 +178,12 @@ impl Ownership {
     }
 
     /// A reboot at the same address, or a new address in the same boot, is usual. A claim in which both are new waits longer.
+    fn is_usual(&self, claim: &Claim) -> bool {
+        claim.location.address == self.location.address || claim.location.boot == self.location.boot
+    }
+
     fn wait_ms(&self, claim: &Claim, is_connected: bool) -> u64 {
-        let is_usual = claim.location.address == self.location.address
-            || claim.location.boot == self.location.boot;
-        match (is_usual, is_connected) {
+        match (self.is_usual(claim), is_connected) {
             (true, false) => 0,
             (true, true) => 3_000,
             (false, false) => 6_000,
@@ -279,6 +290,18 @@ mod tests {
         assert_eq!(attempts(&clone, false, 1000), (0, DUPLICATE));
         clone.disk_time = Millis(2);
         assert_eq!(attempts(&clone, false, 1000), (6, Ok(())));
+    }
+
+    #[test]
+    fn a_displaced_original_gets_its_instance_back_from_a_clone_that_is_off() {
+        let mut ownership = established();
+        let mut times = (1..20).map(|it| Millis(it * 1000));
+        for claim in [claim("clone", "b", "first@a"), claim("first", "a", "")] {
+            assert!(
+                times.any(|now| ownership.admit(&claim, false, now).is_ok()),
+                "{claim:?}"
+            );
+        }
     }
 
     #[test]

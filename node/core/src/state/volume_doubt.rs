@@ -74,6 +74,28 @@ impl State {
         })
     }
 
+    /// Whether `copy` looks like the current copy, whose holder is gone. That is the case on a machine that has joined again as a new instance.
+    #[must_use]
+    pub fn may_be_rejoined_copy(&self, instance: &Instance, copy: &VolumeCopy) -> bool {
+        let holder = self.volume_holder(&instance.cluster, &copy.name);
+        instance.connected
+            && is_usable(&(instance, copy))
+            && !copy.is_retired
+            && !copy.is_marked_superseded()
+            && holder.is_some_and(|it| !it.connected && it.is_current(copy))
+    }
+
+    /// A sentence, with a space before it, on how to keep such a copy. It is empty if no instance has one.
+    #[must_use]
+    pub fn rejoin_advice(&self, cluster: &ClusterName, name: &str) -> String {
+        let found = self
+            .volume_copies(cluster, name)
+            .find(|(instance, copy)| self.may_be_rejoined_copy(instance, copy));
+        found.map_or_else(String::new, |(instance, copy)| format!(
+            " If the machine has joined again as {id}, it still has the data. To keep that data, run `quorate volume use {name} --cluster {cluster} --instance {id} --generation {} --force`.",
+            copy.generation, id = instance.id))
+    }
+
     /// The newest copies of a volume that the state has neither tied nor released. Instances that share an engine each report that copy.
     #[must_use]
     pub fn unclaimed_copies<'a>(

@@ -143,10 +143,15 @@ pub(super) async fn check(shared: Arc<Shared>, settings: Arc<Settings>, backend:
         result.unwrap_or_else(|_| Err(("Target.Timeout", "Request timed out".to_owned())));
     // A check with TLS takes three round trips. On a slower line than that allows, a healthy target would fail.
     let round_trip_max = limit / 3;
+    let has_answered = answered_at.is_some_and(|at| at <= began + round_trip_max);
     if let Err((_, description)) = &mut result
         && is_task_id(&backend.owner)
-        && answered_at.is_none_or(|at| at > began + round_trip_max)
-        && timeout(round_trip_max, reaches_machine(&shared, address)).await != Ok(true)
+        && timeout(
+            round_trip_max,
+            reaches_machine(&shared, address, has_answered),
+        )
+        .await
+            != Ok(true)
     {
         UNREACHABLE.clone_into(description);
     }
@@ -161,9 +166,14 @@ fn is_task_id(owner: &str) -> bool {
     owner.len() == 32 && owner.bytes().all(|it| it.is_ascii_hexdigit())
 }
 
-/// Whether the target's machine accepts or refuses a connection, to the target's port or to the port of its own DNS server.
-async fn reaches_machine(shared: &Shared, target: SocketAddrV4) -> bool {
-    let machine = shared.policy.read().machine_of(*target.ip());
+/// Whether the target's machine answers a ping, or accepts or refuses a connection. `has_answered` is about the target's own port.
+async fn reaches_machine(shared: &Shared, target: SocketAddrV4, has_answered: bool) -> bool {
+    let gateway = shared.policy.read().gateway_for(*target.ip());
+    // At another site, a router or some other device may answer for a machine's private address. Only the machine answers on the task network.
+    if has_answered && (gateway.is_none() || shared.policy.read().is_task(*target.ip())) {
+        return true;
+    }
+    let machine = gateway.unwrap_or(*target.ip());
     let answers = async |port| match tokio::net::TcpStream::connect((machine, port)).await {
         Ok(_) => true,
         Err(error) => error.kind() == ErrorKind::ConnectionRefused,
@@ -171,8 +181,27 @@ async fn reaches_machine(shared: &Shared, target: SocketAddrV4) -> bool {
     tokio::select! {
         true = answers(crate::DNS_PORT) => true,
         true = answers(target.port()) => true,
+        Ok(()) = ping(machine) => true,
         else => false,
     }
+}
+
+/// Waits for an ICMP echo reply, which host firewalls let through. It fails without root.
+async fn ping(machine: std::net::Ipv4Addr) -> std::io::Result<()> {
+    /// Type 8, and a checksum over zeros.
+    const ECHO_REQUEST: [u8; 8] = [8, 0, !8, !0, 0, 0, 0, 0];
+    const IP_HEADER_BYTES: usize = 20;
+    let socket = socket2::Socket::new(
+        socket2::Domain::IPV4,
+        socket2::Type::RAW.nonblocking(),
+        Some(socket2::Protocol::ICMPV4),
+    )?;
+    let socket = tokio::net::UdpSocket::from_std(socket.into())?;
+    socket.connect((machine, 0)).await?;
+    socket.send(&ECHO_REQUEST).await?;
+    let mut reply = [0; 64];
+    while socket.recv_from(&mut reply).await?.1.ip() != machine || reply[IP_HEADER_BYTES] != 0 {}
+    Ok(())
 }
 
 /// Sets `answered_at` once the connection is accepted, or has failed for a reason other than the network.

@@ -489,6 +489,18 @@ pub(crate) async fn join_as_agent(token: JoinToken, args: AgentArgs) -> Result<(
             Failure::with_code(error.exit_code(), "this machine has not joined").because(error),
         );
     }
+    let is_from_file = config.nodes != quorate_agent::Config::default().nodes
+        && !setup.given.contains_key("nodes");
+    if is_from_file && !token.addresses.iter().any(|it| config.nodes.contains(it)) {
+        warn(&format!(
+            "the setting `nodes` had only {}, so the token's addresses were added to it",
+            config.nodes.join(", ")
+        ));
+        setup.given.insert(
+            "nodes".to_owned(),
+            [token.addresses.as_slice(), &config.nodes].concat().into(),
+        );
+    }
     let file = setup.save(&Unit::AGENT, &config.data_dir)?;
     for (what, fix) in Box::pin(quorate_agent::leftovers(&config)).await {
         warn(&format!("{what}\n  fix: {fix}"));

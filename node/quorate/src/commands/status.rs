@@ -111,3 +111,24 @@ fn advice(nodes: &admin::NodeList) -> &'static str {
     }
     "start the nodes that are not reachable; more than half of the voters must run. If the nodes have new addresses, follow \"Renumber all nodes\" in the runbook. Only if they are permanently lost, stop one that is left and run there: quorate recover --data-dir ITS_DATA_DIR"
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_warnings_of_one_kind_share_a_row() {
+        let failed = json!({"severity": "error", "kind": "service", "name": "web", "status": "Deployment failed"});
+        let volumes = (0..18).map(|it| json!({"severity": "warning", "kind": "volume", "name": format!("data{it}"), "status": "No backup"}));
+        let items = Vec::from_iter([failed].into_iter().chain(volumes));
+        let text = attention_table(&json!({"items": items, "total": 19}).typed().unwrap());
+        let lines = Vec::from_iter(text.lines());
+        assert!(
+            lines.len() == 5
+                && lines[2].contains("web")
+                && lines[3].contains("(18 items)")
+                && lines[3].contains("data17"),
+            "{text}"
+        );
+    }
+}

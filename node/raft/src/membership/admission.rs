@@ -312,6 +312,12 @@ pub(crate) async fn duplicate_node(
     peer_address: &str,
 ) -> Option<String> {
     let node = candidate.node;
+    let refusal = |address: &str| {
+        format!("node {node} runs at {address} already, and this is a copy of its disk")
+    };
+    if node == shared.me.node && candidate.store == shared.store_id {
+        return (peer_address != shared.me.peer_address).then(|| refusal(&shared.me.peer_address));
+    }
     let known = shared.status().members;
     let mut known = known.into_iter().find(|member| member.node == node)?;
     if let Some(place) = shared.channels.place(node.0) {
@@ -328,12 +334,36 @@ pub(crate) async fn duplicate_node(
         DUPLICATE_CHECK_TIMEOUT,
     );
     let reply = reply.await.ok()?;
-    (reply.node == node.0 && reply.store_id == candidate.store.to_string()).then(|| {
-        format!(
-            "node {node} runs at {} already, and this is a copy of its disk",
-            known.peer_address
-        )
-    })
+    (reply.node == node.0 && reply.store_id == candidate.store.to_string())
+        .then(|| refusal(&known.peer_address))
+}
+
+/// A node at a new address queries its recorded address, where its original may still run. The only node of a cluster has no peer to do that.
+pub(crate) async fn check_not_a_clone(shared: &Shared) -> Result<(), StopReason> {
+    let node = shared.me.node.0;
+    let recorded = shared.raft.with_raft_state(move |state| {
+        let membership = state.membership_state.effective().membership();
+        membership
+            .get_node(&node)
+            .map(|member| Member::of(node, member))
+    });
+    let Some(recorded) = recorded
+        .await
+        .ok()
+        .flatten()
+        .filter(|it| it.peer_address != shared.me.peer_address)
+    else {
+        return Ok(());
+    };
+    match shared
+        .submitter
+        .calls
+        .admit(&recorded, shared.store_id, shared.found, ANSWER_TIMEOUT)
+        .await
+    {
+        Ok(reply) if reply.copy => Err(StopReason::Copy(reply.why)),
+        _ => Ok(()),
+    }
 }
 
 fn known_otherwise(node: NodeId, known: &dyn fmt::Display) -> String {

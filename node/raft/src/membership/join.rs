@@ -31,6 +31,9 @@ pub(crate) async fn join(
     let mut asking = AdmissionCheck::of(shared, shared.found, others.clone());
     if is_initialized {
         asking.check_remembered()?;
+        if others.is_empty() {
+            admission::check_not_a_clone(shared).await?;
+        }
         asking.once().await?;
         asking.check_followed(&shared.found).await?;
     } else {

@@ -142,8 +142,19 @@ async fn a_node_that_comes_back_at_another_address_is_itself() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_of_a_running_nodes_disk_is_refused() {
-    let mut cluster = Cluster::start(3, EngineKind::Segments).await;
+    let cluster = Cluster::start(3, EngineKind::Segments).await;
     let original = cluster.follower().await;
+    expect_copy_refused(cluster, original).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_of_the_only_nodes_disk_is_refused() {
+    let cluster = Cluster::start(1, EngineKind::Segments).await;
+    let original = cluster.leader().await;
+    expect_copy_refused(cluster, original).await;
+}
+
+async fn expect_copy_refused(mut cluster: Cluster, original: u64) {
     cluster.write(original, "before", 1).await;
     cluster.expect_equal_states().await;
     cluster.stop(original).await;

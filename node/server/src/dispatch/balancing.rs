@@ -169,8 +169,9 @@ pub(super) fn report(
         .verdicts
         .iter()
         .filter(|_| recorded.role == ProxyRole::Checker)
+        .filter(|it| !it.is_unreachable || state.version() >= StateVersion::CLAIMS)
         .take(VERDICTS_MAX);
-    let verdicts: Vec<Verdict> = verdicts.map(|it| verdict(it, state.version())).collect();
+    let verdicts: Vec<Verdict> = verdicts.map(verdict).collect();
     let confirms = awaited().any(|task| {
         !instance.has_drained(task)
             && task
@@ -195,7 +196,7 @@ pub(super) fn report(
     })
 }
 
-fn verdict(given: &wire::Verdict, version: StateVersion) -> Verdict {
+fn verdict(given: &wire::Verdict) -> Verdict {
     let failure = || CheckFailure {
         reason: REASONS
             .into_iter()
@@ -203,7 +204,7 @@ fn verdict(given: &wire::Verdict, version: StateVersion) -> Verdict {
             .unwrap_or(REASONS[0])
             .to_owned(),
         description: cut(&given.description, TEXT_MAX_CHARS),
-        is_unreachable: given.is_unreachable && version >= StateVersion::CLAIMS,
+        is_unreachable: given.is_unreachable,
     };
     Verdict {
         owner: cut(&given.owner, TEXT_MAX_CHARS),

@@ -59,6 +59,20 @@ pub(super) fn refusal(state: &State, id: InstanceId, refusal: ClaimRefusal) -> w
     }
 }
 
+/// An agent of an older release has no claim. It may be a clone from before the upgrade, so it does not displace a connected agent that has a claim.
+pub(super) fn check_unclaimed(state: &State, id: InstanceId) -> Result<(), wire::Refused> {
+    match state
+        .instance(&id)
+        .is_some_and(|it| it.connected && it.ownership.is_some())
+    {
+        true => Err(refused(
+            Code::Retry,
+            format!("another agent with the identity of {id} is connected"),
+        )),
+        false => Ok(()),
+    }
+}
+
 /// The rival claims that the instance's agent has to answer.
 pub(super) fn challenges(state: &State, id: InstanceId) -> Vec<String> {
     let owner = state.instance(&id).and_then(|it| it.ownership.as_ref());

@@ -77,6 +77,9 @@ pub(super) async fn enrol(
             problem,
         ));
     }
+    if claim.is_none() {
+        claims::check_unclaimed(&state, new.id)?;
+    }
     let awaits_claims = claim.is_some() && state.version() < StateVersion::CLAIMS;
     let command = match &claim {
         Some(claim) if !awaits_claims || claim.is_duplicate => Command::ClaimInstance {

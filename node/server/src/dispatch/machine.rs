@@ -129,7 +129,10 @@ pub(super) fn volume_orders(state: &State, instance: InstanceId) -> Option<wire:
     let is_needed = |copy: &&VolumeCopy| {
         let has_data = instance.is_current(copy) && instance.sticky_volumes[&copy.name].has_data;
         copy.status == CopyStatus::Present
-            && (has_data || copy.is_partial || state.is_undecided(instance, copy))
+            && (has_data
+                || copy.is_partial
+                || state.is_undecided(instance, copy)
+                || state.may_be_rejoined_copy(instance, copy))
     };
     Some(wire::VolumeOrders {
         keep: copies().filter(is_needed).map(named).collect(),

@@ -41,7 +41,7 @@ pub(crate) const TLS_HANDSHAKE: u8 = 0x16;
 /// Enough for a round trip of 3 s with lost packets. [`UNPROVEN_MAX`] limits what stalled handshakes can hold.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A connection that has been granted nothing but joining is closed after this.
-const UNPROVEN_TIMEOUT: Duration = Duration::from_secs(30);
+const UNPROVEN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Beyond this many unproven connections the oldest is closed, so that stalled ones cannot keep a node out.
 const UNPROVEN_MAX: usize = 2048;
 /// Accepting fails when the process is out of file descriptors.

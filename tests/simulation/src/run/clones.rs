@@ -38,9 +38,7 @@ pub(super) async fn run(cluster: Cluster) {
     let checking = async {
         loop {
             sleep(CHECK_EVERY).await;
-            if let Err(breach) = check(&cluster) {
-                return Err::<Infallible, _>(breach);
-            }
+            check(&cluster)?;
         }
     };
     let Err(breach): Result<(Infallible, ()), Breach> = tokio::try_join!(checking, act(&cluster));

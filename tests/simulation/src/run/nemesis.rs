@@ -174,7 +174,7 @@ impl Nemesis {
                 self.exchange(target, StateVersion::NEWEST);
                 operator::rehearse(cluster).await;
             }
-            Order::Downgrade(target) => self.exchange(target, StateVersion::RESTORES),
+            Order::Downgrade(target) => self.exchange(target, StateVersion::CURRENT),
             Order::Spoil(target, damage) => {
                 if let Some(id) = node(target) {
                     operator::spoil(cluster, id, damage).await;

@@ -50,19 +50,33 @@ fn all_machines_are_renumbered_and_the_database_keeps_running() {
         for n in 1 2 3 4; do cp ~/10.0.0.$n ~/10.0.0.1$n; ssh root@10.0.0.$n ip address flush dev eth0; done
         for n in 1 2 3 4; do ssh root@10.0.0.$n "ip address add 10.0.0.1$n/24 dev eth0 && ip route add default via 10.0.0.254"; done"#,
     );
-    let runbook = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/runbook.md")).expect("the runbook is there");
-    steps(&runbook).iter().filter(|it| it.section == SECTION).for_each(|step| shell.follow(step));
+    let runbook =
+        fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/runbook.md"))
+            .expect("the runbook is there");
+    steps(&runbook)
+        .iter()
+        .filter(|it| it.section == SECTION)
+        .for_each(|step| shell.follow(step));
     shell.run(r#"await './quorate instance ls | grep "yes .* 10.0.0.12 "'; await './quorate network check'; [ "$(db 10.0.0.14)" = "$first" ]"#);
 }
 
 #[test]
 fn a_database_survives_what_happens_to_its_machine() {
     let (mut machines, mut shell) = set_up(&["10.0.0.1"]);
-    let mut switch = |orders: &[&str]| orders.iter().for_each(|it| machines.0.switch(it, &[]).expect("the machines obey"));
+    let mut switch = |orders: &[&str]| {
+        orders
+            .iter()
+            .for_each(|it| machines.0.switch(it, &[]).expect("the machines obey"));
+    };
 
     // A reboot without a leader keeps the container, with its secret file.
     switch(&["off 10.0.0.1 10.0.0.4", "on 10.0.0.4"]);
-    assert_eq!(shell.run("await 'rows 10.0.0.4'; ssh root@10.0.0.4 docker exec $first cat /run/secrets/password"), "hidden\n");
+    assert_eq!(
+        shell.run(
+            "await 'rows 10.0.0.4'; ssh root@10.0.0.4 docker exec $first cat /run/secrets/password"
+        ),
+        "hidden\n"
+    );
     switch(&["on 10.0.0.1"]);
 
     // Pruning a drained machine keeps the volume, and a foreign writer keeps the task from starting.

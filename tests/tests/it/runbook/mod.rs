@@ -1,7 +1,8 @@
 //! The runbook's commands as they stand, one after the other, by an operator at a shell of his own, on machines that each have a systemd; and a
 //! task that does not notice any of it.
 
-mod machine_changes; mod site_loss;
+mod machine_changes;
+mod site_loss;
 
 use std::fs;
 use std::path::Path;
@@ -33,7 +34,8 @@ fn every_command_of_the_runbook_does_what_stands_below_it() {
     // These machines have no Docker, so `volume_backups`, `site_loss` and `machine_changes` run those sections.
     steps.retain(|step| {
         step.section != "A database's machine is lost"
-            && step.section != machine_changes::SECTION && !site_loss::SECTIONS.contains(&step.section.as_str())
+            && step.section != machine_changes::SECTION
+            && !site_loss::SECTIONS.contains(&step.section.as_str())
     });
     assert!(steps.len() > 5, "the runbook has commands");
     let mut machines = Machines::start(&[], &MACHINES);

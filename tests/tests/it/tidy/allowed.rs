@@ -184,7 +184,7 @@ pub(super) const MODULES: &[(&str, &[&str])] = &[
             "disaster",
             "joining",
             "founding",
-            "controllers",
+            "controllers", "own_address",
         ],
     ),
     (
@@ -196,10 +196,12 @@ pub(super) const MODULES: &[(&str, &[&str])] = &[
             "founding",
             "joining",
             "listeners",
-            "node",
+            "node", "own_address",
         ],
     ),
     ("founding", &["gateway"]),
+("error", &["config", "joining", "listeners"]),
+("own_address", &["config", "listeners"]),
     (
         "released",
         &["services", "executor", "controllers", "planner", "http"],
@@ -328,6 +330,8 @@ pub(super) const SIMULATED: &[(&str, &[&str])] = &[
             "raft/src/threads.rs",
             "server/src/controllers/acme.rs",
             "server/src/destination/mod.rs",
+// The process looks up its machine's address, outside the node that the simulation runs.
+"server/src/own_address.rs",
         ],
     ),
     (

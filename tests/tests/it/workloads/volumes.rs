@@ -215,7 +215,7 @@ async fn return_to_first_copy(ecs: &Ecs, operator: &Operator, volume: &SharedVol
         "sh",
         &[
             "-c",
-            "docker ps -aq --filter volume=$0 | xargs docker rm; docker volume rm $0",
+            "docker ps -aq --filter volume=$0 | xargs docker rm -f; docker volume rm $0",
             &volume.0,
         ],
     );

@@ -282,8 +282,18 @@ impl Docker {
             let mut events = Box::pin(self.engine.events(Some(
                 EventsOptionsBuilder::default().filters(&filters).build(),
             )));
-            while let Some(Ok(_)) = events.next().await {
+            while let Some(Ok(event)) = events.next().await {
                 poke.notify_one();
+                // The engine does not restart a keeper that was stopped by hand, and a prune may follow at once.
+                let is_keeper =
+                    |labels: &HashMap<String, String>| labels.contains_key(labels::KEEPS_VOLUME);
+                if let Some(id) = event
+                    .actor
+                    .filter(|it| it.attributes.as_ref().is_some_and(is_keeper))
+                    .and_then(|it| it.id)
+                {
+                    let _ = self.engine.start_container(&id, None).await;
+                }
             }
             sleep(EVENTS_AGAIN).await;
             poke.notify_one();

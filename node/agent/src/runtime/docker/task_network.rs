@@ -21,6 +21,10 @@ impl Docker {
         self.task_network = Some(Arc::new(network));
     }
 
+    pub(crate) fn task_network(&self) -> Option<Arc<TaskNetwork>> {
+        self.task_network.clone()
+    }
+
     /// The name server for containers whose definition names none.
     pub(super) async fn resolver(&self) -> Option<Ipv4Addr> {
         self.task_network.as_ref()?.resolver().await

@@ -57,7 +57,7 @@ impl Docker {
             {
                 let other = shown_name(other);
                 return Err(cannot(format!(
-                    "the container {other} has this volume mounted for writing, and a second writer could corrupt the data. Stop that container on its machine: docker stop {other}"
+                    "the container {other} has this volume mounted for writing, and a second writer could corrupt the data. Remove that container, so that Docker cannot start it again. On its machine, run: docker stop {other} && docker rm {other}"
                 )));
             }
         }
@@ -80,6 +80,7 @@ impl Docker {
             .list_containers(Some(options))
             .await
             .map_err(failed("list containers"))?;
+        let mut result = Ok(());
         for copy in copies {
             let found = find_copy(&self.engine, &copy.name, copy.generation)
                 .await
@@ -102,7 +103,7 @@ impl Docker {
                     Some(ContainerSummaryStateEnum::RUNNING | ContainerSummaryStateEnum::PAUSED)
                 )
             }) {
-                self.start_keeper(instance_id, &volume.name).await?;
+                result = result.and(self.start_keeper(instance_id, &volume.name).await);
             }
         }
         for keeper in keepers
@@ -111,7 +112,7 @@ impl Docker {
         {
             self.remove_holder(shown_name(keeper)).await?;
         }
-        Ok(())
+        result
     }
 
     async fn start_keeper(&self, instance_id: &str, docker_name: &str) -> Result<(), RuntimeError> {
@@ -161,13 +162,15 @@ impl Docker {
         }
     }
 
-    /// Every container that an agent has made here, as its instance and whether it runs.
-    pub(crate) async fn containers_by_instance(&self) -> Vec<(String, bool)> {
+    /// The containers that agents have made here, without keepers: the instance, the short id, and whether the container runs.
+    pub(crate) async fn containers_by_instance(&self) -> Vec<(String, String, bool)> {
         let all = self.summaries().await.unwrap_or_default();
         all.iter()
+            .filter(|it| label(it, labels::KEEPS_VOLUME).is_none())
             .filter_map(|it| {
                 Some((
                     label(it, labels::INSTANCE)?.clone(),
+                    it.id.as_ref()?.get(..12)?.to_owned(),
                     it.state == Some(ContainerSummaryStateEnum::RUNNING),
                 ))
             })

@@ -301,7 +301,8 @@ fn waits_for_volume(service_view: &ServiceView<'_>, refused: &[Refused]) -> Opti
             ));
         }
         None => format!(
-            "is deregistered. To restore a backup on another instance, run `quorate volume recover {name}`."
+            "is deregistered.{} To restore a backup on another instance, run `quorate volume recover {name}`.",
+            service_view.state.rejoin_advice(cluster, name)
         ),
         Some(Refusal::NotActive) => {
             format!("is draining. To keep the data, run `quorate volume move {name}`.")

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use quorate_client::Client;
-use quorate_responses::admin::VolumeList;
+use quorate_responses::admin::{VolumeList, VolumeLocation};
 use serde_json::json;
 
 use super::{DrainArgs, InstancesArgs, describe, empty, instances_table, refused, set_status};
@@ -49,24 +49,61 @@ pub(super) async fn run(client: &Client, args: RemoveArgs, output: Format) -> Re
     }
     if !args.force && !registered.is_empty() {
         check_no_volumes(client, which, &alive).await?;
-        drain(
+        // A disconnected agent may return meanwhile, and must get no new task.
+        set_status(client, which, "DRAINING").await?;
+        wait_until_empty(
             client,
             InstancesArgs {
-                instances: alive,
+                instances: alive.clone(),
                 cluster: which.cluster.clone(),
             },
             args.timeout,
         )
         .await?;
+        check_no_volumes(client, which, &alive).await?;
     }
     for instance in registered {
         let input = json!({"cluster": which.cluster, "containerInstance": instance.container_instance_arn, "force": true});
         client.call("DeregisterContainerInstance", input).await?;
     }
+    if args.force
+        && let Ok(list) = volumes_on(client, which).await
+    {
+        for volume in list {
+            note(&format!(
+                "The current copy of the sticky volume {0} is on a removed machine. Its tasks wait until you run `quorate volume use {0}` or `quorate volume recover {0}`.",
+                volume.name
+            ));
+        }
+    }
     let answer = describe(client, which).await?;
     let next = "A removed machine stops its services and load balancers as soon as it reaches a node. Its volumes stay on its disk.\n\
+                An agent that has joined without a token registers again, as a new instance.\n\
                 If the machine still runs, turn its agent off there: systemctl disable --now quorate-agent\n";
     show_text(output, &answer, &(instances_table(&answer) + next))
+}
+
+/// The sticky volumes whose current copies are on the instances.
+async fn volumes_on(
+    client: &Client,
+    which: &InstancesArgs,
+) -> Result<Vec<VolumeLocation>, Failure> {
+    let list: VolumeList = client
+        .call_quorate("ListVolumes", json!({"cluster": which.cluster}))
+        .await?
+        .typed()?;
+    let is_named = |volume: &VolumeLocation| {
+        which
+            .instances
+            .iter()
+            .any(|it| short(it) == short(&volume.container_instance_arn))
+    };
+    Ok(list
+        .volumes
+        .into_iter()
+        .map(|it| it.location)
+        .filter(is_named)
+        .collect())
 }
 
 async fn check_no_volumes(
@@ -74,36 +111,34 @@ async fn check_no_volumes(
     which: &InstancesArgs,
     alive: &[String],
 ) -> Result<(), Failure> {
-    let list: VolumeList = client
-        .call_quorate("ListVolumes", json!({"cluster": which.cluster}))
-        .await?
-        .typed()?;
-    for volume in list.volumes.into_iter().map(|it| it.location) {
+    if let Some(volume) = volumes_on(client, which).await?.first() {
         let holder = short(&volume.container_instance_arn);
-        if which.instances.iter().any(|it| short(it) == holder) {
-            let name = &volume.name;
-            let keep = match alive.contains(&volume.container_instance_arn) {
-                true => "add --move-volumes".to_owned(),
-                false => format!(
-                    "restore its backup on another machine with `quorate volume recover {name}`"
-                ),
-            };
-            let what = format!(
-                "nothing was removed: {holder} has the current copy of the sticky volume {name}"
-            );
-            return Err(Failure::new(Exit::Failed, what).next(format!(
-                "{keep}. If the volume is no longer needed, run `quorate volume release {name}`"
-            )));
-        }
+        let name = &volume.name;
+        let keep = match alive.contains(&volume.container_instance_arn) {
+            true => "add --move-volumes".to_owned(),
+            false => format!(
+                "restore its backup on another machine with `quorate volume recover {name}`. If the machine has joined again, keep its data with `quorate volume use {name}` instead"
+            ),
+        };
+        let what = format!(
+            "nothing was removed: {holder} has the current copy of the sticky volume {name}"
+        );
+        return Err(Failure::new(Exit::Failed, what).next(format!(
+            "{keep}. If the volume is no longer needed, run `quorate volume release {name}`"
+        )));
     }
     Ok(())
 }
 
-async fn drain(client: &Client, which: InstancesArgs, timeout: u64) -> Result<(), Failure> {
+async fn wait_until_empty(
+    client: &Client,
+    which: InstancesArgs,
+    timeout: u64,
+) -> Result<(), Failure> {
     if which.instances.is_empty() {
         return Ok(());
     }
-    refused(&set_status(client, &which, "DRAINING").await?).map_or(Ok(()), Err)?;
+
     note(
         "Draining. Waiting until services have moved to other instances, and other tasks have ended.",
     );

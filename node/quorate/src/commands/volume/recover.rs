@@ -70,6 +70,7 @@ pub(super) async fn run(client: &Client, args: RecoverArgs, output: Format) -> R
         .await?
         .pop()
         .unwrap_or_default();
+    note_other_copies(client, &named).await;
     let backup = announce(&volume, args.backup.as_deref())?;
     note(&format!(
         "Switch off {} first, unless this is a drill: if it still runs, its task takes writes until its agent is back.",
@@ -92,6 +93,35 @@ pub(super) async fn run(client: &Client, args: RecoverArgs, output: Format) -> R
         output,
     )
     .await
+}
+
+/// A machine that has joined again has the volume under its new instance.
+async fn note_other_copies(client: &Client, named: &Named) {
+    let list = client
+        .call_quorate("ListVolumes", json!({"cluster": named.cluster}))
+        .await;
+    let Some(list) = list.ok().and_then(|it| it.typed::<VolumeList>().ok()) else {
+        return;
+    };
+    let current = list
+        .volumes
+        .iter()
+        .find(|it| it.location.name == named.name)
+        .and_then(|it| it.location.generation);
+    for copy in list
+        .copies
+        .iter()
+        .flatten()
+        .filter(|it| it.status == "OLD" && !it.superseded)
+    {
+        let at = &copy.location;
+        if at.name == named.name && at.generation == current && at.agent_connected {
+            note(&format!(
+                "The connected machine {} has a copy of {}, which may be newer than any backup. To keep that copy instead, see: quorate volume use --help",
+                at.hostname, at.name
+            ));
+        }
+    }
 }
 
 /// Polls until a restored control plane knows which machines are gone and which backups exist.

@@ -154,7 +154,7 @@ impl Node {
             network: network.clone(),
             trace: trace.clone(),
             now: Mutex::new(Now {
-                program: StateVersion::RESTORES,
+                program: StateVersion::CURRENT,
                 ..Now::default()
             }),
             recovered: CancellationToken::new(),
