@@ -35,14 +35,15 @@ const BOOTING: Duration = Duration::from_secs(18);
 pub(super) async fn run(cluster: Cluster) {
     // The other invariants assume that no disk goes back in time.
     cluster.looking().note_rewind();
-    let checking = async {
-        loop {
-            sleep(CHECK_EVERY).await;
-            check(&cluster)?;
-        }
-    };
-    let Err(breach): Result<(Infallible, ()), Breach> = tokio::try_join!(checking, act(&cluster));
+    let Err(breach) = tokio::try_join!(keep_checking(&cluster), act(&cluster));
     cluster.looking().tell(breach);
+}
+
+async fn keep_checking(cluster: &Cluster) -> Result<Infallible, Breach> {
+    loop {
+        sleep(CHECK_EVERY).await;
+        check(cluster)?;
+    }
 }
 
 /// The running containers, each as its name and its task.
@@ -211,9 +212,11 @@ async fn reboot_without_leader(cluster: &Cluster, host: &Host) -> Result<(), Bre
     let after = running(host);
     ways.iter()
         .for_each(|(from, to)| cluster.network().mend(*from, *to));
-    // A database task that a restored cluster does not know has no assignment.
+    // A database task that a restored cluster does not know has no assignment, and one whose copy a move has fenced must not start.
     let is_excused = |it: &(String, String)| {
-        it.0 == DATABASE && host.has_seen_a_recovery() && before.contains(it)
+        it.0 == DATABASE
+            && (host.has_seen_a_recovery() || host.machine().is_fenced())
+            && before.contains(it)
     };
     match before.symmetric_difference(&after).all(is_excused) {
         true => Ok(()),

@@ -125,6 +125,20 @@ impl Machine {
             .unwrap_or(0)
     }
 
+    /// Whether the copy with the most writes is marked as superseded, as it is in the last step of a move.
+    #[must_use]
+    pub fn is_fenced(&self) -> bool {
+        let inner = self.inner.lock();
+        let newest = inner
+            .volumes
+            .values()
+            .filter(|it| it.was_mounted)
+            .max_by_key(|it| it.writes);
+        newest
+            .and_then(|it| it.mark)
+            .is_some_and(|it| it.is_superseded)
+    }
+
     /// Whether a copy was deleted after a container had been made with it.
     #[must_use]
     pub fn has_deleted_writes(&self) -> bool {
