@@ -8,7 +8,8 @@ use super::Applier;
 use crate::StateVersion;
 use crate::command::{Rejection, Reply, VolumeChange};
 use crate::ids::ClusterName;
-use crate::state::{CopyStatus, InstanceStatus, StickyVolume};
+use crate::restoration::Restoration;
+use crate::state::{CopyStatus, Instance, InstanceStatus, StickyVolume};
 
 impl Applier<'_> {
     pub(super) fn has_epochs(&self) -> bool {
@@ -55,8 +56,16 @@ impl Applier<'_> {
             return Reply::Done;
         };
         let epoch = (!is_in_doubt).then(|| self.next_epoch(cluster, name));
+        // After a restore, a task that the state does not know may still be stopping. The job then waits until the agent reports the volume as unused.
+        let may_have_unknown_writer = is_fenced
+            && self.state.version() >= StateVersion::CLAIMS
+            && Restoration::row(self.state).is_some()
+            && self.state.instance(&id).is_some_and(Instance::stores_marks);
         self.edit_volume(id, name, |volume| {
             volume.is_fenced = is_fenced;
+            volume.unconfirmed_stop = volume
+                .unconfirmed_stop
+                .or(may_have_unknown_writer.then_some(0));
             volume.epoch = epoch.unwrap_or(volume.epoch);
         })
     }

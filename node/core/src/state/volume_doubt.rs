@@ -194,6 +194,8 @@ impl State {
     pub fn is_undecided(&self, instance: &Instance, copy: &VolumeCopy) -> bool {
         let cluster = &instance.cluster;
         Restoration::row(self).is_some()
+            && copy.status != CopyStatus::Gone
+            && !copy.is_partial
             && !copy.is_marked_superseded()
             && (self.volume_doubt(cluster, &copy.name).is_some()
                 || !self.unclaimed_copies(cluster, &copy.name).is_empty())

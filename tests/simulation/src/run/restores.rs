@@ -232,7 +232,15 @@ async fn choose_last_current_copy(cluster: &Cluster, state: &State) {
     let last = state
         .volume_copies(&name, VOLUME)
         .max_by_key(|(_, copy)| copy.marked_epoch());
-    if let Some((instance, copy)) = last.filter(|(_, copy)| copy.is_marked_superseded()) {
+    // The operator also has to choose if the rollback of a disk has erased the mark of a replaced copy.
+    let unmarked = state
+        .volume_copies(&name, VOLUME)
+        .filter(|(_, copy)| copy.marked_epoch() > 0 && !copy.is_marked_superseded());
+    let has_lost_mark =
+        cluster.plan().upkeep == Some(crate::plan::Upkeep::Clones) && unmarked.count() > 1;
+    if let Some((instance, copy)) =
+        last.filter(|(_, copy)| has_lost_mark || copy.is_marked_superseded())
+    {
         let input = json!({"name": VOLUME, "containerInstance": instance.id.to_string(), "generation": copy.generation});
         let _ = call(
             &Gate::new(cluster.clone()),
