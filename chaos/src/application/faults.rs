@@ -100,7 +100,8 @@ fn firewall_flush(site: &mut Site, _: &Load) -> io::Result<Unavoidable> {
     })?;
     site.on(flushed, "systemctl restart docker")?;
     site.until("the task has moved back", || {
-        site.runs_exactly(&[flushed], (BRIDGED, 1))
+        // The stopped task can outlast the restart of Docker.
+        Ok(matches!(&site.running(flushed, BRIDGED)?[..], [task] if !ended.contains(task)))
     })?;
     Ok(Unavoidable {
         // A write looks the database's name up, which needs the agent's rules.
