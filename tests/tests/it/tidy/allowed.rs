@@ -184,7 +184,8 @@ pub(super) const MODULES: &[(&str, &[&str])] = &[
             "disaster",
             "joining",
             "founding",
-            "controllers", "own_address",
+            "controllers",
+            "own_address",
         ],
     ),
     (
@@ -196,12 +197,13 @@ pub(super) const MODULES: &[(&str, &[&str])] = &[
             "founding",
             "joining",
             "listeners",
-            "node", "own_address",
+            "node",
+            "own_address",
         ],
     ),
     ("founding", &["gateway"]),
-("error", &["config", "joining", "listeners"]),
-("own_address", &["config", "listeners"]),
+    ("error", &["config", "joining", "listeners"]),
+    ("own_address", &["config", "listeners"]),
     (
         "released",
         &["services", "executor", "controllers", "planner", "http"],
@@ -330,8 +332,8 @@ pub(super) const SIMULATED: &[(&str, &[&str])] = &[
             "raft/src/threads.rs",
             "server/src/controllers/acme.rs",
             "server/src/destination/mod.rs",
-// The process looks up its machine's address, outside the node that the simulation runs.
-"server/src/own_address.rs",
+            // The process looks up its machine's address, outside the node that the simulation runs.
+            "server/src/own_address.rs",
         ],
     ),
     (
