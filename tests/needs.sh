@@ -18,43 +18,60 @@ clean_up() {
     rm -rf "$scratch"
 }
 trap clean_up EXIT
+trap 'exit 129' HUP
 trap 'exit 130' INT
 trap 'exit 143' TERM
 
-# Debian would start a daemon as soon as its package is installed; the tests start their own.
-without_daemons() {
-    local policy=/usr/sbin/policy-rc.d
-    if [ -e "$policy" ]; then
-        "$@"
-        return
-    fi
-    printf '#!/bin/sh\nexit 101\n' >"$policy"
-    chmod +x "$policy"
-    local code=0
-    "$@" || code=$?
-    rm -f "$policy"
-    return "$code"
+# Debian's packages start and enable their daemons, and the tests start their own. These stand-ins are only on dpkg's PATH, so nothing has to be undone.
+write_service_stand_ins() {
+    local name
+    mkdir -p "$scratch/dpkg"
+    for name in invoke-rc.d deb-systemd-invoke; do echo '#!/bin/sh' >"$scratch/dpkg/$name"; done
+    # `update-state` records a unit without enabling it, so that a later upgrade leaves it disabled.
+    cat >"$scratch/dpkg/deb-systemd-helper" <<'SCRIPT'
+#!/bin/bash
+for word; do [ "$word" = enable ] && words+=(update-state) || words+=("$word"); done
+exec /usr/bin/deb-systemd-helper "${words[@]}"
+SCRIPT
+    cat >"$scratch/dpkg/update-rc.d" <<'SCRIPT'
+#!/bin/sh
+[ "$2" != defaults ] || set -- "$1" defaults-disabled
+exec /usr/sbin/update-rc.d "$@"
+SCRIPT
+    chmod +x "$scratch"/dpkg/*
 }
 
-# install PACKAGE WHY: by apt, with the package lists fetched only where the first try fails.
+# install PACKAGE...: by apt, with the package lists fetched only where the first try fails.
 install() {
-    local package=$1 why=$2
-    command -v apt-get >/dev/null || fail "$why, and there is no apt-get to install $package with"
-    [ "$(id -u)" = 0 ] || fail "$why; as root: apt-get install $package"
-    echo "installing $package" >&2
-    local apt=(env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$package")
-    { without_daemons "${apt[@]}" || { apt-get update -qq && without_daemons "${apt[@]}"; }; } </dev/null >"$scratch/apt" 2>&1 ||
-        { cat "$scratch/apt" >&2; fail "$package could not be installed"; }
+    command -v apt-get >/dev/null || fail "these Debian packages are missing, and there is no apt-get: $*"
+    [ "$(id -u)" = 0 ] || fail "packages are missing; as root: apt-get install $*"
+    echo "installing with apt, without starting or enabling a daemon: $*" >&2
+    write_service_stand_ins
+    local apt=(env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends --no-remove
+        -o "DPkg::Path=$scratch/dpkg:/usr/sbin:/usr/bin:/sbin:/bin" "$@")
+    { "${apt[@]}" --download-only || { apt-get update -qq && "${apt[@]}" --download-only; }; } </dev/null >"$scratch/apt" 2>&1 &&
+        echo "unpacking; Ctrl-C takes effect when dpkg has finished" >&2 &&
+        # A half-configured package would be finished later by a dpkg that does enable its daemon.
+        setsid --wait "${apt[@]}" </dev/null >"$scratch/apt" 2>&1 ||
+        { cat "$scratch/apt" >&2; fail "apt could not install: $*"; }
+}
+
+# missing PROGRAM=PACKAGE...: prints the packages whose program, or whose file if that is a path, is absent.
+missing() {
+    local pair
+    for pair; do
+        [[ $pair == /* && -e ${pair%=*} ]] || PATH="$PATH:/usr/sbin:/sbin" command -v "${pair%=*}" >/dev/null || echo "${pair#*=}"
+    done
 }
 
 # need PROGRAM PACKAGE: the program is there, or becomes so, or the run ends.
 need() {
-    PATH="$PATH:/usr/sbin:/sbin" command -v "$1" >/dev/null || install "$2" "$1 is missing"
+    [ -z "$(missing "$1=$2")" ] || install "$2"
 }
 
 need_python() {
     need python3 python3
-    python3 -c 'import ensurepip, venv' 2>/dev/null || install python3-venv "python3 cannot make virtual environments"
+    python3 -c 'import ensurepip, venv' 2>/dev/null || install python3-venv
     local stamp="$cache/venv/requirements.txt"
     if ! cmp -s tests/requirements.txt "$stamp"; then
         echo "installing what tests/requirements.txt names" >&2
@@ -73,7 +90,7 @@ need_python() {
 # moto is a peer of the benchmarks, and needs more packages than all of the tests: it has an environment of its own.
 need_moto() {
     need python3 python3
-    python3 -c 'import ensurepip, venv' 2>/dev/null || install python3-venv "python3 cannot make virtual environments"
+    python3 -c 'import ensurepip, venv' 2>/dev/null || install python3-venv
     local what='moto[ec2,ecs,server]==5.2.5' stamp="$cache/moto/what"
     if [ "$(cat "$stamp" 2>/dev/null)" != "$what" ]; then
         echo "installing $what" >&2
@@ -86,12 +103,7 @@ need_moto() {
 }
 
 need_javascript() {
-    need node nodejs
-    need npm npm
-    local version stamp="$cache/javascript/package-lock.json"
-    version=$(node --version)
-    version=${version#v}
-    [ "${version%%.*}" -ge 20 ] || fail "node is $version, and the JavaScript client needs 20 or newer"
+    local stamp="$cache/javascript/package-lock.json"
     if ! cmp -s tests/clients/javascript/package-lock.json "$stamp"; then
         echo "installing what tests/clients/javascript/package-lock.json names" >&2
         rm -rf "$cache/javascript"
@@ -106,7 +118,7 @@ need_javascript() {
 
 # The aws CLI's second version is Debian's; the first is in the virtual environment, and each is called by its path.
 need_second_aws() {
-    [ -x /usr/bin/aws ] || install awscli "the aws CLI's second version is missing"
+    [ -x /usr/bin/aws ] || install awscli
     /usr/bin/aws --version 2>&1 | grep -q '^aws-cli/2' || fail "/usr/bin/aws is not the second version of the aws CLI, which Debian's awscli is"
     export QUORATE_AWS_2=/usr/bin/aws
 }
@@ -149,7 +161,6 @@ build_image() {
 need_opentofu() {
     local home="$cache/opentofu" version=6.46.0
     if [ ! -e "$home/tofurc" ]; then
-        command -v micromamba >/dev/null || fail "micromamba is missing; it installs OpenTofu and the AWS provider"
         echo "installing OpenTofu and the AWS provider" >&2
         rm -rf "$home"
         micromamba create -q -y -p "$home/env" -c conda-forge opentofu "terraform-provider-aws=$version" >&2 ||
@@ -166,7 +177,6 @@ need_opentofu() {
 need_session_manager() {
     local home="$cache/session-manager"
     if [ ! -x "$home/bin/session-manager-plugin" ]; then
-        command -v micromamba >/dev/null || fail "micromamba is missing; it installs the Session Manager plugin"
         echo "installing the Session Manager plugin" >&2
         rm -rf "$home"
         micromamba create -q -y --no-deps -p "$home" -c conda-forge aws-session-manager-plugin=1.2.398 >&2 ||
@@ -179,7 +189,6 @@ need_session_manager() {
 need_image_tools() {
     local home="$cache/image-tools"
     if [ ! -x "$home/bin/minio" ]; then
-        command -v micromamba >/dev/null || fail "micromamba is missing; it installs skopeo, crane, oras and MinIO"
         echo "installing skopeo, crane, oras and MinIO" >&2
         rm -rf "$home"
         micromamba create -q -y -p "$home" -c conda-forge skopeo crane oras minio-server >&2 ||
@@ -203,15 +212,17 @@ need_firewalls() {
     { "${apt[@]}" || { apt-get update -qq && "${apt[@]}"; }; } </dev/null >&2 || fail "ufw and firewalld could not be fetched"
 }
 
-need_nextest() {
-    cargo nextest --version >/dev/null 2>&1 && return
-    echo "installing cargo-nextest" >&2
-    cargo install --quiet --locked cargo-nextest || fail "cargo-nextest could not be installed"
+# need_crate NAME VERSION: a cargo subcommand. One that is missing is built into the cache.
+need_crate() {
+    export PATH="$PATH:$cache/tools/bin"
+    command -v "$1" >/dev/null && return
+    echo "building $1 $2 into $cache/tools" >&2
+    cargo install --quiet --locked --debug --root "$cache/tools" --target-dir "$scratch/$1" "$1@$2" || fail "$1 could not be installed"
 }
 
 need_cargo() {
     command -v cargo >/dev/null || fail "cargo is missing; install Rust (rustup) first"
-    command -v cc >/dev/null || install build-essential "a C linker is missing"
+    command -v cc >/dev/null || install build-essential
 }
 
 # unpack_newer DIRECTORY PACKAGE...: Debian 13's packages, without installing them.

@@ -115,7 +115,7 @@ class Generator:
                 lines.append("    #[serde(default)]")
             lines.append(f"    pub(super) {'r#' * (field in ('type', 'return'))}{field}: {kind},")
         if name in self.options.get("strict", []):
-            lines += ["    #[serde(flatten)]", "    pub(super) others: crate::request::Others,"]
+            lines += ["    #[serde(flatten)]", "    pub(super) others: quorate_services_base::request::Others,"]
         return "\n".join(lines) + "\n}\n"
 
     def source(self) -> str:

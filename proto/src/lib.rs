@@ -1,4 +1,4 @@
-//! The words Quorate's own processes say to each other, generated from `proto/*.proto`. No logic lives here.
+//! The gRPC protocols between Quorate's own processes. Read `proto/*.proto`; `tests/generated.rs` writes the Rust code from those files.
 #![allow(missing_docs, unreachable_pub, clippy::all, unused_qualifications)]
 
 pub mod build_info;
@@ -7,27 +7,27 @@ mod repeat;
 
 /// Agent and control plane.
 pub mod agent {
-    tonic::include_proto!("quorate.agent.v1");
+    include!("generated/quorate.agent.v1.rs");
 }
 
 /// Blobs and images.
 pub mod blobs {
-    tonic::include_proto!("quorate.blobs.v1");
+    include!("generated/quorate.blobs.v1.rs");
 }
 
 /// A machine that joins, and a node.
 pub mod machine {
-    tonic::include_proto!("quorate.machine.v1");
+    include!("generated/quorate.machine.v1.rs");
 }
 
 /// Logs, metrics and exec sessions.
 pub mod monitoring {
-    tonic::include_proto!("quorate.monitoring.v1");
+    include!("generated/quorate.monitoring.v1.rs");
 }
 
 /// Node and node.
 pub mod peer {
-    tonic::include_proto!("quorate.peer.v1");
+    include!("generated/quorate.peer.v1.rs");
 }
 
 /// Follows the instance's id in the refusal that the agent of a deregistered instance gets. Agents match on it, so it cannot change.

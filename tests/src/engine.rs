@@ -61,7 +61,7 @@ impl Engine {
             --pidfile $PWD/pid $2 --containerd-namespace quorate-test";
         let log = File::create(self.folder.path().join("log")).expect("a file can be written");
         let mut command = Command::new("sh");
-        // `tests/newer-docker` sets it.
+        // `tests/with-docker --newer` sets it.
         let config = match std::env::var_os("QUORATE_TEST_CONTAINERD_STORE") {
             Some(_) => {
                 r#"{"storage-driver": "native", "features": {"containerd-snapshotter": true}}"#

@@ -18,7 +18,6 @@ use tonic::{Code, Status};
 
 use crate::config::{AgentError, Config};
 use crate::connect::{self, Connect, OPEN_LIMIT, Purpose, Wire};
-use crate::durable;
 use crate::identity::{self, Duplicate, Identity};
 
 const FILE: &str = "machine.json";
@@ -114,9 +113,9 @@ pub async fn join(config: &Config, token: &JoinToken) -> Result<(), AgentError> 
 /// A clone joins with a key of its own. Beside its original, it must not take down the network that the copied table describes.
 fn forget_original(data_dir: &Path, duplicate: Duplicate) -> io::Result<()> {
     if duplicate == Duplicate::OnSameEngine {
-        durable::remove_dir(&data_dir.join(crate::network::dataplane::DIRECTORY))?;
+        quorate_files::remove_dir(&data_dir.join(crate::network::dataplane::DIRECTORY))?;
     }
-    durable::remove_file(&data_dir.join(FILE))
+    quorate_files::remove_file(&data_dir.join(FILE))
 }
 
 /// The peer addresses that an agent with these settings starts with; empty if it has neither `nodes` nor has joined.
@@ -318,5 +317,5 @@ impl Enrollment {
 }
 
 fn save(path: &Path, record: Record) -> io::Result<Record> {
-    durable::write(path, &serde_json::to_vec(&record)?).map(|()| record)
+    quorate_files::write_private(path, &serde_json::to_vec(&record)?).map(|()| record)
 }

@@ -15,7 +15,6 @@ use tokio::process::Command;
 use tracing::info;
 
 use crate::config::Config;
-use crate::durable;
 
 pub(crate) const HOOKS_MAX: usize = 32;
 const OUTPUT_BYTES: u64 = 4000;
@@ -82,7 +81,7 @@ impl Hooks {
     }
 
     fn start(&self, request: &HookRequest) -> io::Result<()> {
-        durable::remove_dir(&self.directory)?;
+        quorate_files::remove_dir(&self.directory)?;
         let line = self
             .commands
             .get(&request.name)
@@ -136,7 +135,7 @@ impl Hooks {
     }
 
     fn save(&self, run: &Run) -> io::Result<()> {
-        durable::write(&self.directory.join("run.json"), &serde_json::to_vec(run)?)
+        quorate_files::write_private(&self.directory.join("run.json"), &serde_json::to_vec(run)?)
     }
 
     fn is_running(&self) -> bool {

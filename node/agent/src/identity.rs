@@ -12,9 +12,9 @@ use std::sync::Arc;
 use quorate_proto::agent::{Claim, Superseded};
 use serde::{Deserialize, Serialize};
 
+use crate::clock;
 use crate::config::{AgentError, RuntimeChoice};
 use crate::stored::{AssignmentFile, AssignmentStore};
-use crate::{clock, durable};
 
 /// A claim names this many earlier claims, because it cannot know which of them the cluster has accepted.
 const EARLIER_CLAIMS_KEPT: usize = 8;
@@ -143,7 +143,7 @@ impl IdentityStore for IdentityFile {
     }
 
     fn store(&self, bytes: &[u8]) -> io::Result<()> {
-        durable::write(&self.0, bytes)
+        quorate_files::write_private(&self.0, bytes)
     }
 
     fn boot(&self) -> Option<Boot> {

@@ -32,7 +32,6 @@ use tonic::{Code, Status, Streaming};
 
 use crate::config::Config;
 use crate::connect::Connect;
-use crate::durable;
 use crate::monitor::{Contact, Monitor};
 use crate::node_wire::Nodes;
 use crate::runtime::REGISTRY_ADDRESS;
@@ -123,7 +122,7 @@ impl ImageProxy {
                 Err(_) => TcpListener::bind((REGISTRY_ADDRESS, 0)).await?,
             };
             let port = listener.local_addr()?.port();
-            durable::write(&self.port_file, port.to_string().as_bytes())?;
+            quorate_files::write_private(&self.port_file, port.to_string().as_bytes())?;
             io::Result::Ok((
                 port,
                 AbortOnDropHandle::new(tokio::spawn(serve(listener, Arc::clone(&self.nodes)))),

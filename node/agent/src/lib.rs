@@ -13,7 +13,6 @@ mod clock;
 mod config;
 mod connect;
 mod dial;
-mod durable;
 mod enrollment;
 mod firelens;
 mod gpus;

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Empty, Limited};
+use http_body_util::{BodyExt as _, Limited};
 use hyper_rustls::HttpsConnectorBuilder;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
-use rusty_s3::{Bucket, Credentials, S3Action as _, UrlStyle};
+use object_store::aws::{AwsAuthorizer, AwsCredential};
+use object_store::client::{HttpRequest, HttpRequestBody};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::time::timeout;
 
 use crate::config::{AgentError, Config};
@@ -16,8 +18,13 @@ use crate::config::{AgentError, Config};
 /// The kernel takes about 2 MiB of environment for one process.
 const OBJECT_MAX_BYTES: usize = 1 << 20;
 const REQUEST_WAIT: Duration = Duration::from_secs(30);
-/// How long a signed URL is valid; allows for a clock that is some minutes off.
-const URL_VALID: Duration = Duration::from_secs(900);
+/// What Signature Version 4 encodes in a key.
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~')
+    .remove(b'/');
 
 /// An S3-compatible endpoint. Requests are signed with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY` of the agent, if set.
 #[derive(Debug)]
@@ -35,26 +42,19 @@ impl S3 {
             endpoint: format!("{}/", endpoint.trim_end_matches('/')),
             region: config.s3_region.clone(),
         };
-        s3.bucket("bucket").map_err(|why| {
-            AgentError::Config(format!(
-                "s3-endpoint {endpoint:?} is not an http or https URL: {why}"
-            ))
-        })?;
+        if !s3
+            .endpoint
+            .parse::<http::Uri>()
+            .is_ok_and(|it| matches!(it.scheme_str(), Some("http" | "https")))
+        {
+            return Err(AgentError::Config(format!(
+                "s3-endpoint {endpoint:?} is not an http or https URL"
+            )));
+        }
         Ok(Some(s3))
     }
 
-    fn bucket(&self, name: &str) -> Result<Bucket, String> {
-        let endpoint = self.endpoint.parse().map_err(|error| format!("{error}"))?;
-        Bucket::new(
-            endpoint,
-            UrlStyle::Path,
-            name.to_owned(),
-            self.region.clone(),
-        )
-        .map_err(|error| error.to_string())
-    }
-
-    /// The text of the object `arn:aws:s3:::BUCKET/KEY`. An error never contains the signed URL.
+    /// The text of the object `arn:aws:s3:::BUCKET/KEY`.
     pub(crate) async fn read(&self, arn: &str) -> Result<String, String> {
         let object = arn
             .split_once(":::")
@@ -64,50 +64,56 @@ impl S3 {
             bucket
                 .bytes()
                 .all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b))
+                && !bucket.is_empty()
+                && *bucket != "."
                 && !key.starts_with('/')
                 && key.split('/').chain([*bucket]).all(|part| part != "..")
         };
         let (bucket, key) = object
             .filter(is_safe)
             .ok_or("it is not the ARN of an S3 object")?;
-        let credentials = Credentials::from_env();
-        let url = self
-            .bucket(bucket)?
-            .get_object(credentials.as_ref(), key)
-            .sign(URL_VALID);
-        if !url
-            .as_str()
-            .starts_with(&self.bucket(bucket)?.base_url().to_string())
-        {
-            return Err("it is not the ARN of an S3 object".to_owned());
+        let url = format!(
+            "{}{bucket}/{}",
+            self.endpoint,
+            utf8_percent_encode(key, ENCODED)
+        );
+        // The library signs the normalized URL.
+        let url = url::Url::parse(&url).map_err(|error| format!("its URL is invalid: {error}"))?;
+        let mut request = http::Request::get(url.as_str())
+            .body(HttpRequestBody::empty())
+            .map_err(|_| "its name cannot be part of a URL")?;
+        if let Some(credential) = credential() {
+            AwsAuthorizer::new(&credential, "s3", &self.region)
+                .try_authorize(&mut request, None)
+                .map_err(|error| format!("the request cannot be signed: {error}"))?;
         }
-        let bytes = timeout(REQUEST_WAIT, get(url.as_str())).await;
+        let bytes = timeout(REQUEST_WAIT, get(request)).await;
         let bytes = bytes
             .map_err(|_| format!("{} did not answer in {REQUEST_WAIT:?}", self.endpoint))??;
         String::from_utf8(bytes.into()).map_err(|_| "it is not UTF-8".to_owned())
     }
 }
 
-async fn get(url: &str) -> Result<Bytes, String> {
-    let uri: http::Uri = url
-        .parse()
-        .map_err(|_| "its name cannot be part of a URL")?;
-    let builder = Client::builder(TokioExecutor::new());
-    let response = if uri.scheme() == Some(&http::uri::Scheme::HTTPS) {
-        #[expect(
-            deprecated,
-            reason = "ring has no post-quantum key exchange, but aws-lc-rs adds a long C build to the gate"
-        )]
-        let provider = rustls::crypto::ring::default_provider();
-        let roots = HttpsConnectorBuilder::new().with_provider_and_native_roots(provider);
-        let roots = roots.map_err(|error| format!("load CA certificates: {error}"))?;
-        builder
-            .build::<_, Empty<Bytes>>(roots.https_only().enable_http1().build())
-            .get(uri)
-            .await
-    } else {
-        builder.build_http::<Empty<Bytes>>().get(uri).await
-    };
+fn credential() -> Option<AwsCredential> {
+    let variable = |name| std::env::var(name).ok();
+    Some(AwsCredential {
+        key_id: variable("AWS_ACCESS_KEY_ID")?,
+        secret_key: variable("AWS_SECRET_ACCESS_KEY")?,
+        token: variable("AWS_SESSION_TOKEN"),
+    })
+}
+
+/// The library's own `get` needs a `Content-Length`, which an endpoint behind a proxy may not send.
+async fn get(request: HttpRequest) -> Result<Bytes, String> {
+    let connector = HttpsConnectorBuilder::new()
+        .with_tls_config(quorate_pki::web_client_config(&[]))
+        .https_or_http()
+        .enable_http1()
+        .build();
+    let response = Client::builder(TokioExecutor::new())
+        .build(connector)
+        .request(request)
+        .await;
     let response = response.map_err(|error| crate::runtime::with_causes(&error))?;
     if !response.status().is_success() {
         return Err(format!("the endpoint answered {}", response.status()));

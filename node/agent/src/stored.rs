@@ -20,7 +20,6 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 use tracing::warn;
 
-use crate::durable;
 use crate::runtime::TaskId;
 
 /// The least time between two writes for which no report waits.
@@ -45,7 +44,7 @@ impl AssignmentFile {
     }
 
     pub(crate) fn remove(&self) -> io::Result<()> {
-        durable::remove_file(&self.0)?;
+        quorate_files::remove_file(&self.0)?;
         File::open(self.0.with_file_name(""))?.sync_all()
     }
 }
@@ -61,8 +60,10 @@ impl AssignmentStore for AssignmentFile {
     fn store(&self, bytes: Vec<u8>) -> BoxFuture<'static, io::Result<()>> {
         let file = Self(self.0.clone());
         // A file can be removed from a full disk.
-        let write =
-            move || durable::write(&file.0, &bytes).or_else(|error| file.remove().and(Err(error)));
+        let write = move || {
+            quorate_files::write_private(&file.0, &bytes)
+                .or_else(|error| file.remove().and(Err(error)))
+        };
         Box::pin(async { tokio::task::spawn_blocking(write).await? })
     }
 }

@@ -1,70 +1,105 @@
-//! The handlers of every API operation: synchronous functions of the state and a request, without Raft or sockets.
+//! The whole API under one name. The handlers are in the crates under `node/services`; start with `quorate-services`.
 //!
-//! Each service is a folder and a line in `registry.rs`. A read returns its response. A write returns an [`Intent`], which the server commits,
-//! and then renders the [`Outcome`].
+//! The modules below add the paths under which releases had items that have since moved.
+#![expect(missing_docs, reason = "the items are documented where they are now")]
 
-pub mod access;
-pub mod acm;
-pub mod admin;
-pub mod attention;
-pub mod automation;
-pub mod autoscaling;
-pub mod blobs;
-pub mod check;
-pub mod cloudwatch;
-pub mod defaults;
-pub mod ecr;
-pub mod ecs;
-pub mod events;
-pub mod fleet;
-pub mod keychain;
-pub mod logs;
-pub mod monitoring;
-pub mod notifications;
-pub mod outbound;
-pub mod quotas;
-pub mod restoration;
-pub mod security;
-pub mod sns;
-pub mod sts;
-pub mod volumes;
+pub use quorate_services::*;
 
-mod cloudmap;
-mod context;
-mod ec2;
-mod efs;
-pub mod elbv2;
-mod entropy;
-pub mod iam;
-pub mod identity;
-mod json;
-mod kms;
-pub mod launch;
-mod machines;
-mod operation;
-pub mod records;
-mod registry;
-#[cfg(all(feature = "released-controllers", not(test)))]
-mod released;
-pub mod request;
-mod route53;
-pub mod scheduler;
-mod secrets;
-mod ssm;
-mod stable_addresses;
-mod tags;
-mod task_interface;
-mod task_secrets;
-mod typed;
+pub mod notifications {
+    pub use quorate_services::alerts;
+    pub use quorate_services::notifications::*;
+}
 
-// The sources that `released` includes name both.
-#[cfg(all(feature = "released-controllers", not(test)))]
-extern crate self as quorate_api;
-#[cfg(all(feature = "released-controllers", not(test)))]
-use self::released::controllers::*;
+pub mod acm {
+    pub use quorate_controllers::certificates::{AcmeDirectory, Order};
+    pub use quorate_services::acm::*;
+}
 
-pub use self::context::{Caller, Context, Failure, Intent, Outcome, json_body};
-pub use self::iam::task_roles::TaskRoles;
-pub use self::operation::{Handler, Kind, MonitoringFn, Operation, ReadFn};
-pub use self::registry::{ENDPOINT_NAMES, Service, find};
-pub use self::task_secrets::resolve as resolve_secret;
+pub mod autoscaling {
+    pub use quorate_controllers::autoscaling::Evaluation;
+    pub use quorate_services::autoscaling::*;
+}
+
+pub mod cloudwatch {
+    pub use quorate_controllers::alarms::Evaluation;
+    pub use quorate_services::cloudwatch::*;
+}
+
+pub mod events {
+    pub use quorate_controllers::rules::Matcher;
+    pub use quorate_services::events::*;
+}
+
+pub mod automation {
+    use quorate_core::{Command, Mint};
+    pub use quorate_services::automation::*;
+
+    use crate::Context;
+    pub use quorate_controllers::schedules::{HttpCall, finish_call, has_work};
+    use quorate_controllers::{Call, schedules};
+
+    #[derive(Default)]
+    pub struct Decisions {
+        pub commands: Vec<Command>,
+        pub calls: Vec<HttpCall>,
+    }
+
+    pub fn reconcile(cx: &Context<'_>, is_clock_trusted: bool, mint: &mut Mint) -> Decisions {
+        let step = schedules::act_on_due(cx, is_clock_trusted, mint);
+        let calls = step.calls.into_iter().filter_map(|call| {
+            if let Call::Http(call) = call {
+                Some(call)
+            } else {
+                None
+            }
+        });
+        Decisions {
+            commands: step.commands,
+            calls: calls.collect(),
+        }
+    }
+}
+
+pub mod fleet {
+    pub use quorate_services::fleet::*;
+    use std::collections::BTreeMap;
+
+    use quorate_core::{Command, Mint};
+
+    use crate::Context;
+    pub use quorate_controllers::machines::{GroupLimits, ProviderCall, finish_call};
+    use quorate_controllers::{Call, Controller as _, Observations, machines, rolls};
+
+    #[derive(Default)]
+    pub struct Decisions {
+        pub commands: Vec<Command>,
+        pub calls: Vec<ProviderCall>,
+    }
+
+    pub fn reconcile(cx: &Context<'_>, groups: &BTreeMap<String, GroupLimits>) -> Decisions {
+        let (cx, unused) = (
+            Context {
+                wall: cx.now,
+                ..*cx
+            },
+            &mut Mint::new([0; 32]),
+        );
+        let mut commands = rolls::Rolls
+            .reconcile(&cx, Observations::default(), unused)
+            .commands;
+        let step =
+            machines::Machines(groups.clone()).reconcile(&cx, Observations::default(), unused);
+        commands.extend(step.commands);
+        let calls = step.calls.into_iter().filter_map(|call| {
+            if let Call::Provider(call) = call {
+                Some(call)
+            } else {
+                None
+            }
+        });
+        Decisions {
+            commands,
+            calls: calls.collect(),
+        }
+    }
+}

@@ -9,12 +9,12 @@ use quorate_core::{Command, IdGenerator, Millis, State};
 use quorate_proto::monitoring::{NodeReply, SeriesRange};
 use quorate_resources::cloudwatch::{Alarm, AlarmCondition, AlarmState, Comparison, MissingData};
 
-use quorate_api::cloudwatch::metric::{self, MetricId, Samples};
-use quorate_api::cloudwatch::{alarm_changes, alarms};
-use quorate_api::records::{Changes, Record};
+use quorate_services::cloudwatch::metric::{self, MetricId, Samples};
+use quorate_services::cloudwatch::{alarm_changes, alarms};
+use quorate_services::records::{Changes, Record};
 
-use quorate_api::Context;
 use quorate_bugs::{Bug, is_seeded};
+use quorate_services::Context;
 
 use crate::{ClockTrust, Controller, Observations, Query, Step, Wake};
 

@@ -5,12 +5,12 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use quorate_api::Context;
-use quorate_api::notifications::alerts::{self, Alert, ITEMS_MAX};
-use quorate_api::notifications::queue::{self, Message};
-use quorate_api::notifications::recipients::{ALERTS, HEARTBEAT, Recipient};
-use quorate_api::records::{Changes, Record, Resource as _};
 use quorate_core::{Command, IdGenerator};
+use quorate_services::Context;
+use quorate_services::alerts::{self, Alert, ITEMS_MAX};
+use quorate_services::notifications::queue::{self, Message};
+use quorate_services::notifications::recipients::{ALERTS, HEARTBEAT, Recipient};
+use quorate_services::records::{Changes, Record, Resource as _};
 
 use crate::{ClockTrust, Controller, Observations, Query, Step, Wake};
 

@@ -4,20 +4,20 @@
 
 use std::collections::BTreeMap;
 
-use quorate_api::Context;
-use quorate_api::acm::issuance::issue_from_ca;
-use quorate_api::acm::rows::{self, Certificate, Source};
-use quorate_api::acm::validation;
-use quorate_api::elbv2::settings::Settings;
-use quorate_api::keychain::Keychain;
-use quorate_api::records::{Changes, Record};
-use quorate_api::security;
 use quorate_aws::exception::Exception;
 use quorate_bugs::{Bug, is_seeded};
 use quorate_core::documents::Document;
 use quorate_core::{Command, IdGenerator, Millis, State};
 use quorate_pki::PrivateKey;
 use quorate_resources::elbv2::Listener;
+use quorate_services::Context;
+use quorate_services::acm::issuance::issue_from_ca;
+use quorate_services::acm::rows::{self, Certificate, Source};
+use quorate_services::acm::validation;
+use quorate_services::elbv2::settings::Settings;
+use quorate_services::keychain::Keychain;
+use quorate_services::records::{Changes, Record};
+use quorate_services::security;
 
 use crate::{Call, ClockTrust, Controller, Finished, Observations, Step, Wake};
 

@@ -1,7 +1,7 @@
 //! Creates what every account has, once the state's version allows it.
 
-use quorate_api::{Context, defaults};
 use quorate_core::{IdGenerator, StateVersion};
+use quorate_services::{Context, defaults};
 
 use crate::{ClockTrust, Controller, Observations, Step, Wake};
 

@@ -1,14 +1,14 @@
 //! Sends each recipient its messages, one at a time and the oldest first, and repeats those that fail.
 
-use quorate_api::Context;
-use quorate_api::notifications::outgoing::Outgoing;
-use quorate_api::notifications::queue::{Delivery, Message, recipient_of, used_percent};
-use quorate_api::notifications::recipients::{ALERTS, HEARTBEAT, Recipient};
-use quorate_api::notifications::signing::SigningKey;
-use quorate_api::records::{Changes, Record, Resource as _};
 use quorate_bugs::{Bug, is_seeded};
 use quorate_core::table::{Row, RowKey};
 use quorate_core::{Command, IdGenerator};
+use quorate_services::Context;
+use quorate_services::notifications::outgoing::Outgoing;
+use quorate_services::notifications::queue::{Delivery, Message, recipient_of, used_percent};
+use quorate_services::notifications::recipients::{ALERTS, HEARTBEAT, Recipient};
+use quorate_services::notifications::signing::SigningKey;
+use quorate_services::records::{Changes, Record, Resource as _};
 
 use crate::{Call, ClockTrust, Controller, Finished, Observations, Step, Wake};
 

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use quorate_api::Context;
-use quorate_api::records::Record;
-use quorate_api::volumes::destinations::Destination;
-use quorate_api::volumes::off_site::OffSite;
 use quorate_core::restoration::Mode;
 use quorate_core::{IdGenerator, StateVersion};
+use quorate_services::Context;
+use quorate_services::records::Record;
+use quorate_services::volumes::destinations::Destination;
+use quorate_services::volumes::off_site::OffSite;
 
 use crate::{Call, ClockTrust, Controller, Finished, Observations, Step, Wake};
 

@@ -1,9 +1,9 @@
 //! One atomic command of a roll or of managed scaling.
 
-use quorate_api::records::Changes;
 use quorate_core::Command;
 use quorate_core::events::FleetEvent;
 use quorate_core::ids::{ClusterName, InstanceId, ProviderName};
+use quorate_services::records::Changes;
 
 pub(crate) struct FleetChange {
     pub(crate) cluster: ClusterName,

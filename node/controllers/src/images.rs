@@ -5,16 +5,16 @@
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
-use quorate_api::Context;
-use quorate_api::ecr::access::repository_arn;
-use quorate_api::ecr::lifecycle::LifecyclePolicy;
-use quorate_api::ecr::rows::{self, Image, Layer, Repository};
-use quorate_api::ecr::usage::{Usage, while_unused};
-use quorate_api::records::{Changes, Record};
 use quorate_core::restoration::{Mode, Restoration};
 use quorate_core::{Command, IdGenerator, StateVersion};
 use quorate_resources::Resource as _;
 use quorate_resources::blobs::Blob;
+use quorate_services::Context;
+use quorate_services::ecr::access::repository_arn;
+use quorate_services::ecr::lifecycle::LifecyclePolicy;
+use quorate_services::ecr::rows::{self, Image, Layer, Repository};
+use quorate_services::ecr::usage::{Usage, while_unused};
+use quorate_services::records::{Changes, Record};
 
 use super::schedules::Attempt;
 use super::{ClockTrust, Controller, Observations, Step, Wake};

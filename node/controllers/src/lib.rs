@@ -25,10 +25,10 @@ pub mod volume_schedules;
 pub(crate) mod fleet_change;
 pub(crate) mod volume_findings;
 
-use quorate_api::Context;
 use quorate_core::events::{Event, Point};
 use quorate_core::{Command, IdGenerator, Liveness};
 use quorate_proto::monitoring::{NodeReply, SeriesRange};
+use quorate_services::Context;
 
 /// One of the leader's loops.
 pub trait Controller: Send + 'static {
@@ -92,7 +92,7 @@ pub struct Observations {
     /// If it was asked for.
     pub liveness: Option<Liveness>,
     /// If it was asked for, and could be made.
-    pub attention: Option<Vec<quorate_api::attention::Item>>,
+    pub attention: Option<Vec<quorate_services::attention::Item>>,
     /// One from each node that answered.
     pub series: Vec<NodeReply>,
     /// If they were asked for. The error is the oldest cursor that this node can serve.
@@ -169,7 +169,7 @@ pub enum Call {
     /// Generates a key for a certificate of the cluster's CA, off the controllers' thread.
     GenerateKey(certificates::Order),
     /// Sends a message to a recipient.
-    Deliver(Box<quorate_api::notifications::outgoing::Outgoing>),
+    Deliver(Box<quorate_services::notifications::outgoing::Outgoing>),
     /// Generates the key that signs the messages of topics.
     GenerateSigningKey,
     /// Reads or writes a destination of backups.
@@ -195,7 +195,7 @@ impl Call {
             Self::Http(call) => &call.run,
             // A recipient gets one message at a time.
             Self::Deliver(outgoing) => {
-                quorate_api::notifications::queue::recipient_of(&outgoing.id)
+                quorate_services::notifications::queue::recipient_of(&outgoing.id)
             }
             Self::GenerateSigningKey => "signing key",
             Self::Destination(work) => work.key(),

@@ -4,16 +4,16 @@
 //! [MOVING_VOLUMES ->] DRAINING -> RUNNING_HOOK -> RETURNING -> RESTORING
 //! ```
 
-use quorate_api::Context;
-use quorate_api::fleet::hooks::{self, HookRun};
-use quorate_api::fleet::roll::{Member, Phase, Roll, Status, zone};
-use quorate_api::records::Record;
-use quorate_api::volumes::rows::{Job, JobKind, Volume};
-use quorate_api::volumes::start::Order;
 use quorate_bugs::{Bug, is_seeded};
 use quorate_core::ids::ServiceKey;
 use quorate_core::state::{Instance, InstanceStatus, Task, health};
 use quorate_core::{Command, IdGenerator};
+use quorate_services::Context;
+use quorate_services::fleet::hooks::{self, HookRun};
+use quorate_services::fleet::roll::{Member, Phase, Roll, Status, zone};
+use quorate_services::records::Record;
+use quorate_services::volumes::rows::{Job, JobKind, Volume};
+use quorate_services::volumes::start::Order;
 
 use crate::fleet_change::FleetChange;
 use crate::{ClockTrust, Controller, Observations, Step, Wake};

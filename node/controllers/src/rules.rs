@@ -9,12 +9,12 @@ use quorate_core::documents::Document;
 use quorate_core::events::{Event, Point};
 use quorate_core::{Command, IdGenerator, State};
 
-use quorate_api::Context;
-use quorate_api::automation::runs::RunHistory;
-use quorate_api::ecs::render::event::event as render;
-use quorate_api::events::pattern::Pattern;
-use quorate_api::events::rules::{self, Cursor, Rule};
-use quorate_api::records::{Changes, Record};
+use quorate_services::Context;
+use quorate_services::automation::runs::RunHistory;
+use quorate_services::ecs::render::event::event as render;
+use quorate_services::events::pattern::Pattern;
+use quorate_services::events::rules::{self, Cursor, Rule};
+use quorate_services::records::{Changes, Record};
 
 use crate::{ClockTrust, Controller, Observations, Query, Step, Wake};
 

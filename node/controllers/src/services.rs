@@ -1,7 +1,7 @@
 //! Runs core's reconciliation: services, waiting tasks, silent instances and expiry.
 
-use quorate_api::Context;
 use quorate_core::{Command, IdGenerator, Liveness, MassSilence, Policy, reconcile};
+use quorate_services::Context;
 
 use crate::{ClockTrust, Controller, Observations, Query, Step, Wake};
 

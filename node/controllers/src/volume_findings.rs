@@ -1,8 +1,8 @@
 //! Records what a step of a volume job has found out about its repositories.
 
-use quorate_api::records::Record;
-use quorate_api::volumes::rows::{Job, Phase, Step, Volume};
 use quorate_core::Millis;
+use quorate_services::records::Record;
+use quorate_services::volumes::rows::{Job, Phase, Step, Volume};
 
 const DAMAGE: &str = "some of its data is missing or damaged";
 

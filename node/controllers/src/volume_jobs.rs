@@ -5,19 +5,19 @@
 //!
 //! The old copy is marked as superseded on its machine before that command, so no restored state can start a task on the old copy.
 
-use quorate_api::Context;
-use quorate_api::records::{Changes, Record};
-use quorate_api::volumes::ownership::identity;
-use quorate_api::volumes::policy::BLOB_STORE;
-use quorate_api::volumes::repository::{is_missing, lost_files, remove_lost_files};
-use quorate_api::volumes::retention::record_backup;
-use quorate_api::volumes::rows::{self, Job, JobKind, JobVolume, Phase, Saved, Volume};
-use quorate_api::volumes::start::check_stop;
-use quorate_api::volumes::users::Users;
 use quorate_core::command::{Transfer, VolumeAction, VolumeChange};
 use quorate_core::ids::InstanceId;
 use quorate_core::state::{DesiredStatus, InstanceStatus, StopCode, Task, TaskStatus};
 use quorate_core::{Command, IdGenerator, StateVersion};
+use quorate_services::Context;
+use quorate_services::records::{Changes, Record};
+use quorate_services::volumes::ownership::identity;
+use quorate_services::volumes::policy::BLOB_STORE;
+use quorate_services::volumes::repository::{is_missing, lost_files, remove_lost_files};
+use quorate_services::volumes::retention::record_backup;
+use quorate_services::volumes::rows::{self, Job, JobKind, JobVolume, Phase, Saved, Volume};
+use quorate_services::volumes::start::check_stop;
+use quorate_services::volumes::users::Users;
 
 use crate::{ClockTrust, Controller, Observations, Step, Wake};
 

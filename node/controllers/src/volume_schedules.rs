@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use quorate_api::Context;
-use quorate_api::records::{Changes, Record, Resource as _};
-use quorate_api::volumes::destinations;
-use quorate_api::volumes::off_site::OffSite;
-use quorate_api::volumes::ownership::identity;
-use quorate_api::volumes::rows::{JobKind, JobOptions, Volume};
-use quorate_api::volumes::start::Order;
-use quorate_api::volumes::users::Users;
 use quorate_core::command::{VolumeAction, VolumeChange};
 use quorate_core::restoration::Mode;
 use quorate_core::state::{ClusterStatus, DesiredStatus, Instance, StopCode, VolumeBlock};
 use quorate_core::{Command, IdGenerator, StateVersion};
+use quorate_services::Context;
+use quorate_services::records::{Changes, Record, Resource as _};
+use quorate_services::volumes::destinations;
+use quorate_services::volumes::off_site::OffSite;
+use quorate_services::volumes::ownership::identity;
+use quorate_services::volumes::rows::{JobKind, JobOptions, Volume};
+use quorate_services::volumes::start::Order;
+use quorate_services::volumes::users::Users;
 
 use crate::{ClockTrust, Controller, Observations, Step};
 

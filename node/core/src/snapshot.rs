@@ -137,7 +137,7 @@ pub fn format_of(state: &State) -> u32 {
 }
 
 /// Writes the whole state.
-pub fn write(state: &State, to: &mut impl Write) -> io::Result<()> {
+pub fn write(state: &State, to: &mut dyn Write) -> io::Result<()> {
     to.write_all(&format_of(state).to_be_bytes())?;
     row(to, &state.version)?;
     row(to, &(state.applied_index, state.now))?;
@@ -179,7 +179,7 @@ pub fn write(state: &State, to: &mut impl Write) -> io::Result<()> {
 }
 
 /// Each section is its name and a table. An empty name ends them.
-fn write_sections(state: &State, to: &mut impl Write) -> io::Result<()> {
+fn write_sections(state: &State, to: &mut dyn Write) -> io::Result<()> {
     row(to, &ROWS)?;
     table(to, state.table.rows().len(), state.table.rows())?;
     row(to, &TRANSACTIONS)?;
@@ -187,7 +187,7 @@ fn write_sections(state: &State, to: &mut impl Write) -> io::Result<()> {
     row(to, &"")
 }
 
-fn read_sections(from: &mut impl Read, state: &mut State) -> Result<(), SnapshotError> {
+fn read_sections(from: &mut dyn Read, state: &mut State) -> Result<(), SnapshotError> {
     loop {
         let name: String = read_row(from)?;
         match name.as_str() {
@@ -213,7 +213,7 @@ fn events(state: &State) -> impl Iterator<Item = &ServiceEvent> {
 }
 
 /// Reads what [`write`] wrote.
-pub fn read(from: &mut impl Read) -> Result<State, SnapshotError> {
+pub fn read(from: &mut dyn Read) -> Result<State, SnapshotError> {
     let found = u32::from_be_bytes(exactly(from)?);
     if !(FORMAT_WITHOUT_SERVICES..=FORMAT).contains(&found) {
         return Err(SnapshotError::Format { found });
@@ -292,7 +292,7 @@ pub fn read(from: &mut impl Read) -> Result<State, SnapshotError> {
     Ok(state)
 }
 
-fn read_services(from: &mut impl Read, state: &mut State) -> Result<(), SnapshotError> {
+fn read_services(from: &mut dyn Read, state: &mut State) -> Result<(), SnapshotError> {
     read_table(from, |service: Service| state.put_service(service))?;
     read_table(from, |event: ServiceEvent| state.put_event(event))?;
     read_table(from, |revision: Revision| state.put_revision(revision))?;
@@ -302,7 +302,7 @@ fn read_services(from: &mut impl Read, state: &mut State) -> Result<(), Snapshot
 }
 
 fn table<T: Serialize>(
-    to: &mut impl Write,
+    to: &mut dyn Write,
     count: usize,
     rows: impl Iterator<Item = T>,
 ) -> io::Result<()> {
@@ -313,7 +313,7 @@ fn table<T: Serialize>(
     Ok(())
 }
 
-fn row<T: Serialize>(to: &mut impl Write, value: &T) -> io::Result<()> {
+fn row<T: Serialize>(to: &mut dyn Write, value: &T) -> io::Result<()> {
     let bytes = codec::encode(value);
     let length = u32::try_from(bytes.len()).expect("no row has 4 GiB: see ROW_MAX_BYTES");
     to.write_all(&length.to_be_bytes())?;
@@ -321,7 +321,7 @@ fn row<T: Serialize>(to: &mut impl Write, value: &T) -> io::Result<()> {
 }
 
 fn read_table<T: DeserializeOwned>(
-    from: &mut impl Read,
+    from: &mut dyn Read,
     mut take: impl FnMut(T),
 ) -> Result<(), SnapshotError> {
     let count = u64::from_be_bytes(exactly(from)?);
@@ -331,21 +331,21 @@ fn read_table<T: DeserializeOwned>(
     Ok(())
 }
 
-fn read_row<T: DeserializeOwned>(from: &mut impl Read) -> Result<T, SnapshotError> {
+fn read_row<T: DeserializeOwned>(from: &mut dyn Read) -> Result<T, SnapshotError> {
     let length = u32::from_be_bytes(exactly(from)?) as usize;
     if length > ROW_MAX_BYTES {
         return Err(SnapshotError::RowTooLarge(length));
     }
     // Memory is taken as bytes arrive: a damaged length must not cost more than it delivers.
     let mut bytes = Vec::new();
-    from.by_ref().take(length as u64).read_to_end(&mut bytes)?;
+    from.take(length as u64).read_to_end(&mut bytes)?;
     if bytes.len() < length {
         return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
     }
     Ok(codec::decode("snapshot row", &bytes)?)
 }
 
-fn exactly<const N: usize>(from: &mut impl Read) -> io::Result<[u8; N]> {
+fn exactly<const N: usize>(from: &mut dyn Read) -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     from.read_exact(&mut bytes)?;
     Ok(bytes)

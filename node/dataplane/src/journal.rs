@@ -5,7 +5,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use prost::Message as _;
@@ -68,21 +68,12 @@ impl JournalWriter {
     }
 
     fn rewrite(&self, table: &Table) -> io::Result<(File, usize)> {
-        let (draft, bytes) = (
-            self.directory.join("table.new"),
-            table.snapshot().encode_length_delimited_to_vec(),
-        );
+        let path = self.directory.join(FILE);
+        let bytes = table.snapshot().encode_length_delimited_to_vec();
         fs::create_dir_all(&self.directory)?;
         // It holds the keys of certificates.
-        let mut file = File::options()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&draft)?;
-        file.write_all(&bytes)?;
-        file.sync_all()?;
-        fs::rename(draft, self.directory.join(FILE))?;
+        quorate_files::write_secret(&path, &bytes)?;
+        let file = File::options().append(true).open(path)?;
         Ok((file, bytes.len() + SLACK_BYTES))
     }
 }

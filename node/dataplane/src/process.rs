@@ -82,8 +82,7 @@ pub async fn run(directory: &Path) -> io::Result<()> {
     let (mut status, handover) = (StatusFile::new(directory), Handover::listen(directory)?);
     status.write(follower.proxy.tick(&follower.table));
     let (path, pid) = (pid_file(directory, address), std::process::id().to_string());
-    let draft = path.with_extension(&pid);
-    fs::write(&draft, &pid).and_then(|()| fs::rename(&draft, &path))?;
+    quorate_files::write_unsynced(&path, pid.as_bytes())?;
     info!(?address, "serving");
     // Other errors, such as too many open files, pass.
     let is_gone = |error: &io::Error| error.kind() == ErrorKind::NotFound;

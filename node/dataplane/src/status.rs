@@ -24,13 +24,8 @@ impl StatusFile {
 
     /// A write that fails is tried again with the next call. Meanwhile the agent reports the older status, which delays stops but is safe.
     pub(crate) fn write(&mut self, status: ProxyStatus) {
-        let draft = self
-            .path
-            .with_file_name(format!("draft.{}", std::process::id()));
         if self.written.as_ref() != Some(&status)
-            && fs::write(&draft, status.encode_to_vec())
-                .and_then(|()| fs::rename(&draft, &self.path))
-                .is_ok()
+            && quorate_files::write_unsynced(&self.path, &status.encode_to_vec()).is_ok()
         {
             self.written = Some(status);
         }

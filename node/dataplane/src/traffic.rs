@@ -88,14 +88,10 @@ impl Tallies {
         if !report.traffic.is_empty() {
             self.flushes = (self.flushes + 1) % FILES;
             let pid = std::process::id();
-            let draft = self.directory.join(format!("draft.{pid}"));
-            let _ = fs::write(&draft, report.encode_to_vec()).and_then(|()| {
-                fs::rename(
-                    &draft,
-                    self.directory
-                        .join(format!("{PREFIX}{pid}.{}", self.flushes)),
-                )
-            });
+            let path = self
+                .directory
+                .join(format!("{PREFIX}{pid}.{}", self.flushes));
+            let _ = quorate_files::write_unsynced(&path, &report.encode_to_vec());
         }
     }
 }

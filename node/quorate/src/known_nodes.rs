@@ -37,13 +37,12 @@ impl KnownNodes {
         if fs::read_to_string(&self.0).is_ok_and(|known| known == text) {
             return;
         }
-        let unfinished = self.0.with_extension(std::process::id().to_string());
+
         let _ = self
             .0
             .parent()
             .map_or(Ok(()), fs::create_dir_all)
-            .and_then(|()| fs::write(&unfinished, text))
-            .and_then(|()| fs::rename(&unfinished, &self.0));
+            .and_then(|()| quorate_files::write_unsynced(&self.0, text.as_bytes()));
     }
 }
 

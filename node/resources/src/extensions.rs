@@ -40,7 +40,8 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 sparse! {
-    /// The value of [`LABEL`].
+    /// The value of [`LABEL`]. It can get no further member, because released nodes and agents ignore the whole label if they do not know a member.
+    /// A new option needs a label of its own.
     Extensions {
         /// A service's task that exits with 0 within so many seconds lowers the desired count, and is not replaced.
         completes_within: u32,
@@ -99,8 +100,13 @@ impl Extensions {
     /// Registration refuses a label that does not parse. One from before that has no effect.
     #[must_use]
     pub fn of(labels: &BTreeMap<String, String>) -> Self {
-        labels
-            .get(LABEL)
+        Self::parse(labels.get(LABEL).map(String::as_str))
+    }
+
+    /// Like [`Self::of`], from the label's value.
+    #[must_use]
+    pub fn parse(label: Option<&str>) -> Self {
+        label
             .and_then(|text| serde_json::from_str(text).ok())
             .unwrap_or_default()
     }
@@ -109,5 +115,20 @@ impl Extensions {
     #[must_use]
     pub fn needs_capability(&self) -> bool {
         self.image_health_check || self.clears_entry_point || !self.sub_paths.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_label_has_exactly_the_released_members() {
+        let refusal = serde_json::from_str::<super::Extensions>(r#"{"x": 1}"#)
+            .unwrap_err()
+            .to_string();
+        let members = Vec::from_iter(refusal.split('`').skip(3).step_by(2));
+        assert_eq!(
+            members.join(" "),
+            "completesWithin optionalPorts imageHealthCheck healthTiming clearsEntryPoint stopSignal groupAdd pidsLimit subPaths fileModes ownNames dockerDns"
+        );
     }
 }

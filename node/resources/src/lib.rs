@@ -58,6 +58,7 @@ macro_rules! kinds {
 pub mod arn;
 #[expect(missing_docs, reason = "AWS documents the members")]
 pub mod autoscaling;
+pub mod backoff;
 pub mod blobs;
 #[expect(missing_docs, reason = "AWS documents the members")]
 pub mod cloudmap;

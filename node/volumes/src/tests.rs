@@ -101,6 +101,7 @@ fn sh(directory: &Path, script: &str) -> String {
 const SUMMARY: &str = "tar c --sort=name --xattrs --numeric-owner --pax-option=delete=atime,delete=ctime,exthdr.name=h,exthdr.mtime=0 . | sha256sum; find . -printf '%p %M %n %U %T@\\n' | sort";
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn each_load_gives_an_equal_directory_and_follows_no_link() {
     let (memory, [source, copy, outside]) = (
         Memory::default(),

@@ -98,6 +98,14 @@ impl Machines {
         command
             .env("PATH", format!("{}:{path}", programs.display()))
             .env("HOME", folder);
+        // `deploy/package` runs cargo, whose files are in the real home directory.
+        let home = std::env::home_dir().unwrap_or_default();
+        for (name, usual) in [("CARGO_HOME", ".cargo"), ("RUSTUP_HOME", ".rustup")] {
+            command.env(
+                name,
+                std::env::var_os(name).unwrap_or_else(|| home.join(usual).into()),
+            );
+        }
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = command.spawn().expect("nsenter is there");
         let mut typed = process.stdin.take().expect("it is piped");

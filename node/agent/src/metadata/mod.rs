@@ -26,10 +26,10 @@ use tracing::warn;
 pub(crate) use documents::TaskView;
 pub(crate) use server::{Query, Server};
 
+use crate::clock;
 use crate::config::{AgentError, Config};
 use crate::network::namespace;
 use crate::runtime::{Key, MetadataRoute, TaskId};
-use crate::{clock, durable};
 
 const FILE: &str = "metadata.json";
 /// 128 bits of HMAC-SHA256.
@@ -78,7 +78,7 @@ impl Endpoint {
         }
         if known.as_ref() != Some(&stored) {
             let bytes = serde_json::to_vec(&stored).expect("a number and a string are JSON");
-            durable::write(&path, &bytes).map_err(|source| AgentError::DataDir {
+            quorate_files::write_private(&path, &bytes).map_err(|source| AgentError::DataDir {
                 doing: "write",
                 path,
                 source,

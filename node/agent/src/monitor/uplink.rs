@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_proto::monitoring::agent_monitoring_client::AgentMonitoringClient;
 use quorate_proto::monitoring::{ListenRequest, Shipment, UsageReport};
+use quorate_resources::backoff::Backoff;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tonic::{Code, Status};
 
@@ -21,24 +22,23 @@ const SHIP_WAIT: Duration = Duration::from_secs(300);
 const REPORT_WAIT: Duration = Duration::from_secs(30);
 /// Lets the blocks of quiet containers gather into one call.
 const SHIP_PAUSE: Duration = Duration::from_millis(50);
-const RETRY_FIRST: Duration = Duration::from_millis(250);
-const RETRY_MAX: Duration = Duration::from_secs(5);
+const RETRY: Backoff = Backoff::new(250, 5_000);
 /// Some seconds of failed shipments.
 const WARN_AFTER_FAILURES: u32 = 4;
 
 type Client = AgentMonitoringClient<Wire>;
 
-/// Pauses that double from [`RETRY_FIRST`] to [`RETRY_MAX`].
+/// Counts the failures in a row, and waits after each.
 #[derive(Default)]
-struct Backoff {
+struct Retries {
     failures: u32,
 }
 
-impl Backoff {
+impl Retries {
     async fn wait(&mut self) {
-        let pause = RETRY_FIRST.saturating_mul(2_u32.saturating_pow(self.failures));
+        let pause = RETRY.pause(self.failures.into());
         self.failures = self.failures.saturating_add(1);
-        sleep(clock::jittered(pause.min(RETRY_MAX))).await;
+        sleep(clock::jittered(pause)).await;
     }
 }
 
@@ -47,7 +47,7 @@ pub(super) async fn run(monitor: &Arc<Monitor>) -> Infallible {
         monitor.contact.subscribe(),
         Sessions::default(),
         Readings::new(),
-        Backoff::default(),
+        Retries::default(),
     );
     loop {
         let contact = contacts.borrow_and_update().clone();
@@ -62,14 +62,14 @@ pub(super) async fn run(monitor: &Arc<Monitor>) -> Infallible {
                 why = status.message(),
                 "the connection for logs and metrics ended"
             );
-            if began.elapsed() > RETRY_MAX {
-                backoff = Backoff::default();
+            if began.elapsed() > RETRY.pause(u64::MAX) {
+                backoff = Retries::default();
             }
             backoff.wait().await;
         };
         tokio::select! {
             () = attempt => {}
-            _ = contacts.changed() => backoff = Backoff::default(),
+            _ = contacts.changed() => backoff = Retries::default(),
         }
     }
 }
@@ -102,10 +102,10 @@ async fn serve(
 }
 
 async fn ship(monitor: &Arc<Monitor>, mut client: Client, token: &str) -> Infallible {
-    let (mut last, mut backoff) = (String::new(), Backoff::default());
+    let (mut last, mut backoff) = (String::new(), Retries::default());
     loop {
         match ship_batch(monitor, &mut client, token, &mut last).await {
-            Ok(()) => backoff = Backoff::default(),
+            Ok(()) => backoff = Retries::default(),
             Err(status) => {
                 if backoff.failures == WARN_AFTER_FAILURES {
                     tracing::warn!(

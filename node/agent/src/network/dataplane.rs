@@ -77,7 +77,7 @@ pub(super) fn is_running(gateway: Ipv4Addr) -> bool {
 }
 
 pub(super) fn stop(gateway: Ipv4Addr) -> io::Result<()> {
-    crate::durable::remove_file(&pid_file(Path::new(""), Some(gateway)))
+    quorate_files::remove_file(&pid_file(Path::new(""), Some(gateway)))
 }
 
 fn is_own_binary(path: &Path) -> bool {
@@ -183,7 +183,7 @@ impl Dataplane {
             return self.ensure(None).await;
         }
         if self.read_status().is_some_and(|status| !status.is_serving) {
-            crate::durable::remove_file(&pid_file(&self.directory, None))?;
+            quorate_files::remove_file(&pid_file(&self.directory, None))?;
         }
         Ok(())
     }

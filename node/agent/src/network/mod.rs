@@ -388,5 +388,5 @@ pub(crate) async fn remove(data_dir: &Path) -> io::Result<()> {
     {
         subnet::remove(&Netlink::connect()?, own.subnet).await?;
     }
-    crate::durable::remove_dir(&directory)
+    quorate_files::remove_dir(&directory)
 }

@@ -14,6 +14,7 @@ use quorate_proto::agent::agent_gateway_client::AgentGatewayClient;
 use quorate_proto::agent::from_agent::Body as Say;
 use quorate_proto::agent::to_agent::Body as Hear;
 use quorate_proto::{REMOVED_FROM_CLUSTER, agent as wire};
+use quorate_resources::backoff::Backoff;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -49,8 +50,7 @@ const WELCOME_WAIT: Duration = Duration::from_secs(5);
 const HEARTBEAT: Duration = Duration::from_secs(1);
 const SILENCE: Duration = Duration::from_secs(3);
 /// Waiting after a round of nodes that all failed: grows to this, short enough to be back within seconds of a repair.
-const BACK_OFF_FIRST: Duration = Duration::from_millis(100);
-const BACK_OFF_MOST: Duration = Duration::from_secs(2);
+const BACKOFF: Backoff = Backoff::new(100, 2_000);
 /// The pauses of one round add up to no more than this, however many of the known addresses are dead.
 const ROUND_MOST: Duration = Duration::from_secs(6);
 /// A conversation shorter than this counts as none, or a node that accepts and closes would be called without a pause.
@@ -527,8 +527,7 @@ fn reconnect_spread(heartbeat: Duration) -> Duration {
 
 /// No wait while there is a node untried (but never in step with other agents), then longer from round to round.
 fn back_off(failures: usize, nodes: usize) -> Duration {
-    let rounds = u32::try_from(failures / nodes.max(1)).unwrap_or(u32::MAX);
-    let span = BACK_OFF_FIRST.saturating_mul(2_u32.saturating_pow(rounds.min(8)));
+    let span = BACKOFF.pause((failures / nodes.max(1)) as u64);
     let share = ROUND_MOST / u32::try_from(nodes.max(1)).unwrap_or(u32::MAX);
-    clock::jittered(span.min(BACK_OFF_MOST).min(share))
+    clock::jittered(span.min(share))
 }

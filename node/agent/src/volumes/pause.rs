@@ -14,7 +14,6 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use super::Worker;
-use crate::durable;
 use crate::runtime::VolumeAccess;
 
 /// The first argument of the program that [`pause_main`] is. The others are the engine, the limit in seconds, and the containers.
@@ -30,7 +29,7 @@ pub(super) async fn during(
     limit_s: u64,
     work: impl Future<Output = io::Result<()>>,
 ) -> io::Result<Duration> {
-    durable::write(&worker.directory.join(PAUSED), ids.join(" ").as_bytes())?;
+    quorate_files::write_private(&worker.directory.join(PAUSED), ids.join(" ").as_bytes())?;
     let began = Instant::now();
     let mut child = Command::new("/proc/self/exe")
         .args([VOLUME_PAUSE, &worker.docker_host, &limit_s.to_string()])
@@ -66,7 +65,7 @@ pub(super) async fn resume_recorded(worker: &Worker) {
             &Vec::from_iter(text.split_whitespace().map(str::to_owned)),
         )
         .await
-        .and_then(|()| durable::remove_file(&path))
+        .and_then(|()| quorate_files::remove_file(&path))
     {
         warn!(%error, containers = text, "containers may still be paused; run `docker unpause`");
     }

@@ -13,7 +13,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::storage::NodeStorage;
 use super::{Worker, pause};
-use crate::durable;
 use crate::runtime::{LocalCopy, VolumeUser};
 
 /// Passes beside running containers are repeated until one is short, so that little is left for the pause.
@@ -193,7 +192,7 @@ impl Work {
             blocking(move || {
                 repository
                     .load(&copy.directory, needs_reserve)
-                    .and_then(|()| durable::write(&record, done.as_bytes()))
+                    .and_then(|()| quorate_files::write_private(&record, done.as_bytes()))
             })
             .await?;
         }

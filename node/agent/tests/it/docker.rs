@@ -94,6 +94,7 @@ fn free_port() -> u16 {
 }
 
 #[tokio::test]
+#[ignore = "needs Docker; tests/run runs it"]
 async fn a_container_serves_on_its_port_and_is_gone_when_forgotten() {
     let mut node = Node::start();
     let _home = home(&node);
@@ -143,6 +144,7 @@ async fn a_container_serves_on_its_port_and_is_gone_when_forgotten() {
 }
 
 #[tokio::test]
+#[ignore = "needs Docker; tests/run runs it"]
 async fn the_logs_of_an_ended_container_can_be_read_until_its_cleanup_wait_is_over() {
     let mut node = Node::start();
     let mut home = idle_home(&node);
@@ -179,6 +181,7 @@ fn fetch(port: u16) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs Docker; tests/run runs it"]
 async fn what_cannot_be_pulled_or_started_says_why() {
     let mut node = Node::start();
     let _home = home(&node);
@@ -216,6 +219,7 @@ async fn what_cannot_be_pulled_or_started_says_why() {
 }
 
 #[tokio::test]
+#[ignore = "needs Docker; tests/run runs it"]
 async fn an_essential_exit_stops_the_others_and_a_deaf_one_is_killed() {
     let mut node = Node::start();
     let _home = home(&node);
@@ -240,6 +244,7 @@ async fn an_essential_exit_stops_the_others_and_a_deaf_one_is_killed() {
 /// One run in forty, the engine loses the kernel's word on why it killed a container that it removes just then (Docker 20.10, cgroup v1, 40 runs): the
 /// exit code is certain, the reason only among several.
 #[tokio::test]
+#[ignore = "needs Docker; tests/run runs it"]
 async fn the_engine_holds_a_container_to_its_memory() {
     let mut node = Node::start();
     let _home = home(&node);
@@ -262,6 +267,7 @@ async fn the_engine_holds_a_container_to_its_memory() {
 }
 
 #[tokio::test]
+#[ignore = "needs Docker; tests/run runs it"]
 async fn a_killed_agent_finds_its_containers_by_their_labels() {
     let mut node = Node::start();
     let mut home = home(&node);
@@ -329,6 +335,7 @@ fn pair(task: &str, port: u16) -> wire::Assignment {
 }
 
 #[tokio::test]
+#[ignore = "needs Docker; tests/run runs it"]
 async fn containers_of_a_task_share_a_network_that_outlives_the_agent_and_not_the_task() {
     let mut node = Node::start();
     let mut home = home(&node);
@@ -364,6 +371,7 @@ async fn containers_of_a_task_share_a_network_that_outlives_the_agent_and_not_th
 }
 
 #[tokio::test]
+#[ignore = "needs Docker; tests/run runs it"]
 async fn a_network_without_a_task_is_removed_by_the_next_agent() {
     let mut node = Node::start();
     let mut home = home(&node);
@@ -378,6 +386,7 @@ async fn a_network_without_a_task_is_removed_by_the_next_agent() {
 }
 
 #[tokio::test]
+#[ignore = "needs Docker; tests/run runs it"]
 async fn an_agent_touches_its_own_containers_only() {
     let (mut node, mut other) = (Node::start(), Node::start());
     let (_home, _other_home) = (home(&node), home(&other));
@@ -403,6 +412,7 @@ async fn an_agent_touches_its_own_containers_only() {
 }
 
 #[tokio::test]
+#[ignore = "needs Docker; tests/run runs it"]
 async fn the_engine_checks_what_the_definition_says_and_not_what_the_image_says() {
     let mut node = Node::start();
     let home = home(&node);

@@ -228,6 +228,7 @@ async fn what_cannot_be_started_says_why() {
 }
 
 #[tokio::test]
+#[ignore = "needs root; tests/run runs it"]
 async fn the_kernel_holds_a_process_to_its_memory() {
     let mut node = Node::start();
     let _home = home(&node);

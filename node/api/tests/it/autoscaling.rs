@@ -50,12 +50,11 @@ fn live(api: &mut TestApi, seconds: u64, load: Option<f64>) -> String {
         let evaluation =
             quorate_controllers::autoscaling::Evaluation::of(&api.state, api.now(), api.now())
                 .unwrap();
-        let replies = api
-            .ask_all(Ask::Series(SeriesQuery {
-                ranges: evaluation.ranges(),
-                ..SeriesQuery::default()
-            }))
-            .replies;
+        let replies = at_once(api.ask_all(Ask::Series(SeriesQuery {
+            ranges: evaluation.ranges(),
+            ..SeriesQuery::default()
+        })))
+        .replies;
         for command in evaluation.decide(&api.state, replies) {
             api.apply(command.clone()).unwrap();
             assert!(

@@ -170,7 +170,7 @@ fn only_changes_of_an_alarm_are_written() {
         };
         for command in Evaluation::decide_all(
             evaluations,
-            api.ask_all(Ask::Series(query)).replies,
+            at_once(api.ask_all(Ask::Series(query))).replies,
             api.now(),
         ) {
             api.apply(command).unwrap();

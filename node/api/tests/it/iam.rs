@@ -97,7 +97,10 @@ fn every_operation_takes_part_in_the_life_of_users_groups_roles_and_policies() {
         ListOpenIDConnectProviderTags /Tags/0/Value "b"
         DeleteOpenIDConnectProvider
         ListOpenIDConnectProviders /OpenIDConnectProviderList []"#;
-    let model: Value = serde_json::from_str(include_str!("../../src/iam/model.json")).unwrap();
+    let model: Value = serde_json::from_str(include_str!(
+        "../../../services/identity/src/iam/model.json"
+    ))
+    .unwrap();
     for line in script.lines().skip(1) {
         let kinds: &[&str] = if line.contains('*') {
             &["User", "Group", "Role"]

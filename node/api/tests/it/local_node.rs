@@ -1,7 +1,8 @@
 //! The logs and metrics of a cluster of one node, with the real stores.
 
-use std::cell::{Cell, RefCell};
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use quorate_logstore::Store;
 use quorate_proto::monitoring::node_request::Kind as Ask;
 use quorate_proto::monitoring::{Block, NodeReply, Series};
@@ -13,8 +14,8 @@ use quorate_api::monitoring::{self, Replies};
 
 pub(super) struct Stores {
     logs: Store,
-    pub(super) series: RefCell<SeriesStore>,
-    next_seq: Cell<u64>,
+    pub(super) series: Mutex<SeriesStore>,
+    next_seq: AtomicU64,
     _directory: tempfile::TempDir,
 }
 
@@ -35,16 +36,17 @@ impl TestApi {
             let directory = tempfile::tempdir().unwrap();
             Stores {
                 logs: Store::open(directory.path(), 1 << 30).unwrap(),
-                series: RefCell::default(),
-                next_seq: Cell::new(1),
+                series: Mutex::default(),
+                next_seq: AtomicU64::new(1),
                 _directory: directory,
             }
         })
     }
 }
 
+#[async_trait::async_trait]
 impl monitoring::Monitoring for TestApi {
-    fn ask_all(&self, request: Ask) -> Replies {
+    async fn ask_all(&self, request: Ask) -> Replies {
         let (stores, retention, mut reply) = (
             self.stores(),
             Retention::new(&self.state, self.now()),
@@ -63,7 +65,7 @@ impl monitoring::Monitoring for TestApi {
                     .streams(&query, &|source| retention.oldest_ms(source));
             }
             Ask::GroupSizes(_) => reply.group_bytes = stores.logs.group_bytes(),
-            Ask::Series(query) => reply.series = stores.series.borrow().query(&query),
+            Ask::Series(query) => reply.series = stores.series.lock().query(&query),
             _ => {}
         }
         Replies {
@@ -73,12 +75,10 @@ impl monitoring::Monitoring for TestApi {
     }
 
     fn reserve_sequence(&self, count: u64) -> u64 {
-        self.stores()
-            .next_seq
-            .replace(self.stores().next_seq.get() + count)
+        self.stores().next_seq.fetch_add(count, Ordering::Relaxed)
     }
 
-    fn append(&self, block: Block) -> Result<(), Exception> {
+    async fn append(&self, block: Block) -> Result<(), Exception> {
         self.stores()
             .logs
             .append(&[block], 0)
@@ -86,7 +86,7 @@ impl monitoring::Monitoring for TestApi {
     }
 
     fn add_points(&self, points: Vec<Series>) -> Result<(), Exception> {
-        let mut series = self.stores().series.borrow_mut();
+        let mut series = self.stores().series.lock();
         series.admit(&points)?;
         series.add(&points, self.now().0 as i64 / 1000);
         Ok(())

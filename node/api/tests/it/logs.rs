@@ -307,7 +307,7 @@ fn following_a_task_yields_each_line_once_across_pages_and_rounds() {
             });
         });
         written += count;
-        api.append(block.finish(found.source.clone(), 0)).unwrap();
+        at_once(api.append(block.finish(found.source.clone(), 0))).unwrap();
         let page = api.own_ok("ReadTaskLogs", request.clone());
         seen.extend(
             items(&page["events"])

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod access_keys;
+mod actions;
 mod agent_calls;
 mod attention;
 mod attributes;
@@ -104,7 +105,7 @@ pub(crate) struct TestApi {
     /// Follows the state entry by entry.
     endpoints: EndpointTable,
     /// Opened by the first call that needs it.
-    stores: std::cell::OnceCell<local_node::Stores>,
+    stores: std::sync::OnceLock<local_node::Stores>,
 }
 
 impl TestApi {
@@ -131,7 +132,7 @@ impl TestApi {
             history: History::new(HistoryLimits::default()),
             policy: Policy::default(),
             endpoints: EndpointTable::default(),
-            stores: std::cell::OnceCell::new(),
+            stores: std::sync::OnceLock::new(),
             members: Members {
                 cluster_id: "c0ffee".to_owned(),
                 leader: NodeId(1),
@@ -297,7 +298,7 @@ impl TestApi {
                 let outcome = self.execute(intent)?;
                 show(&self.context(row), &outcome)
             }
-            Monitoring(handler) => handler(&self.context(row), self, input),
+            Monitoring(handler) => at_once(handler(&self.context(row), self, input)),
             Attention => quorate_api::attention::describe(&self.context(row), &[], input),
             Handler::Manifests | Handler::WebIdentity => Err(Exception::unsupported(row.name)),
             Nodes | Upgrade => unreachable!("{} needs no state", row.name),
@@ -525,4 +526,9 @@ fn items(value: &Value) -> &[Value] {
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
+}
+
+/// The stores of these tests never make a handler wait.
+fn at_once<T>(future: impl Future<Output = T>) -> T {
+    futures::FutureExt::now_or_never(future).unwrap()
 }

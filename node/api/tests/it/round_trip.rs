@@ -17,7 +17,10 @@ const ADDED: [&str; 7] = [
 ];
 
 fn model() -> Value {
-    serde_json::from_str(include_str!("../../src/ecs/model/model.json")).unwrap()
+    serde_json::from_str(include_str!(
+        "../../../services/ecs/src/ecs/model/model.json"
+    ))
+    .unwrap()
 }
 
 /// A value with every member that the shape has, each as small as it may be.

@@ -140,3 +140,17 @@ fn unreadable_security_settings_keep_the_cluster_closed() {
     let settings = security::Settings::of(&api.state);
     assert!(settings.is_closed && settings.authorities(&api.keychain).is_err());
 }
+
+#[test]
+fn a_row_of_an_earlier_release_is_guarded() {
+    let provider = r#"{"created_at": 1, "client_ids": [], "thumbprints": []}"#;
+    let provider: identity::provider::Provider = serde_json::from_str(provider).unwrap();
+    let shown = serde_json::json!({
+        "Name": "d", "ApiDestinationArn": "", "ConnectionArn": "", "InvocationEndpoint": "https://localhost", "HttpMethod": "GET",
+        "InvocationRateLimitPerSecond": 1, "CreationTime": 0, "LastModifiedTime": 0,
+    });
+    let destination: events::destinations::Destination =
+        serde_json::from_value(serde_json::json!({"shown": shown, "next_slot": 0})).unwrap();
+    assert!(provider.is_guarded);
+    assert_eq!(serde_json::json!(destination)["is_guarded"], true);
+}

@@ -136,6 +136,7 @@ fn check(service: &str, protocol: Protocol, pattern: &str) {
 }
 
 #[test]
+#[ignore = "needs botocore; tests/run runs it"]
 fn json_agrees_with_botocore() {
     check(
         "ssm",
@@ -147,6 +148,7 @@ fn json_agrees_with_botocore() {
 }
 
 #[test]
+#[ignore = "needs botocore; tests/run runs it"]
 fn query_agrees_with_botocore() {
     for service in ["iam", "elbv2", "sns"] {
         check(service, Protocol::Query, "");
@@ -154,6 +156,7 @@ fn query_agrees_with_botocore() {
 }
 
 #[test]
+#[ignore = "needs botocore; tests/run runs it"]
 fn ec2_query_agrees_with_botocore() {
     check(
         "ec2",
@@ -163,11 +166,13 @@ fn ec2_query_agrees_with_botocore() {
 }
 
 #[test]
+#[ignore = "needs botocore; tests/run runs it"]
 fn rest_json_agrees_with_botocore() {
     check("scheduler", Protocol::RestJson, "");
 }
 
 #[test]
+#[ignore = "needs botocore; tests/run runs it"]
 fn rest_xml_agrees_with_botocore() {
     check(
         "route53",

@@ -28,6 +28,7 @@ fn identity(document: &Value) -> Result<Policy, PolicyError> {
 }
 
 #[test]
+#[ignore = "needs Node.js; tests/run --full runs it"]
 fn generated_policies_are_decided_as_iam_simulate_decides_them() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../../tests/clients/javascript/policy_oracle.cjs");

@@ -1,10 +1,10 @@
 //! Records scaling activities, as parts of their target's row.
 
-use quorate_api::autoscaling::targets::Target;
-use quorate_api::records::{Changes, Record};
-use quorate_api::request::derived_id;
 use quorate_core::{Millis, State};
 use quorate_resources::autoscaling::{Activity, ActivityStatus, NotScaledReason};
+use quorate_services::autoscaling::targets::Target;
+use quorate_services::records::{Changes, Record};
+use quorate_services::request::derived_id;
 
 use super::decide::Decision;
 

@@ -1,7 +1,7 @@
 //! The scaling decision: a pure function of a service's situation, its policies' metrics, and what was decided before.
 
-use quorate_api::autoscaling::memory::Memory;
 use quorate_core::Millis;
+use quorate_services::autoscaling::memory::Memory;
 
 /// A scale-in leaves the metric this far below its target, so that it does not cause the next scale-out.
 const SCALE_IN_MARGIN: f64 = 0.9;

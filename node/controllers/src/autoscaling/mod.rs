@@ -17,11 +17,11 @@ use quorate_resources::cloudwatch::Alarm;
 
 use self::decide::{Decision, Situation, decide};
 use self::signals::Signal;
-use quorate_api::Context;
-use quorate_api::autoscaling::targets::{Target, service_of, tasks_max};
-use quorate_api::cloudwatch::metric::Samples;
-use quorate_api::records::{Changes, Record};
 use quorate_bugs::{Bug, is_seeded};
+use quorate_services::Context;
+use quorate_services::autoscaling::targets::{Target, service_of, tasks_max};
+use quorate_services::cloudwatch::metric::Samples;
+use quorate_services::records::{Changes, Record};
 
 use crate::{ClockTrust, Controller, Observations, Query, Step, Wake};
 

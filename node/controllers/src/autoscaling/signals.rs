@@ -1,12 +1,12 @@
 //! What the samples of a policy's metric mean for the decision.
 
-use quorate_api::autoscaling::queries::{Query, resource_label, tracked_metric};
-use quorate_api::cloudwatch::metric::{MetricId, Samples};
 use quorate_core::Millis;
 use quorate_core::balancing::{TargetSpec, rows};
 use quorate_proto::monitoring::SeriesRange;
 use quorate_resources::autoscaling::{AdjustmentType, Policy};
 use quorate_resources::cloudwatch::{Alarm, AlarmState, Comparison, Statistic};
+use quorate_services::autoscaling::queries::{Query, resource_label, tracked_metric};
+use quorate_services::cloudwatch::metric::{MetricId, Samples};
 
 use super::decide::{Adjustment, Tracking, Triggered};
 

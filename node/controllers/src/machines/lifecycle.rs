@@ -7,17 +7,17 @@
 //! Its row is committed before the call that creates it, and deleted after the call that destroys it has succeeded. Each call names the row's id,
 //! so any leader may repeat it, and the rows bound the number of machines that can exist.
 
-use quorate_api::Context;
-use quorate_api::fleet::roll::Roll;
-use quorate_api::fleet::scaling::{Machine, Status};
-use quorate_api::records::Record;
-use quorate_api::security::tokens;
 use quorate_bugs::{Bug, is_seeded};
 use quorate_core::command::InstanceAttribute;
 use quorate_core::ids::ProviderName;
 use quorate_core::placement::PROVIDER;
 use quorate_core::state::{Instance, InstanceStatus};
 use quorate_core::{Command, Millis, State};
+use quorate_services::Context;
+use quorate_services::fleet::roll::Roll;
+use quorate_services::fleet::scaling::{Machine, Status};
+use quorate_services::records::Record;
+use quorate_services::security::tokens;
 use serde_json::{Value, json};
 
 use super::Policy;
@@ -39,7 +39,7 @@ pub struct ProviderCall {
 }
 
 pub(super) fn backoff_ms(failures: u32) -> u64 {
-    (1000 << failures.min(16)).min(BACKOFF_MAX_MS)
+    quorate_resources::backoff::Backoff::new(1000, BACKOFF_MAX_MS).pause_ms(failures.into())
 }
 
 /// Adds a machine and its single-use token.

@@ -5,9 +5,6 @@ mod lifecycle;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_api::Context;
-use quorate_api::fleet::scaling::{Machine, Scaling, Status, is_enabled, machines_of, settings};
-use quorate_api::records::Record;
 use quorate_core::documents::{Overrides, Scheduling};
 use quorate_core::ids::ClusterName;
 use quorate_core::placement::{Constraint, Need, Pool, Rules};
@@ -15,6 +12,11 @@ use quorate_core::state::{
     CapacityProvider, Instance, InstanceStatus, ProviderStatus, Task, WaitingTask,
 };
 use quorate_core::{IdGenerator, State, StateVersion};
+use quorate_services::Context;
+use quorate_services::fleet::scaling::{
+    Machine, Scaling, Status, is_enabled, machines_of, settings,
+};
+use quorate_services::records::Record;
 
 use self::demand::{Demand, machines_needed};
 use self::lifecycle::backoff_ms;

@@ -6,11 +6,11 @@ use quorate_core::state::{StopCode, TaskStatus};
 use quorate_core::{Command, IdGenerator, explain};
 
 use super::{Attempt, Change, calls};
-use quorate_api::automation::runs::{self, Run, RunningTask, Status};
-use quorate_api::automation::target::{Invocation, OverlapPolicy, TargetKind};
-use quorate_api::records::Record;
-use quorate_api::{Context, Intent};
-use quorate_api::{access, ecs};
+use quorate_services::automation::runs::{self, Run, RunningTask, Status};
+use quorate_services::automation::target::{Invocation, OverlapPolicy, TargetKind};
+use quorate_services::records::Record;
+use quorate_services::{Context, Intent};
+use quorate_services::{access, ecs};
 
 const PAUSE_MAX_S: u64 = 15;
 /// About half a minute, in which a role's policy that is being applied arrives.
@@ -185,7 +185,7 @@ fn place(
     let (caller, input, operation) = (
         invocation.assume_role(cx)?,
         invocation.run_task()?,
-        quorate_api::find("ecs", "RunTask")?,
+        quorate_services::find("ecs", "RunTask")?,
     );
     let cx = Context {
         caller: &caller,
@@ -202,8 +202,8 @@ fn place(
         need.is_allowed_by_default = need.action == "ecs:TagResource";
     }
     access::check_all(&cx, &needs, input.object())?;
-    quorate_api::quotas::check(cx.state, &intent)?;
-    let authorized = quorate_api::launch::authorize(&cx, operation, || Ok(input), intent)?;
+    quorate_services::quotas::check(cx.state, &intent)?;
+    let authorized = quorate_services::launch::authorize(&cx, operation, || Ok(input), intent)?;
     let Intent::Run { ask, .. } = authorized.into_intent() else {
         unreachable!("RunTask without a client token places tasks")
     };

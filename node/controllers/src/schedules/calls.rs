@@ -5,12 +5,12 @@ use quorate_aws::exception::Exception;
 use quorate_core::{Command, Millis, State};
 
 use super::{Change, attempt};
-use quorate_api::Context;
-use quorate_api::access::{self, Need};
-use quorate_api::automation::runs::{Run, Status};
-use quorate_api::automation::target::Invocation;
-use quorate_api::events::destinations::{self, Destination};
-use quorate_api::records::{Changes, Record};
+use quorate_services::Context;
+use quorate_services::access::{self, Need};
+use quorate_services::automation::runs::{Run, Status};
+use quorate_services::automation::target::Invocation;
+use quorate_services::events::destinations::{self, Destination};
+use quorate_services::records::{Changes, Record};
 
 const PAUSE_MAX_S: u64 = 300;
 /// An attempt without a result is repeated after this long.

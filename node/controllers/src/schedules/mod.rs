@@ -14,19 +14,19 @@ mod outcome;
 mod requests;
 mod timers;
 
-use quorate_api::Context;
-use quorate_api::access::RightsCache;
-use quorate_api::automation::runs::RunningTask;
-use quorate_api::automation::target::{Invocation, TargetKind};
-use quorate_api::automation::timer::LATE_MS;
-use quorate_api::cloudwatch::alarm_changes::{self, AlarmChange};
-use quorate_api::events::rules::Rule;
-use quorate_api::records::{Changes, Record, Unparsed};
-use quorate_api::scheduler::schedules::Schedule;
 use quorate_core::restoration::{Mode, Restoration};
 use quorate_core::table::Row;
 use quorate_core::{Command, Entry, IdGenerator, Item, Millis, State, apply};
 use quorate_resources::Resource as _;
+use quorate_services::Context;
+use quorate_services::access::RightsCache;
+use quorate_services::automation::runs::RunningTask;
+use quorate_services::automation::target::{Invocation, TargetKind};
+use quorate_services::automation::timer::LATE_MS;
+use quorate_services::cloudwatch::alarm_changes::{self, AlarmChange};
+use quorate_services::events::rules::Rule;
+use quorate_services::records::{Changes, Record, Unparsed};
+use quorate_services::scheduler::schedules::Schedule;
 
 pub use self::calls::{HttpCall, finish_call};
 use crate::{Call, ClockTrust, Controller, Finished, Observations, Step, Wake};
@@ -148,7 +148,7 @@ pub fn has_work(state: &State, now: Millis) -> bool {
 }
 
 /// Decides on what is due at `cx.now`, each command on the state after those before it. Unless `is_clock_trusted`, what seems long overdue is left.
-pub(crate) fn act_on_due(cx: &Context<'_>, is_clock_trusted: bool, mint: &mut IdGenerator) -> Step {
+pub fn act_on_due(cx: &Context<'_>, is_clock_trusted: bool, mint: &mut IdGenerator) -> Step {
     if !has_work(cx.state, cx.now) {
         return Step::default();
     }

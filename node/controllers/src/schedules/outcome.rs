@@ -5,9 +5,9 @@ use quorate_core::ids::TaskId;
 use quorate_core::state::{Container, StopCode, Task};
 use quorate_core::table::Row;
 
-use quorate_api::Context;
-use quorate_api::automation::runs::{Run, RunningTask, Status};
-use quorate_api::records::{Changes, Record, Resource};
+use quorate_services::Context;
+use quorate_services::automation::runs::{Run, RunningTask, Status};
+use quorate_services::records::{Changes, Record, Resource};
 
 /// The rows of [`RunningTask`] whose task has stopped or is forgotten.
 pub(super) fn ended(state: &State) -> impl Iterator<Item = &Row> {

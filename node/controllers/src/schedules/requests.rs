@@ -1,11 +1,11 @@
 //! Runs that end in the command that begins them: a message to a topic, and the update of a service. Pure.
 
-use quorate_api::automation::runs::{Run, Status};
-use quorate_api::automation::target::{Invocation, TargetKind};
-use quorate_api::automation::universal;
-use quorate_api::records::Record;
-use quorate_api::{Context, Handler, Intent, access, launch, quotas, sns};
 use quorate_aws::exception::Exception;
+use quorate_services::automation::runs::{Run, Status};
+use quorate_services::automation::target::{Invocation, TargetKind};
+use quorate_services::automation::universal;
+use quorate_services::records::Record;
+use quorate_services::{Context, Handler, Intent, access, launch, quotas, sns};
 
 use super::{Attempt, Change, attempt, try_on};
 
@@ -38,7 +38,7 @@ fn update_service(
     step: &mut Change<'_>,
 ) -> Result<(), Exception> {
     let (operation, input) = (
-        quorate_api::find("ecs", "UpdateService")?,
+        quorate_services::find("ecs", "UpdateService")?,
         universal::request(&invocation.target.arn, &invocation.input)?,
     );
     let cx = Context {

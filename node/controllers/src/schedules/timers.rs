@@ -1,13 +1,13 @@
 //! Turns the due timer of a schedule or a rule into runs.
 
-use quorate_api::Context;
-use quorate_api::automation::runs::{Run, RunHistory, Status};
-use quorate_api::automation::target::{Invocation, MissedPolicy};
-use quorate_api::automation::timer::{self, Due};
-use quorate_api::events::rules::{self, Rule};
-use quorate_api::records::Record;
-use quorate_api::scheduler::schedules::{self, Schedule};
 use quorate_bugs::{Bug, is_seeded};
+use quorate_services::Context;
+use quorate_services::automation::runs::{Run, RunHistory, Status};
+use quorate_services::automation::target::{Invocation, MissedPolicy};
+use quorate_services::automation::timer::{self, Due};
+use quorate_services::events::rules::{self, Rule};
+use quorate_services::records::Record;
+use quorate_services::scheduler::schedules::{self, Schedule};
 
 use super::{Change, attempt};
 

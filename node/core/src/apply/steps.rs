@@ -522,7 +522,11 @@ impl Applier<'_> {
                 .instance(&task.instance)
                 .is_some_and(|it| it.is_reporting() && it.connection_changed_at <= since)
             && state.definition(&task.definition).is_some_and(|it| {
-                self.now.since_ms(since) / 1000 < it.spec.extensions().completes_within.into()
+                self.now.since_ms(since) / 1000
+                    < it.features()
+                        .containers
+                        .first()
+                        .map_or(0, |first| first.extensions.completes_within.into())
             })
     }
 

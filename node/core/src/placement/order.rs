@@ -52,13 +52,13 @@ impl<'a> Order<'a> {
             .network
             .as_ref()
             .is_none_or(|network| !network.is_exclusive);
-        let containers = containers.iter().map(|container| {
+        let containers = containers.iter().enumerate().map(|(place, container)| {
             let bindings = if publishes {
                 bindings(container, &mut ports)
             } else {
                 Vec::new()
             };
-            new_container(container, bindings, mint)
+            new_container(container, self.uses_image_check(place), bindings, mint)
         });
         NewTask {
             containers: containers.collect(),
@@ -83,7 +83,9 @@ impl<'a> Order<'a> {
     #[must_use]
     pub fn waiting(&self, wish: TaskDemand, mint: &mut IdGenerator) -> NewWaiting {
         let containers = self.launch.containers.iter();
-        let containers = containers.map(|container| new_container(container, Vec::new(), mint));
+        let containers = containers.enumerate().map(|(place, container)| {
+            new_container(container, self.uses_image_check(place), Vec::new(), mint)
+        });
         NewWaiting {
             containers: containers.collect(),
             id: mint.task(),
@@ -96,6 +98,14 @@ impl<'a> Order<'a> {
             enable_execute_command: self.enable_execute_command,
             service: None,
         }
+    }
+
+    fn uses_image_check(&self, place: usize) -> bool {
+        self.definition
+            .features()
+            .containers
+            .get(place)
+            .is_some_and(|it| it.extensions.image_health_check)
     }
 
     fn reserved(&self, ports: &[HostPort]) -> Reservation {
@@ -125,6 +135,7 @@ fn bindings(
 
 fn new_container(
     container: &LaunchContainer,
+    uses_image_check: bool,
     bindings: Vec<PortBinding>,
     mint: &mut IdGenerator,
 ) -> NewContainer {
@@ -137,8 +148,6 @@ fn new_container(
         cpu_units: container.cpu_units,
         memory_mib: container.memory_mib,
         memory_reservation_mib: container.memory_reservation_mib,
-        has_health_check: container.health_check.is_some()
-            || quorate_resources::extensions::Extensions::of(&container.docker_labels)
-                .image_health_check,
+        has_health_check: container.health_check.is_some() || uses_image_check,
     }
 }

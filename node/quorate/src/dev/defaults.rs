@@ -42,3 +42,18 @@ pub(crate) fn endpoints() -> Vec<String> {
 pub(crate) fn is_dev(client: &quorate_client::Client) -> bool {
     client.access_key_id() == ACCESS_KEY_ID && client.endpoint().starts_with("http://127.0.0.1:")
 }
+
+/// Whether the client calls a `quorate dev` whose agents run tasks as processes, because they found no Docker.
+pub(crate) async fn is_dev_without_docker(client: &quorate_client::Client, cluster: &str) -> bool {
+    if !is_dev(client) {
+        return false;
+    }
+    let input = serde_json::json!({"cluster": cluster, "targetType": "container-instance", "attributeName": "quorate.runtime"});
+    let found = client
+        .call("ListAttributes", input)
+        .await
+        .unwrap_or_default();
+    found["attributes"]
+        .as_array()
+        .is_some_and(|all| !all.is_empty() && all.iter().all(|it| it["value"] == "process"))
+}

@@ -27,6 +27,7 @@ use quorate_controllers::{
 use quorate_core::restoration::Mode;
 use quorate_core::{Change, Millis, State};
 use quorate_raft::{ChangeSet, Consensus};
+use quorate_resources::backoff::Backoff;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -44,7 +45,7 @@ use crate::registry::Registry;
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// After a proposal that failed, the pause doubles from the first to the second. It is at least the controller's `GATHER_MS`, which reflects
 /// the cost of a pass.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
+const BACKOFF: Backoff = Backoff::new(20, 500);
 /// The same state probably causes the same panic.
 const PAUSE_AFTER_PANIC: Duration = Duration::from_secs(15);
 
@@ -96,7 +97,7 @@ impl Runner {
             Calls::default(),
             entropy::mint(),
         );
-        let mut backoff = BACKOFF.0;
+        let mut failures = 0;
         while let Ok(term) = leadership
             .wait_for(|now| now.is_me)
             .await
@@ -138,11 +139,16 @@ impl Runner {
             drop(state);
             if !propose_with(&self.consensus, commands, &mut mint).await {
                 counter!("quorate_controller_retries_total", "controller" => C::NAME).increment(1);
-                sleep(backoff.max(Duration::from_millis(C::GATHER_MS))).await;
-                backoff = BACKOFF.1.min(backoff * 2);
+                sleep(
+                    BACKOFF
+                        .pause(failures)
+                        .max(Duration::from_millis(C::GATHER_MS)),
+                )
+                .await;
+                failures += 1;
                 continue;
             }
-            backoff = BACKOFF.0;
+            failures = 0;
             calls.forget_results();
             attempts
                 .iter()

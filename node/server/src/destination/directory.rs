@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
+use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -132,15 +132,10 @@ pub(super) fn read(path: &Path, range: Range<u64>) -> io::Result<Bytes> {
 
 pub(super) fn write(root: &Path, path: &str, data: &[u8]) -> io::Result<()> {
     let path = root.join(path);
-    let draft = path.with_added_extension(format!("{:x}.tmp", crate::entropy::number()));
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
-    let mut file = File::create_new(&draft)?;
-    file.write_all(data)
-        .and_then(|()| file.sync_all())
-        .and_then(|()| fs::rename(&draft, &path))
-        .inspect_err(|_| drop(fs::remove_file(&draft)))?;
+    quorate_files::write(&path, data)?;
     path.ancestors()
-        .skip(1)
+        .skip(2)
         .take_while(|it| it.starts_with(root))
         .try_for_each(|it| File::open(it)?.sync_all())
 }

@@ -30,7 +30,7 @@ use tokio::sync::{Mutex, MutexGuard, Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
 use crate::entropy;
-use crate::monitoring::{Blocking, Monitor};
+use crate::monitoring::{AllNodes, Monitor};
 use crate::planner::{PlanError, Planner};
 use crate::security::Security;
 
@@ -227,22 +227,26 @@ impl Executor {
         request: &Request,
         input: Input,
     ) -> Result<Response, Exception> {
-        self.blocking(&self.turns, request, move |this, request| {
+        let turn = wait_for_turn(&self.turns, request).await?;
+        let this = self.clone();
+        let request = request.clone();
+        let reading = self.consensus.spawn_blocking(move || {
+            let _turn = turn;
             let (state, present) = (
                 state_at(&this.consensus, request.at)?,
                 this.consensus.state(),
             );
             let cx = Context {
                 present: request.at.map(|_| &*present),
-                ..this.context(&state, operation, request)
+                ..this.context(&state, operation, &request)
             };
             let body = read(&cx, input)?;
             Ok(Response::of(&state, body))
-        })
-        .await
+        });
+        reading.await.map_err(query_failed)?
     }
 
-    /// Runs a handler of logs or metrics, which blocks while it waits for other nodes.
+    /// Runs a handler of logs or metrics, which waits for other nodes.
     async fn ask_nodes(
         &self,
         operation: &'static Operation,
@@ -254,39 +258,21 @@ impl Executor {
             .monitor
             .get()
             .ok_or_else(|| Exception::unsupported(operation.name))?;
-        let nodes = Blocking(Arc::clone(monitor));
-        self.blocking(&monitor.api_calls, request, move |this, request| {
-            handler(
-                &this.context(&this.consensus.state(), operation, request),
-                &nodes,
-                input,
-            )
-            .map(Response::without_state)
-        })
-        .await
-    }
-
-    async fn blocking(
-        &self,
-        turns: &Arc<Semaphore>,
-        request: &Request,
-        work: impl FnOnce(&Self, &Request) -> Result<Response, Exception> + Send + 'static,
-    ) -> Result<Response, Exception> {
-        let Ok(Ok(turn)) = timeout_at(request.deadline, Arc::clone(turns).acquire_owned()).await
-        else {
-            return Err(Exception::new(
-                Kind::Throttling,
-                "Too many expensive queries are running. Retry later.",
-            ));
-        };
-        let (this, request) = (self.clone(), request.clone());
-        let result = self.consensus.spawn_blocking(move || {
+        let nodes = AllNodes(Arc::clone(monitor));
+        let turn = wait_for_turn(&monitor.api_calls, request).await?;
+        let this = self.clone();
+        let request = request.clone();
+        // A handler that writes to several nodes must finish even if its caller hangs up. The semaphore bounds these tasks.
+        let runtime = QUERY_RUNTIME.as_ref().map_err(query_failed)?;
+        let running = runtime.spawn(async move {
             let _turn = turn;
-            work(&this, &request)
+            let state = this.consensus.state();
+            handler(&this.context(&state, operation, &request), &nodes, input).await
         });
-        result
+        running
             .await
-            .unwrap_or_else(|error| Err(Exception::server(format!("The query failed: {error}."))))
+            .map_err(query_failed)?
+            .map(Response::without_state)
     }
 
     /// Carries out a write, which this node does only if it leads.
@@ -576,3 +562,30 @@ fn state_at(consensus: &Consensus, at: Option<At>) -> Result<Arc<State>, Excepti
 
 #[doc(hidden)]
 pub use crate::released::in_executor::*;
+
+/// Handlers of logs and metrics merge and encode large results, which must not delay other calls. The threads start with the first such call.
+static QUERY_RUNTIME: std::sync::LazyLock<std::io::Result<tokio::runtime::Runtime>> =
+    std::sync::LazyLock::new(|| {
+        tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(4)
+            .thread_name("query")
+            .enable_all()
+            .build()
+    });
+
+async fn wait_for_turn(
+    turns: &Arc<Semaphore>,
+    request: &Request,
+) -> Result<tokio::sync::OwnedSemaphorePermit, Exception> {
+    let turn = timeout_at(request.deadline, Arc::clone(turns).acquire_owned()).await;
+    turn.ok().and_then(Result::ok).ok_or_else(|| {
+        Exception::new(
+            Kind::Throttling,
+            "Too many expensive queries are running. Retry later.",
+        )
+    })
+}
+
+fn query_failed(error: impl std::fmt::Display) -> Exception {
+    Exception::server(format!("The query failed: {error}."))
+}

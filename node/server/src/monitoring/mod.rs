@@ -34,7 +34,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::service::Routes;
 use tonic::{Response, Status};
 
-pub(crate) use self::peers::Blocking;
+pub(crate) use self::peers::AllNodes;
 pub(crate) use self::sessions::Session;
 
 /// The largest message between nodes is the list of a large group's streams.

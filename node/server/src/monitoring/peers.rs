@@ -139,12 +139,13 @@ impl Monitor {
     }
 }
 
-/// For a thread that may block.
-pub(crate) struct Blocking(pub(crate) Arc<Monitor>);
+/// The nodes of the cluster, as API handlers call them.
+pub(crate) struct AllNodes(pub(crate) Arc<Monitor>);
 
-impl Monitoring for Blocking {
-    fn ask_all(&self, request: Kind) -> Replies {
-        self.0.runtime.block_on(self.0.ask_all(&request))
+#[tonic::async_trait]
+impl Monitoring for AllNodes {
+    async fn ask_all(&self, request: Kind) -> Replies {
+        self.0.ask_all(&request).await
     }
 
     fn reserve_sequence(&self, count: u64) -> u64 {
@@ -153,16 +154,13 @@ impl Monitoring for Blocking {
         self.0.next_seq.fetch_add(count, Ordering::Relaxed)
     }
 
-    fn append(&self, block: Block) -> Result<(), Exception> {
-        self.0
-            .runtime
-            .block_on(self.0.store_new(vec![block]))
-            .map_err(|status| {
-                Exception::server(format!(
-                    "The events were not stored: {}. Try again.",
-                    status.message()
-                ))
-            })
+    async fn append(&self, block: Block) -> Result<(), Exception> {
+        self.0.store_new(vec![block]).await.map_err(|status| {
+            Exception::server(format!(
+                "The events were not stored: {}. Try again.",
+                status.message()
+            ))
+        })
     }
 
     fn add_points(&self, points: Vec<Series>) -> Result<(), Exception> {

@@ -153,3 +153,37 @@ fn the_package_runs_the_example_and_survives_a_roll_an_upgrade_and_a_removal() {
     shell.run(&format!("{last} 'dpkg --remove quorate && test -s /var/lib/quorate/server/secret.key && dpkg -i /tmp/newer.deb'"));
     shell.run(&format!("{last} 'systemctl is-active quorate-server && systemctl is-active quorate-agent && dpkg --purge quorate && test -s /var/lib/quorate/agent/machine.json'"));
 }
+
+#[test]
+fn the_install_script_checks_the_package_and_joins() {
+    let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    // These machines share one loopback interface.
+    let machines = Machines::start(&[], &ADDRESSES);
+    let mut shell = machines.shell(&repository.join("deploy"));
+    shell.run(&format!(
+        "'{}/deploy/package' --binary quorate --out dist --version 1+a --only deb,tarball",
+        repository.display()
+    ));
+    shell.run(
+        "cp -r dist damaged && truncate -s -1 damaged/*.deb
+        setpriv --pdeathsig KILL busybox httpd -f -p 127.0.0.1:8000 >/dev/null 2>&1 &
+        until curl -sf -o install.sh http://127.0.0.1:8000/dist/install.sh; do sleep 0.1; done",
+    );
+    for (folder, why) in [
+        ("damaged", "does not have the checksum"),
+        ("absent", "could not be fetched"),
+    ] {
+        let refusal = shell.run(&format!("! ssh root@10.0.0.1 sh -s http://127.0.0.1:8000/{folder} <install.sh; ssh root@10.0.0.1 test ! -e /usr/bin/quorate"));
+        assert!(refusal.contains(why), "{refusal}");
+    }
+    shell.run(
+        r#"ssh root@10.0.0.1 sh -s http://127.0.0.1:8000/dist/ <install.sh
+        ssh root@10.0.0.1 grep -q openraft /usr/share/doc/quorate/THIRD-PARTY-NOTICES
+        token=$(ssh root@10.0.0.1 quorate init --advertise 10.0.0.1 | sed -n 's/^quorate join \(.*\.agent-.*\)/\1/p')
+        for again in 1 2; do ssh root@10.0.0.2 "sh -s http://127.0.0.1:8000/dist $token --runtime process" <install.sh; done
+        tar c dist | ssh root@10.0.0.3 "tar x && INSTALL_QUORATE_FORMAT=tarball sh dist/install.sh dist $token --runtime process"
+        instances() { ssh root@10.0.0.1 '. /var/lib/quorate/server/first-access-key && quorate instance ls'; }
+        until [ "$(instances | grep -c ' yes ')" = 2 ]; do sleep 1; done"#,
+    );
+    assert_eq!(shell.run("instances | grep -c ACTIVE"), "2\n");
+}

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::{LIMIT, Running, aws, endpoint, register, run};
 
-async fn sessions_work(runtime: Runtime) {
+async fn sessions_work(runtime: Runtime, has_plugin: bool) {
     let cluster =
         TestCluster::start_enrolled(|options| (options.agents, options.runtime) = (1, runtime))
             .await;
@@ -40,37 +40,12 @@ async fn sessions_work(runtime: Runtime) {
     let task = run(&ecs, "idle").await;
     ecs.running(std::slice::from_ref(&task)).await;
 
-    let script = "sh -c 'echo $WORD; read name; echo hello $name; seq 30000'";
-    let mut plugin = Running::start(aws(
-        &cluster,
-        &follower,
-        &[
-            "ecs",
-            "execute-command",
-            "--task",
-            &task,
-            "--interactive",
-            "--command",
-            script,
-        ],
-    ));
-    plugin.until("hidden");
-    plugin
-        .child
-        .stdin
-        .as_mut()
-        .expect("it is piped")
-        .write_all(b"you\n")
-        .expect("the plugin reads");
-    plugin.until("hello you");
-    assert_eq!(
-        plugin
-            .until("Exiting session")
-            .iter()
-            .filter(|line| line.trim().parse::<u32>().is_ok())
-            .count(),
-        30_000
-    );
+    if has_plugin {
+        plugin_runs_a_command(&cluster, &follower, &task);
+    } else {
+        let output = operator.ok(&["exec", &task, "--", "sh", "-c", "echo $WORD; seq 30000"]);
+        assert!(output.starts_with("hidden\n1\n") && output.lines().count() == 30_001);
+    }
     let audit = cluster
         .member(&follower)
         .expect("a node")
@@ -205,12 +180,12 @@ async fn terminal_is_resized(cluster: &TestCluster, task: &str) {
 
 #[tokio::test]
 async fn commands_run_beside_processes_through_a_follower() {
-    sessions_work(Runtime::Process).await;
+    sessions_work(Runtime::Process, false).await;
 }
 
 #[tokio::test]
 async fn commands_run_in_containers_through_a_follower() {
-    sessions_work(Runtime::Docker).await;
+    sessions_work(Runtime::Docker, false).await;
 }
 
 #[tokio::test]
@@ -250,5 +225,45 @@ async fn slow_a_client_that_stops_reading_is_dropped_and_harms_nothing() {
         ecs.instances().await[0]["version"],
         version,
         "the agent stayed connected"
+    );
+}
+
+#[tokio::test]
+async fn the_session_manager_plugin_reaches_processes_and_containers() {
+    sessions_work(Runtime::Process, true).await;
+    sessions_work(Runtime::Docker, true).await;
+}
+
+fn plugin_runs_a_command(cluster: &TestCluster, follower: &str, task: &str) {
+    let script = "sh -c 'echo $WORD; read name; echo hello $name; seq 30000'";
+    let mut plugin = Running::start(aws(
+        cluster,
+        follower,
+        &[
+            "ecs",
+            "execute-command",
+            "--task",
+            task,
+            "--interactive",
+            "--command",
+            script,
+        ],
+    ));
+    plugin.until("hidden");
+    plugin
+        .child
+        .stdin
+        .as_mut()
+        .expect("it is piped")
+        .write_all(b"you\n")
+        .expect("the plugin reads");
+    plugin.until("hello you");
+    assert_eq!(
+        plugin
+            .until("Exiting session")
+            .iter()
+            .filter(|line| line.trim().parse::<u32>().is_ok())
+            .count(),
+        30_000
     );
 }

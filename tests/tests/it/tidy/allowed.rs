@@ -31,6 +31,7 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
     (
         "quorate-agent",
         &[
+            "quorate-files",
             "quorate-bugs",
             "quorate-resources",
             "quorate-dataplane",
@@ -42,7 +43,12 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
     ),
     (
         "quorate-dataplane",
-        &["quorate-pki", "quorate-proto", "quorate-resources"],
+        &[
+            "quorate-files",
+            "quorate-pki",
+            "quorate-proto",
+            "quorate-resources",
+        ],
     ),
     ("quorate-logstore", &["quorate-proto"]),
     ("quorate-volumes", &["quorate-proto"]),
@@ -58,12 +64,28 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
         ],
     ),
     ("quorate-aws", &["quorate-resources"]),
+    ("quorate-files", &[]),
     (
-        "quorate-api",
+        "quorate-services",
         &[
             "quorate-aws",
             "quorate-bugs",
-            // Only its tests use the next two.
+            "quorate-core",
+            "quorate-files",
+            "quorate-logstore",
+            "quorate-pki",
+            "quorate-proto",
+            "quorate-resources",
+            "quorate-responses",
+            "quorate-services",
+        ],
+    ),
+    (
+        "quorate-api",
+        &[
+            "quorate-services",
+            "quorate-aws",
+            "quorate-bugs",
             "quorate-controllers",
             "quorate-volumes",
             "quorate-core",
@@ -77,7 +99,7 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
     (
         "quorate-controllers",
         &[
-            "quorate-api",
+            "quorate-services",
             "quorate-aws",
             "quorate-bugs",
             "quorate-core",
@@ -93,6 +115,7 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
     (
         "quorate-server",
         &[
+            "quorate-files",
             "quorate-api",
             "quorate-aws",
             "quorate-blobstore",
@@ -112,6 +135,7 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
     (
         "quorate",
         &[
+            "quorate-files",
             "quorate-api",
             "quorate-blobstore",
             "quorate-compose",
@@ -234,24 +258,6 @@ pub(super) const MODULES: &[(&str, &[&str])] = &[
     ("dispatch", &[]),
 ];
 
-/// The modules of `api` that every service may use. They import only each other.
-pub(super) const API_SHARED: [&str; 14] = [
-    "access",
-    "blobs",
-    "context",
-    "entropy",
-    "identity",
-    "json",
-    "keychain",
-    "monitoring",
-    "operation",
-    "quotas",
-    "records",
-    "request",
-    "tags",
-    "typed",
-];
-
 /// Libraries that only some places may use, so that replacing one is a local change.
 pub(super) const LIBRARIES: &[(&str, &[&str])] = &[
     ("openraft", &["node/raft/"]),
@@ -265,8 +271,11 @@ pub(super) const LIBRARIES: &[(&str, &[&str])] = &[
         ],
     ),
     ("hickory_proto", &["node/dataplane/src/dns/"]),
-    ("object_store", &["node/blobstore/src/bucket.rs"]),
-    ("jsonwebtoken", &["node/api/src/sts/token.rs"]),
+    (
+        "object_store",
+        &["node/blobstore/src/bucket.rs", "node/agent/src/s3.rs"],
+    ),
+    ("jsonwebtoken", &["node/services/identity/src/sts/token.rs"]),
     ("lettre", &["node/server/src/controllers/mail.rs"]),
     (
         "zstd",
@@ -318,9 +327,16 @@ pub(super) const SIMULATED: &[(&str, &[&str])] = &[
             // The process, not the node: its data directory before anything starts, and what the system says of it.
             "server/src/listeners.rs",
             "server/src/disaster/directory.rs",
-            "api/src/keychain/file.rs",
+            "services/base/src/keychain/file.rs",
             "server/src/telemetry.rs",
             "server/src/security/audit.rs",
+        ],
+    ),
+    (
+        "quorate_files",
+        &[
+            "server/src/destination/directory.rs",
+            "services/base/src/keychain/file.rs",
         ],
     ),
     ("tokio::fs", &[]),

@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use allowed::{API_SHARED, CRATES, LIBRARIES, LINES_MAX, MODULES, SIMULATED, UNSAFE_FILE};
+use allowed::{CRATES, LIBRARIES, LINES_MAX, MODULES, SIMULATED, UNSAFE_FILE};
 
 #[test]
 fn crates_depend_only_downwards() {
@@ -22,7 +22,7 @@ fn crates_depend_only_downwards() {
         .expect("cargo metadata lists packages")
     {
         let name = package["name"].as_str().expect("a package has a name");
-        let Some(may) = allowed.get(name) else {
+        let Some(may) = allowed.get(layer(name)) else {
             broken.push(format!(
                 "{name} is not in the law: add it to CRATES and to the design"
             ));
@@ -35,7 +35,7 @@ fn crates_depend_only_downwards() {
             let needs = dependency["name"]
                 .as_str()
                 .expect("a dependency has a name");
-            if needs.starts_with("quorate") && !may.contains(needs) {
+            if needs.starts_with("quorate") && !may.contains(layer(needs)) {
                 broken.push(format!("{name} depends on {needs}"));
             }
         }
@@ -69,43 +69,6 @@ fn modules_of_the_server_import_only_downwards() {
 }
 
 #[test]
-fn shared_code_of_the_api_imports_no_service() {
-    let mut broken = Vec::new();
-    for path in sources() {
-        let module = path
-            .strip_prefix("node/api/src/")
-            .and_then(|rest| rest.split(['/', '.']).next());
-        if !module.is_some_and(|module| API_SHARED.contains(&module)) {
-            continue;
-        }
-        let text = read(&path);
-        let shipped = text
-            .split("#[cfg(test)]\nmod tests")
-            .next()
-            .unwrap_or_default();
-        for line in shipped
-            .lines()
-            .filter(|line| !line.trim_start().starts_with("//"))
-        {
-            // Macros expand in the services.
-            let imports = line
-                .split("crate::")
-                .skip(1)
-                .filter(|_| !line.contains("$crate"));
-            for name in imports.filter_map(|rest| {
-                rest.split(|c: char| !c.is_alphanumeric() && c != '_')
-                    .next()
-            }) {
-                broken.extend(
-                    (!API_SHARED.contains(&name)).then(|| format!("{path}: {}", line.trim())),
-                );
-            }
-        }
-    }
-    assert_none_broken(&broken);
-}
-
-#[test]
 fn libraries_are_used_only_where_allowed() {
     let broken = each_line("", |path, line| {
         let (library, _) = LIBRARIES.iter().find(|(library, places)| {
@@ -120,7 +83,7 @@ fn libraries_are_used_only_where_allowed() {
 fn a_node_reaches_the_machine_only_where_the_simulation_replaces_it() {
     let broken = [
         "node/aws/",
-        "node/api/",
+        "node/services/",
         "node/blobstore/",
         "node/controllers/",
         "node/raft/",
@@ -259,7 +222,7 @@ fn read(path: &str) -> String {
 fn sources() -> Vec<String> {
     tracked()
         .into_iter()
-        .filter(|path| path.ends_with(".rs"))
+        .filter(|path| path.ends_with(".rs") && !path.starts_with("proto/src/generated/"))
         .collect()
 }
 
@@ -300,4 +263,13 @@ fn output(command: &mut Command) -> String {
         String::from_utf8_lossy(&output.stderr)
     );
     String::from_utf8(output.stdout).expect("paths and metadata are UTF-8")
+}
+
+/// The crates of the services count as one here. Cargo keeps them free of cycles.
+fn layer(name: &str) -> &str {
+    if name.starts_with("quorate-services") {
+        "quorate-services"
+    } else {
+        name
+    }
 }

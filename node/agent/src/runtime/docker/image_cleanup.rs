@@ -12,9 +12,9 @@ use tracing::{info, warn};
 
 use super::Docker;
 use super::api::{ListContainersOptionsBuilder, failed, is_status};
+use crate::clock;
 use crate::config::PullBehavior;
 use crate::runtime::RuntimeError;
-use crate::{clock, durable};
 
 /// The longest pause between two rounds. It is shorter where `image-cleanup-age` is.
 const ROUND_EVERY: Duration = Duration::from_secs(60);
@@ -84,7 +84,7 @@ impl PulledImages {
 
     fn save(&self, records: &BTreeMap<String, Record>) {
         let bytes = serde_json::to_vec(records).expect("records are strings and numbers");
-        if let Err(error) = durable::write(&self.path, &bytes) {
+        if let Err(error) = quorate_files::write_private(&self.path, &bytes) {
             warn!(%error, path = %self.path.display(), "cannot record pulled images");
         }
     }

@@ -134,3 +134,8 @@ fn port(text: &str) -> Option<Port> {
         protocol,
     })
 }
+
+/// A task's definition or image can set any label. The agent sets [`TASK`] on every container of a task, and on no keeper.
+pub(super) fn is_keeper(labels: &HashMap<String, String>) -> bool {
+    labels.contains_key(KEEPS_VOLUME) && !labels.contains_key(TASK)
+}

@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use quorate_resources::copy_mark::CopyMark;
 
 use super::api::EngineVolume;
-use crate::durable;
 
 const FILE_NAME: &str = "quorate-mark.json";
 
@@ -58,7 +57,7 @@ impl MarkFile {
             let before = self.read()?;
             let after = change(before);
             if after != before.unwrap_or(CopyMark::UNMARKED) {
-                durable::write(&self.0, &serde_json::to_vec(&after)?)?;
+                quorate_files::write_private(&self.0, &serde_json::to_vec(&after)?)?;
             }
             Ok(after)
         })
@@ -66,6 +65,6 @@ impl MarkFile {
     }
 
     pub(super) fn remove(&self) -> io::Result<()> {
-        durable::remove_file(&self.0)
+        quorate_files::remove_file(&self.0)
     }
 }

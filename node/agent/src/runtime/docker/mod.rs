@@ -285,11 +285,9 @@ impl Docker {
             while let Some(Ok(event)) = events.next().await {
                 poke.notify_one();
                 // The engine does not restart a keeper that was stopped by hand, and a prune may follow at once.
-                let is_keeper =
-                    |labels: &HashMap<String, String>| labels.contains_key(labels::KEEPS_VOLUME);
                 if let Some(id) = event
                     .actor
-                    .filter(|it| it.attributes.as_ref().is_some_and(is_keeper))
+                    .filter(|it| it.attributes.as_ref().is_some_and(labels::is_keeper))
                     .and_then(|it| it.id)
                 {
                     let _ = self.engine.start_container(&id, None).await;

@@ -13,7 +13,6 @@ use super::api::{
 use super::sticky::find_copy;
 use super::volumes::{bind, name_in_task};
 use super::{Docker, pause};
-use crate::durable;
 use crate::runtime::options::Volume;
 use crate::runtime::{Archive, ContainerSpec};
 
@@ -87,7 +86,7 @@ impl Docker {
             return Ok(());
         }
         let (marker, content) = (self.marker(&name), archive.await?);
-        durable::write(&marker, b"").map_err(|error| error.to_string())?;
+        quorate_files::write_private(&marker, b"").map_err(|error| error.to_string())?;
         self.provide_volume(spec, volume).await?;
         {
             let _turn = self.networks.acquire().await;

@@ -151,7 +151,7 @@ impl Driver {
         if self == Self::Systemd {
             let slice = self.parent(task);
             systemctl(["stop", &slice]).await?;
-            return crate::durable::remove_dir(
+            return quorate_files::remove_dir(
                 &Path::new("/run/systemd/system.control").join(slice + ".d"),
             );
         }

@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use super::api::Mount;
 use super::volumes::bind;
 use crate::config::Config;
-use crate::durable;
 use crate::runtime::{ContainerSpec, Key, TaskId};
 
 const SHARED_MEMORY: &str = "/dev/shm";
@@ -150,12 +149,12 @@ impl TaskFiles {
     }
 
     pub(super) fn remove_secrets(&self, task: TaskId) -> io::Result<()> {
-        let _ = durable::remove_dir(&self.other_secrets.join(task.to_string()));
-        durable::remove_dir(&self.secrets.join(task.to_string()))
+        let _ = quorate_files::remove_dir(&self.other_secrets.join(task.to_string()));
+        quorate_files::remove_dir(&self.secrets.join(task.to_string()))
     }
 
     pub(super) fn remove_directory(&self, task: TaskId) -> io::Result<()> {
-        durable::remove_dir(&self.tasks.join(task.to_string()))
+        quorate_files::remove_dir(&self.tasks.join(task.to_string()))
     }
 }
 

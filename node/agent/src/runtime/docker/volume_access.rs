@@ -175,7 +175,7 @@ impl VolumeAccess {
             .await
             .map_err(failed)?
         {
-            if super::network::label(&listed, labels::KEEPS_VOLUME).is_some() {
+            if listed.labels.as_ref().is_some_and(labels::is_keeper) {
                 continue;
             }
             let id = listed.id.unwrap_or_default();

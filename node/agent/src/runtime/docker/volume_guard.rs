@@ -80,6 +80,7 @@ impl Docker {
             .list_containers(Some(options))
             .await
             .map_err(failed("list containers"))?;
+        keepers.retain(|it| it.labels.as_ref().is_some_and(labels::is_keeper));
         let mut result = Ok(());
         for copy in copies {
             let found = find_copy(&self.engine, &copy.name, copy.generation)
@@ -166,7 +167,7 @@ impl Docker {
     pub(crate) async fn containers_by_instance(&self) -> Vec<(String, String, bool)> {
         let all = self.summaries().await.unwrap_or_default();
         all.iter()
-            .filter(|it| label(it, labels::KEEPS_VOLUME).is_none())
+            .filter(|it| !it.labels.as_ref().is_some_and(labels::is_keeper))
             .filter_map(|it| {
                 Some((
                     label(it, labels::INSTANCE)?.clone(),

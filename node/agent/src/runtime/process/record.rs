@@ -9,7 +9,6 @@ use rustix::process::Pid;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::durable;
 use crate::runtime::{ContainerSpec, Exit, Health, Key};
 
 /// Directory of running and ended processes.
@@ -65,7 +64,7 @@ impl Files {
     /// Makes the directory; the specification comes last, so that there is all of it or none.
     pub(super) fn create(&self, spec: &ContainerSpec) -> io::Result<()> {
         fs::create_dir_all(self.path("work"))?;
-        durable::write(&self.path("spec.json"), &serde_json::to_vec(spec)?)
+        quorate_files::write_private(&self.path("spec.json"), &serde_json::to_vec(spec)?)
     }
 
     /// The specification, if the process was made.
@@ -80,7 +79,7 @@ impl Files {
 
     /// Writes down who runs it.
     pub(super) fn write_shim(&self, record: &ShimRecord) -> io::Result<()> {
-        durable::write(&self.path("shim.json"), &serde_json::to_vec(record)?)
+        quorate_files::write_private(&self.path("shim.json"), &serde_json::to_vec(record)?)
     }
 
     /// How it ended, if it has.
@@ -91,7 +90,7 @@ impl Files {
     /// Writes down how it ended. The draft of it lies beside the other records: an agent that starts clears the directory of
     /// exits of all that belongs to no process, and must not take it from under a shim.
     pub(super) fn write_exit(&self, exit: &Exit) -> io::Result<()> {
-        durable::write_by_way_of(&self.directory, &self.exit, &serde_json::to_vec(exit)?)
+        quorate_files::write_private_via(&self.directory, &self.exit, &serde_json::to_vec(exit)?)
     }
 
     /// What its health check says, once it has said something.
@@ -101,21 +100,25 @@ impl Files {
 
     /// Writes down what its health check says, by the same way as its exit.
     pub(super) fn write_health(&self, health: &Health) -> io::Result<()> {
-        durable::write_by_way_of(&self.directory, &self.health, &serde_json::to_vec(health)?)
+        quorate_files::write_private_via(
+            &self.directory,
+            &self.health,
+            &serde_json::to_vec(health)?,
+        )
     }
 
     /// Makes an ended process look as if it had never been started. The exit goes last, so that a crash leaves it ended or created.
     pub(super) fn reset(&self) -> io::Result<()> {
-        durable::remove_file(&self.path("shim.json"))?;
-        durable::remove_file(&self.health)?;
-        durable::remove_file(&self.exit)
+        quorate_files::remove_file(&self.path("shim.json"))?;
+        quorate_files::remove_file(&self.health)?;
+        quorate_files::remove_file(&self.exit)
     }
 
     /// Removes everything; the exit last, since without it the rest would look lost.
     pub(super) fn remove(&self) -> io::Result<()> {
-        durable::remove_dir(&self.directory)?;
-        durable::remove_file(&self.health)?;
-        durable::remove_file(&self.exit)
+        quorate_files::remove_dir(&self.directory)?;
+        quorate_files::remove_file(&self.health)?;
+        quorate_files::remove_file(&self.exit)
     }
 }
 
@@ -143,7 +146,7 @@ fn clear_words(home: &Path, known: &[Files]) -> io::Result<()> {
             let path = entry?.path();
             let is_its = |files: &Files| files.exit == path || files.health == path;
             if !known.iter().any(is_its) {
-                durable::remove_file(&path)?;
+                quorate_files::remove_file(&path)?;
             }
         }
     }

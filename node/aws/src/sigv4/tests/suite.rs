@@ -121,6 +121,7 @@ impl Example {
 }
 
 #[test]
+#[ignore = "needs botocore; tests/run runs it"]
 fn every_case_of_the_suite_verifies() {
     let directories: BTreeSet<PathBuf> = fs::read_dir(suite())
         .unwrap()

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
-use quorate_resources::extensions::{CAPABILITY, LABEL};
+use quorate_resources::extensions::{CAPABILITY, Extensions, LABEL};
 use serde_json::{Map, Value, json};
 
 use super::privileges::{self, Roles};
@@ -116,6 +116,8 @@ pub struct ContainerFeatures {
     pub has_dependencies: bool,
     /// Set if its log driver is `awslogs`.
     pub awslogs: Option<Awslogs>,
+    /// What its label `quorate.options` says.
+    pub extensions: Extensions,
 }
 
 impl Features {
@@ -226,6 +228,11 @@ impl Features {
         ContainerFeatures {
             secrets: secrets.map(str::to_owned).collect(),
             awslogs,
+            extensions: Extensions::parse(
+                container
+                    .get("dockerLabels")
+                    .and_then(|all| all[LABEL].as_str()),
+            ),
             range_ports: items(container.get("portMappings"))
                 .iter()
                 .flat_map(range_ports)

@@ -22,9 +22,7 @@ fn rounds(deployment: &Deployment, desired: u64) -> u64 {
 fn gap_ms(rounds: u64) -> u64 {
     match rounds {
         0 => 0,
-        _ => FIRST_MS
-            .saturating_mul(1 << (rounds - 1).min(20))
-            .min(LONGEST_MS),
+        _ => quorate_resources::backoff::Backoff::new(FIRST_MS, LONGEST_MS).pause_ms(rounds - 1),
     }
 }
 

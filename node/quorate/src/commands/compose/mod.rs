@@ -131,6 +131,18 @@ pub(crate) async fn up(args: &UpArgs, client_args: &ClientArgs) -> Result<(), Fa
         .map_err(invalid)?;
     args.check(&draft.notes)?;
     let client = client_args.access.client()?;
+    let waits = !args.detach && !args.project.dry_run;
+    if waits
+        && crate::dev::defaults::is_dev_without_docker(
+            &client,
+            args.cluster.as_deref().unwrap_or("default"),
+        )
+        .await
+    {
+        let what = "nothing was changed: `quorate up` needs Docker, and this `quorate dev` runs tasks as processes";
+        return Err(Failure::new(Exit::Failed, what)
+            .next("install Docker, and start `quorate dev` as root"));
+    }
     let mut applier = Applier::open(
         &client,
         &draft,

@@ -107,6 +107,22 @@ impl LaunchArgs {
         Ok((image, facts))
     }
 
+    /// A process has no image. Only the sample and a command of this machine can run.
+    fn image_of_process(&self) -> Result<(String, ImageFacts), Failure> {
+        if self.command.is_empty()
+            && self.source.split(':').next() != Some(crate::dev::sample::IMAGE)
+        {
+            let what = format!(
+                "{} needs Docker, and this `quorate dev` runs tasks as processes",
+                self.source
+            );
+            return Err(Failure::new(Exit::Failed, what).next(
+                "start `quorate dev` as a user who can use Docker, or launch quorate/sample-app",
+            ));
+        }
+        Ok((self.source.clone(), ImageFacts::default()))
+    }
+
     fn variables(&self) -> Result<BTreeMap<String, String>, Failure> {
         let mut all = quorate_compose::read_env_files(&self.env_file).map_err(invalid)?;
         for given in &self.env {
@@ -199,7 +215,11 @@ impl LaunchArgs {
                 .cloned()
                 .unwrap_or_default(),
         );
-        let (image, facts) = self.image(client, name, is_dev).await?;
+        let is_process = crate::dev::defaults::is_dev_without_docker(client, &self.cluster).await;
+        let (image, facts) = match is_process {
+            true => self.image_of_process()?,
+            false => self.image(client, name, is_dev).await?,
+        };
         let port = match self
             .container_port
             .or_else(|| variables.get("PORT")?.parse().ok())
@@ -207,9 +227,12 @@ impl LaunchArgs {
             Some(given) => given,
             None => exposed_port(&facts.ports)?.unwrap_or(USUAL_PORTS[0]),
         };
-        variables
-            .entry("PORT".to_owned())
-            .or_insert_with(|| port.to_string());
+        // The agent sets PORT to the host port of a process.
+        if !is_process {
+            variables
+                .entry("PORT".to_owned())
+                .or_insert_with(|| port.to_string());
+        }
         let mounts = self.volumes(name, &facts.volumes, &old.mount_points)?;
         say(&format!(
             "port {port}{}",

@@ -18,18 +18,20 @@ const LINES: u64 = 10_000;
 const LARGE: &str = "2g";
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn a_full_disk_loses_nothing_on_sled() {
-    rig::run(concat!(module_path!(), "::fill_up"), "sled");
+    rig::run(concat!(module_path!(), "::in_child_fill_up"), "sled");
 }
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn a_full_disk_loses_nothing_on_segments() {
-    rig::run(concat!(module_path!(), "::fill_up"), "segments");
+    rig::run(concat!(module_path!(), "::in_child_fill_up"), "segments");
 }
 
 #[test]
 #[ignore = "run by the tests above, with disks of its own"]
-fn fill_up() {
+fn in_child_fill_up() {
     let Some(task) = rig::task() else { return };
     let subject = Subject::of(&task);
     let seed = env_number(SEED, 1);

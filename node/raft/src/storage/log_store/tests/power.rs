@@ -16,23 +16,26 @@ const CUTS: u64 = 6;
 const DISK_BYTES: u64 = 2 << 30;
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn nothing_acknowledged_is_lost_by_power_cuts_on_sled() {
-    rig::run(concat!(module_path!(), "::cut_often"), "sled");
+    rig::run(concat!(module_path!(), "::in_child_cut_often"), "sled");
 }
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn nothing_acknowledged_is_lost_by_power_cuts_on_segments() {
-    rig::run(concat!(module_path!(), "::cut_often"), "segments");
+    rig::run(concat!(module_path!(), "::in_child_cut_often"), "segments");
 }
 
 #[test]
+#[ignore = "needs root; tests/run runs it"]
 fn a_plain_synced_file_loses_nothing_by_power_cuts() {
-    rig::run(concat!(module_path!(), "::cut_often"), "control");
+    rig::run(concat!(module_path!(), "::in_child_cut_often"), "control");
 }
 
 #[test]
 #[ignore = "run by the tests above, with disks of its own"]
-fn cut_often() {
+fn in_child_cut_often() {
     let Some(task) = rig::task() else { return };
     let subject = Subject::of(&task);
     let (cuts, seed) = (

@@ -58,7 +58,7 @@ impl Subject {
 
     /// Starts the child on `dir`. It dies by itself at the change of its files that `death` says, if it says one.
     pub(super) fn start(self, dir: &Path, seed: u64, death: Option<&str>) -> Child {
-        let name = concat!(module_path!(), "::child");
+        let name = concat!(module_path!(), "::in_child_work");
         let name = name.split_once("::").unwrap().1;
         let mut command = Command::new(std::env::current_exe().unwrap());
         command
@@ -156,7 +156,7 @@ pub(super) fn say(words: &str) {
 /// Not a test by itself: what the tests start and end. It works until then, or until its disk fails.
 #[test]
 #[ignore = "started and ended by the tests of this folder"]
-fn child() {
+fn in_child_work() {
     let Ok(dir) = std::env::var(DIR) else { return };
     println!();
     let rng = StdRng::seed_from_u64(env_number(super::SEED, 1));

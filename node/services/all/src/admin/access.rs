@@ -1,0 +1,34 @@
+//! DescribeAccess: whether the caller may make a call, without making it.
+
+use quorate_aws::exception::Exception;
+use quorate_responses::admin;
+use quorate_services_base::context::{Context, json_body};
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Request {
+    service: String,
+    operation: String,
+    #[serde(default)]
+    input: Map<String, Value>,
+}
+
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: Request,
+) -> Result<admin::AccessVerdict, Exception> {
+    let operation = crate::find(&request.service, &request.operation)?;
+    let input = operation.input(&json_body(&request.input))?;
+    let cx = Context {
+        model: operation.model(),
+        operation: operation.name,
+        ..*cx
+    };
+    let denial = quorate_services_base::access::authorize(&cx, operation, &input).denial;
+    Ok(admin::AccessVerdict {
+        allowed: denial.is_none(),
+        reason: denial.map(|it| it.message().to_owned()),
+    })
+}

@@ -1,0 +1,318 @@
+//! DescribePlan, Quorate's own: what would come of a drain, a scaling, a loss, a deployment or a rebalancing. The change is what the operation
+//! for it would propose, made on a copy of the state; nothing is proposed.
+
+use bytes::Bytes;
+use quorate_aws::exception::Exception;
+use quorate_aws::input::{Input, check_list};
+use quorate_core::forecast::{Count, Forecast, Move, Short, forecast, loses, missing};
+use quorate_core::ids::{InstanceId, RequestId, TaskId};
+use quorate_core::placement::Refused;
+use quorate_core::state::{Cluster, Task};
+use quorate_core::{Command, Entry, IdGenerator, Item, Reply, State, apply};
+use quorate_responses::admin;
+use quorate_services_base::context::{Context, Intent};
+use quorate_services_ecs::ecs::render::explained::refused;
+use quorate_services_ecs::ecs::{
+    clusters, definitions, instances, model, refusals, render, services,
+};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+/// As many as UpdateContainerInstancesState takes.
+const DRAINED_MAX: usize = 10;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct DescribePlanRequest {
+    cluster: Option<String>,
+    drain: Option<Drain>,
+    scale: Option<Scale>,
+    lose: Option<Lose>,
+    deploy: Option<Deploy>,
+    rebalance: Option<Rebalance>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Drain {
+    container_instances: Vec<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Scale {
+    service: String,
+    desired_count: i64,
+}
+
+#[derive(Deserialize)]
+struct Lose {
+    attribute: String,
+    #[serde(default)]
+    value: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Deploy {
+    service: String,
+    task_definition: Value,
+}
+
+#[derive(Deserialize)]
+struct Rebalance {
+    service: String,
+}
+
+/// A change that is thought of.
+struct Thought {
+    /// What it is made on.
+    state: State,
+    commands: Vec<Command>,
+    /// Instances that are to become empty.
+    emptied: Vec<InstanceId>,
+}
+
+/// DescribePlan.
+pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
+    let wanted: DescribePlanRequest = input.read()?;
+    let cluster = clusters::existing(cx, wanted.cluster.as_deref())?;
+    let cluster = clusters::active(cx, &cluster.name)?;
+    let DescribePlanRequest {
+        drain,
+        scale,
+        lose,
+        deploy,
+        rebalance,
+        ..
+    } = wanted;
+    let thought = match (drain, scale, lose, deploy, rebalance) {
+        (Some(drain), None, None, None, None) => drains(cx, cluster, &drain)?,
+        (None, Some(scale), None, None, None) => scales(cx, cluster, &scale)?,
+        (None, None, Some(lose), None, None) => loses_some(cx, cluster, &lose)?,
+        (None, None, None, Some(deploy), None) => deploys(cx, cluster, deploy)?,
+        (None, None, None, None, Some(rebalance)) => rebalances(cx, cluster, &rebalance)?,
+        _ => {
+            return Err(Exception::invalid_parameter(
+                "Exactly one of drain, scale, lose, deploy and rebalance must be given.",
+            ));
+        }
+    };
+    let mut mint = mint(cx.request);
+    let (name, change) = (&cluster.name, &thought.commands);
+    let (policy, now) = (cx.policy, cx.now);
+    let come = forecast(&thought.state, name, change, policy, now, &mut mint);
+    let come = come.map_err(|why| refusals::rejection(&why, &thought.state, cx.arn_scope))?;
+    Ok(render::body(&answer(cx, cluster, &thought, &come)))
+}
+
+/// Ids of tasks that there will never be; the same for the same call.
+fn mint(request: RequestId) -> IdGenerator {
+    let mut seed = [0; 32];
+    seed[..16].copy_from_slice(&request.as_u128().to_be_bytes());
+    IdGenerator::new(seed)
+}
+
+fn drains(cx: &Context<'_>, cluster: &Cluster, drain: &Drain) -> Result<Thought, Exception> {
+    check_list(
+        "Container instances",
+        &drain.container_instances,
+        DRAINED_MAX,
+    )?;
+    let named = drain.container_instances.iter();
+    let named = named.map(|text| instances::named(cx, cluster, text).map(|one| one.id));
+    let emptied: Vec<InstanceId> = named.collect::<Result<_, _>>()?;
+    Ok(Thought {
+        state: cx.state.clone(),
+        commands: vec![Command::SetDraining {
+            instances: emptied.clone(),
+            is_draining: true,
+        }],
+        emptied,
+    })
+}
+
+fn loses_some(cx: &Context<'_>, cluster: &Cluster, lose: &Lose) -> Result<Thought, Exception> {
+    let Lose { attribute, value } = lose;
+    let commands = loses(cx.state, &cluster.name, attribute, value);
+    if commands.is_empty() {
+        return Err(Exception::invalid_parameter(format!(
+            "No container instance of the cluster has the attribute {attribute} with the value {value}."
+        )));
+    }
+    Ok(Thought {
+        state: cx.state.clone(),
+        commands,
+        emptied: Vec::new(),
+    })
+}
+
+fn scales(cx: &Context<'_>, cluster: &Cluster, scale: &Scale) -> Result<Thought, Exception> {
+    let change = json!({"service": scale.service, "desiredCount": scale.desired_count});
+    updated(cx, cluster, change)
+}
+
+/// Whoever rebalances is looked at again by the same call.
+fn rebalances(
+    cx: &Context<'_>,
+    cluster: &Cluster,
+    rebalance: &Rebalance,
+) -> Result<Thought, Exception> {
+    let change = json!({"service": rebalance.service, "availabilityZoneRebalancing": "ENABLED"});
+    updated(cx, cluster, change)
+}
+
+fn updated(cx: &Context<'_>, cluster: &Cluster, change: Value) -> Result<Thought, Exception> {
+    Ok(Thought {
+        state: cx.state.clone(),
+        commands: vec![update(cx, cluster, change)?],
+        emptied: Vec::new(),
+    })
+}
+
+/// The definition is registered on the copy only.
+fn deploys(cx: &Context<'_>, cluster: &Cluster, deploy: Deploy) -> Result<Thought, Exception> {
+    services::named(cx, cluster, &deploy.service)?;
+    let input = checked("RegisterTaskDefinition", &deploy.task_definition)?;
+    let register = command(definitions::register(cx, input)?)?;
+    let mut state = cx.state.clone();
+    let reply = apply_locally(cx, &mut state, register)?;
+    let Reply::Definition(id) = reply else {
+        return Err(Exception::server(
+            "Registering the task definition gave an unexpected reply.",
+        ));
+    };
+    let after = Context {
+        state: &state,
+        ..*cx
+    };
+    let change = json!({"service": deploy.service, "taskDefinition": id.to_string()});
+    let commands = vec![update(&after, cluster, change)?];
+    Ok(Thought {
+        state,
+        commands,
+        emptied: Vec::new(),
+    })
+}
+
+/// What UpdateService would propose.
+fn update(cx: &Context<'_>, cluster: &Cluster, mut change: Value) -> Result<Command, Exception> {
+    change["cluster"] = cluster.name.as_str().into();
+    let input = checked("UpdateService", &change)?;
+    command(services::update(cx, input)?)
+}
+
+/// The input of an operation that did not come through a listener.
+fn checked(operation: &str, input: &Value) -> Result<Input, Exception> {
+    model::validate_input(operation, input)?;
+    Input::parse(Some(model::ecs()), operation, input.to_string().as_bytes())
+}
+
+fn command(intent: Intent) -> Result<Command, Exception> {
+    match intent {
+        Intent::Change(command) | Intent::ChangeSome { command, .. } => Ok(command),
+        Intent::Run { .. } | Intent::HandOver(_) | Intent::Already(_) => {
+            Err(Exception::server("The request changes nothing."))
+        }
+    }
+}
+
+fn apply_locally(
+    cx: &Context<'_>,
+    state: &mut State,
+    command: Command,
+) -> Result<Reply, Exception> {
+    let index = state.applied_index() + 1;
+    let entry = Entry {
+        at: cx.now,
+        items: vec![Item {
+            request: cx.request,
+            command,
+            by: None,
+        }],
+    };
+    let outcome = apply(state, index, &entry).outcomes.remove(0);
+    outcome.map_err(|why| refusals::rejection(&why, state, cx.arn_scope))
+}
+
+fn answer(cx: &Context<'_>, cluster: &Cluster, thought: &Thought, come: &Forecast) -> admin::Plan {
+    let left = thought.emptied.iter();
+    let left = left.flat_map(|instance| come.state.live_tasks_on(instance));
+    admin::Plan {
+        moves: come.moves.iter().map(|one| moved(cx, one, come)).collect(),
+        services: come.counts.iter().map(|one| count(cx, one, come)).collect(),
+        shortfalls: come
+            .short
+            .iter()
+            .map(|one| shortfall(cx, cluster, one))
+            .collect(),
+        left: left.map(|task| stays(cx, task)).collect(),
+        fits: come.short.is_empty(),
+        settled: come.is_at_rest,
+    }
+}
+
+/// Empty for a task that only the plan starts.
+fn existing_arn(cx: &Context<'_>, id: TaskId) -> String {
+    cx.state
+        .task(&id)
+        .map(|task| cx.arn_scope.task(&task.cluster, id))
+        .unwrap_or_default()
+}
+
+fn moved(cx: &Context<'_>, one: &Move, come: &Forecast) -> admin::Move {
+    let cluster = come.state.instance(&one.instance).map(|it| &it.cluster);
+    admin::Move {
+        after_seconds: one.after_ms / 1000,
+        action: one.what.as_str().to_owned(),
+        container_instance_arn: cluster.map(|cluster| cx.arn_scope.instance(cluster, one.instance)),
+        task_arn: existing_arn(cx, one.task),
+        service_name: one
+            .service
+            .as_ref()
+            .map(|key| key.name.to_string())
+            .unwrap_or_default(),
+    }
+}
+
+fn count(cx: &Context<'_>, count: &Count, come: &Forecast) -> admin::PlannedService {
+    admin::PlannedService {
+        service_name: count.service.name.to_string(),
+        service_arn: cx.arn_scope.service(&count.service),
+        desired_count: count.desired,
+        running_count: count.running,
+        pending_count: count.pending,
+        missing_count: missing(&come.state, &count.service),
+        rollout_state: count.rollout.map(|rollout| rollout.as_str().to_owned()),
+    }
+}
+
+fn shortfall(cx: &Context<'_>, cluster: &Cluster, short: &Short) -> admin::Shortfall {
+    let rows = short.why.iter().flat_map(|why| &why.why.rows);
+    let refusals = rows.filter_map(|row| {
+        let why = row.verdict.as_ref().err()?.clone();
+        let one = Refused {
+            instance: row.instance,
+            why,
+        };
+        Some(refused(
+            cx.arn_scope,
+            &cx.state.fargate_host(&cluster.name),
+            &one,
+        ))
+    });
+    admin::Shortfall {
+        service_name: short.service.name.to_string(),
+        missing_count: short.missing,
+        container_instances: refusals.collect(),
+        messages: short.said.clone(),
+    }
+}
+
+fn stays(cx: &Context<'_>, task: &Task) -> admin::StayingTask {
+    admin::StayingTask {
+        task_arn: existing_arn(cx, task.id),
+        container_instance_arn: cx.instance_of(task),
+        group: task.group.to_string(),
+    }
+}

@@ -1,0 +1,154 @@
+//! What Quorate adds to an OpenID Connect provider: keys given by hand, and sign-in for people.
+
+use quorate_aws::exception::Exception;
+use quorate_aws::policy::Policy;
+use quorate_responses::admin;
+use quorate_services_base::context::Context;
+use quorate_services_base::identity::provider::{Provider, SignIn};
+use quorate_services_base::identity::rows::{Entity, EntityKind, last_name};
+use quorate_services_base::records::{Changes, Encrypted, Record};
+use quorate_services_base::request::check_size;
+use quorate_services_identity::sts::token::KeySet;
+use quorate_services_identity::sts::web_identity::ACTION;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::Value;
+
+const SIGN_IN_BYTES_MAX: usize = 32 << 10;
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub(super) struct Request {
+    provider: String,
+    keys: Option<Value>,
+    remove_keys: bool,
+    sign_in: Option<SignInRequest>,
+    remove_sign_in: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct SignInRequest {
+    client_id: String,
+    client_secret: Option<String>,
+    scopes: String,
+    claim: String,
+    roles: Vec<(String, String)>,
+}
+
+/// ConfigureIdentityProvider.
+pub(super) fn configure(
+    cx: &Context<'_>,
+    request: Request,
+    changes: &mut Changes,
+) -> Result<admin::IdentityProviderList, Exception> {
+    let mut record = Record::find_provider(cx.state, cx.arn_scope, &request.provider)?;
+    record.data.keys.take_if(|_| request.remove_keys);
+    record.data.sign_in.take_if(|_| request.remove_sign_in);
+    if let Some(keys) = request.keys {
+        let keys = KeySet::parse(keys.to_string().as_bytes()).map_err(|why| {
+            Exception::invalid_parameter(format!("The key set cannot be used: {why}."))
+        })?;
+        record.data.keys = Some(keys.public_text());
+    }
+    if let Some(SignInRequest {
+        client_id,
+        client_secret,
+        scopes,
+        claim,
+        mut roles,
+    }) = request.sign_in
+    {
+        if !record.data.client_ids.contains(&client_id) {
+            return Err(Exception::invalid_parameter(format!(
+                "{client_id:.255} is not among the provider's client ids. Add it: aws iam add-client-id-to-open-id-connect-provider"
+            )));
+        }
+        if roles.is_empty() || claim.is_empty() || !scopes.split(' ').any(|scope| scope == "openid")
+        {
+            return Err(Exception::invalid_parameter(
+                "Sign-in needs a claim, at least one role, and the scope openid.",
+            ));
+        }
+        for (_, role) in &mut roles {
+            let found = EntityKind::Role.find(cx.state, last_name(role))?;
+            check_trust(&found, record.id(), &claim)?;
+            *role = found.data.name;
+        }
+        let client_secret =
+            client_secret.map(|secret| Encrypted::new(cx.keychain, &record.key, &secret));
+        check_size(
+            "signIn",
+            record.data.sign_in.insert(SignIn {
+                client_id,
+                client_secret,
+                scopes,
+                claim,
+                roles,
+            }),
+            SIGN_IN_BYTES_MAX,
+        )?;
+    }
+    changes.put(&record);
+    Ok(admin::IdentityProviderList {
+        providers: vec![shown(record)],
+    })
+}
+
+/// The mapping only chooses a role. Its trust policy must keep out the provider's other users, who can call STS themselves.
+fn check_trust(role: &Record<Entity>, provider: &str, claim: &str) -> Result<(), Exception> {
+    let (trust, name, suffix) = (
+        role.trust(),
+        &role.data.name,
+        format!(":oidc-provider/{provider}"),
+    );
+    let is_restricted = trust
+        .iter()
+        .flat_map(Policy::federated)
+        .filter(|(arn, statement)| {
+            arn.ends_with(&suffix) && statement.allows() && statement.has_action(ACTION)
+        })
+        .map(|(_, statement)| {
+            [claim, "sub", "email"].iter().any(|key| {
+                statement.restricts(&format!("{provider}:{key}"), |start| !start.is_empty())
+            })
+        })
+        .min();
+    match is_restricted {
+        Some(true) => Ok(()),
+        Some(false) => Err(Exception::invalid_parameter(format!(
+            "Other users of {provider} could assume the role {name}. Add a condition on {provider}:{claim:.255} to its trust policy."
+        ))),
+        None => Err(Exception::invalid_parameter(format!(
+            "The trust policy of the role {name} does not allow {ACTION} for {provider}."
+        ))),
+    }
+}
+
+/// DescribeIdentityProviders.
+pub(super) fn describe(
+    cx: &Context<'_>,
+    _: IgnoredAny,
+) -> Result<admin::IdentityProviderList, Exception> {
+    Ok(admin::IdentityProviderList {
+        providers: Record::list(cx.state, "").map(shown).collect(),
+    })
+}
+
+fn shown(Record { key, data, .. }: Record<Provider>) -> admin::IdentityProvider {
+    admin::IdentityProvider {
+        url: format!("https://{}", key.id),
+        audiences: data.client_ids,
+        stored_key_count: data
+            .keys
+            .and_then(|text| KeySet::parse(text.as_bytes()).ok())
+            .map_or(0, |it| it.count()),
+        sign_in_roles: data
+            .sign_in
+            .iter()
+            .flat_map(|it| &it.roles)
+            .map(|(value, role)| format!("{value}={role}"))
+            .collect(),
+        sign_in_claim: data.sign_in.map(|it| it.claim),
+    }
+}

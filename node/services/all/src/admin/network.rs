@@ -1,0 +1,211 @@
+//! The task network in Quorate's own operations: StartNetworkCheck, DescribeNetwork and ListEndpoints.
+//!
+//! A check is a round number in the endpoint table. Every agent that sees a new one probes its peers, and reports in its heartbeat.
+
+use quorate_aws::exception::Exception;
+use serde::de::IgnoredAny;
+use std::collections::BTreeMap;
+
+use quorate_core::documents::Document;
+use quorate_core::ids::InstanceId;
+use quorate_core::network::{ADDRESS_ATTRIBUTE, Endpoint, PROBLEM_ATTRIBUTE, rows};
+use quorate_core::state::{Instance, Task};
+use quorate_core::{Command, State};
+use quorate_resources::NetworkCheck as Check;
+use quorate_responses::admin;
+use quorate_services_base::context::Context;
+use quorate_services_base::machines::instances;
+use quorate_services_base::records::{Changes, Record, Resource};
+use quorate_services_ecs::ecs::{clusters, services};
+use serde::{Deserialize, Serialize};
+
+const ID: &str = "cluster";
+/// What an agent may put into the log.
+const PROBLEMS_MAX: usize = 20;
+const PROBLEM_MAX_CHARS: usize = 400;
+/// Nobody waits longer for a check.
+const KEPT_MS: u64 = 10 * 60 * 1000;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Report {
+    round: u64,
+    peers_probed: u32,
+    problems: Vec<String>,
+}
+
+impl Resource for Report {
+    const KIND: &'static str = "quorate:network-report";
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Scope {
+    cluster: Option<String>,
+    service: Option<String>,
+}
+
+/// The round is a log index, so it also rises after the row has expired.
+pub(super) fn start_check(
+    cx: &Context<'_>,
+    _: IgnoredAny,
+    changes: &mut Changes,
+) -> Result<admin::NetworkCheck, Exception> {
+    let mut check = Record::get(cx.state, ID).unwrap_or_else(|| Record::new(ID, Check::default()));
+    (check.data.round, check.expires_at) =
+        (cx.state.applied_index(), Some(cx.now.plus_ms(KEPT_MS)));
+    changes.put(&check);
+    Ok(admin::NetworkCheck {
+        round: check.data.round,
+    })
+}
+
+/// The command that stores an agent's report, unless the state has it already or its round is over.
+#[must_use]
+pub fn record_check(
+    state: &State,
+    instance: InstanceId,
+    round: u64,
+    peers_probed: u32,
+    problems: &[String],
+) -> Option<Command> {
+    let check = Record::<Check>::get(state, ID).filter(|check| check.data.round == round)?;
+    let id = instance.to_string();
+    let mut report = Record::get(state, &id).unwrap_or_else(|| Record::new(&id, Report::default()));
+    // The other instances have removed their probes by the time that a newcomer runs its check.
+    let is_late = Some(
+        state
+            .instance(&instance)?
+            .connection_changed_at
+            .plus_ms(KEPT_MS),
+    ) > check.expires_at;
+    if report.data.round == round || is_late {
+        return None;
+    }
+    let problems = problems
+        .iter()
+        .take(PROBLEMS_MAX)
+        .map(|text| text.chars().take(PROBLEM_MAX_CHARS).collect());
+    (report.data, report.expires_at) = (
+        Report {
+            round,
+            peers_probed,
+            problems: problems.collect(),
+        },
+        check.expires_at,
+    );
+    let mut changes = Changes::default();
+    changes.put(&report);
+    Some(Command::Transact(Box::new(
+        changes.into_transaction(Document::default()),
+    )))
+}
+
+/// The first problem that a check of the last ten minutes found on an instance.
+pub(crate) fn problem_of(state: &State, instance: InstanceId) -> Option<String> {
+    let report = Record::<Report>::get(state, &instance.to_string())?;
+    report.data.problems.into_iter().next()
+}
+
+pub(super) fn describe(cx: &Context<'_>, _: IgnoredAny) -> Result<admin::Network, Exception> {
+    let mut unenforced: BTreeMap<&str, u64> = BTreeMap::new();
+    for network in cx
+        .state
+        .tasks()
+        .filter(|task| task.holds_resources())
+        .filter_map(|task| task.network.as_ref())
+    {
+        network
+            .unenforced_groups
+            .iter()
+            .for_each(|id| *unenforced.entry(id).or_default() += 1);
+    }
+    let unenforced = unenforced.into_iter().map(|(id, tasks)| {
+        let reason = if rows::vpc_of_group(cx.state, id).is_some() {
+            "their cluster had no task network when they started"
+        } else {
+            "the group is unknown"
+        };
+        admin::UnenforcedGroup {
+            group_id: id.to_owned(),
+            task_count: tasks,
+            reason: reason.to_owned(),
+        }
+    });
+    Ok(admin::Network {
+        instances: instances(cx.state)
+            .map(|one| render_instance(cx, one))
+            .collect(),
+        unenforced_security_groups: unenforced.collect(),
+    })
+}
+
+fn render_instance(cx: &Context<'_>, instance: &Instance) -> admin::NetworkInstance {
+    let (id, network) = (instance.id.to_string(), instance.enabled_network());
+    let check =
+        Record::<Report>::get(cx.state, &id).map(|Record { data, .. }| admin::NetworkReport {
+            round: data.round,
+            peers_probed: data.peers_probed,
+            problems: data.problems,
+        });
+    admin::NetworkInstance {
+        instance_id: id,
+        cluster_name: instance.cluster.to_string(),
+        hostname: instance.hostname.to_string(),
+        address: instance.attribute(ADDRESS_ATTRIBUTE).map(str::to_owned),
+        agent_connected: instance.connected,
+        subnet: network.map(|one| one.subnet.to_string()),
+        free_addresses: network.map(|one| one.free_count() as u64),
+        problem: instance.attributes.get(PROBLEM_ATTRIBUTE).cloned(),
+        check,
+    }
+}
+
+pub(super) fn list_endpoints(
+    cx: &Context<'_>,
+    scope: Scope,
+) -> Result<admin::EndpointList, Exception> {
+    let cluster = clusters::existing(cx, scope.cluster.as_deref())?;
+    let service = scope
+        .service
+        .map(|name| services::named(cx, cluster, &name))
+        .transpose()?;
+    let tasks: Vec<&Task> = match service {
+        Some(service) => cx.state.live_tasks_of(&service.key).collect(),
+        None => cx
+            .state
+            .instances_in(&cluster.name)
+            .flat_map(|one| cx.state.live_tasks_on(&one.id))
+            .collect(),
+    };
+    Ok(admin::EndpointList {
+        endpoints: tasks
+            .into_iter()
+            .filter_map(|task| render_endpoint(cx, task))
+            .collect(),
+    })
+}
+
+fn render_endpoint(cx: &Context<'_>, task: &Task) -> Option<admin::Endpoint> {
+    let endpoint = Endpoint::of_task(cx.state, task)?;
+    let ports = endpoint.ports.into_iter().map(|one| admin::EndpointPort {
+        container_name: one.container,
+        container_port: one.container_port,
+        port: one.port,
+        protocol: one.protocol.as_str().to_owned(),
+        name: one.name,
+    });
+    let zone = cx.state.instance(&task.instance).map(Instance::zone);
+    Some(admin::Endpoint {
+        task_id: endpoint.id.to_string(),
+        cluster_name: task.cluster.to_string(),
+        service_name: task.service.as_ref().map(|member| member.name.to_string()),
+        family: task.definition.family.to_string(),
+        revision: task.definition.revision,
+        instance_id: task.instance.to_string(),
+        availability_zone: zone.filter(|zone| !zone.is_empty()).map(str::to_owned),
+        address: endpoint.address.to_string(),
+        healthy: endpoint.is_healthy,
+        ports: ports.collect(),
+    })
+}

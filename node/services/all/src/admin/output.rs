@@ -1,0 +1,68 @@
+//! DescribeTaskOutput, Quorate's own: what containers that failed printed last. ECS has no such call; there one looks into the logs, if the
+//! definition sends them anywhere.
+
+use bytes::Bytes;
+use quorate_aws::exception::Exception;
+use quorate_aws::input::{Input, check_list};
+use quorate_core::state::{Container, Task};
+use quorate_resources::without_nulls;
+use quorate_responses::admin;
+use quorate_services_base::context::Context;
+use quorate_services_ecs::ecs::clusters;
+use quorate_services_ecs::ecs::render::{self, Failure};
+use quorate_services_ecs::ecs::tasks::{DESCRIBED_MAX, find};
+use serde::Deserialize;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct DescribeTaskOutputRequest {
+    cluster: Option<String>,
+    tasks: Vec<String>,
+}
+
+/// DescribeTaskOutput: at most 20 lines and 1 KiB of each container that ended with another code than 0, as long as the stopped task is kept.
+pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
+    let asked: DescribeTaskOutputRequest = input.read()?;
+    check_list("Tasks", &asked.tasks, DESCRIBED_MAX)?;
+    let cluster = clusters::existing(cx, asked.cluster.as_deref())?;
+    let mut answer = admin::TaskOutputList::default();
+    for text in &asked.tasks {
+        let id = find(cx, cluster, text)?;
+        match id {
+            // One that waits for room has printed nothing.
+            Some(id) => answer
+                .tasks
+                .extend(cx.state.task(&id).map(|task| output(cx, task))),
+            None => {
+                let (arn_scope, name) = (cx.arn_scope, &cluster.name);
+                let missing = Failure::missing_in(arn_scope, name, "task", text);
+                answer.failures.push(without_nulls(&missing));
+            }
+        }
+    }
+    Ok(render::body(&answer))
+}
+
+fn output(cx: &Context<'_>, task: &Task) -> admin::TaskOutput {
+    let instance = cx.state.instance(&task.instance);
+    let has_attribute = |name: &str| instance.is_some_and(|one| one.attribute(name).is_some());
+    let definition = cx.state.definition(&task.definition);
+    let not_applied = definition.map(|one| one.not_applied(cx.state.table(), has_attribute));
+    admin::TaskOutput {
+        not_applied: not_applied
+            .into_iter()
+            .flatten()
+            .map(str::to_owned)
+            .collect(),
+        task_arn: cx.arn_scope.task(&task.cluster, task.id),
+        containers: task.containers.iter().map(printed).collect(),
+    }
+}
+
+fn printed(container: &Container) -> admin::ContainerOutput {
+    admin::ContainerOutput {
+        name: container.name.clone(),
+        exit_code: container.exit_code,
+        last_output: container.last_output.to_string(),
+    }
+}

@@ -1,0 +1,113 @@
+//! Point-in-time reads: parses the time or log index that a caller names.
+
+use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
+use quorate_aws::exception::Exception;
+use quorate_aws::time;
+use quorate_core::Millis;
+use quorate_core::history::{At, Gone};
+use quorate_responses::admin;
+use quorate_services_base::context::Context;
+use serde::Deserialize;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct DescribeRequest {
+    at: Option<String>,
+}
+
+/// DescribeHistory: where the called node's history begins, and the time that `at` names, unless it is a log index.
+pub(super) fn describe(
+    cx: &Context<'_>,
+    request: DescribeRequest,
+) -> Result<admin::History, Exception> {
+    let time = match request.at.map(|text| moment(&text, cx.now)).transpose()? {
+        Some(At::Time(time)) => Some(time.as_epoch_seconds()),
+        Some(At::Index(_)) | None => None,
+    };
+    let (index, begins_at) = cx.history.first().unzip();
+    Ok(admin::History {
+        first_index: index,
+        begins_at: begins_at.map(Millis::as_epoch_seconds),
+        time,
+    })
+}
+
+/// The moment that a caller names: an index of the log, a time (RFC 3339), or how long ago (`90s`, `10m`, `2h`).
+///
+/// # Errors
+/// If it is none of these, or still to come.
+pub fn moment(text: &str, now: Millis) -> Result<At, Exception> {
+    if let Ok(index) = text.parse() {
+        return Ok(At::Index(index));
+    }
+    let time = match text.parse::<Timestamp>() {
+        Ok(time) => u64::try_from(time.as_millisecond()).ok(),
+        Err(_) => parse_span(text)
+            .and_then(|span| u64::try_from(span.as_millis()).ok())
+            .map(|ms| now.minus_ms(ms).0),
+    };
+    match time.map(Millis) {
+        Some(time) if time > now => Err(Exception::invalid_parameter(format!(
+            "{text} is in the future; the time is {}.",
+            time::timestamp(now)
+        ))),
+        Some(time) => Ok(At::Time(time)),
+        None => Err(Exception::invalid_parameter(format!(
+            "{text:?} is not a point in time. Give a log index, a time such as 2026-11-22T18:30:00Z, or how long ago, such as 10m."
+        ))),
+    }
+}
+
+/// Parses a span such as `90s` or `3d`. A day has 24 hours.
+#[must_use]
+pub fn parse_span(text: &str) -> Option<SignedDuration> {
+    text.parse::<Span>()
+        .ok()?
+        .to_duration(SpanRelativeTo::days_are_24_hours())
+        .ok()
+}
+
+/// What a caller is told who looks too far back.
+pub fn gone(gone: Gone) -> Exception {
+    let reach = match gone.first {
+        Some((index, now)) => format!(
+            "its history begins at {}, entry {index}",
+            time::timestamp(now)
+        ),
+        None => "it has applied nothing since it started".to_owned(),
+    };
+    Exception::invalid_parameter(format!(
+        "This node no longer has that point in time: {reach}. Another node may; the settings history and history-mib decide how \
+         much is kept."
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn a_moment_is_an_index_a_time_or_how_long_ago() {
+        let now = Millis(1_790_000_000_000);
+        let read = |text| moment(text, now);
+        assert_eq!(read("17").unwrap(), At::Index(17));
+        assert_eq!(read("10m").unwrap(), At::Time(now.minus_ms(600_000)));
+        assert_eq!(read("3d").unwrap(), At::Time(now.minus_ms(259_200_000)));
+        assert_eq!(read("1h 30s").unwrap(), At::Time(now.minus_ms(3_630_000)));
+        assert_eq!(
+            read("2026-09-21T14:13:20Z").unwrap(),
+            At::Time(Millis(1_790_000_000_000))
+        );
+        for (text, why) in [
+            ("", "not a point in time"),
+            ("yesterday", "not a point in time"),
+            ("-5", "not a point in time"),
+            ("-10m", "not a point in time"),
+            ("2126-09-21T14:13:20Z", "in the future"),
+        ] {
+            let refused = read(text).unwrap_err();
+            assert!(refused.message().contains(why), "{text}: {refused}");
+        }
+    }
+}

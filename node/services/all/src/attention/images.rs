@@ -1,0 +1,94 @@
+//! Images that cannot be pulled, and a blob store that is nearly full or short of copies.
+
+use std::collections::BTreeSet;
+
+use quorate_core::state::ServiceStatus;
+use quorate_services_base::context::Context;
+use quorate_services_base::{blobs, quotas};
+use quorate_services_images::ecr::names::ImageName;
+use quorate_services_images::ecr::{rows, settings, summaries};
+
+use super::{Condition, Item, Kind};
+
+pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
+    let (store, mut items) = (settings::store(cx, Default::default()), Vec::new());
+    let mut add = |name: &str, status, detail: &str| {
+        items.push(Item::new(
+            Kind::Image,
+            name,
+            Condition::problem(status, detail),
+        ));
+    };
+    if store.bytes > store.quota_bytes / 10 * 9 {
+        let (used, quota) = (store.bytes >> 20, store.quota_bytes >> 20);
+        add(
+            "blob store",
+            "Nearly full",
+            &format!(
+                "It holds {used} of {quota} MiB. Delete images, or raise the quota {}.",
+                quotas::BLOB_MIB
+            ),
+        );
+    }
+    if store.blobs_short_of_copies > 0 {
+        add(
+            "blob store",
+            "Too few copies",
+            &format!(
+                "{} blobs are on fewer than half of the nodes. If that lasts, check the nodes' disks and logs.",
+                store.blobs_short_of_copies
+            ),
+        );
+    }
+    if store.blobs_missing > 0 {
+        let has = |digest: &str| {
+            cx.state
+                .table()
+                .read(digest)
+                .is_some_and(|blob| blobs::is_available(cx.state, &blob))
+        };
+        for name in summaries::incomplete_images(cx.state, has) {
+            add(
+                &name,
+                "Missing",
+                "No node has all of its content. Push it again, or delete it.",
+            );
+        }
+    }
+    for name in absent_images(cx) {
+        add(
+            name,
+            "Not found",
+            "A service uses it, and cannot start tasks. Push it, or deploy another image.",
+        );
+    }
+    items
+}
+
+/// Those that a service would pull from this registry for its next task.
+fn absent_images<'a>(cx: &Context<'a>) -> BTreeSet<&'a str> {
+    let (state, mut absent) = (cx.state, BTreeSet::new());
+    let services = state
+        .services()
+        .filter(|it| it.status == ServiceStatus::Active);
+    for revision in services.filter_map(|it| state.revision(it.primary()?.id)) {
+        for container in state
+            .definition(&revision.spec.definition)
+            .into_iter()
+            .flat_map(|it| &it.spec.containers)
+        {
+            let pinned = revision.image_digests.get(&container.name);
+            if let Some(name) = ImageName::in_registry(state, cx.arn_scope, &container.image)
+                && rows::image(
+                    state,
+                    name.repository,
+                    pinned.map_or(name.reference, String::as_str),
+                )
+                .is_none()
+            {
+                absent.insert(container.image.as_str());
+            }
+        }
+    }
+    absent
+}

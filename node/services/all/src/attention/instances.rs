@@ -1,0 +1,200 @@
+//! How a container instance is doing.
+
+use std::collections::BTreeSet;
+
+use quorate_core::MassSilence;
+use quorate_core::balancing::INGRESS_ATTRIBUTE;
+use quorate_core::state::{Instance, InstanceStatus, VolumeBlock};
+use quorate_services_base::context::Context;
+use quorate_services_base::records::Record;
+use quorate_services_ecs::fleet::roll::{Phase, Roll, Status};
+use quorate_services_identity::security::INGRESS_REFUSED;
+
+use super::{Condition, Item, Kind, Severity, span};
+
+pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
+    let silence = MassSilence::of(cx.state, cx.policy, cx.now).map(|MassSilence { silent, total }| {
+        let detail = format!(
+            "{silent} of {total} instances fell silent together, so their tasks are not replaced. Check that agents can reach the nodes' peer \
+             port, and that the nodes' addresses have not changed. If the machines are really gone: quorate instance give-up --disconnected"
+        );
+        Item::new(Kind::Fleet, "instances", Condition::problem("Silent", detail).at_least(Severity::Critical))
+    });
+    let each = cx.state.instances().filter_map(|instance| {
+        let mut condition = Some(condition(cx, instance)).filter(|it| it.needs_attention)?;
+        if !instance.hostname.is_empty() {
+            condition.detail = format!("{}: {}", instance.hostname, condition.detail);
+        }
+        Some(
+            Item::new(Kind::Instance, instance.id.to_string(), condition)
+                .in_cluster(&instance.cluster),
+        )
+    });
+    let newer = cx
+        .state
+        .instances()
+        .flat_map(|holder| newer_copies(cx, holder));
+    silence
+        .into_iter()
+        .chain(each)
+        .chain(newer)
+        .chain(cx.state.instances().filter_map(|one| duplicates(cx, one)))
+        .chain(failed_rolls(cx))
+        .collect()
+}
+
+fn duplicates(cx: &Context<'_>, instance: &Instance) -> Option<Item> {
+    let owner = instance.ownership.as_ref()?;
+    let addresses = Vec::from_iter(BTreeSet::from_iter(
+        owner
+            .duplicates(cx.now)
+            .map(|it| it.location.address.as_str()),
+    ));
+    if addresses.is_empty() {
+        return None;
+    }
+    let detail = format!(
+        "A second agent at {} has this instance's identity, as a cloned machine does. The second agent runs nothing, and the machine at {} keeps the instance. \
+         Switch the clone off, or join it as a new machine: run `quorate token create`, and run the printed line on the clone.",
+        addresses.join(", "),
+        owner.location.address
+    );
+    Some(
+        Item::new(
+            Kind::Instance,
+            instance.id.to_string(),
+            Condition::problem("Duplicate identity", detail),
+        )
+        .in_cluster(&instance.cluster),
+    )
+}
+
+/// Whether every health checker abstains on one of its tasks.
+fn is_unreachable(cx: &Context<'_>, instance: &Instance) -> bool {
+    let mut targets = cx
+        .state
+        .live_tasks_on(&instance.id)
+        .flat_map(|task| task.target_healths());
+    targets.any(|(_, health)| health.is_unreachable())
+}
+
+/// Listed also while a task runs with the older copy.
+fn newer_copies<'a>(cx: &'a Context<'_>, holder: &'a Instance) -> impl Iterator<Item = Item> + 'a {
+    holder.sticky_volumes.keys().filter_map(|name| {
+        let block = cx
+            .state
+            .volume_block(&holder.cluster, name, false)
+            .filter(|it| matches!(it, VolumeBlock::NewerCopy(..) | VolumeBlock::Superseded(..)))?;
+        let condition = Condition::problem("Outdated volume", block.to_string());
+        Some(
+            Item::new(Kind::Instance, holder.id.to_string(), condition).in_cluster(&holder.cluster),
+        )
+    })
+}
+
+pub(crate) fn condition(cx: &Context<'_>, instance: &Instance) -> Condition {
+    let warning = instance.health.as_ref().and_then(|it| it.warning.as_ref());
+    if instance.status == InstanceStatus::Inactive {
+        Condition::fine("Deregistered")
+    } else if !instance.connected {
+        let since = span(cx.now.since_ms(instance.connection_changed_at));
+        let detail = format!(
+            "Its agent has been disconnected for {since}.{}{}",
+            String::from_iter(
+                instance
+                    .sticky_volumes
+                    .keys()
+                    .map(|name| cx.state.rejoin_advice(&instance.cluster, name))
+            ),
+            lost(cx, instance)
+        );
+        Condition::problem("Disconnected", detail)
+    } else if let Some(outage) = &instance.runtime_outage {
+        Condition::problem("Runtime down", &*outage.error)
+    } else if let Some(impairment) = instance.impairment(cx.now) {
+        Condition::problem("Impaired", impairment.cause)
+    } else if is_unreachable(cx, instance) {
+        Condition::problem(
+            "Unreachable",
+            "No load balancer reaches this machine, so its tasks get no requests. The tasks keep running. To find the cause, run: quorate network check",
+        )
+    } else if let Some(warning) = warning {
+        Condition::warning("Degraded", warning)
+    } else if let Some(problem) = crate::admin::network_problem(cx.state, instance.id) {
+        Condition::warning(
+            "Degraded",
+            format!("The last `quorate network check` found: {problem}"),
+        )
+    } else if instance.attributes.contains_key(INGRESS_REFUSED)
+        && instance.attribute(INGRESS_ATTRIBUTE).is_none()
+    {
+        let detail = format!(
+            "Its agent asks for {INGRESS_ATTRIBUTE}, and its join token was made without --ingress. To allow it: \
+             aws ecs put-attributes --cluster {} --attributes name={INGRESS_ATTRIBUTE},value=true,targetId={}",
+            instance.cluster, instance.id
+        );
+        Condition::warning("Ingress refused", detail)
+    } else if instance.status == InstanceStatus::Draining {
+        Condition::fine("Draining")
+    } else {
+        Condition::fine("Active")
+    }
+}
+
+/// What names the instance in a command.
+fn arguments(instance: &Instance) -> String {
+    match instance.cluster.as_str() {
+        "default" => instance.id.to_string(),
+        cluster => format!("{} --cluster {cluster}", instance.id),
+    }
+}
+
+fn lost(cx: &Context<'_>, instance: &Instance) -> String {
+    let tasks = cx.state.live_tasks_on(&instance.id);
+    let lost: Vec<_> = tasks.filter(|task| task.lost_at.is_some()).collect();
+    let volumes: Option<Vec<_>> = lost
+        .iter()
+        .map(|task| cx.state.sticky_volumes_of(task).first())
+        .collect();
+    let step = match volumes.as_deref() {
+        Some([]) => {
+            return format!(
+                " If the machine is gone for good: quorate instance remove {}",
+                arguments(instance)
+            );
+        }
+        // Giving up keeps these tasks.
+        Some([volume, ..]) => format!(
+            "switch it off. To restore a backup: quorate volume recover {volume}. For other copies: quorate volume ls"
+        ),
+        None => format!("quorate instance give-up {}", arguments(instance)),
+    };
+    format!(
+        " Tasks that may still run there: {}. If the machine is gone: {step}",
+        lost.len()
+    )
+}
+
+/// Until the roll is resumed, or the instance is activated.
+fn failed_rolls(cx: &Context<'_>) -> Vec<Item> {
+    let mut items = Vec::new();
+    for roll in Record::<Roll>::list(cx.state, "")
+        .map(|it| it.data)
+        .filter(|it| it.status == Status::Failed)
+    {
+        let drained = roll
+            .members
+            .iter()
+            .filter(|it| it.phase == Phase::Failed)
+            .filter_map(|it| cx.state.instance(&it.instance))
+            .filter(|it| it.status == InstanceStatus::Draining);
+        items.extend(drained.map(|it| {
+            let condition = Condition::problem(
+                "Roll failed",
+                "It stays drained. For the cause: quorate instance roll --status",
+            );
+            Item::new(Kind::Instance, it.id.to_string(), condition).in_cluster(&it.cluster)
+        }));
+    }
+    items
+}

@@ -1,0 +1,246 @@
+//! What needs an operator's attention: one list for `quorate status`, the console and the metric `quorate_attention_items`. Pure.
+
+mod backups;
+mod images;
+pub(crate) mod instances;
+mod nodes;
+pub(crate) mod notifications;
+mod resources;
+pub mod rows;
+pub(crate) mod services;
+mod volumes;
+
+use bytes::Bytes;
+use quorate_aws::exception::Exception;
+use quorate_aws::input::Input;
+use quorate_core::ids::ClusterName;
+use quorate_responses::admin;
+use quorate_services_base::access;
+pub(crate) use quorate_services_base::condition::span;
+pub use quorate_services_base::condition::{Condition, Severity};
+use quorate_services_base::context::{Context, json_body};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+pub use self::nodes::NodeReport;
+
+/// Items in one response; `total` counts all.
+const ITEMS_MAX: usize = 1000;
+
+/// What an item is about. Items of equal severity are listed in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// A node of the control plane, its disk or its certificate.
+    Node,
+    /// All instances together.
+    Fleet,
+    /// A service or its deployment.
+    Service,
+    /// A container instance or its disk.
+    Instance,
+    /// A load balancer.
+    LoadBalancer,
+    /// A schedule or an event rule.
+    Schedule,
+    /// A metric alarm.
+    Alarm,
+    /// A certificate of ACM.
+    Certificate,
+    /// The periodic backups of a node, a destination, the off-site backup, or a restore.
+    Backup,
+    /// An IAM policy.
+    Policy,
+    /// A row of the generic table that cannot be read.
+    Record,
+    /// The blob store, or an image in it.
+    Image,
+    /// The backups of a sticky volume.
+    Volume,
+    /// A topic's subscription, or a recipient of alerts.
+    Notification,
+}
+
+impl Kind {
+    /// Every kind.
+    pub const ALL: [Self; 14] = [
+        Self::Node,
+        Self::Fleet,
+        Self::Service,
+        Self::Instance,
+        Self::LoadBalancer,
+        Self::Schedule,
+        Self::Alarm,
+        Self::Certificate,
+        Self::Backup,
+        Self::Policy,
+        Self::Record,
+        Self::Image,
+        Self::Volume,
+        Self::Notification,
+    ];
+
+    /// Its name in responses and in the metric's label.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Node => "node",
+            Self::Fleet => "fleet",
+            Self::Service => "service",
+            Self::Instance => "instance",
+            Self::LoadBalancer => "load-balancer",
+            Self::Schedule => "schedule",
+            Self::Alarm => "alarm",
+            Self::Certificate => "certificate",
+            Self::Backup => "backup",
+            Self::Policy => "policy",
+            Self::Record => "record",
+            Self::Image => "image",
+            Self::Volume => "volume",
+            Self::Notification => "notification",
+        }
+    }
+
+    /// The service and the operation that a caller must be allowed to see such an item.
+    const fn operation(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Node | Self::Fleet | Self::Backup | Self::Record => ("quorate", "ListNodes"),
+            Self::Service => ("ecs", "DescribeServices"),
+            Self::Instance => ("ecs", "DescribeContainerInstances"),
+            Self::LoadBalancer => ("elasticloadbalancing", "DescribeLoadBalancers"),
+            Self::Schedule => ("quorate", "DescribeSchedules"),
+            Self::Alarm => ("cloudwatch", "DescribeAlarms"),
+            Self::Certificate => ("acm", "ListCertificates"),
+            Self::Image => ("ecr", "DescribeRepositories"),
+            Self::Volume => ("quorate", "ListVolumes"),
+            Self::Notification => ("quorate", "DescribeAlerts"),
+            Self::Policy => ("iam", "ListPolicies"),
+        }
+    }
+}
+
+/// One entry of the list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Item {
+    /// What it is about.
+    pub kind: Kind,
+    /// Set for a service or an instance.
+    pub cluster: Option<ClusterName>,
+    /// The resource's name or id.
+    pub name: String,
+    /// What is wrong.
+    pub condition: Condition,
+}
+
+impl Item {
+    fn new(kind: Kind, name: impl Into<String>, condition: Condition) -> Self {
+        Self {
+            kind,
+            cluster: None,
+            name: name.into(),
+            condition,
+        }
+    }
+
+    fn in_cluster(self, cluster: &ClusterName) -> Self {
+        Self {
+            cluster: Some(cluster.clone()),
+            ..self
+        }
+    }
+
+    /// The input of [`Kind::operation`] that describes it.
+    fn request(&self) -> Value {
+        let cluster = self.cluster.as_ref().map(ClusterName::as_str);
+        match self.kind {
+            Kind::Service => json!({"cluster": cluster, "services": [self.name]}),
+            Kind::Instance => json!({"cluster": cluster, "containerInstances": [self.name]}),
+            Kind::Volume => json!({"cluster": cluster}),
+            _ => json!({}),
+        }
+    }
+
+    fn render(&self) -> admin::AttentionItem {
+        admin::AttentionItem {
+            severity: self.condition.severity.as_str().to_owned(),
+            kind: self.kind.as_str().to_owned(),
+            cluster: self.cluster.as_ref().map(ToString::to_string),
+            name: self.name.clone(),
+            status: self.condition.status.to_owned(),
+            detail: self.condition.detail.clone(),
+        }
+    }
+}
+
+/// Everything that needs attention, whoever asks.
+#[must_use]
+pub fn list(cx: &Context<'_>, nodes: &[NodeReport], checked: &rows::Checked) -> Vec<Item> {
+    let mut items: Vec<Item> = nodes.iter().flat_map(nodes::items).collect();
+    items.extend(nodes::two_voters(nodes));
+    items.extend(instances::items(cx));
+    items.extend(services::items(cx));
+    items.extend(resources::items(cx));
+    items.extend(rows::items(cx, checked));
+    items.extend(images::items(cx));
+    items.extend(volumes::items(cx));
+    items.extend(backups::items(cx));
+    items.extend(notifications::items(cx));
+    items.sort_by_cached_key(|it| {
+        (
+            std::cmp::Reverse(it.condition.severity),
+            it.kind,
+            it.cluster.clone(),
+            it.condition.status,
+        )
+    });
+    items
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Request {}
+
+/// DescribeAttention: the items about resources that the caller may describe.
+///
+/// # Errors
+/// If the input has a member.
+pub fn describe(cx: &Context<'_>, nodes: &[NodeReport], input: Input) -> Result<Bytes, Exception> {
+    let Request {} = input.read()?;
+    let mut visible = Vec::new();
+    let items = list(cx, nodes, &rows::Checked::default());
+    for of_kind in items.chunk_by(|one, other| one.kind == other.kind) {
+        let (service, operation) = of_kind[0].kind.operation();
+        let allows = access::checker(cx, crate::find(service, operation)?);
+        visible.extend(of_kind.iter().filter(|item| allows(&|| item.request())));
+    }
+    let shown = visible
+        .iter()
+        .take(ITEMS_MAX)
+        .map(|item| item.render())
+        .collect();
+    let (service, operation) = Kind::Backup.operation();
+    let sees_backups = access::checker(cx, crate::find(service, operation)?)(&|| json!({}));
+    Ok(json_body(&admin::Attention {
+        hints: if sees_backups {
+            backups::hints(cx)
+        } else {
+            Vec::new()
+        },
+        items: shown,
+        total: visible.len(),
+    }))
+}
+
+/// A certificate that is near the end of its validity, or past it. Renewal begins at a third of its life, so a sixth means that it has failed.
+fn expiry((not_before_s, not_after_s): (i64, i64), now_s: i64) -> Option<Condition> {
+    const NOTICE_MAX_S: i64 = 21 * 86_400;
+    let left_s = not_after_s.saturating_sub(now_s);
+    let left = span(left_s.unsigned_abs().saturating_mul(1000));
+    if left_s < 0 {
+        return Some(Condition::problem(
+            "Expired",
+            format!("The certificate expired {left} ago."),
+        ));
+    }
+    (left_s < NOTICE_MAX_S.min(not_after_s.saturating_sub(not_before_s) / 6))
+        .then(|| Condition::warning("Expiring", format!("The certificate expires in {left}.")))
+}

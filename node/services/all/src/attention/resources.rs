@@ -1,0 +1,108 @@
+//! Rows of the generic table that need attention: load balancers, schedules, alarms, certificates and policies.
+
+use quorate_resources::cloudwatch::{Alarm, AlarmState};
+use quorate_services_automation::automation::runs::{self, Run, Status};
+use quorate_services_automation::events::rules::{self, Rule};
+use quorate_services_automation::scheduler::schedules::{self, Schedule};
+use quorate_services_base::context::Context;
+use quorate_services_base::records::{Record, Resource as _};
+use quorate_services_identity::iam;
+use quorate_services_network::{acm, elbv2};
+
+use super::{Condition, Item, Kind, expiry, span};
+
+pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
+    let balancers = elbv2::impaired(cx).into_iter().map(|(name, reason)| {
+        Item::new(
+            Kind::LoadBalancer,
+            name,
+            Condition::problem("Impaired", reason),
+        )
+    });
+    let now_s = (cx.now.0 / 1000).cast_signed();
+    let certificates = acm::in_use(cx.state).into_iter().filter_map(|one| {
+        let mut condition = expiry(one.validity, now_s)?;
+        condition
+            .detail
+            .extend(one.failure.map(|why| format!(" Its renewal failed: {why}")));
+        Some(Item::new(Kind::Certificate, one.name, condition))
+    });
+    let alarms = Record::list(cx.state, "").filter_map(alarm);
+    let policies = iam::documents::with_ineffective_deny(cx.state).into_iter();
+    let policies = policies.map(|(name, why)| {
+        Item::new(
+            Kind::Policy,
+            name,
+            Condition::problem("Deny not applied", why),
+        )
+    });
+    balancers
+        .chain(policies)
+        .chain(certificates)
+        .chain(alarms)
+        .chain(failing_schedules(cx))
+        .collect()
+}
+
+/// An alarm that only scales a service is in ALARM in normal operation.
+fn alarm(Record { key, data, .. }: Record<Alarm>) -> Option<Item> {
+    let only_scales = key.id.starts_with("TargetTracking-")
+        || !data.alarm_actions.is_empty()
+            && data
+                .alarm_actions
+                .iter()
+                .all(|arn| arn.contains(":scalingPolicy:"));
+    let failure = quorate_services_monitoring::cloudwatch::alarm_changes::failed_action(&data);
+    let condition = match (
+        data.status.state_value == AlarmState::Alarm && !only_scales,
+        failure,
+    ) {
+        (true, None) => Condition::problem("Alarm", &data.status.state_reason),
+        (true, Some(failure)) => {
+            Condition::problem("Alarm", format!("{} {failure}", data.status.state_reason))
+        }
+        (false, failure) => Condition::problem("Action failed", failure?),
+    };
+    Some(Item::new(Kind::Alarm, key.id, condition))
+}
+
+/// Enabled schedules and rules whose last finished run did not succeed.
+fn failing_schedules(cx: &Context<'_>) -> Vec<Item> {
+    let of_schedules = cx.state.table().resources(Schedule::KIND, "");
+    let of_rules = Record::<Rule>::list(cx.state, "").filter(|one| one.data.is_enabled());
+    let item = |source: String| {
+        let mut runs = runs::rows_of(cx.state, &source)
+            .into_iter()
+            .rev()
+            .filter_map(|row| row.read::<Run>());
+        let last = runs.find(|run| {
+            !matches!(
+                run.status,
+                Status::Pending | Status::Running | Status::Skipped | Status::Replaced
+            )
+        })?;
+        let (how, ago) = match last.status {
+            Status::Failed => ("failed", last.ended_at?),
+            Status::TimedOut => ("timed out", last.ended_at?),
+            Status::Missed => ("was missed", last.scheduled_at),
+            _ => return None,
+        };
+        let detail = format!(
+            "Its last run {how} {} ago: {}",
+            span(cx.now.since_ms(ago)),
+            last.reason
+        );
+        Some(Item::new(
+            Kind::Schedule,
+            source,
+            Condition::problem("Failing", detail),
+        ))
+    };
+    let of_schedules = of_schedules.filter_map(|row| {
+        item(schedules::source(&row.key.id))
+            .filter(|_| row.read::<Schedule>().is_some_and(|it| it.is_enabled()))
+    });
+    of_schedules
+        .chain(of_rules.filter_map(|one| item(rules::source(one.id()))))
+        .collect()
+}

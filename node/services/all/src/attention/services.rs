@@ -1,0 +1,266 @@
+//! How a service is doing. The worst fact names its status.
+
+use quorate_core::state::health::is_healthy;
+use quorate_core::state::{
+    Deployment, Pause, PauseStatus, Rollout, Service, ServiceStatus, Task, TaskStatus, Topic,
+};
+use quorate_services_base::context::Context;
+
+use super::{Condition, Item, Kind, Severity, span};
+
+/// A deployment, or the start of a task, that takes longer is stuck.
+const STUCK_AFTER_MS: u64 = 30 * 60 * 1000;
+/// A service is in a crash loop if at least this many of its tasks, and as many as it wants, have failed within the window.
+const CRASHES_MIN: u64 = 3;
+const CRASH_WINDOW_MS: u64 = 10 * 60 * 1000;
+/// It has recovered once no task has failed for so many times the life of those that did.
+const QUIET_LIVES: u64 = 3;
+/// How long a deployment that failed and was rolled back stays on the list, unless another follows.
+const ROLLBACK_SHOWN_MS: u64 = 60 * 60 * 1000;
+
+pub(super) fn items<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = Item> + 'a {
+    cx.state.services().filter_map(|service| {
+        let condition = Some(condition(cx, service)).filter(|it| it.needs_attention)?;
+        let condition = condition.at_least(shortage(cx, service));
+        Some(
+            Item::new(Kind::Service, service.key.name.as_str(), condition)
+                .in_cluster(&service.key.cluster),
+        )
+    })
+}
+
+/// How much the service lacks of the healthy tasks that it should have.
+fn shortage(cx: &Context<'_>, service: &Service) -> Severity {
+    let tasks = cx.state.live_tasks_of(&service.key);
+    match tasks.filter(|task| is_healthy(task, cx.now)).count() as u64 {
+        healthy if healthy >= service.spec.desired_count => Severity::Warning,
+        0 => Severity::Critical,
+        _ => Severity::Error,
+    }
+}
+
+pub(crate) fn condition(cx: &Context<'_>, service: &Service) -> Condition {
+    let primary = match (service.status, service.primary()) {
+        (ServiceStatus::Draining, _) => return Condition::fine("Draining"),
+        (ServiceStatus::Inactive, _) => return Condition::fine("Deleted"),
+        (ServiceStatus::Active, primary) => primary,
+    };
+    let (running, pending) = cx.state.task_counts_of(&service.key);
+    let (running, pending) = (running as u64, pending as u64);
+    // Each task set is a deployment with a count of its own.
+    let sets = service.deployments.iter();
+    let sets = sets.filter_map(|one| Some((one, service.wanted_of(one.set.as_ref()?))));
+    let mut wanted: Vec<(&Deployment, u64)> = sets.collect();
+    if wanted.is_empty() {
+        wanted.extend(primary.map(|one| (one, service.spec.desired_count)));
+    }
+    let counts = wanted.iter().map(|(_, count)| *count);
+    let desired = counts
+        .reduce(u64::saturating_add)
+        .unwrap_or(service.spec.desired_count);
+    let counts = format!("{running} of {desired} running.");
+    let is_deploying =
+        primary.is_some_and(|one| one.rollout == Rollout::InProgress && one.set.is_none());
+    if let Some(failure) = wanted
+        .iter()
+        .find_map(|(one, count)| failure(cx, service, one, *count))
+    {
+        return Condition {
+            detail: format!("{counts} {}", failure.detail),
+            ..failure
+        };
+    }
+    if let Some(obstacle) = obstacle(service).filter(|_| is_deploying || running < desired) {
+        return Condition::problem("Blocked", format!("{counts} {obstacle}"));
+    }
+    if let Some(halt) = halt(cx, service, primary.filter(|_| is_deploying), pending) {
+        return halt;
+    }
+    match primary {
+        _ if is_deploying => Condition::fine("Deploying"),
+        Some(_) if running + pending < desired => Condition::warning("Degraded", counts),
+        _ if running != desired => Condition::fine("Scaling"),
+        _ if desired == 0 => Condition::fine("Idle"),
+        _ => Condition::fine("Healthy"),
+    }
+}
+
+/// A failed deployment, or tasks that keep failing.
+fn failure(
+    cx: &Context<'_>,
+    service: &Service,
+    deployment: &Deployment,
+    desired: u64,
+) -> Option<Condition> {
+    let key = &service.key;
+    let with_cause = |status, what: &str| {
+        let cause = cx
+            .state
+            .last_failed_task(key, deployment.id)
+            .map(describe_failure);
+        Some(Condition::problem(
+            status,
+            format!("{what}{}", cause.unwrap_or_default()),
+        ))
+    };
+    if deployment.rollout == Rollout::Failed {
+        return with_cause("Deployment failed", &deployment.rollout_reason);
+    }
+    let is_short = || {
+        let is_of_it = |task: &&Task| {
+            task.service
+                .as_ref()
+                .is_some_and(|it| it.deployment == deployment.id)
+        };
+        let tasks = cx.state.live_tasks_of(key).filter(is_of_it);
+        (tasks.filter(|task| is_healthy(task, cx.now)).count() as u64) < desired
+    };
+    // If the last replacement has run until its instance was lost, the earlier failures no longer explain the shortage.
+    let newest = cx
+        .state
+        .live_tasks_of(key)
+        .max_by_key(|task| task.created_at);
+    let is_lost = desired == 1
+        && newest.is_some_and(|task| task.lost_at.is_some() && task.started_at.is_some());
+    if deployment.failed_in_row > 0 && is_short() && !is_lost {
+        let (count, definition) = (deployment.failed_in_row, &deployment.definition);
+        return with_cause(
+            "Failing",
+            &format!("Tasks of {definition} that failed in a row: {count}."),
+        );
+    }
+    if service.losses < CRASHES_MIN || desired == 0 {
+        return None;
+    }
+    // These ran for longer than `healthy-after`, so they are not counted in a row.
+    let is_recent = |task: &&Task| {
+        task.stopping_at
+            .is_some_and(|at| cx.now.since_ms(at) < CRASH_WINDOW_MS)
+    };
+    let failed = cx
+        .state
+        .failed_tasks_of(key, deployment.id)
+        .filter(is_recent);
+    let mut lives = Vec::from_iter(failed.filter_map(|task| task.started_at.zip(task.stopping_at)));
+    lives.sort_unstable_by_key(|(_, ended)| *ended);
+    let count = lives.len() as u64;
+    if count < CRASHES_MIN.max(desired + 1) {
+        return None;
+    }
+    // The first to fail may have run for weeks.
+    let longest = lives[desired as usize..]
+        .iter()
+        .map(|(began, ended)| ended.since_ms(*began))
+        .max()?;
+    if cx.now.since_ms(lives.last()?.1) > QUIET_LIVES * longest && !is_short() {
+        return None;
+    }
+    with_cause(
+        "Failing",
+        &format!(
+            "{count} tasks have failed within {}.",
+            span(CRASH_WINDOW_MS)
+        ),
+    )
+    .map(|it| Condition::warning(it.status, it.detail))
+}
+
+/// A sentence on how a task failed, with a space before it.
+pub(crate) fn describe_failure(task: &Task) -> String {
+    let mut essential = task.containers.iter().filter(|one| one.essential);
+    let exit = essential.find_map(|one| {
+        Some(format!(
+            " ({}: {}exit code {})",
+            one.name,
+            if one.reason.starts_with("OutOfMemory") {
+                "out of memory, "
+            } else {
+                ""
+            },
+            one.exit_code?
+        ))
+    });
+    let (id, instance, reason) = (task.id, task.instance, &task.stopped_reason);
+    format!(
+        " Task {id} on {instance}: {reason}{}",
+        exit.unwrap_or_default()
+    )
+}
+
+/// The newest event about something that is in the way.
+fn obstacle(service: &Service) -> Option<&str> {
+    let mut said = service.said.iter();
+    let newest = said.rfind(|one| {
+        matches!(
+            one.topic,
+            Topic::Placement | Topic::StartImpaired | Topic::Blocked
+        )
+    });
+    newest.map(|one| one.message.as_str())
+}
+
+/// A deployment that waits, takes too long or was rolled back, or a task that does not start.
+fn halt(
+    cx: &Context<'_>,
+    service: &Service,
+    deploying: Option<&Deployment>,
+    pending: u64,
+) -> Option<Condition> {
+    let newest = cx.state.deployments_of(&service.key).next();
+    if newest.is_some_and(|one| {
+        !one.status.is_final() && one.waits_at().is_some_and(|pause| pause.runs.is_none())
+    }) {
+        return Some(Condition::warning(
+            "Paused",
+            "The deployment waits for someone to continue it.",
+        ));
+    }
+    let has_failed = |pause: &Pause| match pause.status {
+        PauseStatus::Failed => pause.runs.is_some(),
+        PauseStatus::TimedOut => pause.rolls_back,
+        PauseStatus::Awaiting | PauseStatus::Succeeded => false,
+    };
+    let rolled_back = newest
+        .filter(|one| one.rollback.is_some() && (one.tripped || one.pauses.iter().any(has_failed)));
+    if let Some(failed) =
+        rolled_back.filter(|one| cx.now.since_ms(one.updated_at) < ROLLBACK_SHOWN_MS)
+    {
+        let cause = cx
+            .state
+            .last_failed_task(&service.key, failed.id)
+            .map(describe_failure);
+        return Some(Condition::problem(
+            "Rolled back",
+            failed.reason.clone() + &cause.unwrap_or_default(),
+        ));
+    }
+    let overdue = |since| {
+        Some(cx.now.since_ms(since))
+            .filter(|ms| *ms > STUCK_AFTER_MS)
+            .map(span)
+    };
+    // A traffic shift takes as long as its author says.
+    if let Some(age) = deploying
+        .filter(|one| one.traffic.is_none())
+        .and_then(|one| overdue(one.created_at))
+    {
+        return Some(Condition::problem(
+            "Stuck",
+            format!("The deployment began {age} ago."),
+        ));
+    }
+    let tasks = (pending > 0).then(|| cx.state.live_tasks_of(&service.key));
+    let mut starting = tasks
+        .into_iter()
+        .flatten()
+        .filter(|task| task.last < TaskStatus::Running && task.lost_at.is_none());
+    starting.find_map(|task| {
+        let detail = format!(
+            "Task {} on {} has been starting for {}.",
+            task.id,
+            task.instance,
+            overdue(task.created_at)?
+        );
+        Some(Condition::problem("Stuck", detail))
+    })
+}

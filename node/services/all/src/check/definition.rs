@@ -1,0 +1,144 @@
+//! Checks a task definition with the code that registers and runs it.
+
+use quorate_aws::exception::Exception;
+use quorate_core::documents::{DefinitionSpec, Features};
+use quorate_services_base::json::text;
+use quorate_services_ecs::ecs::{model, refusals};
+use serde_json::{Map, Value, json};
+
+use super::{Report, Verdict};
+
+const REGISTER: &str = "RegisterTaskDefinition";
+
+/// `document` is the input of RegisterTaskDefinition.
+#[must_use]
+pub fn definition(document: Map<String, Value>) -> Report {
+    let document = Value::Object(document);
+    let mut report = Report::new(
+        &format!("task definition {}", text(&document["family"])),
+        Verdict::Works,
+        "",
+    );
+    if text(&document["family"])
+        .parse::<quorate_core::ids::Family>()
+        .is_err()
+    {
+        report.add(
+            "family",
+            Verdict::Refused,
+            "It has up to 255 letters, numbers, hyphens and underscores.",
+        );
+    }
+    add(&mut report, document, true);
+    report
+}
+
+/// The features are found even in a definition that is not `is_complete`.
+fn add(report: &mut Report, mut document: Value, is_complete: bool) {
+    if let Some((member, _)) = model::ecs().unknown_member(REGISTER, &document) {
+        report.add(&member, Verdict::NoEffect, "ECS has no such member.");
+    }
+    let validated = model::validate_input(REGISTER, &document);
+    model::prune_input(REGISTER, &mut document);
+    let Value::Object(members) = document else {
+        return;
+    };
+    let parse = |()| -> Result<(), Exception> {
+        DefinitionSpec::parse(&members).map_err(|error| refusals::definition(&error))?;
+        quorate_services_volumes::volumes::policy::check_labels(&members)
+    };
+    if let Err(why) = validated.and_then(parse)
+        && is_complete
+    {
+        report.add(REGISTER, Verdict::Refused, why.message());
+    }
+    let features = Features::of(&members);
+    if let Some(what) = &features.unsupported {
+        report.add(
+            what,
+            Verdict::Refused,
+            "The definition is registered, but no task or service starts with it.",
+        );
+    }
+    // A role is applied if it exists.
+    for what in features
+        .not_applied(|_| true)
+        .into_iter()
+        .filter(|what| !what.ends_with("RoleArn"))
+    {
+        report.add(what, Verdict::NoEffect, "No agent applies it.");
+    }
+}
+
+/// Terraform has a block as a list of at most one, and an absent value as an empty one.
+fn unwrapped(value: &Value) -> Value {
+    match value {
+        Value::Array(items) if items.first().is_none_or(Value::is_object) => {
+            items.first().map_or(Value::Null, unwrapped)
+        }
+        Value::Object(members) => members
+            .iter()
+            .map(|(name, it)| (name.clone(), unwrapped(it)))
+            .filter(|(_, it)| !it.is_null() && it != "" && it != 0)
+            .collect(),
+        other => other.clone(),
+    }
+}
+
+/// `values` are those of an `aws_ecs_task_definition`.
+pub(super) fn add_of_terraform(report: &mut Report, values: &Value) {
+    let containers = serde_json::from_str::<Value>(text(&values["container_definitions"])).ok();
+    if containers.is_none() {
+        report.add(
+            "container_definitions",
+            Verdict::NotChecked,
+            "It is known only after the apply. Check the state, or the definition by itself.",
+        );
+    }
+    let volumes = quorate_services_base::json::items(&values["volume"])
+        .iter()
+        .map(unwrapped)
+        .map(|mut it| {
+            if let Some(members) = it.as_object_mut() {
+                let renamed = [
+                    (
+                        "host",
+                        members
+                            .remove("host_path")
+                            .map(|path| json!({"sourcePath": path})),
+                    ),
+                    ("configuredAtLaunch", members.remove("configure_at_launch")),
+                ];
+                members.extend(
+                    renamed
+                        .into_iter()
+                        .filter_map(|(name, value)| Some((name.to_owned(), value?))),
+                );
+            }
+            it
+        });
+    let names = [
+        "family",
+        "cpu",
+        "memory",
+        "network_mode",
+        "ipc_mode",
+        "pid_mode",
+        "requires_compatibilities",
+        "runtime_platform",
+        "ephemeral_storage",
+        "proxy_configuration",
+        "enable_fault_injection",
+    ];
+    let mut document = unwrapped(
+        &names
+            .into_iter()
+            .map(|name| (name, values[name].clone()))
+            .collect(),
+    );
+    (document["volumes"], document["containerDefinitions"]) =
+        (volumes.collect(), containers.into());
+    model::ecs().correct_case(REGISTER, &mut document);
+    // A plan lacks the values that are unknown, and AWS has validated a state.
+    add(report, document, false);
+}

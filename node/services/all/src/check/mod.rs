@@ -1,0 +1,198 @@
+//! `quorate check`: what becomes of each resource of a Terraform stack, or of a task definition. Pure.
+
+mod definition;
+mod table;
+mod terraform;
+
+use quorate_services_base::identity::rows::ManagedPolicy;
+use quorate_services_base::json::text;
+use quorate_services_base::operation::Operation;
+use quorate_services_base::records::Record;
+use quorate_services_identity::ssm;
+use quorate_services_monitoring::cloudwatch;
+use serde::Serialize;
+use serde_json::Value;
+
+pub use self::definition::definition;
+use self::table::{Entry, TABLE};
+use self::terraform::Resource;
+
+/// From the best to the worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Verdict {
+    /// It is of another provider.
+    Skipped,
+    /// It does what it does on AWS.
+    Works,
+    /// An argument that is unknown until the apply.
+    NotChecked,
+    /// It is stored and shown.
+    NoEffect,
+    /// An argument fails the apply.
+    Refused,
+    /// Quorate lacks the type.
+    NotAvailable,
+}
+
+/// About one resource.
+#[derive(Serialize)]
+pub struct Report {
+    /// As Terraform has it.
+    pub address: String,
+    /// Of the whole.
+    pub verdict: Verdict,
+    /// What happens, or what to do, instead. It may be empty.
+    pub note: String,
+    /// Those that do not simply work.
+    pub arguments: Vec<Finding>,
+}
+
+/// About one argument.
+#[derive(Serialize)]
+pub struct Finding {
+    /// Its path.
+    pub argument: String,
+    /// What becomes of it.
+    pub verdict: Verdict,
+    /// What happens, or what to do, instead.
+    pub note: String,
+}
+
+impl Report {
+    fn new(address: &str, verdict: Verdict, note: &str) -> Self {
+        Self {
+            address: address.to_owned(),
+            verdict,
+            note: note.to_owned(),
+            arguments: Vec::new(),
+        }
+    }
+
+    fn add(&mut self, argument: &str, verdict: Verdict, note: impl Into<String>) {
+        if verdict == Verdict::Refused {
+            self.verdict = verdict;
+        }
+        if self
+            .arguments
+            .iter()
+            .all(|it| (it.argument.as_str(), it.verdict) != (argument, verdict))
+        {
+            self.arguments.push(Finding {
+                argument: argument.to_owned(),
+                verdict,
+                note: note.into(),
+            });
+        }
+    }
+}
+
+/// `kept` are the providers that stay with AWS, such as `aws.amazon`. The error says what is wrong with the document.
+pub fn stack(document: &Value, kept: &[String]) -> Result<Vec<Report>, String> {
+    let resources = terraform::resources(document)?;
+    if let Some(unused) = kept
+        .iter()
+        .find(|name| resources.iter().all(|it| it.provider != **name))
+    {
+        return Err(format!(
+            "no resource has the provider {unused}. Providers are named like aws.ALIAS, and only in a plan or a .tfstate file"
+        ));
+    }
+    let report = |it: &Resource<'_>| match &it.kind {
+        Some(kind) if !kept.contains(&it.provider) => resource(kind, it),
+        _ => Report::new(&it.address, Verdict::Skipped, ""),
+    };
+    Ok(resources.iter().map(report).collect())
+}
+
+fn resource(kind: &str, resource: &Resource<'_>) -> Report {
+    let found = TABLE.entries.iter().find(|it| it.types.contains(&kind));
+    let found = found.and_then(|it| {
+        Some((
+            it,
+            it.operation
+                .map(|(service, name)| crate::find(service, name))
+                .transpose()
+                .ok()?,
+        ))
+    });
+    let Some((entry, operation)) = found else {
+        return Report::new(&resource.address, Verdict::NotAvailable, TABLE.advice(kind));
+    };
+    let note = operation.and_then(|it| it.without_effect);
+    let mut report = Report::new(
+        &resource.address,
+        note.map_or(Verdict::Works, |_| Verdict::NoEffect),
+        note.unwrap_or_default(),
+    );
+    for rule in &entry.rules {
+        let holds = match &rule.pattern {
+            None => resource.sets(rule.path, entry.computed.contains(&rule.path)),
+            Some((pattern, is_negated)) => resource
+                .texts(rule.path)
+                .iter()
+                .any(|value| pattern.is_match(value) != *is_negated),
+        };
+        if holds {
+            report.add(rule.path, rule.verdict, rule.note);
+        }
+    }
+    operation.inspect(|operation| add_unread(&mut report, resource, entry, operation));
+    add_by_content(&mut report, kind, resource);
+    report
+}
+
+/// The provider names most arguments after their members.
+fn add_unread(report: &mut Report, resource: &Resource<'_>, entry: &Entry, operation: &Operation) {
+    let members = operation
+        .model()
+        .map(|model| model.input_members(operation.name))
+        .unwrap_or_default();
+    for member in members
+        .into_iter()
+        .filter(|member| !(operation.reads)(member))
+        .map(str::to_ascii_lowercase)
+    {
+        let is_named_after = |name: &&str| {
+            member
+                .strip_prefix(&name.replace('_', ""))
+                .is_some_and(|rest| ["", "s", "es"].contains(&rest))
+        };
+        for name in resource.arguments().filter(is_named_after).filter(|name| {
+            !entry.outputs.contains(name) && resource.sets(name, entry.computed.contains(name))
+        }) {
+            report.add(name, Verdict::Refused, "Remove it.");
+        }
+    }
+}
+
+/// What the handlers' own checks say of a value.
+fn add_by_content(report: &mut Report, kind: &str, resource: &Resource<'_>) {
+    let values = resource.values;
+    for name in ["policy_arn", "policy_arns", "managed_policy_arns", "arn"]
+        .into_iter()
+        .filter(|name| *name != "managed_policy_arns" || resource.is_new)
+    {
+        for arn in resource.texts(name).iter().filter(|arn| {
+            arn.strip_prefix("arn:aws:iam::aws:policy")
+                .is_some_and(|place| Record::<ManagedPolicy>::of_aws(place).is_none())
+        }) {
+            report.add(
+                name,
+                Verdict::Refused,
+                format!("{arn} does not exist here. Remove it, or write a policy of your own."),
+            );
+        }
+    }
+    match kind {
+"ecs_task_definition" => definition::add_of_terraform(report, values),
+"data.ssm_parameter" if text(&values["name"]).starts_with("/aws/service/") && ssm::public::value(text(&values["name"])).is_none() => report.add("name", Verdict::Refused, "The only public parameters are those of Fluent Bit and of the ECS-optimized image."),
+"cloudwatch_metric_alarm" => {
+if let Some(name) = values["metric_name"].as_str() && !cloudwatch::is_published(text(&values["namespace"]), name) {
+(report.verdict, report.note) = (report.verdict.max(Verdict::NoEffect), format!("Nothing here publishes {name} in {}, so the alarm gets no data.", text(&values["namespace"])));
+}
+if let (Some(period @ 1..), Some(periods)) = (values["period"].as_i64(), values["evaluation_periods"].as_i64()) && let Err(why) = cloudwatch::alarms::check_window(period, periods) { report.add("period", Verdict::Refused, why.message()); }
+}
+_ => {}
+}
+}

@@ -1,0 +1,207 @@
+//! Finds the resources in `terraform show -json` of a plan or a state, and in a state file.
+
+use std::collections::BTreeMap;
+
+use quorate_services_base::json::{items, text};
+use serde_json::Value;
+
+/// One instance of a resource or a data source.
+pub(super) struct Resource<'a> {
+    pub(super) address: String,
+    /// As in the table. `None` for another provider.
+    pub(super) kind: Option<String>,
+    /// Such as `aws.amazon`, if the document says so.
+    pub(super) provider: String,
+    pub(super) values: &'a Value,
+    /// A plan creates it, so its values are the author's.
+    pub(super) is_new: bool,
+    /// `true` at each value that is known only after the apply.
+    unknown: &'a Value,
+    expressions: &'a Value,
+}
+
+/// A path passes through lists.
+fn at<'a>(root: &'a Value, path: &str) -> Vec<&'a Value> {
+    let each = |value: &'a Value| {
+        value
+            .as_array()
+            .map_or(std::slice::from_ref(value), Vec::as_slice)
+    };
+    path.split('.').fold(vec![root], |parents, name| {
+        parents.into_iter().flat_map(|it| each(&it[name])).collect()
+    })
+}
+
+impl<'a> Resource<'a> {
+    fn new(of: &Value, address: String, values: &'a Value) -> Self {
+        let mode = if of["mode"] == "data" { "data." } else { "" };
+        // The other provider of AWS's resources needs an API that Quorate lacks.
+        let kind = text(&of["type"])
+            .strip_prefix("aws_")
+            .or(of["type"].as_str().filter(|it| it.starts_with("awscc_")));
+        Self {
+            address,
+            kind: kind.map(|it| format!("{mode}{it}")),
+            provider: String::new(),
+            values,
+            is_new: false,
+            unknown: &Value::Null,
+            expressions: &Value::Null,
+        }
+    }
+
+    pub(super) fn arguments(&self) -> impl Iterator<Item = &str> {
+        [self.values, self.unknown]
+            .into_iter()
+            .filter_map(Value::as_object)
+            .flat_map(|it| it.keys().map(String::as_str))
+    }
+
+    fn is_unknown(&self, path: &str) -> bool {
+        at(self.unknown, path).iter().any(|it| **it == true)
+    }
+
+    /// Whether its author has asked for something with the argument.
+    pub(super) fn sets(&self, path: &str, is_computed: bool) -> bool {
+        let is_given = at(self.values, path)
+            .into_iter()
+            .any(|it| !it.is_null() && *it != false && *it != 0 && *it != "" && *it != "false");
+        if is_computed {
+            self.is_new && is_given
+        } else {
+            is_given || self.is_unknown(path)
+        }
+    }
+
+    /// An ARN that is not known yet is stood in for by one of the service of the resource that it refers to.
+    pub(super) fn texts(&self, path: &str) -> Vec<String> {
+        let known = at(self.values, path)
+            .into_iter()
+            .filter_map(Value::as_str)
+            .filter(|it| !it.is_empty())
+            .map(str::to_owned);
+        let references = at(self.expressions, path)
+            .into_iter()
+            .filter(|_| self.is_unknown(path))
+            .flat_map(|it| items(&it["references"]));
+        let stand_in = |reference: &Value| {
+            Some(
+                match text(reference)
+                    .strip_suffix(".arn")?
+                    .strip_prefix("aws_")?
+                    .split('.')
+                    .next()?
+                {
+                    "cloudwatch_event_api_destination" => {
+                        "arn:aws:events:::api-destination/".to_owned()
+                    }
+                    "ecs_task_definition" => "arn:aws:ecs:::task-definition/".to_owned(),
+                    "appautoscaling_policy" => "arn:aws:autoscaling:::scalingPolicy:".to_owned(),
+                    other => format!("arn:aws:{}:::", other.split('_').next()?),
+                },
+            )
+        };
+        known.chain(references.filter_map(stand_in)).collect()
+    }
+}
+
+pub(super) fn resources(document: &Value) -> Result<Vec<Resource<'_>>, String> {
+    if document["version"] == 4 && document["resources"].is_array() {
+        return Ok(items(&document["resources"])
+            .iter()
+            .flat_map(of_state_file)
+            .collect());
+    }
+    if !text(&document["format_version"]).starts_with(['0', '1']) {
+        return Err(
+            "it is no task definition, and no plan or state of Terraform 0.12 or newer".to_owned(),
+        );
+    }
+    if document["errored"] == true {
+        return Err("the plan has failed, so it lacks resources. Check a plan that was made against AWS, or the state".to_owned());
+    }
+    let (mut all, mut configured) = (BTreeMap::new(), BTreeMap::new());
+    for state in [&document["prior_state"]["values"], &document["values"]] {
+        add_module(&state["root_module"], &mut all);
+    }
+    for planned in items(&document["resource_changes"])
+        .iter()
+        .filter(|it| it["deposed"].is_null())
+    {
+        let (address, change) = (text(&planned["address"]), &planned["change"]);
+        all.insert(
+            address,
+            Resource {
+                is_new: change["before"].is_null(),
+                unknown: &change["after_unknown"],
+                ..Resource::new(planned, address.to_owned(), &change["after"])
+            },
+        );
+        if change["after"].is_null() {
+            all.remove(address);
+        }
+    }
+    add_configuration(
+        &document["configuration"]["root_module"],
+        "",
+        &mut configured,
+    );
+    let indexes = regex::Regex::new(r#"\[(?:[0-9]+|"(?:[^"\\]|\\.)*")\]"#).expect("it is valid");
+    for resource in all.values_mut() {
+        if let Some(block) = configured.get(&*indexes.replace_all(&resource.address, "")) {
+            (resource.provider, resource.expressions) = (
+                text(&block["provider_config_key"]).to_owned(),
+                &block["expressions"],
+            );
+        }
+    }
+    Ok(all.into_values().collect())
+}
+
+fn add_module<'a>(module: &'a Value, all: &mut BTreeMap<&'a str, Resource<'a>>) {
+    all.extend(items(&module["resources"]).iter().map(|it| {
+        (
+            text(&it["address"]),
+            Resource::new(it, text(&it["address"]).to_owned(), &it["values"]),
+        )
+    }));
+    items(&module["child_modules"])
+        .iter()
+        .for_each(|child| add_module(child, all));
+}
+
+fn add_configuration<'a>(module: &'a Value, prefix: &str, all: &mut BTreeMap<String, &'a Value>) {
+    all.extend(
+        items(&module["resources"])
+            .iter()
+            .map(|it| (format!("{prefix}{}", text(&it["address"])), it)),
+    );
+    for (name, call) in module["module_calls"].as_object().into_iter().flatten() {
+        add_configuration(&call["module"], &format!("{prefix}module.{name}."), all);
+    }
+}
+
+fn of_state_file(block: &Value) -> impl Iterator<Item = Resource<'_>> {
+    let parts = [
+        text(&block["module"]),
+        if block["mode"] == "data" { "data" } else { "" },
+        text(&block["type"]),
+        text(&block["name"]),
+    ];
+    let name = Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(".");
+    // provider["HOST/hashicorp/aws"].ALIAS
+    let provider = text(&block["provider"])
+        .rsplit('/')
+        .next()
+        .unwrap_or_default()
+        .replace("\"]", "");
+    items(&block["instances"]).iter().map(move |it| {
+        let address = it
+            .get("index_key")
+            .map_or_else(|| name.clone(), |index| format!("{name}[{index}]"));
+        Resource {
+            provider: provider.clone(),
+            ..Resource::new(block, address, &it["attributes"])
+        }
+    })
+}

@@ -1,0 +1,32 @@
+//! What every AWS account has: a default VPC, and the prefix lists and keys of AWS. They are created once.
+
+use quorate_core::network::rows::VPC;
+use quorate_core::table::RowKey;
+use quorate_core::{Command, State};
+use quorate_services_base::context::Context;
+use quorate_services_base::records::Changes;
+use quorate_services_identity::kms;
+use quorate_services_network::ec2;
+
+fn marker() -> RowKey {
+    RowKey::new("quorate:defaults", "created")
+}
+
+/// Whether they were created, even if they are deleted by now.
+#[must_use]
+pub fn exist(state: &State) -> bool {
+    state.table().get(&marker()).is_some()
+}
+
+/// An upgraded cluster that has a VPC gets no second one, which would break a lookup of its only VPC.
+#[must_use]
+pub fn create(cx: &Context<'_>) -> Command {
+    let mut changes = Changes::default();
+    changes.serialize_on(cx.state, marker());
+    if cx.state.table().count(VPC) == 0 {
+        ec2::vpcs::put_default(cx, true, &mut changes).expect("its range is a constant");
+    }
+    ec2::prefix_lists::put_defaults(cx, &mut changes);
+    kms::put_defaults(cx, &mut changes);
+    changes.into_command()
+}

@@ -1,0 +1,287 @@
+//! What creating and updating an Express service have in common.
+
+use quorate_aws::exception::Exception;
+use quorate_aws::input::Input;
+use quorate_core::documents::{NetworkMode, Tags};
+use quorate_core::ids::{DeploymentId, ServiceKey};
+use quorate_core::state::{Service, TaskDefinition};
+use quorate_resources::elbv2::URL_TAG;
+use quorate_responses::ecs;
+use quorate_services_base::access::values_at;
+use quorate_services_base::context::{Context, Intent};
+use quorate_services_base::records::{Changes, Record};
+use quorate_services_base::request::Given as _;
+use quorate_services_ecs::ecs::definitions;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::ingress::Address;
+use super::row::Express;
+use super::steps::Steps;
+use super::{definition, network, scaling};
+
+/// A task may take so long to start listening.
+const GRACE_S: u64 = 120;
+
+/// Without the members of the task definition.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Request {
+    task_definition_arn: Option<String>,
+    health_check_path: Option<String>,
+    network_configuration: Option<GivenNetwork>,
+    scaling_target: Map<String, Value>,
+    tags: Tags,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct GivenNetwork {
+    subnets: Vec<String>,
+    security_groups: Option<Vec<String>>,
+}
+
+struct Deployer<'a, 'r> {
+    steps: Steps<'a>,
+    key: &'a ServiceKey,
+    service: Option<&'a Service>,
+    row: &'r mut Express,
+    request: Request,
+}
+
+/// `service` is `None` for a new one.
+pub(super) fn run(
+    cx: &Context<'_>,
+    input: &Input,
+    key: &ServiceKey,
+    service: Option<&Service>,
+    mut record: Record<Express>,
+) -> Result<Intent, Exception> {
+    let (mut request, row): (Request, _) = (input.clone().read()?, &mut record.data);
+    row.scaling
+        .change(std::mem::take(&mut request.scaling_target))?;
+    if let Some(service) = service {
+        row.settings = service
+            .deployments
+            .iter()
+            .map(|it| it.id)
+            .chain(service.completed)
+            .map(|id| (id.to_string(), row.settings_of(id).clone()))
+            .collect();
+        if let Some(primary) = service.primary() {
+            row.newest = row.settings_of(primary.id).clone();
+        }
+        request.tags.clone_from(&service.tags);
+    }
+    let mut deployer = Deployer {
+        steps: Steps::new(cx),
+        key,
+        service,
+        row,
+        request,
+    };
+    deployer.deploy(input)?;
+    let (mut steps, mut changes) = (deployer.steps, Changes::default());
+    record.data.settings.insert(
+        DeploymentId::of(cx.request).to_string(),
+        record.data.newest.clone(),
+    );
+    (record.data.updated_at, record.expires_at) = (cx.now.as_epoch_seconds(), None);
+    changes.put(&record);
+    steps.apply(Intent::Change(changes.into_command()))?;
+    Ok(steps.finish())
+}
+
+impl Deployer<'_, '_> {
+    fn definition(&mut self, input: &Input) -> Result<TaskDefinition, Exception> {
+        let cx = self.steps.cx;
+        let before = self
+            .service
+            .and_then(|it| cx.state.definition(&it.primary()?.definition));
+        let arn = match (
+            self.request.task_definition_arn.given(),
+            input.object().keys().find(|it| definition::is_member(it)),
+            before,
+        ) {
+            (Some(_), Some(member), _) => {
+                return Err(Exception::invalid_parameter(format!(
+                    "taskDefinitionArn and {member} cannot both be specified."
+                )));
+            }
+            (Some(arn), ..) => arn.to_owned(),
+            (_, None, Some(before)) => return Ok(before.clone()),
+            (.., None) if !input.object().contains_key("primaryContainer") => {
+                return Err(Exception::invalid_parameter(
+                    "primaryContainer or taskDefinitionArn is required.",
+                ));
+            }
+            _ => {
+                self.steps
+                    .call::<ecs::DescribeTaskDefinitionResponse>(
+                        "ecs:RegisterTaskDefinition",
+                        definition::from_request(
+                            self.key,
+                            &cx.arn_scope.region,
+                            before,
+                            input.object(),
+                        ),
+                    )?
+                    .task_definition
+                    .task_definition_arn
+            }
+        };
+        self.row.newest.has_own_definition = self.request.task_definition_arn.given().is_some();
+        definitions::usable(
+            &Context {
+                state: &self.steps.state,
+                ..*cx
+            },
+            &arn,
+        )
+        .cloned()
+    }
+
+    fn network(&mut self, definition: &TaskDefinition) -> Result<Value, Exception> {
+        let (is_awsvpc, own) = (
+            definition.spec.network_mode == NetworkMode::Awsvpc,
+            &mut self.row.newest.network,
+        );
+        if let Some(given) = self.request.network_configuration.take() {
+            if !is_awsvpc {
+                return Err(Exception::invalid_parameter(
+                    "networkConfiguration needs the network mode awsvpc.",
+                ));
+            }
+            if let Some(groups) = given.security_groups {
+                own.security_groups = groups;
+            }
+            if !given.subnets.is_empty() {
+                let is_private = network::is_private(&mut self.steps, &given.subnets)?;
+                if self.service.is_some() && is_private != self.row.ingress.is_private {
+                    return Err(Exception::invalid_parameter(
+                        "A service cannot move between public and private subnets.",
+                    ));
+                }
+                (own.subnets, self.row.ingress.is_private) = (given.subnets, is_private);
+            }
+        }
+        if is_awsvpc {
+            network::configuration(
+                &mut self.steps,
+                &self.key.cluster,
+                own,
+                definition::port(definition)?,
+            )
+        } else {
+            Ok(Value::Null)
+        }
+    }
+
+    /// The item of `loadBalancers`, and the group of the new tasks. A new health check is tried in the idle group, so a wrong one stops no task.
+    fn target(&mut self, definition: &TaskDefinition) -> Result<(Value, String), Exception> {
+        let proven = self
+            .service
+            .and_then(|it| it.completed)
+            .map(|id| self.row.settings_of(id).health_check_path.clone());
+        let (url, port, path) = (
+            self.request.tags.iter().find(|it| it.key == URL_TAG),
+            definition::port(definition)?,
+            &mut self.row.newest.health_check_path,
+        );
+        *path = self
+            .request
+            .health_check_path
+            .given()
+            .or(path.given())
+            .unwrap_or("/ping")
+            .to_owned();
+        let (is_new, is_sticky) = (
+            proven.is_some_and(|it| it != *path),
+            !definition.spec.sticky_volumes.is_empty(),
+        );
+        // Two tasks cannot have a sticky volume at once, so there a rollback meets the new path, and its 404 must pass.
+        let is_lenient = is_new && is_sticky || url.is_some() && path == "/";
+        let matcher = json!({"HttpCode": if is_lenient { "200-499" } else { "200-399" }});
+        let group = json!({
+            "Protocol": "HTTP", "Port": port, "TargetType": if definition.spec.network_mode == NetworkMode::Awsvpc { "ip" } else { "instance" },
+            "HealthCheckPath": path, "Matcher": matcher, "HealthCheckIntervalSeconds": 10, "HealthyThresholdCount": 2, "UnhealthyThresholdCount": 3,
+        });
+        let [serving, idle] = super::ingress::ensure(
+            &mut self.row.ingress,
+            &mut self.steps,
+            self.key,
+            Address::parse(url.map_or("https://", |it| &it.value))?,
+            group,
+        )?;
+        let mut target = json!({"targetGroupArn": serving, "containerName": definition::CONTAINER, "containerPort": port});
+        target["advancedConfiguration"] = json!({"alternateTargetGroupArn": idle, "productionListenerRule": self.row.ingress.rule, "roleArn": self.row.role});
+        let changed = if is_new && !is_sticky { idle } else { serving };
+        self.steps.write(
+            "elasticloadbalancing:ModifyTargetGroup",
+            json!({"TargetGroupArn": changed, "HealthCheckPath": path, "Matcher": matcher}),
+        )?;
+        Ok((target, changed))
+    }
+
+    fn deploy(&mut self, input: &Input) -> Result<(), Exception> {
+        let (cx, definition) = (self.steps.cx, self.definition(input)?);
+        self.steps
+            .principals
+            .extend(super::role(cx, &self.row.role));
+        if let Some(name) = definition::log_group(&definition)
+            && cx
+                .state
+                .table()
+                .get(&quorate_core::table::RowKey::new("logs:log-group", &name))
+                .is_none()
+        {
+            self.steps
+                .write("logs:CreateLogGroup", json!({"logGroupName": name}))?;
+        }
+        let (network, (target, group), limits) = (
+            self.network(&definition)?,
+            self.target(&definition)?,
+            &self.row.scaling,
+        );
+        if !definition.spec.sticky_volumes.is_empty() && limits.max_task_count > 1 {
+            return Err(Exception::invalid_parameter(
+                "A service with a sticky volume needs a maxTaskCount of 1.",
+            ));
+        }
+        let mut body = json!({
+            "cluster": self.key.cluster, "taskDefinition": definition.id.to_string(), "networkConfiguration": network, "loadBalancers": [target],
+            "desiredCount": self.service.map_or(1, |it| it.spec.desired_count).clamp(limits.min_task_count, limits.max_task_count),
+            "deploymentConfiguration": {
+                "strategy": if target["targetGroupArn"] == group { "ROLLING" } else { "BLUE_GREEN" }, "bakeTimeInMinutes": 0,
+                "deploymentCircuitBreaker": {"enable": true, "rollback": true},
+            },
+        });
+        if self.service.is_some() {
+            (body["service"], body["forceNewDeployment"]) = (json!(self.key.name), true.into());
+            self.steps.deploy("ecs:UpdateService", body, input)?;
+            // The deployment keeps its strategy.
+            self.steps.deploy("ecs:UpdateService", json!({"cluster": self.key.cluster, "service": self.key.name, "deploymentConfiguration": {"strategy": "ROLLING"}}), input)?;
+        } else {
+            let launch_type = values_at(&definition.document.object(), "requiresCompatibilities")
+                .into_iter()
+                .find(|it| it == "FARGATE");
+            (
+                body["serviceName"],
+                body["tags"],
+                body["launchType"],
+                body["healthCheckGracePeriodSeconds"],
+            ) = (
+                json!(self.key.name),
+                json!(self.request.tags),
+                json!(launch_type),
+                GRACE_S.into(),
+            );
+            body["enableExecuteCommand"] =
+                self.request.tags.iter().any(|it| it.key == URL_TAG).into();
+            self.steps.deploy("ecs:CreateService", body, input)?;
+        }
+        // It concerns only this service, so the call's own right is enough.
+        self.steps.principals.clear();
+        scaling::ensure(&mut self.steps, self.key, self.row, &group)
+    }
+}

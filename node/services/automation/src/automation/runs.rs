@@ -1,0 +1,220 @@
+//! Runs: one row for each time that a target is to be invoked. The finished ones are the history of a schedule or a rule.
+
+use std::collections::VecDeque;
+
+use quorate_core::ids::TaskId;
+use quorate_core::table::{Row, RowKey};
+use quorate_core::{Millis, State};
+use quorate_services_base::records::{Changes, Record, Resource};
+use serde::{Deserialize, Serialize};
+
+use super::target::Invocation;
+
+/// Finished runs that a schedule or a rule keeps.
+const KEPT: usize = 20;
+const KEPT_MS: u64 = 90 * 86_400_000;
+/// Runs of one schedule or rule that wait or run. Further ones fail.
+pub(crate) const UNFINISHED_MAX: usize = 1000;
+const REASON_BYTES_MAX: usize = 1024;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum Status {
+    #[default]
+    Pending,
+    Running,
+    Succeeded,
+    Failed,
+    TimedOut,
+    Replaced,
+    Skipped,
+    Missed,
+}
+
+/// Its id is its source, a space and a number. The source is the end of the schedule's or the rule's ARN.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Run {
+    pub status: Status,
+    /// Why it waits, or why it did not succeed.
+    pub reason: String,
+    /// The `Id` of a rule's target.
+    pub target_id: String,
+    pub scheduled_at: Millis,
+    pub started_at: Option<Millis>,
+    pub ended_at: Option<Millis>,
+    /// Until when it may wait.
+    pub deadline: Millis,
+    pub time_limit_ms: Option<u64>,
+    pub attempts: u64,
+    /// The attempts that count against the retry policy. Those that found no room do not.
+    pub failures: u64,
+    #[serde(with = "task_ids")]
+    pub tasks: Vec<TaskId>,
+    /// How many of them have stopped.
+    pub stopped: usize,
+    pub exit_code: Option<i32>,
+    /// Its status once all tasks have stopped, unless that is SUCCEEDED.
+    pub verdict: Option<Status>,
+    /// It has waited for its turn under a destination's rate limit.
+    pub has_slot: bool,
+    /// Only while it is pending.
+    pub invocation: Option<Invocation>,
+}
+
+/// A task whose end is not recorded yet. Its id is the task's, so that looking for ended ones parses no row.
+#[derive(Serialize, Deserialize)]
+pub struct RunningTask {
+    pub run: String,
+}
+
+impl Resource for RunningTask {
+    const KIND: &'static str = "quorate:run-task";
+}
+
+/// As text, since JSON has no numbers of 128 bits.
+mod task_ids {
+    use quorate_core::ids::TaskId;
+    use serde::de::Error as _;
+    use serde::{Deserialize as _, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(ids: &[TaskId], to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(ids.iter().map(ToString::to_string))
+    }
+
+    pub(super) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Vec<TaskId>, D::Error> {
+        Vec::<String>::deserialize(from)?
+            .iter()
+            .map(|id| id.parse().map_err(D::Error::custom))
+            .collect()
+    }
+}
+
+impl Resource for Run {
+    const KIND: &'static str = "quorate:run";
+}
+
+impl Run {
+    pub fn explain(&mut self, mut reason: String) {
+        reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
+        self.reason = reason;
+    }
+
+    pub fn finish(run: &mut Record<Self>, now: Millis, status: Status, reason: String) {
+        (run.data.status, run.data.ended_at, run.data.invocation) = (status, Some(now), None);
+        (run.due_at, run.expires_at) = (None, Some(now.plus_ms(KEPT_MS)));
+        run.data.explain(reason);
+    }
+
+    /// Makes a pending run due again after a pause that doubles up to `pause_max_s`, or fails it if its retry policy is used up.
+    pub fn retry(
+        run: &mut Record<Self>,
+        now: Millis,
+        retries_max: u64,
+        pause_max_s: u64,
+        reason: String,
+    ) {
+        if run.data.failures > retries_max || now >= run.data.deadline {
+            return Self::finish(run, now, Status::Failed, reason);
+        }
+        let backoff = quorate_resources::backoff::Backoff::new(1000, pause_max_s * 1000);
+        let pause_ms = backoff.pause_ms(run.data.attempts.saturating_sub(1));
+        run.due_at = Some(now.plus_ms(pause_ms).min(run.data.deadline));
+        run.data.explain(reason);
+    }
+}
+
+/// The source and the number in a run's id.
+pub fn split_id(id: &str) -> (&str, u64) {
+    id.rsplit_once(' ').map_or((id, 0), |(source, number)| {
+        (source, number.parse().unwrap_or(0))
+    })
+}
+
+/// The oldest first.
+pub fn rows_of<'a>(state: &'a State, source: &str) -> Vec<&'a Row> {
+    state
+        .table()
+        .resources(Run::KIND, &format!("{source} "))
+        .collect()
+}
+
+pub fn is_finished(row: &Row) -> bool {
+    row.value.expires_at.is_some()
+}
+
+/// Cancels the pending runs of a source that is being deleted, and with `history` forgets the finished ones. Tasks that run go on.
+pub(crate) fn delete_all(state: &State, source: &str, history: bool, changes: &mut Changes) {
+    for row in rows_of(state, source) {
+        let Some(run) = Record::<Run>::of(row) else {
+            continue;
+        };
+        if run.data.status == Status::Pending || history && is_finished(row) {
+            changes.delete(&run);
+        }
+    }
+}
+
+/// Adds runs to one source within one transaction.
+pub struct RunHistory {
+    source: String,
+    last_number: u64,
+    unfinished: usize,
+    finished: VecDeque<RowKey>,
+}
+
+impl RunHistory {
+    /// Whether so many more runs can begin.
+    pub fn has_room(&self, count: usize) -> bool {
+        self.unfinished + count <= UNFINISHED_MAX
+    }
+
+    pub fn of(state: &State, source: &str) -> Self {
+        let rows = rows_of(state, source);
+        let finished: VecDeque<RowKey> = rows
+            .iter()
+            .filter(|row| is_finished(row))
+            .map(|row| row.key.clone())
+            .collect();
+        Self {
+            source: source.to_owned(),
+            last_number: rows.last().map_or(0, |row| split_id(&row.key.id).1),
+            unfinished: rows.len() - finished.len(),
+            finished,
+        }
+    }
+
+    /// A run that is due now, for the caller to put. The oldest finished ones are deleted to make room.
+    pub fn add(
+        &mut self,
+        now: Millis,
+        scheduled_at: Millis,
+        invocation: Invocation,
+        changes: &mut Changes,
+    ) -> Record<Run> {
+        let surplus = (self.finished.len() + 1).saturating_sub(KEPT);
+        self.finished
+            .drain(..surplus)
+            .for_each(|key| changes.delete_key(key));
+        (self.last_number, self.unfinished) = (self.last_number + 1, self.unfinished + 1);
+        let run = Run {
+            target_id: invocation.target.id.clone().unwrap_or_default(),
+            scheduled_at,
+            deadline: now.plus_ms(invocation.age_max_ms()),
+            time_limit_ms: invocation.policies().time_limit_ms,
+            invocation: Some(invocation),
+            ..Run::default()
+        };
+        let mut run = Record::new(&format!("{} {:012}", self.source, self.last_number), run);
+        run.due_at = Some(now);
+        if self.unfinished > UNFINISHED_MAX {
+            Run::finish(
+                &mut run,
+                now,
+                Status::Failed,
+                format!("{UNFINISHED_MAX} earlier runs have not ended"),
+            );
+        }
+        run
+    }
+}

@@ -1,0 +1,121 @@
+//! What the records say about the blob store: its use, and how many copies each blob has.
+
+use quorate_aws::exception::Exception;
+use quorate_core::State;
+use quorate_core::ids::NodeId;
+use quorate_core::members::Members;
+use quorate_core::table::RowKey;
+use quorate_resources::blobs::{Blob, Digest};
+
+use crate::quotas;
+use crate::records::{Changes, Record, Resource as _};
+
+pub fn all(state: &State) -> impl Iterator<Item = Blob> {
+    state
+        .table()
+        .resources(Blob::KIND, "")
+        .filter_map(|row| row.read())
+}
+
+pub fn copies(state: &State, blob: &Blob) -> usize {
+    state
+        .present_nodes()
+        .filter(|it| blob.holders.contains(&it.node))
+        .count()
+}
+
+/// Whether a node or the bucket has it.
+pub fn is_available(state: &State, blob: &Blob) -> bool {
+    blob.is_in_bucket() || copies(state, blob) > 0
+}
+
+/// Whether some nodes have it, but fewer than half. Nodes that use a bucket keep no copies, so its object may no longer be reachable.
+pub fn is_short_of_copies(state: &State, blob: &Blob) -> bool {
+    (1..state.present_nodes().count().div_ceil(2)).contains(&copies(state, blob))
+}
+
+/// A missing blob does not count, so that the push which repairs it has room.
+pub fn used_bytes(state: &State) -> u64 {
+    state
+        .table()
+        .blob_bytes()
+        .filter(|(place, _)| {
+            place.is_in_bucket
+                || state
+                    .present_nodes()
+                    .any(|it| place.holders.contains(&it.node))
+        })
+        .map(|(_, bytes)| bytes)
+        .sum()
+}
+
+pub fn quota_bytes(state: &State) -> u64 {
+    (quotas::limit(state, quotas::BLOB_MIB) as u64) << 20
+}
+
+/// The size of the largest blob that the quota still allows.
+#[must_use]
+pub fn room_bytes(state: &State) -> u64 {
+    quota_bytes(state).saturating_sub(used_bytes(state))
+}
+
+/// The error for a larger one.
+#[must_use]
+pub fn quota_exceeded(state: &State) -> Exception {
+    let text = format!(
+        "This would exceed the blob store's quota of {} MiB. Delete images and run `quorate registry gc`, or raise it: quorate quota set {} NUMBER",
+        quota_bytes(state) >> 20,
+        quotas::BLOB_MIB
+    );
+    Exception::new(quorate_aws::exception::Kind::LimitExceeded, text)
+}
+
+/// Records a blob that was just stored. The same changes must add a row that refers to the returned key.
+pub fn record(
+    state: &State,
+    digest: &Digest,
+    stored: &Blob,
+    changes: &mut Changes,
+) -> Result<RowKey, Exception> {
+    let known = Record::try_at(state, &RowKey::new(Blob::KIND, digest.as_str()))?;
+    let mut row = known.unwrap_or_else(|| {
+        Record::new(
+            digest.as_str(),
+            Blob {
+                size: stored.size,
+                ..Blob::default()
+            },
+        )
+    });
+    if !is_available(state, &row.data) && stored.size > room_bytes(state) {
+        return Err(quota_exceeded(state));
+    }
+    row.data.holders.extend(&stored.holders);
+    if stored.object.is_some() {
+        (row.data.object, row.data.is_object_missing) = (stored.object.clone(), false);
+    }
+    changes.put(&row);
+    Ok(row.key)
+}
+
+/// Refuses to let a node go while a majority of the others that answer lacks one of its blobs.
+pub fn check_departure(state: &State, members: &Members, node: NodeId) -> Result<(), Exception> {
+    let others: Vec<_> = members
+        .reachable
+        .iter()
+        .filter(|other| **other != node)
+        .collect();
+    let is_needed = |blob: &Blob| {
+        let copies = others
+            .iter()
+            .filter(|other| blob.holders.contains(other))
+            .count();
+        blob.holders.contains(&node) && 2 * copies <= others.len()
+    };
+    match all(state).filter(is_needed).count() {
+        0 => Ok(()),
+        count => Err(Exception::invalid_parameter(format!(
+            "Without node {node}, {count} blobs would have too few copies. Let other nodes copy them first (quorate registry status), or accept the risk: quorate node remove {node} --force"
+        ))),
+    }
+}

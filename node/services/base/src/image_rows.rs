@@ -1,0 +1,252 @@
+//! The registry's rows. Each refers to the next, so the state machine refuses to delete one that is still needed:
+//!
+//! ```text
+//! tag -> image -> child image, layer -> blob
+//! ```
+//!
+//! Tags, images and layers are parts under the repository's name, each of its own kind, so that one key deletes all of a kind.
+
+use std::collections::BTreeSet;
+
+use quorate_aws::exception::Exception;
+use quorate_core::table::RowKey;
+use quorate_core::{Millis, State};
+use quorate_resources::blobs::{Blob, Digest};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::blobs;
+use crate::context::Context;
+use crate::records::{Changes, Record, Resource};
+use crate::request::error;
+
+#[derive(Serialize, Deserialize)]
+pub struct Repository {
+    pub created_at: Millis,
+    pub mutability: String,
+    pub exclusions: Vec<ExclusionFilter>,
+    pub scan_on_push: bool,
+    pub encryption: Encryption,
+    pub policy: Option<String>,
+    pub lifecycle_policy: Option<String>,
+    /// The policy of the last StartLifecyclePolicyPreview.
+    pub previewed_policy: Option<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ExclusionFilter {
+    pub filter: String,
+    filter_type: String,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Encryption {
+    pub encryption_type: String,
+    pub kms_key: Option<String>,
+}
+
+/// A manifest. Its bytes are a blob, and one of its layers.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Image {
+    pub digest: Digest,
+    pub media_type: String,
+    pub artifact_type: Option<String>,
+    pub subject: Option<Digest>,
+    pub manifest_bytes: u64,
+    /// Of its layers, or of the largest image in an index.
+    pub bytes: u64,
+    pub pushed_at: Millis,
+    pub was_pushed_by_digest: bool,
+    /// The last time that it was pushed again, as for another tag.
+    pub retagged_at: Option<Millis>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Tag {
+    pub digest: Digest,
+}
+
+/// Says that a repository has a blob. Access is decided by repository.
+#[derive(Serialize, Deserialize)]
+pub struct Layer {
+    /// Set while no image uses it.
+    pub collect_at: Option<Millis>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Settings {
+    /// In `repositoryUri`, whatever the client called.
+    pub host: Option<String>,
+    /// Account ids and host names that mean this registry in a task definition.
+    pub aliases: BTreeSet<String>,
+    pub scanning: Scanning,
+    pub replication: Replication,
+}
+
+/// Only stored and returned. The model has validated the rules.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Scanning {
+    pub scan_type: Option<String>,
+    pub rules: Vec<Value>,
+}
+
+/// As [`Scanning`].
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Replication {
+    pub rules: Vec<Value>,
+}
+
+impl Resource for Repository {
+    const KIND: &'static str = "ecr:repository";
+}
+
+impl Resource for Image {
+    const KIND: &'static str = "ecr:image";
+}
+
+impl Resource for Tag {
+    const KIND: &'static str = "ecr:tag";
+}
+
+impl Resource for Layer {
+    const KIND: &'static str = "ecr:layer";
+}
+
+impl Resource for Settings {
+    const KIND: &'static str = "ecr:registry";
+}
+
+impl Settings {
+    pub fn record(state: &State) -> Record<Self> {
+        Record::get(state, "cluster").unwrap_or_else(|| Record::new("cluster", Self::default()))
+    }
+}
+
+pub fn key<T: Resource>(repository: &str, name: &str) -> RowKey {
+    RowKey::new(T::KIND, repository).part(name)
+}
+
+/// A tag, image or layer of a repository.
+pub fn get<T: Resource>(state: &State, repository: &str, name: &str) -> Option<Record<T>> {
+    Record::at(state, &key::<T>(repository, name))
+}
+
+/// All of them, by name.
+pub fn all<'a, T: Resource>(
+    state: &'a State,
+    repository: &str,
+) -> impl Iterator<Item = Record<T>> + use<'a, T> {
+    state
+        .table()
+        .parts(&key::<T>(repository, ""), "")
+        .filter_map(Record::of)
+}
+
+pub fn image_count(state: &State, repository: &str) -> usize {
+    state
+        .table()
+        .parts(&key::<Image>(repository, ""), "")
+        .count()
+}
+
+/// `registry_id` is the request's.
+pub fn repository(
+    cx: &Context<'_>,
+    registry_id: Option<&String>,
+    name: &str,
+) -> Result<Record<Repository>, Exception> {
+    check_registry(cx, registry_id)?;
+    Record::try_at(cx.state, &RowKey::new(Repository::KIND, name))?
+        .ok_or_else(|| no_repository(name, &cx.arn_scope.account))
+}
+
+pub fn no_repository(name: &str, account: &str) -> Exception {
+    error(
+        "RepositoryNotFoundException",
+        format!(
+            "The repository with name '{name}' does not exist in the registry with id '{account}'"
+        ),
+    )
+}
+
+pub fn check_registry(cx: &Context<'_>, id: Option<&String>) -> Result<(), Exception> {
+    match id.filter(|id| {
+        **id != cx.arn_scope.account && !Settings::record(cx.state).data.aliases.contains(*id)
+    }) {
+        Some(id) => Err(Exception::invalid_parameter(format!(
+            "This registry has the id {}, not {id}. To accept both: quorate registry configure --alias {id}",
+            cx.arn_scope.account
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// By digest or tag.
+pub fn image(state: &State, repository: &str, reference: &str) -> Option<Record<Image>> {
+    match get::<Tag>(state, repository, reference) {
+        Some(tag) => get(state, repository, tag.data.digest.as_str()),
+        None => get(state, repository, reference),
+    }
+}
+
+/// A blob that the repository has, unless every copy of it is lost.
+pub fn blob(state: &State, repository: &str, digest: &str) -> Option<Blob> {
+    state.table().get(&key::<Layer>(repository, digest))?;
+    state
+        .table()
+        .read(digest)
+        .filter(|blob| blobs::is_available(state, blob))
+}
+
+impl Record<Image> {
+    pub fn tag_names(&self, state: &State) -> Vec<String> {
+        state
+            .table()
+            .referrers_of_kind(&self.key, Tag::KIND)
+            .map(|row| row.key.part.clone())
+            .collect()
+    }
+
+    /// The digest of an index that lists it.
+    pub fn parent<'a>(&self, state: &'a State) -> Option<&'a str> {
+        state
+            .table()
+            .referrers_of_kind(&self.key, Image::KIND)
+            .next()
+            .map(|row| row.key.part.as_str())
+    }
+
+    /// Whether `test` holds for the digest of every blob that a pull needs.
+    pub fn has_all(&self, state: &State, test: impl Fn(&str) -> bool) -> bool {
+        let (mut open, mut seen) = (Vec::from_iter(&self.references), BTreeSet::new());
+        while let Some(key) = open.pop() {
+            match key.kind.as_str() {
+                Layer::KIND if !test(&key.part) => return false,
+                Image::KIND if seen.insert(key) => open.extend(
+                    state
+                        .table()
+                        .get(key)
+                        .iter()
+                        .flat_map(|row| &row.value.references),
+                ),
+                _ => {}
+            }
+        }
+        true
+    }
+
+    pub fn is_complete(&self, state: &State) -> bool {
+        self.has_all(state, |digest| blob(state, self.id(), digest).is_some())
+    }
+
+    /// With its tags.
+    pub fn delete(&self, state: &State, changes: &mut Changes) {
+        Record::<Tag>::referring(state, &self.key).for_each(|tag| changes.delete(&tag));
+        changes.delete(self);
+    }
+}

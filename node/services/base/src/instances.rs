@@ -1,0 +1,34 @@
+//! Finds the container instance that a request names.
+
+use quorate_aws::exception::Exception;
+use quorate_core::state::{Cluster, Instance};
+
+use crate::context::Context;
+
+/// An instance of `cluster` by id or ARN. An ARN of another cluster is a mistake, a text that is neither names nothing.
+pub fn find<'a>(
+    cx: &Context<'a>,
+    cluster: &Cluster,
+    text: &str,
+) -> Result<Option<&'a Instance>, Exception> {
+    let Ok(named) = cx.arn_scope.parse_instance(text) else {
+        return Ok(None);
+    };
+    cx.check_cluster(named.cluster.as_ref(), cluster)?;
+    let found = cx.state.instance(&named.id);
+    Ok(found.filter(|instance| instance.cluster == cluster.name))
+}
+
+/// The same, where it has to be.
+pub fn named<'a>(
+    cx: &Context<'a>,
+    cluster: &Cluster,
+    text: &str,
+) -> Result<&'a Instance, Exception> {
+    find(cx, cluster, text)?.ok_or_else(instance_not_found)
+}
+
+/// A container instance that does not exist, where one object was asked for.
+pub fn instance_not_found() -> Exception {
+    Exception::invalid_parameter("The referenced container instance was not found.")
+}

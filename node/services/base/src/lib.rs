@@ -1,0 +1,36 @@
+//! What the handlers of all services share: their context, the rows of the registry, authorization, records, tags and quotas. It also has the
+//! types of the stored rows that several services read.
+//!
+//! Start with [`context`], then read [`typed`] and [`records`].
+#![expect(
+    missing_docs,
+    reason = "items are public for the other crates of the services"
+)]
+
+pub mod access;
+pub mod backup_destination;
+pub mod blobs;
+pub mod clusters;
+pub mod condition;
+pub mod context;
+pub mod entropy;
+pub mod identity;
+pub mod image_rows;
+pub mod instances;
+pub mod json;
+pub mod keychain;
+pub mod machines;
+pub mod monitoring;
+pub mod notification_settings;
+pub mod operation;
+pub mod outbound;
+pub mod quotas;
+pub mod recipients;
+pub mod records;
+pub mod request;
+pub mod schedule_expression;
+pub mod security_settings;
+pub mod stable_addresses;
+pub mod tags;
+pub mod task_interface;
+pub mod typed;

@@ -1,0 +1,254 @@
+//! How a service describes itself to the registry: its protocol, its model, and one row for each operation.
+
+use bytes::Bytes;
+use quorate_aws::codec::Protocol;
+use quorate_aws::exception::Exception;
+use quorate_aws::input::Input;
+use quorate_aws::model::Model;
+use quorate_core::StateVersion;
+use quorate_core::members::Members;
+use serde_json::{Map, Value};
+
+use crate::access::Need;
+use crate::context::{Context, Intent, Outcome};
+use crate::monitoring::Monitoring;
+
+/// One service.
+pub struct ServiceDefinition {
+    /// Identifies the service between nodes, and is the prefix of its IAM actions.
+    pub name: &'static str,
+    /// The service in the credential scope of a request's signature.
+    pub signing_name: &'static str,
+    pub protocol: Protocol,
+    /// `None` only for Quorate's own operations, which validate their input themselves.
+    pub model: Option<EmbeddedModel>,
+    /// The permissions that a call needs; at least one.
+    pub needs: fn(&Context<'_>, &Operation, &Map<String, Value>) -> Vec<Need>,
+    pub operations: &'static [Operation],
+}
+
+/// The output of `reduce.py`, as text and parsed.
+pub struct EmbeddedModel {
+    pub source: &'static str,
+    pub get: fn() -> &'static Model,
+}
+
+/// The `model.json` beside the calling file. The argument is the service's error for input that breaks a constraint.
+#[macro_export]
+macro_rules! embedded_model {
+    ($invalid:expr) => {{
+        use quorate_aws::model::Model;
+        const SOURCE: &str = include_str!("model.json");
+        static MODEL: std::sync::LazyLock<Model> =
+            std::sync::LazyLock::new(|| Model::embedded(SOURCE, $invalid));
+        Some($crate::operation::EmbeddedModel {
+            source: SOURCE,
+            get: || &MODEL,
+        })
+    }};
+}
+pub use embedded_model;
+use futures::future::BoxFuture;
+
+/// One row of the registry.
+pub struct Operation {
+    /// The name of its service.
+    pub service: &'static str,
+    /// Its name.
+    pub name: &'static str,
+    /// The resource part of the ARN that IAM authorizes it for, with input members in braces, or `*`.
+    pub resource: &'static str,
+    /// Further resources that it is authorized for, in the same form.
+    pub other_resources: &'static [&'static str],
+    /// What answers it.
+    pub handler: Handler,
+    /// For a write, the state version that the leader must know to execute it.
+    pub since: StateVersion,
+    /// Whether the leader executes its calls one at a time, because concurrent ones would conflict on one row.
+    pub is_serialized: bool,
+    /// Set if what it creates is only stored. It says what happens instead.
+    pub without_effect: Option<&'static str>,
+    /// False for a member of the input that its handler refuses whatever its value.
+    pub reads: fn(&str) -> bool,
+    /// A function, because the service also refers to its rows.
+    owner: fn() -> &'static ServiceDefinition,
+    is_audited: bool,
+    is_point_in_time: bool,
+}
+
+/// Renders a response from the state.
+pub type ReadFn = fn(&Context<'_>, Input) -> Result<Bytes, Exception>;
+/// Reads or writes logs or metrics.
+pub type MonitoringFn = for<'a> fn(
+    &'a Context<'a>,
+    &'a dyn Monitoring,
+    Input,
+) -> BoxFuture<'a, Result<Bytes, Exception>>;
+type WriteFn = fn(&Context<'_>, Input) -> Result<Intent, Exception>;
+type MembershipFn = fn(&Context<'_>, &Members, Input) -> Result<Intent, Exception>;
+type RespondFn = fn(&Context<'_>, &Outcome) -> Result<Bytes, Exception>;
+
+/// How an operation is answered.
+pub enum Handler {
+    /// On any node, after a read barrier.
+    Read(ReadFn),
+    /// The same for a read that may take seconds of CPU time.
+    ExpensiveRead(ReadFn),
+    /// The same for an operation on logs or metrics. It waits for the answers of other nodes.
+    Monitoring(MonitoringFn),
+    /// On the called node, without a barrier. It must not depend on the state.
+    Local(ReadFn),
+    /// On the leader: validates the request, then renders the outcome.
+    Write(WriteFn, RespondFn),
+    /// A write that also needs the leader's view of Raft's members.
+    Membership(MembershipFn, RespondFn),
+    /// `ListNodes`, which the server answers by asking every node.
+    Nodes,
+    /// `DescribeUpgrade`, answered in the same way.
+    Upgrade,
+    /// `DescribeAttention`: an expensive read, for which the server first asks every node.
+    Attention,
+    /// `BatchGetImage`, `PutImage`, `ReadVolumeRepository`, `RefreshVolumeBackups` and `CheckBackupDestination`, for which the called node uses its storage.
+    Manifests,
+    /// `AssumeRoleWithWebIdentity`, which is not signed. The called node first fetches the provider's keys.
+    WebIdentity,
+}
+
+/// Who has to answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// Any node whose state is as new as the call.
+    Read,
+    /// The leader.
+    Write,
+    /// This node, as it is.
+    Here,
+}
+
+impl Operation {
+    pub const fn new(
+        service: &'static str,
+        owner: fn() -> &'static ServiceDefinition,
+        name: &'static str,
+        resource: &'static str,
+        handler: Handler,
+    ) -> Self {
+        Self {
+            service,
+            owner,
+            name,
+            resource,
+            other_resources: &[],
+            is_audited: matches!(handler, Handler::Write(..) | Handler::Membership(..)),
+            is_point_in_time: false,
+            handler,
+            since: StateVersion::FIRST,
+            is_serialized: false,
+            without_effect: None,
+            reads: |_| true,
+        }
+    }
+
+    pub const fn since(self, since: StateVersion) -> Self {
+        Self { since, ..self }
+    }
+
+    /// Writes are audited by default. So must be a read that hands out credentials, secret values, a session or the whole state.
+    pub const fn audited(self, is_audited: bool) -> Self {
+        Self { is_audited, ..self }
+    }
+
+    /// Lets a read take `X-Quorate-At`. None that returns a secret's value or credentials may.
+    pub const fn point_in_time(self) -> Self {
+        assert!(matches!(
+            self.handler,
+            Handler::Read(_) | Handler::ExpensiveRead(_) | Handler::Attention
+        ));
+        Self {
+            is_point_in_time: true,
+            ..self
+        }
+    }
+
+    pub const fn also(self, other_resources: &'static [&'static str]) -> Self {
+        Self {
+            other_resources,
+            ..self
+        }
+    }
+
+    /// Every resource that it is authorized for.
+    pub fn resources(&self) -> impl Iterator<Item = &'static str> {
+        [self.resource]
+            .into_iter()
+            .chain(self.other_resources.iter().copied())
+    }
+
+    pub const fn stored_only(self, note: &'static str) -> Self {
+        Self {
+            without_effect: Some(note),
+            ..self
+        }
+    }
+
+    pub const fn reading(self, reads: fn(&str) -> bool) -> Self {
+        Self { reads, ..self }
+    }
+
+    pub const fn serialized(self) -> Self {
+        Self {
+            is_serialized: true,
+            ..self
+        }
+    }
+
+    /// Parses a validated body, and drops the members that the model does not know.
+    pub fn input(&self, body: &[u8]) -> Result<Input, Exception> {
+        Input::parse(self.model(), self.name, body)
+    }
+
+    /// The model that describes this operation, if one does.
+    pub fn model(&self) -> Option<&'static Model> {
+        (self.owner)().model.as_ref().map(|model| (model.get)())
+    }
+
+    /// The permissions that a call needs.
+    pub fn needs(&self, cx: &Context<'_>, input: &Map<String, Value>) -> Vec<Need> {
+        let mut needs = ((self.owner)().needs)(cx, self, input);
+        needs.extend(crate::access::tagging::needs(cx, self, input, &needs[0]));
+        needs
+    }
+
+    /// Its action in IAM policies.
+    #[must_use]
+    pub fn action(&self) -> String {
+        format!("{}:{}", self.service, self.name)
+    }
+
+    /// Whether the audit log records it when it is allowed.
+    #[must_use]
+    pub fn is_audited(&self) -> bool {
+        self.is_audited
+    }
+
+    /// Whether it takes `X-Quorate-At`.
+    #[must_use]
+    pub fn supports_point_in_time_reads(&self) -> bool {
+        self.is_point_in_time
+    }
+
+    /// Which node has to answer.
+    #[must_use]
+    pub fn kind(&self) -> Kind {
+        match self.handler {
+            Handler::Read(_)
+            | Handler::ExpensiveRead(_)
+            | Handler::Monitoring(_)
+            | Handler::Manifests
+            | Handler::WebIdentity
+            | Handler::Attention => Kind::Read,
+            Handler::Write(..) | Handler::Membership(..) => Kind::Write,
+            Handler::Local(_) | Handler::Nodes | Handler::Upgrade => Kind::Here,
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! ExecuteCommand, and Quorate's own ForwardPort. Both only issue a token; the session begins when a client shows it on the data channel.
+
+use bytes::Bytes;
+use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::input::{Input, check_length};
+use quorate_core::state::{Container, ContainerStatus, Task};
+use quorate_core::{Millis, StateVersion, version};
+use quorate_services_base::context::{Context, json_body};
+use quorate_services_base::keychain::Keychain;
+use quorate_services_base::request::derived_id;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::{clusters, tasks};
+
+/// The path of the data channel, which the session's id follows. The listener puts the address that the client used before it.
+pub const DATA_CHANNEL_PATH: &str = "/v1/data-channel/";
+/// The attribute of an agent that can open sessions.
+const CAPABILITY: &str = "ecs.capability.execute-command";
+const TOKEN_NAME: &str = "exec session";
+const TOKEN_MS: u64 = 60_000;
+const COMMAND_CHARS_MAX: usize = 16 << 10;
+
+/// What a token allows.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Grant {
+    /// An agent opens each session only once.
+    pub session_id: String,
+    /// Where the task runs.
+    pub instance_id: String,
+    /// The task.
+    pub task_id: String,
+    /// The container's name.
+    pub container: String,
+    /// Empty for a forwarded port.
+    pub command: Vec<String>,
+    /// 0 for a command.
+    pub port: u16,
+    /// To be shown to the user when the session starts; may be empty.
+    pub notice: String,
+    expires_at: Millis,
+}
+
+impl Grant {
+    /// `None` for a token that is forged or has expired.
+    #[must_use]
+    pub fn open(keychain: &Keychain, token: &str, now: Millis) -> Option<Self> {
+        keychain
+            .open_token::<Self>(TOKEN_NAME, token)
+            .filter(|grant| now < grant.expires_at)
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Request {
+    cluster: Option<String>,
+    task: String,
+    container: Option<String>,
+    command: String,
+    interactive: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct PortRequest {
+    cluster: Option<String>,
+    task: String,
+    container: Option<String>,
+    port: u16,
+}
+
+pub fn execute_command(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
+    let request: Request = input.read()?;
+    let (task, container) = target(
+        cx,
+        request.cluster.as_deref(),
+        &request.task,
+        request.container.as_deref(),
+        0,
+    )?;
+    if !request.interactive {
+        return Err(Exception::invalid_parameter(
+            "Interactive is the only mode supported currently.",
+        ));
+    }
+    check_length("command", &request.command, COMMAND_CHARS_MAX)?;
+    let command = shlex::split(&request.command)
+        .filter(|words| !words.is_empty() && !request.command.contains('\0'));
+    let command = command.ok_or_else(|| {
+        Exception::invalid_parameter(
+            "The command is empty, or has an unclosed quote or a NUL character.",
+        )
+    })?;
+    Ok(json_body(&json!({
+        "clusterArn": cx.arn_scope.cluster(&task.cluster), "taskArn": cx.arn_scope.task(&task.cluster, task.id),
+        "containerArn": cx.arn_scope.container(&task.cluster, task.id, container.id), "containerName": container.name,
+        "interactive": true, "session": session(cx, task, container, command, 0)?,
+    })))
+}
+
+/// A token for one TCP connection.
+pub fn forward_port(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
+    let request: PortRequest = input.read()?;
+    if request.port == 0 {
+        return Err(Exception::invalid_parameter(
+            "port must be between 1 and 65535.",
+        ));
+    }
+    let (task, container) = target(
+        cx,
+        request.cluster.as_deref(),
+        &request.task,
+        request.container.as_deref(),
+        request.port,
+    )?;
+    Ok(json_body(
+        &json!({"session": session(cx, task, container, Vec::new(), request.port)?}),
+    ))
+}
+
+/// The container that a request means, if it does not have to name one: the only one, or the one that maps the port.
+pub fn implied_container(task: &Task, port: u16) -> Option<&Container> {
+    match &task.containers[..] {
+        [only] => Some(only),
+        all => all.iter().find(|one| {
+            one.bindings
+                .iter()
+                .any(|binding| binding.container_port == port)
+        }),
+    }
+}
+
+fn target<'a>(
+    cx: &Context<'a>,
+    cluster: Option<&str>,
+    task: &str,
+    container: Option<&str>,
+    port: u16,
+) -> Result<(&'a Task, &'a Container), Exception> {
+    let cluster = clusters::existing(cx, cluster)?;
+    let task = tasks::find(cx, cluster, task)?
+        .and_then(|id| cx.state.task(&id))
+        .ok_or_else(Exception::task_not_found)?;
+    let container = match container {
+        Some(name) => task
+            .containers
+            .iter()
+            .find(|one| one.name == name)
+            .ok_or_else(|| format!("The task has no container {name:?}.")),
+        None => implied_container(task, port).ok_or_else(|| {
+            "For tasks containing multiple containers, you must specify a container name."
+                .to_owned()
+        }),
+    };
+    let container = container.map_err(Exception::invalid_parameter)?;
+    if !task.enable_execute_command {
+        return Err(Exception::invalid_parameter(
+            "The execute command failed because execute command was not enabled when the task was run or the execute command agent isn't running. Wait and try again or run a new task with execute command enabled and try again.",
+        ));
+    }
+    Ok((task, container))
+}
+
+fn session(
+    cx: &Context<'_>,
+    task: &Task,
+    container: &Container,
+    command: Vec<String>,
+    port: u16,
+) -> Result<Value, Exception> {
+    version::admit(cx.state, StateVersion::MONITORING)
+        .map_err(|why| Exception::new(Kind::UnsupportedFeature, why.to_string()))?;
+    let instance = cx.state.instance(&task.instance);
+    let obstacle = [
+        (
+            container.status != ContainerStatus::Running || !task.holds_resources(),
+            "the container is not running",
+        ),
+        (
+            !instance.is_some_and(|one| one.connected),
+            "the agent of the task's instance is not connected",
+        ),
+        (
+            instance.is_some_and(|one| one.attribute(CAPABILITY).is_none()),
+            "the agent of the task's instance is too old; upgrade it",
+        ),
+    ];
+    if let Some((_, why)) = obstacle.iter().find(|(applies, _)| *applies) {
+        return Err(Exception::new(
+            Kind::TargetNotConnected,
+            format!("The execute command failed: {why}."),
+        ));
+    }
+    let grant = Grant {
+        session_id: derived_id("ecs-execute-command", cx.request),
+        instance_id: task.instance.to_string(),
+        task_id: task.id.to_string(),
+        container: container.name.clone(),
+        command,
+        port,
+        notice: notice(cx, task),
+        expires_at: cx.now.plus_ms(TOKEN_MS),
+    };
+    let token = cx.keychain.seal_token(TOKEN_NAME, &grant);
+    Ok(
+        json!({"sessionId": grant.session_id, "streamUrl": format!("{DATA_CHANNEL_PATH}{}", grant.session_id), "tokenValue": token}),
+    )
+}
+
+/// Says so if the cluster asks for what sessions do not have.
+fn notice(cx: &Context<'_>, task: &Task) -> String {
+    let document = cx
+        .state
+        .cluster(&task.cluster)
+        .map(|cluster| Value::Object(cluster.document.object()))
+        .unwrap_or_default();
+    let configuration = &document["configuration"]["executeCommandConfiguration"];
+    if configuration["logging"] == "OVERRIDE"
+        || configuration["kmsKeyId"]
+            .as_str()
+            .is_some_and(|id| !id.is_empty())
+    {
+        return "The cluster's executeCommandConfiguration is not applied: this session is not recorded, and not encrypted with KMS.".to_owned();
+    }
+    String::new()
+}

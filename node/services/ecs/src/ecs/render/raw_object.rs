@@ -1,0 +1,139 @@
+//! Documents in answers. Most of what an author wrote is shown as he wrote it, and stays the text that it is; read are only the members that are looked into,
+//! changed, or added to.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use quorate_core::documents::Document;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
+use serde_json::value::{RawValue, to_raw_value};
+
+/// An object that begins as a document, with its members in the order of their names.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct RawObject<'a>(#[serde(borrow)] BTreeMap<&'a str, Part<'a>>);
+
+/// What a member holds.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Part<'a> {
+    /// JSON that was written before: by the author, or here.
+    Text(Cow<'a, RawValue>),
+    Value(Value),
+}
+
+impl<'de: 'a, 'a> Deserialize<'de> for Part<'a> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let text: &'a RawValue = Deserialize::deserialize(from)?;
+        Ok(Self::Text(Cow::Borrowed(text)))
+    }
+}
+
+impl<'a> RawObject<'a> {
+    pub(super) fn of(document: &'a Document) -> Self {
+        serde_json::from_str(document.text())
+            .expect("a document is an object, and the model's names need no escapes")
+    }
+
+    /// Puts a member in, or in the place of what is there.
+    pub(super) fn put(&mut self, member: &'a str, value: impl Into<Value>) {
+        self.0.insert(member, Part::Value(value.into()));
+    }
+
+    /// The same with a list or an object.
+    pub(super) fn put_whole(&mut self, member: &'a str, value: &impl Serialize) {
+        let text = to_raw_value(value).expect("answers have text keys and finite numbers");
+        self.0.insert(member, Part::Text(Cow::Owned(text)));
+    }
+
+    pub(super) fn has(&self, member: &str) -> bool {
+        self.0.contains_key(member)
+    }
+
+    /// Puts a member in where there is none.
+    pub(super) fn fill(&mut self, member: &'a str, value: impl Into<Value>) {
+        let place = self.0.entry(member);
+        place.or_insert_with(|| Part::Value(value.into()));
+    }
+
+    /// Puts in all members of another object, in the place of those that are there.
+    pub(super) fn extend(&mut self, other: Self) {
+        self.0.extend(other.0);
+    }
+
+    /// Leaves these members and no others.
+    pub(super) fn keep(&mut self, members: &[&str]) {
+        self.0.retain(|member, _| members.contains(member));
+    }
+
+    pub(super) fn remove(&mut self, member: &str) {
+        self.0.remove(member);
+    }
+
+    /// An object that the author wrote; an empty one where he wrote none.
+    pub(super) fn object(&self, member: &str) -> Self {
+        self.written(member).unwrap_or_default()
+    }
+
+    /// Changes an object that the author wrote, if he wrote it.
+    pub(super) fn change(&mut self, member: &'a str, change: impl FnOnce(&mut Self)) {
+        if let Some(mut object) = self.written::<Self>(member) {
+            change(&mut object);
+            self.put_whole(member, &object);
+        }
+    }
+
+    /// Changes each object of a list that the author wrote.
+    pub(super) fn change_each(&mut self, member: &'a str, change: impl FnMut(&mut Self)) {
+        if let Some(mut objects) = self.written::<Vec<Self>>(member) {
+            objects.iter_mut().for_each(change);
+            self.put_whole(member, &objects);
+        }
+    }
+
+    fn written<T: Deserialize<'a>>(&self, member: &str) -> Option<T> {
+        match self.0.get(member)? {
+            &Part::Text(Cow::Borrowed(text)) => serde_json::from_str(text.get()).ok(),
+            Part::Text(Cow::Owned(_)) | Part::Value(_) => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use serde_json::json;
+
+    use super::*;
+
+    /// An echo has the bytes that its members would have if all of them were read and written again.
+    #[test]
+    fn an_echo_is_the_document_with_what_was_changed() {
+        let mut written = json!({
+            "name": "a \"b\" \u{7}ü", "size": 7, "share": 0.1, "limits": {"soft": 1}, "ports": [{"port": 80}, {"port": 81, "protocol": "udp"}],
+            "options": {"z": null, "a": [true]},
+        });
+        let document = Document::new(written.as_object().unwrap());
+        let mut echo = RawObject::of(&document);
+        assert_eq!(serde_json::to_string(&echo).unwrap(), written.to_string());
+
+        echo.put("size", "7");
+        echo.fill("share", 1);
+        echo.fill("more", json!([]));
+        echo.put_whole("events", &["e"]);
+        echo.change("limits", |limits| limits.fill("hard", 2));
+        echo.change_each("ports", |port| port.fill("protocol", "tcp"));
+        echo.change("nothing", |_| unreachable!("nobody wrote it"));
+        echo.remove("options");
+        written["size"] = json!("7");
+        written["more"] = json!([]);
+        written["events"] = json!(["e"]);
+        written["limits"]["hard"] = json!(2);
+        written["ports"][0]["protocol"] = json!("tcp");
+        written.as_object_mut().unwrap().remove("options");
+        assert_eq!(serde_json::to_string(&echo).unwrap(), written.to_string());
+        // Whoever compares answers reads them as values.
+        assert_eq!(json!(echo), written);
+    }
+}

@@ -1,0 +1,304 @@
+//! `loadBalancers`: the target groups of a revision's tasks, and which of two a traffic shift uses.
+
+use quorate_aws::exception::Exception;
+use quorate_core::balancing::rows::transports;
+use quorate_core::balancing::{Balancing, Route, ShiftPlan, TargetSpec};
+use quorate_core::documents::NetworkMode;
+use quorate_core::ids::ServiceKey;
+use quorate_core::state::{ServiceStatus, TaskDefinition};
+use quorate_resources::elbv2::{Action, Listener, Rule, TargetGroup, TargetType, forwarded};
+use quorate_services_base::context::Context;
+use quorate_services_base::json::{items, text};
+use quorate_services_base::records::Record;
+use quorate_services_network::cloudmap::find_service;
+use quorate_services_network::elbv2;
+use serde_json::{Map, Value};
+
+use super::{connect, registries};
+
+pub(super) const MEMBER: &str = "loadBalancers";
+const GROUPS_MAX: usize = 5;
+
+fn invalid(message: String) -> Exception {
+    Exception::invalid_parameter(message)
+}
+
+/// How traffic reaches a new revision. `strategy` is absent for ROLLING.
+pub(super) fn balancing(
+    cx: &Context<'_>,
+    (key, strategy): (&ServiceKey, Option<ShiftPlan>),
+    definition: &TaskDefinition,
+    of_revision: &Map<String, Value>,
+) -> Result<Balancing, Exception> {
+    let service = cx
+        .state
+        .service(key)
+        .filter(|one| one.status == ServiceStatus::Active);
+    let blue = service
+        .and_then(|one| cx.state.revision(one.completed?))
+        .map(|one| &one.spec.balancing);
+    let given = of_revision.get(MEMBER).map(items).unwrap_or_default();
+    let has_optional_ports = cx.state.version() >= quorate_core::StateVersion::COMPOSE
+        && definition.spec.extensions().optional_ports;
+    let most = if has_optional_ports {
+        quorate_resources::extensions::PORTS_MAX
+    } else {
+        GROUPS_MAX
+    };
+    if given.len() > most {
+        return Err(invalid(format!(
+            "load balancers can have at most {most} items."
+        )));
+    }
+    check_strategy(strategy.as_ref(), of_revision)?;
+    if let (Some(_), Some(name)) = (&strategy, definition.spec.sticky_volumes.first()) {
+        return Err(invalid(format!(
+            "The sticky volume {name} is for one task at a time, so the deployment strategy must be ROLLING."
+        )));
+    }
+    // The first deployment of a service has no traffic to take over.
+    let shift = strategy.filter(|_| blue.is_some());
+    let mut balancing = Balancing {
+        is_alternate: blue.is_some_and(|one| one.is_alternate) != shift.is_some(),
+        shift,
+        ..Balancing::default()
+    };
+    for item in given {
+        let mut target = target(cx, definition, item)?;
+        if let Some(route) = &mut target.route
+            && (live_group(cx, blue, &target.group, route) == target.group)
+                == balancing.shift.is_some()
+        {
+            std::mem::swap(&mut target.group, &mut route.other_group);
+        }
+        check_has_traffic(cx, blue, &target)?;
+        let mut healths = cx
+            .state
+            .live_tasks_of(key)
+            .flat_map(|task| task.target_healths());
+        let is_served = |(group, it): (&str, &quorate_core::balancing::TargetHealth)| {
+            group == target.group && it.status == quorate_core::state::Health::Healthy
+        };
+        // One is enough, since a server may open others only for a while.
+        target.is_optional = has_optional_ports
+            && (balancing.targets.iter().any(|it| !it.is_optional) || !healths.any(is_served));
+        if balancing
+            .targets
+            .iter()
+            .any(|other| other.group == target.group)
+        {
+            return Err(invalid(format!(
+                "The target group {} is named twice.",
+                target.group
+            )));
+        }
+        balancing.targets.push(target);
+    }
+    connect::add(cx, key, definition, of_revision, &mut balancing)?;
+    let has_stable_address = |registry: &Value| {
+        find_service(cx, text(&registry["registryArn"]))
+            .is_ok_and(|one| one.data.stable_address.is_some())
+    };
+    if of_revision
+        .get(registries::MEMBER)
+        .is_some_and(|all| items(all).iter().any(has_stable_address))
+    {
+        balancing.targets.push(TargetSpec::of_stable_address());
+    }
+    Ok(balancing)
+}
+
+pub(super) fn check_strategy(
+    strategy: Option<&ShiftPlan>,
+    of_revision: &Map<String, Value>,
+) -> Result<(), Exception> {
+    if strategy.is_some()
+        && of_revision
+            .get(MEMBER)
+            .map(items)
+            .unwrap_or_default()
+            .iter()
+            .any(|one| one["advancedConfiguration"].is_null())
+    {
+        return Err(invalid("advancedConfiguration field is required for all loadBalancers when using a deployment strategy that shifts traffic.".to_owned()));
+    }
+    Ok(())
+}
+
+/// Without `advancedConfiguration` nothing moves the weights, so the group that a shift left without traffic would stay so.
+fn check_has_traffic(
+    cx: &Context<'_>,
+    blue: Option<&Balancing>,
+    target: &TargetSpec,
+) -> Result<(), Exception> {
+    let mut routes = blue
+        .into_iter()
+        .flat_map(|one| &one.targets)
+        .filter_map(|one| one.route.as_ref());
+    let is_idle = |route: &Route| {
+        rule(cx, &route.production).is_ok_and(|(_, actions)| {
+            forwarded(&actions)
+                .iter()
+                .any(|one| one.target_group_arn == target.group && one.weight == 0)
+        })
+    };
+    if target.route.is_none() && routes.any(is_idle) {
+        return Err(invalid(format!(
+            "The target group {} has had no traffic since the last deployment. Name the group that has it, or keep advancedConfiguration.",
+            target.group
+        )));
+    }
+    Ok(())
+}
+
+/// The one of two groups that serves production when no shift is in progress.
+fn live_group(cx: &Context<'_>, blue: Option<&Balancing>, primary: &str, route: &Route) -> String {
+    let pair = [route.other_group.as_str(), primary];
+    let of_blue = blue
+        .into_iter()
+        .flat_map(|one| &one.targets)
+        .map(|one| one.group.as_str())
+        .find(|group| pair.contains(group));
+    let rule = rule(cx, &route.production).ok();
+    let weight = |group: &&str| {
+        rule.iter()
+            .flat_map(|(_, actions)| forwarded(actions))
+            .find(|one| one.target_group_arn == *group)
+            .map(|one| one.weight)
+    };
+    of_blue
+        .or(pair.into_iter().max_by_key(weight))
+        .unwrap_or(primary)
+        .to_owned()
+}
+
+/// The ARN and the actions of a rule, or of the listener of a default rule.
+fn rule(cx: &Context<'_>, arn: &str) -> Result<(String, Vec<Action>), Exception> {
+    let listener =
+        elbv2::listener_of_default(cx, arn).or_else(|| elbv2::find::<Listener>(cx, arn).ok());
+    let of_rule = || {
+        elbv2::find::<Rule>(cx, arn)
+            .ok()
+            .map(|rule| (rule.data.rule_arn, rule.data.actions))
+    };
+    let found = listener
+        .map(|one| (one.data.listener_arn, one.data.default_actions))
+        .or_else(of_rule);
+    found.ok_or_else(|| invalid(format!("The listener rule {arn} does not exist.")))
+}
+
+fn group(
+    cx: &Context<'_>,
+    definition: &TaskDefinition,
+    arn: &str,
+) -> Result<Record<TargetGroup>, Exception> {
+    let group = elbv2::find::<TargetGroup>(cx, arn).map_err(|_| invalid(format!("Unable to assume role and validate the specified targetGroupArn. The target group {arn} does not exist.")))?;
+    let (kind, mode) = (group.data.target_type, definition.spec.network_mode);
+    if mode == NetworkMode::None || (kind == TargetType::Ip) != (mode == NetworkMode::Awsvpc) {
+        return Err(invalid(format!(
+            "The provided target group {arn} has target type {kind}, which is incompatible with the {} network mode specified in the task definition.",
+            mode.as_str()
+        )));
+    }
+    Ok(group)
+}
+
+fn target(
+    cx: &Context<'_>,
+    definition: &TaskDefinition,
+    item: &Value,
+) -> Result<TargetSpec, Exception> {
+    if !text(&item["loadBalancerName"]).is_empty() {
+        return Err(Exception::unsupported(
+            "loadBalancerName (a Classic Load Balancer)",
+        ));
+    }
+    let (arn, name) = (text(&item["targetGroupArn"]), text(&item["containerName"]));
+    let primary = group(cx, definition, arn)?;
+    let container = definition
+        .spec
+        .containers
+        .iter()
+        .find(|one| one.name == name);
+    let container = container.ok_or_else(|| {
+        invalid(format!(
+            "The container {name} does not exist in the task definition."
+        ))
+    })?;
+    let protocols = Vec::from_iter(transports(primary.data.protocol));
+    let mapping = container.ports.iter().find(|one| {
+        item["containerPort"] == one.container_port && protocols.contains(&one.protocol)
+    });
+    let mapping = mapping.ok_or_else(|| {
+        invalid(format!(
+            "The container {name} did not have a container port {} defined.",
+            item["containerPort"]
+        ))
+    })?;
+    let advanced = Some(&item["advancedConfiguration"]).filter(|given| !given.is_null());
+    let route = advanced
+        .map(|given| route(cx, definition, &primary, given))
+        .transpose()?;
+    if route.is_none() && elbv2::balancers_of(cx.state, &primary.key).is_empty() {
+        return Err(invalid(format!(
+            "The target group with targetGroupArn {arn} does not have an associated load balancer."
+        )));
+    }
+    Ok(TargetSpec {
+        is_optional: false,
+        group: arn.to_owned(),
+        container: name.to_owned(),
+        container_port: mapping.container_port,
+        protocol: mapping.protocol,
+        route,
+    })
+}
+
+fn route(
+    cx: &Context<'_>,
+    definition: &TaskDefinition,
+    primary: &Record<TargetGroup>,
+    given: &Value,
+) -> Result<Route, Exception> {
+    let (other_group, production) = (
+        text(&given["alternateTargetGroupArn"]),
+        text(&given["productionListenerRule"]),
+    );
+    if other_group.is_empty() || production.is_empty() {
+        return Err(invalid(
+            "advancedConfiguration needs alternateTargetGroupArn and productionListenerRule."
+                .to_owned(),
+        ));
+    }
+    let other = group(cx, definition, other_group)?;
+    if other.key == primary.key || other.data.protocol != primary.data.protocol {
+        return Err(invalid(
+            "alternateTargetGroupArn must be another target group with the same protocol."
+                .to_owned(),
+        ));
+    }
+    let resolve = |arn: &str| {
+        let (resolved, actions) = rule(cx, arn)?;
+        if !forwarded(&actions).iter().any(|one| {
+            one.target_group_arn == other_group
+                || one.target_group_arn == primary.data.target_group_arn
+        }) {
+            return Err(invalid(format!(
+                "The listener rule {arn} forwards to neither of the service's target groups."
+            )));
+        }
+        Ok(resolved)
+    };
+    let test = Some(text(&given["testListenerRule"])).filter(|arn| !arn.is_empty());
+    let route = Route {
+        other_group: other_group.to_owned(),
+        production: resolve(production)?,
+        test: test.map(resolve).transpose()?,
+    };
+    if route.test.as_ref() == Some(&route.production) {
+        return Err(invalid(
+            "testListenerRule must differ from productionListenerRule.".to_owned(),
+        ));
+    }
+    Ok(route)
+}

@@ -1,0 +1,207 @@
+//! Runs of the hooks that a machine's own settings define, and UpdateContainerAgent. Only a hook's name is stored and sent.
+
+use quorate_aws::exception::{Exception, Kind};
+use quorate_core::ids::InstanceId;
+use quorate_core::state::{Instance, InstanceStatus};
+use quorate_core::{Command, Millis, State};
+use quorate_proto::agent::{HookReport, HookRequest};
+use quorate_services_base::context::Context;
+use quorate_services_base::records::{Changes, Record, Resource};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::ecs::render::instance::{Include, InstanceJson};
+use crate::ecs::{clusters, instances};
+
+/// The hook that UpdateContainerAgent runs.
+const UPDATE: &str = "update";
+const UPDATE_TIMEOUT_S: u64 = 1800;
+/// The agent enforces the timeout. The control plane waits this much longer, so that it gets the output.
+const REPORT_GRACE_MS: u64 = 30_000;
+const OUTPUT_MAX_CHARS: usize = 4096;
+const KEPT_MS: u64 = 7 * 86_400_000;
+
+/// An instance's latest run. The row's id is the instance's.
+#[derive(Serialize, Deserialize)]
+pub struct HookRun {
+    /// Differs from that of every earlier run on the instance.
+    id: String,
+    name: String,
+    timeout_s: u64,
+    requested_at: Millis,
+    status: Status,
+}
+
+impl Resource for HookRun {
+    const KIND: &'static str = "quorate:hook-run";
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub enum Status {
+    Pending,
+    Running,
+    Succeeded,
+    Failed { error: String, output: String },
+}
+
+impl HookRun {
+    pub fn of(state: &State, instance: InstanceId) -> Option<Record<Self>> {
+        (state.table().count(Self::KIND) > 0).then(|| Record::get(state, &instance.to_string()))?
+    }
+
+    pub fn status(&self, now: Millis) -> Status {
+        let is_overdue = now.since_ms(self.requested_at) > self.timeout_s * 1000 + REPORT_GRACE_MS;
+        match self.status {
+            Status::Pending | Status::Running if is_overdue => Status::Failed {
+                error: format!("the agent reported no result within {} s", self.timeout_s),
+                output: String::new(),
+            },
+            _ => self.status.clone(),
+        }
+    }
+
+    pub fn is_open(&self, now: Millis) -> bool {
+        matches!(self.status(now), Status::Pending | Status::Running)
+    }
+}
+
+/// Whether the instance's agent has announced the hook. A custom attribute does not count.
+pub(super) fn is_defined(instance: &Instance, name: &str) -> bool {
+    instance
+        .attributes
+        .contains_key(&format!("quorate.hook.{name}"))
+}
+
+/// Whether UpdateContainerAgent works for the instance.
+#[must_use]
+pub fn can_update(instance: &Instance) -> bool {
+    is_defined(instance, UPDATE)
+}
+
+/// Requests a run, and returns false if another one has not ended.
+pub fn request(
+    cx: &Context<'_>,
+    instance: InstanceId,
+    name: &str,
+    timeout_s: u64,
+    changes: &mut Changes,
+) -> bool {
+    let run = HookRun {
+        id: format!("{}-{}", cx.now.0, cx.state.table().revision()),
+        name: name.to_owned(),
+        timeout_s,
+        requested_at: cx.now,
+        status: Status::Pending,
+    };
+    let mut record = match HookRun::of(cx.state, instance) {
+        Some(before) if before.data.is_open(cx.now) => return false,
+        Some(before) => before.replaced(run),
+        None => Record::new(&instance.to_string(), run),
+    };
+    record.expires_at = Some(cx.now.plus_ms(KEPT_MS));
+    changes.put(&record);
+    true
+}
+
+/// For one heartbeat: the run that the agent is asked for, and the command that records its report.
+#[must_use]
+pub fn exchange(
+    state: &State,
+    instance: InstanceId,
+    report: Option<HookReport>,
+    now: Millis,
+) -> (Option<HookRequest>, Option<Command>) {
+    let Some(mut run) = HookRun::of(state, instance).filter(|run| run.data.is_open(now)) else {
+        return (None, None);
+    };
+    // An agent that hears of the run late gets only the time that is left, and does not start it without any.
+    let timeout_s = run
+        .data
+        .timeout_s
+        .saturating_sub(now.since_ms(run.data.requested_at) / 1000);
+    if timeout_s == 0 && run.data.status == Status::Pending && report.is_none() {
+        return (None, None);
+    }
+    let request = HookRequest {
+        id: run.data.id.clone(),
+        name: run.data.name.clone(),
+        timeout_s,
+    };
+    let cut = |text: &str| text.chars().take(OUTPUT_MAX_CHARS).collect();
+    let reported = report
+        .filter(|report| report.id == request.id)
+        .map(|report| match report {
+            HookReport {
+                has_ended: false, ..
+            } => Status::Running,
+            HookReport { error, .. } if error.is_empty() => Status::Succeeded,
+            HookReport { error, output, .. } => Status::Failed {
+                error: cut(&error),
+                output: cut(&output),
+            },
+        });
+    let command = reported
+        .filter(|status| *status != run.data.status)
+        .map(|status| {
+            let mut changes = Changes::default();
+            run.data.status = status;
+            changes.put(&run);
+            changes.into_command()
+        });
+    (Some(request), command)
+}
+
+/// `agentUpdateStatus`, and the reason of a failure.
+pub(crate) fn update_status(
+    state: &State,
+    instance: InstanceId,
+) -> Option<(&'static str, Option<String>)> {
+    let run = HookRun::of(state, instance).filter(|run| run.data.name == UPDATE)?;
+    Some(match run.data.status(state.now()) {
+        Status::Pending => ("PENDING", None),
+        Status::Running => ("UPDATING", None),
+        Status::Succeeded => ("UPDATED", None),
+        Status::Failed { error, output } => (
+            "FAILED",
+            Some(format!("The update hook failed: {error}\n{output}")),
+        ),
+    })
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct UpdateRequest {
+    cluster: Option<String>,
+    container_instance: String,
+}
+
+/// UpdateContainerAgent. As in ECS, tasks keep running.
+pub fn update_agent(
+    cx: &Context<'_>,
+    asked: UpdateRequest,
+    changes: &mut Changes,
+) -> Result<Value, Exception> {
+    let cluster = clusters::existing(cx, asked.cluster.as_deref())?;
+    let instance = instances::named(cx, cluster, &asked.container_instance)?;
+    if instance.status == InstanceStatus::Inactive || !can_update(instance) {
+        return Err(Exception::client(format!(
+            "Container instance {} is deregistered or has no update hook. Set hooks.{UPDATE} in its agent's settings and restart the agent.",
+            instance.id
+        )));
+    }
+    if !request(cx, instance.id, UPDATE, UPDATE_TIMEOUT_S, changes) {
+        return Err(Exception::new(
+            Kind::UpdateInProgress,
+            "An update or another hook is already in progress on the container instance.",
+        ));
+    }
+    let mut shown = quorate_services_base::records::object(&InstanceJson::of(
+        cx.state,
+        cx.arn_scope,
+        instance,
+        Include::default(),
+    ));
+    shown.remove("statusReason");
+    shown.insert("agentUpdateStatus".to_owned(), "PENDING".into());
+    Ok(json!({"containerInstance": shown}))
+}

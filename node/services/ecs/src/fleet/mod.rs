@@ -1,0 +1,6 @@
+//! Upkeep of machines: the rows and operations of hooks, rolls and managed scaling. The controllers `rolls` and `machines` act on them.
+
+pub mod hooks;
+pub mod roll;
+pub mod roll_operations;
+pub mod scaling;

@@ -1,0 +1,232 @@
+//! Access keys, Quorate's own calls in IAM's words: CreateAccessKey, ListAccessKeys, UpdateAccessKey, DeleteAccessKey.
+//!
+//! A key for a user that IAM does not know is an administrator's. The secret is returned once, to whoever made the key.
+
+use bytes::Bytes;
+use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::input::Input;
+use quorate_core::command::{AccessKeyDeletion, AccessKeyRejection, AccessKeyUpdate, NewAccessKey};
+use quorate_core::state::{AccessKey, KeyStatus};
+use quorate_core::{Command, Millis, Reply};
+use quorate_responses::admin;
+use quorate_services_base::context::json_body;
+use quorate_services_base::context::{Context, Intent, Outcome};
+use quorate_services_base::entropy;
+use quorate_services_base::identity::rows::EntityKind;
+pub use quorate_services_base::identity::user_id;
+use quorate_services_base::identity::{ID_ALPHABET, is_iam_name};
+use serde::Deserialize;
+
+use crate::key_times;
+
+/// IAM: 1 to 64 characters.
+const USER_MAX: usize = 64;
+const ID_PREFIX: &str = "AKIA";
+const ID_LETTERS: usize = 16;
+/// As long as IAM's.
+const SECRET_LETTERS: usize = 40;
+
+/// Base64 (RFC 4648), in which IAM's secrets are written.
+const OF_SECRETS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct AccessKeyRequest {
+    access_key_id: String,
+    user_name: Option<String>,
+    status: String,
+    /// Refuse to make an administrator.
+    requires_user: bool,
+}
+
+/// An id and a secret that nobody can guess.
+pub fn fresh() -> (String, String) {
+    let id = letters::<32, ID_LETTERS>(ID_ALPHABET);
+    let secret = letters::<64, SECRET_LETTERS>(OF_SECRETS);
+    (format!("{ID_PREFIX}{id}"), secret)
+}
+
+/// Letters of an alphabet whose length divides 256.
+fn letters<const KINDS: usize, const COUNT: usize>(alphabet: &[u8; KINDS]) -> String {
+    let drawn = entropy::bytes::<COUNT>().into_iter();
+    drawn
+        .map(|byte| char::from(alphabet[usize::from(byte) % KINDS]))
+        .collect()
+}
+
+/// CreateAccessKey `{"userName": ...}`: a key for a user, whom it makes. Two for each user.
+pub fn create(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
+    let asked: AccessKeyRequest = input.read()?;
+    let user = asked.user_name.unwrap_or_default();
+    check_user(&user)?;
+    if asked.requires_user && !has_row(cx, &user) {
+        return Err(Exception::new(
+            Kind::ResourceNotFound,
+            format!("The user {user} does not exist."),
+        ));
+    }
+    Ok(creation(cx, user))
+}
+
+fn has_row(cx: &Context<'_>, user: &str) -> bool {
+    cx.state.table().get(&EntityKind::User.key(user)).is_some()
+}
+
+pub fn creation(cx: &Context<'_>, user: String) -> Intent {
+    let (id, secret) = fresh();
+    let secret = cx.keychain.seal(&id, &secret, entropy::bytes());
+    Intent::Change(Command::CreateAccessKey(NewAccessKey {
+        id,
+        is_limited: has_row(cx, &user),
+        user,
+        secret,
+        by: cx.caller.arn.clone(),
+        is_first: false,
+    }))
+}
+
+/// The key with its secret. A retry under the same request id gets the same.
+pub fn created(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
+    let (key, secret) = with_secret(cx, outcome)?;
+    Ok(json_body(&admin::OneAccessKey {
+        access_key: admin::AccessKey {
+            secret_access_key: Some(secret),
+            ..shown(key)
+        },
+    }))
+}
+
+pub fn with_secret<'a>(
+    cx: &Context<'_>,
+    outcome: &'a Outcome,
+) -> Result<(&'a AccessKey, String), Exception> {
+    let key = of(outcome)?;
+    let secret = cx.keychain.open(&key.id, &key.secret);
+    let secret = secret.map_err(|error| {
+        Exception::server(format!(
+            "The secret of {} is {error}: this node's key file is not the deployment's. The key exists; delete it and try at another node.",
+            key.id
+        ))
+    })?;
+    Ok((key, secret))
+}
+
+/// ListAccessKeys, of one user with `{"userName": ...}`. Keys in the settings of nodes are not among them.
+pub fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
+    let asked: AccessKeyRequest = input.read()?;
+    let wanted = |key: &&AccessKey| {
+        asked
+            .user_name
+            .as_ref()
+            .is_none_or(|user| *user == key.user)
+    };
+    let keys = cx.state.access_keys().filter(wanted);
+    Ok(json_body(&admin::AccessKeyList {
+        access_keys: keys.map(|key| shown_with_times(cx, key)).collect(),
+    }))
+}
+
+pub(crate) fn shown_with_times(cx: &Context<'_>, key: &AccessKey) -> admin::AccessKey {
+    let mut shown = shown(key);
+    shown.expiry_date = key_times::expires_at(cx.state, &key.id).map(Millis::as_epoch_seconds);
+    shown.last_used_date = key_times::last_used_at(cx.state, &key.id).map(Millis::as_epoch_seconds);
+    if key_times::is_expired(cx.state, &key.id, cx.now) {
+        shown.status = "Expired".to_owned();
+    }
+    shown
+}
+
+/// UpdateAccessKey `{"accessKeyId": ..., "status": "Active" | "Inactive"}`.
+pub fn update(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
+    let asked: AccessKeyRequest = input.read()?;
+    status_change(cx, asked.access_key_id, &asked.status)
+}
+
+pub fn status_change(cx: &Context<'_>, id: String, wanted: &str) -> Result<Intent, Exception> {
+    let status = [KeyStatus::Active, KeyStatus::Inactive]
+        .into_iter()
+        .find(|status| status.as_str() == wanted)
+        .ok_or_else(|| Exception::invalid_parameter("status must be Active or Inactive."))?;
+    if status == KeyStatus::Active {
+        key_times::check_not_expired(cx, &id)?;
+    }
+    Ok(Intent::Change(Command::UpdateAccessKey(AccessKeyUpdate {
+        id,
+        status,
+        by: cx.caller.arn.clone(),
+        keeps_one: !cx.keychain.has_keys_in_settings(),
+    })))
+}
+
+/// DeleteAccessKey `{"accessKeyId": ...}`.
+pub fn delete(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
+    let asked: AccessKeyRequest = input.read()?;
+    Ok(deletion(cx, asked.access_key_id))
+}
+
+pub fn deletion(cx: &Context<'_>, id: String) -> Intent {
+    Intent::Change(Command::DeleteAccessKey(AccessKeyDeletion {
+        id,
+        keeps_one: !cx.keychain.has_keys_in_settings(),
+    }))
+}
+
+/// The key as it is, or was.
+pub fn changed(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
+    let access_key = shown_with_times(cx, of(outcome)?);
+    Ok(json_body(&admin::OneAccessKey { access_key }))
+}
+
+fn of(outcome: &Outcome) -> Result<&AccessKey, Exception> {
+    match &outcome.reply {
+        Reply::AccessKey(key) => Ok(key),
+        _ => Err(outcome.unexpected_reply()),
+    }
+}
+
+fn shown(key: &AccessKey) -> admin::AccessKey {
+    let seconds = |at: Millis| at.0 as f64 / 1000.0;
+    let changed = key.changed.as_ref();
+    admin::AccessKey {
+        access_key_id: key.id.clone(),
+        user_name: key.user.clone(),
+        status: key.status.as_str().to_owned(),
+        create_date: seconds(key.created_at),
+        created_by: key.created_by.clone(),
+        changed_date: changed.map(|(at, _)| seconds(*at)),
+        changed_by: changed.map(|(_, by)| by.clone()),
+        secret_access_key: None,
+        expiry_date: None,
+        last_used_date: None,
+    }
+}
+
+fn check_user(user: &str) -> Result<(), Exception> {
+    if !is_iam_name(user, 1..=USER_MAX) {
+        return Err(Exception::invalid_parameter(format!(
+            "userName must have 1 to {USER_MAX} letters, digits and characters of +=,.@_-"
+        )));
+    }
+    Ok(())
+}
+
+/// What the state refused.
+pub fn refused(rejection: &AccessKeyRejection) -> Exception {
+    let kind = match rejection {
+        AccessKeyRejection::NotFound(_) => Kind::ResourceNotFound,
+        AccessKeyRejection::TooMany(_) => Kind::LimitExceeded,
+        AccessKeyRejection::Last(_) => Kind::ResourceInUse,
+        AccessKeyRejection::Exists(_)
+        | AccessKeyRejection::NotFirst
+        | AccessKeyRejection::OtherKeyFile { .. } => Kind::Server,
+    };
+    let advice = match rejection {
+        AccessKeyRejection::TooMany(_) => "; delete one first",
+        AccessKeyRejection::Last(_) => "; make another one first",
+        AccessKeyRejection::OtherKeyFile { .. } => {
+            ": the leader's key file is not the deployment's; copy that of another node"
+        }
+        _ => "",
+    };
+    Exception::new(kind, format!("{rejection}{advice}"))
+}

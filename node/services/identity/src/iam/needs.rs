@@ -1,0 +1,52 @@
+//! The resources of IAM's own operations.
+
+use quorate_aws::arn;
+use quorate_services_base::access::{Need, each_named, texts};
+use quorate_services_base::context::Context;
+use quorate_services_base::identity::rows::{EntityKind, ManagedPolicy, last_name};
+use quorate_services_base::operation::Operation;
+use quorate_services_base::records::Record;
+use serde_json::{Map, Value};
+
+use super::request::calling_user;
+
+pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Value>) -> Vec<Need> {
+    each_named(operation, input, calling_user(cx), |action, text| {
+        if operation.name.contains("OpenIDConnectProvider") {
+            return super::providers::need(cx, action, text);
+        }
+        let (kind, name) = match operation.resource.split_once('/') {
+            Some((word, _)) => (word, text),
+            None => (kind_in(text), last_name(text)),
+        };
+        if kind == "instance-profile"
+            && let Ok(profile) = super::instance_profiles::find(cx, name)
+        {
+            return Need::new(action, profile.data.arn).tagged(Some(&profile.tags));
+        }
+        let entity = EntityKind::ALL
+            .into_iter()
+            .find(|one| one.word() == kind)
+            .and_then(|kind| kind.get(cx.state, name));
+        if let Some(entity) = entity {
+            return Need::new(action, entity.arn(cx.arn_scope)).tagged(Some(&entity.tags));
+        }
+        if operation.resource.starts_with('{') {
+            let policy = Record::<ManagedPolicy>::with_arn(cx.state, cx.arn_scope, text).ok();
+            return Need::new(action, text).tagged(policy.as_ref().map(|policy| &policy.tags));
+        }
+        let path = texts(input, "Path").next().unwrap_or("/");
+        Need::new(
+            action,
+            arn::global(cx.arn_scope, "iam", &format!("{kind}{path}{name}")),
+        )
+    })
+}
+
+/// `user` in `arn:aws:iam::ACCOUNT:user/NAME`.
+pub(super) fn kind_in(arn: &str) -> &str {
+    arn.split('/')
+        .next()
+        .and_then(|start| start.rsplit(':').next())
+        .unwrap_or_default()
+}

@@ -1,0 +1,235 @@
+//! The roles of tasks: whether ECS may assume them, the credentials of the task role, and the secrets that the execution role may read.
+
+use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::policy::{Decision, Keys, Request, evaluate};
+use quorate_aws::sigv4::TASK_PREFIX;
+use quorate_aws::{arn, time};
+use quorate_core::documents::definition::privileges::{Roles, role_key};
+use quorate_core::state::Task;
+use quorate_core::{ArnScope, Millis, State};
+use quorate_services_base::access::{Need, Rights, add_environment, denial_text};
+use quorate_services_base::identity::rows::Entity;
+use quorate_services_base::keychain::Keychain;
+use quorate_services_base::records::Record;
+use serde_json::{Value, json};
+
+use crate::security::Settings;
+use crate::sts::Session;
+use crate::task_secrets;
+
+const SERVICE_PRINCIPAL: &str = "ecs-tasks.amazonaws.com";
+/// As in ECS. A task keeps its credentials this long without a control plane, at most.
+const CREDENTIALS_MS: u64 = 6 * 3_600_000;
+/// How far the clock of the node that issued credentials may have been ahead.
+const CLOCK_SKEW_MS: u64 = 5 * 60_000;
+
+/// What decisions about a task's roles depend on.
+#[derive(Clone, Copy)]
+pub struct TaskRoles<'a> {
+    /// The replicated state.
+    pub state: &'a State,
+    /// The region and account.
+    pub arn_scope: &'a ArnScope,
+    /// The time.
+    pub now: Millis,
+}
+
+impl TaskRoles<'_> {
+    /// Refuses a launch with a role that ECS cannot assume.
+    pub fn check(&self, roles: &Roles) -> Result<(), Exception> {
+        roles
+            .all()
+            .try_for_each(|reference| self.assume(reference).map(drop))
+    }
+
+    /// Whether a task's `taskRoleArn` names a role that exists.
+    #[must_use]
+    pub fn has_task_role(state: &State, task: &Task) -> bool {
+        roles_of(state, task)
+            .task
+            .is_some_and(|role| state.table().get(&role_key(&role)).is_some())
+    }
+
+    /// A new session of a task's role, and that role.
+    fn session(&self, task: &Task) -> Result<(Session, Record<Entity>), Exception> {
+        let role = roles_of(self.state, task)
+            .task
+            .map(|reference| self.assume(&reference))
+            .transpose()?
+            .flatten();
+        let role =
+            role.ok_or_else(|| Exception::client("The task has no task role that exists."))?;
+        let begun_by = format!("{TASK_PREFIX}{}", task.id);
+        let mut session = Session::new(
+            self.arn_scope,
+            (&role.data.name, &role.data.id),
+            &task.id.to_string(),
+            begun_by,
+            self.now.plus_ms(CREDENTIALS_MS),
+        );
+        session.scope.role_id = Some(role.data.id.clone());
+        session.scope.issued_at = Some(self.now);
+        Ok((session, role))
+    }
+
+    /// Whether a task can have been given this session by now.
+    pub(crate) fn may_have_issued(&self, shown: &Session) -> bool {
+        let id = shown
+            .begun_by
+            .strip_prefix(TASK_PREFIX)
+            .and_then(|id| id.parse().ok());
+        let task = id
+            .and_then(|id| self.state.task(&id))
+            .filter(|task| task.created_at <= self.now);
+        task.and_then(|task| self.session(task).ok())
+            .is_some_and(|(due, _)| {
+                (&shown.arn, &shown.user_id, &shown.scope.role_id)
+                    == (&due.arn, &due.user_id, &due.scope.role_id)
+                    && shown.expires_at <= due.expires_at.plus_ms(CLOCK_SKEW_MS)
+            })
+    }
+
+    /// New credentials of a task's role, as the container credentials endpoint returns them. They end with the task.
+    pub fn credentials(&self, keychain: &Keychain, task: &Task) -> Result<Value, Exception> {
+        let (session, role) = self.session(task)?;
+        let (token, secret) = session.seal(keychain);
+        Ok(json!({
+            "RoleArn": role.arn(self.arn_scope),
+            "AccessKeyId": session.access_key_id,
+            "SecretAccessKey": secret,
+            "Token": token,
+            "Expiration": time::timestamp(session.expires_at).strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
+        }))
+    }
+
+    /// Refuses a secret that the task's execution role may not read. Without such a role, the launch was authorized for the secret instead.
+    pub fn check_secrets<'r>(
+        &self,
+        task: &Task,
+        references: impl IntoIterator<Item = &'r String>,
+    ) -> Result<(), Exception> {
+        let needs = references
+            .into_iter()
+            .map(|reference| task_secrets::need(self.state, self.arn_scope, reference));
+        self.check_execution_role(task, needs)
+    }
+
+    /// Refuses what the task's execution role may not do, if it has one.
+    pub fn check_execution_role(
+        &self,
+        task: &Task,
+        needs: impl Iterator<Item = Need>,
+    ) -> Result<(), Exception> {
+        let Some(role) = roles_of(self.state, task)
+            .execution
+            .map(|reference| self.assume(&reference))
+            .transpose()?
+            .flatten()
+        else {
+            return Ok(());
+        };
+        let rights = Rights::of(self.state, self.arn_scope, &role);
+        for need in needs {
+            let mut keys = rights.keys.clone();
+            add_environment(&mut keys, self.arn_scope, self.now);
+            keys.add("aws:SecureTransport", "true");
+            keys.add("aws:TokenIssueTime", time::timestamp(self.now).to_string());
+            keys.extend(&need.keys);
+            let session = || {
+                arn::global(
+                    self.arn_scope,
+                    "sts",
+                    &format!("assumed-role/{}/{}", role.data.name, task.id),
+                )
+            };
+            rights.check(&need, &keys).map_err(|why| {
+                Exception::new(Kind::AccessDenied, denial_text(&session(), &need, &why))
+            })?;
+        }
+        Ok(())
+    }
+
+    /// `None` if the role does not exist and the cluster runs tasks without it.
+    fn assume(&self, reference: &str) -> Result<Option<Record<Entity>>, Exception> {
+        let why = match Record::<Entity>::at(self.state, &role_key(reference)) {
+            Some(role)
+                if self.trusts(
+                    &role,
+                    SERVICE_PRINCIPAL,
+                    &arn::regional(self.arn_scope, "ecs", "*"),
+                ) =>
+            {
+                return Ok(Some(role));
+            }
+            None if !Settings::of(self.state).requires_roles => return Ok(None),
+            Some(_) => format!("Its trust policy does not allow {SERVICE_PRINCIPAL}."),
+            None => "It does not exist.".to_owned(),
+        };
+        Err(Exception::client(format!(
+            "ECS was unable to assume the role '{reference}' that was provided for this task. {why}"
+        )))
+    }
+
+    /// Whether a service may assume the role for its resource `source_arn`.
+    pub fn trusts(&self, role: &Record<Entity>, principal: &str, source_arn: &str) -> bool {
+        let mut keys = Keys::default();
+        add_environment(&mut keys, self.arn_scope, self.now);
+        keys.add("aws:SourceAccount", &self.arn_scope.account);
+        keys.add("aws:SourceArn", source_arn);
+        let request = Request {
+            action: "sts:AssumeRole",
+            resource: "*",
+            keys: &keys,
+            principals: &[principal, "*"],
+        };
+        role.trust().is_some_and(|trust| {
+            matches!(evaluate([("", &trust)], &request), Decision::Allowed(..))
+        })
+    }
+}
+
+/// `iam:PassRole` for a role that a definition or an override names, whether it exists or not.
+pub fn pass_role(state: &State, arn_scope: &ArnScope, reference: &str) -> Need {
+    pass_role_to(state, arn_scope, reference, SERVICE_PRINCIPAL)
+}
+
+/// The same for a role that another service is to assume.
+pub fn pass_role_to(state: &State, arn_scope: &ArnScope, reference: &str, principal: &str) -> Need {
+    let mut need = match Record::<Entity>::at(state, &role_key(reference)) {
+        Some(role) => Need::new("iam:PassRole", role.arn(arn_scope)).tagged(Some(&role.tags)),
+        None => Need::new(
+            "iam:PassRole",
+            arn::global(
+                arn_scope,
+                "iam",
+                &format!(
+                    "role/{}",
+                    reference
+                        .split_once(":role/")
+                        .map_or(reference, |(_, place)| place)
+                ),
+            ),
+        ),
+    };
+    need.keys.add("iam:PassedToService", principal);
+    need
+}
+
+fn roles_of(state: &State, task: &Task) -> Roles {
+    let of_definition = state
+        .definition(&task.definition)
+        .map(|definition| &definition.features().roles);
+    of_definition
+        .map(|roles| roles.overridden(&task.overrides.object()))
+        .unwrap_or_default()
+}
+
+impl<'a> TaskRoles<'a> {
+    pub fn of(cx: &quorate_services_base::context::Context<'a>) -> Self {
+        Self {
+            state: cx.state,
+            arn_scope: cx.arn_scope,
+            now: cx.now,
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! AWS KMS: keys and aliases as records, so that other resources can name them. There is no key material, and no operation that would use it.
+
+mod aliases;
+mod keys;
+pub mod rows;
+mod types;
+
+use quorate_aws::codec::Protocol;
+use quorate_aws::exception::Kind;
+use quorate_core::StateVersion;
+use quorate_services_base::operation::{ServiceDefinition, embedded_model};
+use quorate_services_base::typed::operation;
+
+pub use self::aliases::put_defaults;
+
+const NAME: &str = "kms";
+const SINCE: StateVersion = StateVersion::NOTIFICATIONS;
+const UNUSED: &str =
+    "Nothing is encrypted with it. Secrets are encrypted with the cluster's key file.";
+
+#[rustfmt::skip]
+pub static SERVICE: ServiceDefinition = ServiceDefinition {
+    name: NAME,
+    signing_name: NAME,
+    protocol: Protocol::Json { target_prefix: "TrentService" },
+    model: embedded_model!(Kind::VALIDATION),
+    needs: rows::needs,
+    operations: &[
+        operation!(NAME, write, "CreateKey", "*", keys::create).stored_only(UNUSED).since(SINCE),
+        operation!(NAME, read, "DescribeKey", "key/{KeyId}", keys::describe),
+        operation!(NAME, list, "ListKeys", "*", keys::list),
+        operation!(NAME, write, "EnableKey", "key/{KeyId}", keys::switch).since(SINCE),
+        operation!(NAME, write, "DisableKey", "key/{KeyId}", keys::switch).since(SINCE),
+        operation!(NAME, write, "UpdateKeyDescription", "key/{KeyId}", keys::set_description).since(SINCE),
+        operation!(NAME, read, "GetKeyPolicy", "key/{KeyId}", keys::policy),
+        operation!(NAME, write, "PutKeyPolicy", "key/{KeyId}", keys::set_policy).stored_only("Only IAM policies decide who may manage a key.").since(SINCE),
+        operation!(NAME, write, "EnableKeyRotation", "key/{KeyId}", keys::set_rotation).since(SINCE),
+        operation!(NAME, write, "DisableKeyRotation", "key/{KeyId}", keys::set_rotation).since(SINCE),
+        operation!(NAME, read, "GetKeyRotationStatus", "key/{KeyId}", keys::rotation),
+        operation!(NAME, write, "ScheduleKeyDeletion", "key/{KeyId}", keys::schedule_deletion).since(SINCE),
+        operation!(NAME, write, "CancelKeyDeletion", "key/{KeyId}", keys::cancel_deletion).since(SINCE),
+        operation!(NAME, tag, "TagResource", "key/{KeyId}", rows::find_tagged).since(SINCE),
+        operation!(NAME, untag, "UntagResource", "key/{KeyId}", rows::find_tagged).since(SINCE),
+        operation!(NAME, list_tags, "ListResourceTags", "key/{KeyId}", rows::find_tagged),
+        operation!(NAME, write, "CreateAlias", "{AliasName}", aliases::put).also(&["key/{TargetKeyId}"]).stored_only(UNUSED).since(SINCE),
+        operation!(NAME, write, "UpdateAlias", "{AliasName}", aliases::put).also(&["key/{TargetKeyId}", "key/{AliasName}"]).since(SINCE),
+        operation!(NAME, write, "DeleteAlias", "{AliasName}", aliases::delete).also(&["key/{AliasName}"]).since(SINCE),
+        operation!(NAME, list, "ListAliases", "*", aliases::list),
+    ],
+};

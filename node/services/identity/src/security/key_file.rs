@@ -1,0 +1,106 @@
+//! The rotation of the key file: a new key goes to every node, and then the state puts it into use.
+//!
+//! The key travels only over the nodes' TLS connections. In the log, whoever has the old file could read it.
+
+use bytes::Bytes;
+use quorate_aws::exception::Exception;
+use quorate_aws::input::Input;
+use quorate_core::members::Members;
+use quorate_core::table::RowKey;
+use quorate_core::{State, StateVersion, version};
+use quorate_proto::monitoring::node_request::Kind as Ask;
+use quorate_responses::admin;
+use quorate_services_base::context::{Context, Intent, json_body};
+use quorate_services_base::monitoring::Monitoring;
+use quorate_services_base::records::Record;
+use quorate_services_base::typed;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::Settings;
+use super::operations::{change, check_all_up};
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct DistributeRequest {
+    adds_key: bool,
+}
+
+/// DistributeKeyFile: gives every node this node's keys, and a new one if that is asked for.
+pub async fn distribute(
+    cx: &Context<'_>,
+    nodes: &dyn Monitoring,
+    input: Input,
+) -> Result<Bytes, Exception> {
+    let request: DistributeRequest = input.read()?;
+    version::admit(cx.state, StateVersion::RESILIENCE)
+        .map_err(|why| Exception::invalid_parameter(why.to_string()))?;
+    if !Settings::of(cx.state).is_closed {
+        return Err(Exception::invalid_parameter(
+            "Only a closed cluster can rotate its key file. See: quorate secure",
+        ));
+    }
+    // First without the new key, so that a node that is down does not leave an unused one with the others.
+    send_to_all(nodes, cx.keychain.text()).await?;
+    let mut fingerprint = cx.keychain.current_fingerprint();
+    if request.adds_key {
+        let (text, new) = cx.keychain.text_with_new_key().ok_or_else(|| {
+            Exception::invalid_parameter("The key file has as many keys as it can.")
+        })?;
+        send_to_all(nodes, text).await?;
+        fingerprint = new;
+    }
+    Ok(json_body(&json!({"fingerprint": fingerprint})))
+}
+
+async fn send_to_all(nodes: &dyn Monitoring, keys: String) -> Result<(), Exception> {
+    let asked = nodes.ask_all(Ask::AddKeys(keys)).await;
+    let missing: Vec<_> = asked.missing.iter().map(ToString::to_string).collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    Err(Exception::invalid_parameter(format!(
+        "These nodes are down, or cannot write their key file: {}. A rotation needs every node.",
+        missing.join(", ")
+    )))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct UseRequest {
+    fingerprint: String,
+}
+
+/// UseKey: seals with a key that `DistributeKeyFile` has returned. Idempotent.
+pub fn use_key(cx: &Context<'_>, members: &Members, input: Input) -> Result<Intent, Exception> {
+    typed::write(cx, input, |cx, UseRequest { fingerprint }, changes| {
+        check_all_up(members)?;
+        let settings = Settings::of(cx.state);
+        if settings
+            .keys
+            .last()
+            .is_some_and(|(key, _)| *key == fingerprint)
+        {
+            return Ok(admin::SecurityRevision {
+                revision: settings.revision,
+            });
+        }
+        let was_used = fingerprint == cx.keychain.fingerprint()
+            || settings.keys.iter().any(|(key, _)| *key == fingerprint);
+        if was_used || !cx.keychain.has(&fingerprint) {
+            return Err(Exception::invalid_parameter(
+                "The fingerprint is not that of a new key in the key file.",
+            ));
+        }
+        for row in cx.state.table().resources(State::ROTATED_KEY, "") {
+            changes.delete_key(row.key.clone());
+        }
+        changes.put(&Record::with_key(
+            RowKey::new(State::ROTATED_KEY, &fingerprint),
+            json!({}),
+        ));
+        Ok(change(cx, changes, |settings| {
+            settings.keys.push((fingerprint, cx.now));
+        }))
+    })
+}

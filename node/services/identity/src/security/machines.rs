@@ -1,0 +1,204 @@
+//! The keys of agents, each bound to one container instance, and UseJoinToken, by which a machine gets in.
+
+use quorate_aws::exception::Exception;
+use quorate_core::ids::{ClusterName, InstanceId};
+use quorate_core::state::InstanceStatus;
+use quorate_core::table::RowKey;
+use quorate_core::{IdGenerator, State};
+use quorate_pki::{JoinToken, MachineRole};
+use quorate_services_base::context::Context;
+use quorate_services_base::entropy;
+use quorate_services_base::records::{Changes, Record, Resource};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::Settings;
+use super::tokens::{self, Token, is_authentic};
+
+/// What an instance has in place of the attribute `quorate.ingress` if its token did not allow that.
+pub const INGRESS_REFUSED: &str = "quorate.ingress.refused";
+/// A row for each instance that has a key, by the instance's id.
+pub const BOUND: &str = "quorate:bound-instance";
+/// A node may repeat its request this long. The state remembers the invitation's request id for longer, so the node gets one id.
+const REPEATABLE_MS: u64 = 60_000;
+
+/// An agent's key. The row's id is the key's fingerprint.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Machine {
+    /// The only instance that it speaks for. It exists once the agent has registered.
+    pub instance: InstanceId,
+    /// The instance's cluster.
+    pub cluster: ClusterName,
+    /// The id of the token that it joined with.
+    pub token: String,
+    /// Its token did not allow the attribute `quorate.ingress`.
+    #[serde(default)]
+    pub is_ingress_denied: bool,
+}
+
+impl Resource for Machine {
+    const KIND: &'static str = "quorate:machine";
+}
+
+impl Machine {
+    /// The machine with this key, even if it is revoked.
+    #[must_use]
+    pub fn find(state: &State, fingerprint: &str) -> Option<Self> {
+        Record::get(state, fingerprint).map(|record| record.data)
+    }
+
+    /// Deregistering its instance revokes a key. Before the first registration, revoking its token does.
+    #[must_use]
+    pub fn is_revoked(&self, state: &State) -> bool {
+        match state.instance(&self.instance) {
+            Some(instance) => instance.status == InstanceStatus::Inactive,
+            None => tokens::find(state, &self.token).is_ok_and(|token| token.data.is_revoked),
+        }
+    }
+}
+
+/// Whether only the holder of a key may speak for an instance.
+#[must_use]
+pub fn has_key(state: &State, instance: InstanceId) -> bool {
+    state
+        .table()
+        .get(&RowKey::new(BOUND, &instance.to_string()))
+        .is_some()
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct UseRequest {
+    token: String,
+    /// What the machine wants to become: `node` or `agent`.
+    role: String,
+    /// The fingerprint of its key.
+    key: String,
+    /// An agent that ran without a token proves with these two which instance it is.
+    #[serde(default)]
+    instance_id: String,
+    #[serde(default)]
+    registration_token: String,
+}
+
+/// A node calls this for a machine that has connected to its peer port. Idempotent for one key.
+pub fn use_token(
+    cx: &Context<'_>,
+    request: UseRequest,
+    changes: &mut Changes,
+) -> Result<Value, Exception> {
+    let text = request
+        .token
+        .parse::<JoinToken>()
+        .ok()
+        .filter(|text| is_authentic(cx.keychain, text) && request.key.len() == 64);
+    let text = text.ok_or_else(|| Exception::client("The token is not one of this cluster."))?;
+    // An agent keeps its token in its settings after the cluster has forgotten it.
+    if let (MachineRole::Agent(cluster), Some(machine)) =
+        (&text.role, Machine::find(cx.state, &request.key))
+        && request.role == "agent"
+        && machine.cluster.as_str() == cluster
+        && !machine.is_revoked(cx.state)
+    {
+        return Ok(json!({}));
+    }
+    let mut token = tokens::find(cx.state, &text.id)?;
+    if !tokens::is_of_row(cx.keychain, &text, &token) {
+        return Err(Exception::client("The token is not one of this cluster."));
+    }
+    match (request.role.as_str(), token.data.cluster.clone()) {
+        ("agent", Some(cluster)) => enroll_agent(cx, &request, cluster, token, changes),
+        ("node", None) => {
+            let used_at = token.data.node_keys.get(&request.key);
+            if token.data.is_revoked
+                || used_at.is_none_or(|at| cx.now.since_ms(*at) > REPEATABLE_MS)
+            {
+                token.data.consume(cx)?;
+                token.data.node_keys.insert(request.key.clone(), cx.now);
+                changes.put(&token);
+            }
+            Ok(
+                json!({"replaces": token.data.replaces, "invitationId": format!("{} {} {}", text.id, request.key, token.data.node_keys[&request.key].0)}),
+            )
+        }
+        (_, Some(_)) => Err(Exception::client(
+            "The token is for an agent, not for a node; make one with: quorate token create --role node",
+        )),
+        (_, None) => Err(Exception::client(
+            "The token is for a node, not for an agent; make one with: quorate token create --role agent",
+        )),
+    }
+}
+
+fn enroll_agent(
+    cx: &Context<'_>,
+    request: &UseRequest,
+    cluster: ClusterName,
+    mut token: Record<Token>,
+    changes: &mut Changes,
+) -> Result<Value, Exception> {
+    let known = Record::<Machine>::get(cx.state, &request.key);
+    match known.as_ref().map(|known| &known.data) {
+        Some(machine) if !machine.is_revoked(cx.state) => {
+            return check_cluster(&machine.cluster, &cluster).map(|()| json!({}));
+        }
+        // Otherwise an agent with the token in its settings would undo its own removal.
+        Some(machine) if machine.token == token.id() && Settings::of(cx.state).is_closed => {
+            return Err(Exception::client(format!(
+                "The instance {} was removed from the cluster; it needs a new token to join again.",
+                machine.instance
+            )));
+        }
+        _ => {}
+    }
+    token.data.consume(cx)?;
+    let instance = adopted(cx, request, &cluster)?
+        .unwrap_or_else(|| IdGenerator::new(entropy::bytes()).instance());
+    token.data.instance = Some(instance);
+    let machine = Machine {
+        instance,
+        cluster,
+        token: token.id().to_owned(),
+        is_ingress_denied: token.data.is_ingress_denied,
+    };
+    changes.put(&match known {
+        Some(known) => known.replaced(machine),
+        None => Record::new(&request.key, machine),
+    });
+    changes.put(&Record::with_key(
+        RowKey::new(BOUND, &instance.to_string()),
+        json!({"key": request.key}),
+    ));
+    changes.put(&token);
+    Ok(json!({}))
+}
+
+/// The instance that the agent has been so far, which it keeps with its tasks.
+fn adopted(
+    cx: &Context<'_>,
+    request: &UseRequest,
+    cluster: &ClusterName,
+) -> Result<Option<InstanceId>, Exception> {
+    let instance = request
+        .instance_id
+        .parse()
+        .ok()
+        .and_then(|id| cx.state.instance(&id));
+    let instance = instance.filter(|one| {
+        one.status != InstanceStatus::Inactive
+            && *one.token == request.registration_token
+            && !has_key(cx.state, one.id)
+    });
+    instance
+        .map(|one| check_cluster(&one.cluster, cluster).map(|()| one.id))
+        .transpose()
+}
+
+fn check_cluster(of_instance: &ClusterName, of_token: &ClusterName) -> Result<(), Exception> {
+    if of_instance != of_token {
+        return Err(Exception::client(format!(
+            "This agent's instance is in the cluster {of_instance}, and the token is for {of_token}."
+        )));
+    }
+    Ok(())
+}

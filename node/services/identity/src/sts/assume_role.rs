@@ -1,0 +1,216 @@
+//! STS AssumeRole. The role's trust policy is checked with the caller's permissions, before the handler runs.
+
+use quorate_aws::arn;
+use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::policy::PolicyKind;
+use quorate_aws::sigv4::SessionScope;
+use quorate_core::{StateVersion, version};
+use quorate_services_base::access::{KeyStamp, Need, each_named};
+use quorate_services_base::context::Context;
+use quorate_services_base::identity::rows::{Entity, EntityKind, default_document};
+use quorate_services_base::operation::Operation;
+use serde_json::{Map, Value};
+
+use super::session::Session;
+use super::types::{
+    AssumeRoleRequest, AssumeRoleResponse, AssumedRoleUser, Credentials, PolicyDescriptorType,
+};
+use crate::access_keys;
+use crate::iam::documents::parse_policy;
+use crate::security::Settings;
+
+/// The default length of a session. The model has its limits.
+pub(super) const SECONDS_DEFAULT: u64 = 3_600;
+/// Of a session that another session begins.
+const CHAINED_SECONDS_MAX: u64 = 3_600;
+/// Session policies travel in the token, and the token in a header.
+const SESSION_POLICY_BYTES_MAX: usize = 2048;
+
+pub(super) fn needs(
+    cx: &Context<'_>,
+    operation: &Operation,
+    input: &Map<String, Value>,
+) -> Vec<Need> {
+    each_named(operation, input, "*", |action, arn| {
+        match role_name(cx, arn)
+            .ok()
+            .and_then(|name| EntityKind::Role.get(cx.state, name))
+        {
+            Some(role) => Need {
+                trust: role.trust(),
+                ..Need::new(action, role.arn(cx.arn_scope)).tagged(Some(&role.tags))
+            },
+            None => Need::new(action, arn),
+        }
+    })
+}
+
+pub(super) fn assume_role(
+    cx: &Context<'_>,
+    request: AssumeRoleRequest,
+) -> Result<AssumeRoleResponse, Exception> {
+    let _checked_by_the_trust_policy = &request.external_id;
+    let name = role_name(cx, &request.role_arn)?;
+    check_session_name(&request.role_session_name)?;
+    let seconds = request
+        .duration_seconds
+        .map_or(SECONDS_DEFAULT, i64::unsigned_abs);
+    if cx.caller.is_session() && seconds > CHAINED_SECONDS_MAX {
+        return Err(Exception::invalid_parameter(
+            "The requested DurationSeconds exceeds the 1 hour session limit for roles assumed by role chaining.",
+        ));
+    }
+    let mut scope = session_policies(cx, request.policy.clone(), &request.policy_arns)?;
+    let (name, id) = match EntityKind::Role.get(cx.state, name).map(|role| role.data) {
+        Some(role) => {
+            check_duration(&role, seconds)?;
+            if let Some(tag) = request.tags.first() {
+                return Err(Exception::unsupported(&format!(
+                    "A session tag ({}={})",
+                    tag.key, tag.value
+                )));
+            }
+            scope.role_id = Some(role.id.clone());
+            (role.name, role.id)
+        }
+        None => (
+            name.to_owned(),
+            id_of_missing_role(cx, &request.role_arn, name)?,
+        ),
+    };
+    let session = Session {
+        scope,
+        key: KeyStamp::of(cx.state, &cx.caller.access_key_id),
+        ..Session::new(
+            cx.arn_scope,
+            (&name, &id),
+            &request.role_session_name,
+            cx.caller.access_key_id.clone(),
+            cx.now.plus_ms(seconds * 1000),
+        )
+    };
+    Ok(shown(cx, session))
+}
+
+pub(super) fn check_session_name(name: &str) -> Result<(), Exception> {
+    if !quorate_services_base::identity::is_iam_name(name, 2..=64) {
+        return Err(Exception::invalid_parameter(
+            "roleSessionName must have 2 to 64 letters, digits and characters of +=,.@_-",
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn check_duration(role: &Entity, seconds: u64) -> Result<(), Exception> {
+    if role.max_session_s.is_some_and(|max| seconds > max) {
+        return Err(Exception::invalid_parameter(
+            "The requested DurationSeconds exceeds the MaxSessionDuration set for this role.",
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn shown(cx: &Context<'_>, session: Session) -> AssumeRoleResponse {
+    let (session_token, secret_access_key) = session.seal(cx.keychain);
+    AssumeRoleResponse {
+        credentials: Some(Credentials {
+            access_key_id: session.access_key_id,
+            secret_access_key,
+            session_token,
+            expiration: session.expires_at.as_epoch_seconds().floor(),
+        }),
+        assumed_role_user: Some(AssumedRoleUser {
+            arn: session.arn,
+            assumed_role_id: session.user_id,
+        }),
+    }
+}
+
+/// Unless the cluster requires roles, a role that does not exist gives a session with the rights of the caller's key.
+/// A caller that has less than those rights cannot get one.
+fn id_of_missing_role(cx: &Context<'_>, arn: &str, name: &str) -> Result<String, Exception> {
+    let session = &cx.caller.context.session;
+    if Settings::of(cx.state).requires_roles || session.role_id.is_some() || session.has_policies()
+    {
+        let text = format!(
+            "User: {} is not authorized to perform: sts:AssumeRole on resource: {arn} because the role does not exist",
+            cx.caller.arn
+        );
+        return Err(Exception::new(Kind::AccessDenied, text));
+    }
+    Ok(access_keys::user_id(name).replacen("AIDA", "AROA", 1))
+}
+
+pub(super) fn session_policies(
+    cx: &Context<'_>,
+    policy: Option<String>,
+    arns: &[PolicyDescriptorType],
+) -> Result<SessionScope, Exception> {
+    let policy_arns = arns.iter().filter_map(|one| one.arn.clone()).collect();
+    let scope = SessionScope {
+        role_id: None,
+        policy,
+        policy_arns,
+        issued_at: Some(cx.now),
+        provider_keys: Vec::new(),
+    };
+    if scope.has_policies() {
+        version::admit(cx.state, StateVersion::SECURITY)
+            .map_err(|why| Exception::new(Kind::UnsupportedFeature, why.to_string()))?;
+    }
+    if scope
+        .policy
+        .iter()
+        .chain(&scope.policy_arns)
+        .map(String::len)
+        .sum::<usize>()
+        > SESSION_POLICY_BYTES_MAX
+    {
+        let text = format!(
+            "Policy and PolicyArns can have at most {SESSION_POLICY_BYTES_MAX} bytes together."
+        );
+        return Err(Exception::new(
+            Kind::Modeled("PackedPolicyTooLargeException"),
+            text,
+        ));
+    }
+    scope
+        .policy
+        .as_ref()
+        .map(|text| parse_policy(text, PolicyKind::Identity))
+        .transpose()?;
+    match scope
+        .policy_arns
+        .iter()
+        .find(|arn| default_document(cx.state, cx.arn_scope, arn).is_none())
+    {
+        Some(arn) => Err(Exception::invalid_parameter(format!(
+            "The policy {arn} does not exist."
+        ))),
+        None => Ok(scope),
+    }
+}
+
+/// The last part of the ARN of a role of this account, or of an account that is an alias of it: a pipeline names its role by ARN.
+pub(super) fn role_name<'a>(cx: &Context<'_>, arn: &'a str) -> Result<&'a str, Exception> {
+    let ours = arn::global(cx.arn_scope, "iam", "role/");
+    let is_alias = |account: &str| {
+        cx.operation == "AssumeRoleWithWebIdentity"
+            && quorate_services_base::image_rows::Settings::record(cx.state)
+                .data
+                .aliases
+                .contains(account)
+    };
+    let parts = arn
+        .strip_prefix("arn:aws:iam::")
+        .and_then(|rest| rest.split_once(":role/"));
+    let name = parts
+        .filter(|(account, _)| *account == cx.arn_scope.account || is_alias(account))
+        .and_then(|(_, path)| path.rsplit('/').next());
+    let name = name.filter(|name| quorate_services_base::identity::is_iam_name(name, 1..=64));
+    name.ok_or_else(|| {
+        Exception::invalid_parameter(format!(
+            "roleArn must be a role of this account: {ours}NAME"
+        ))
+    })
+}

@@ -1,0 +1,292 @@
+//! Verifies the tokens of OpenID Connect providers: signature, issuer, audience and times.
+
+use jsonwebtoken::jwk::{AlgorithmParameters, Jwk, PublicKeyUse};
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Header, Validation};
+use quorate_aws::exception::Exception;
+use quorate_aws::policy::Keys;
+use quorate_core::{Millis, State};
+use quorate_services_base::identity::provider::Provider;
+use quorate_services_base::records::Record;
+use quorate_services_base::request::error;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+/// Of a key set, or any other document of a provider.
+pub const DOCUMENT_BYTES_MAX: usize = 256 << 10;
+/// As in IAM.
+const KEYS_MAX: usize = 100;
+/// It travels in the session token.
+const SUBJECT_BYTES_MAX: usize = 1024;
+/// How far the provider's clock may differ.
+const CLOCK_SKEW_S: f64 = 30.0;
+/// 2048 bits in base64.
+const MODULUS_CHARS_MIN: usize = 342;
+
+fn invalid(why: impl Into<String>) -> Exception {
+    error("InvalidIdentityTokenException", why)
+}
+
+/// The public signing keys of a JSON Web Key Set.
+pub struct KeySet(Vec<(Jwk, DecodingKey)>);
+
+impl KeySet {
+    /// Keys of other kinds are passed over, as RFC 7517 asks.
+    pub fn parse(bytes: &[u8]) -> Result<Self, String> {
+        #[derive(Deserialize)]
+        struct Document {
+            keys: Vec<Value>,
+        }
+        let document: Document = serde_json::from_slice(bytes)
+            .map_err(|_| "it is not a JSON object with a list of keys")?;
+        if document.keys.len() > KEYS_MAX || bytes.len() > DOCUMENT_BYTES_MAX {
+            return Err(format!(
+                "it has more than {KEYS_MAX} keys or {DOCUMENT_BYTES_MAX} bytes"
+            ));
+        }
+        let usable = |key: Value| {
+            let key: Jwk = serde_json::from_value(key).ok()?;
+            let is_strong = match &key.algorithm {
+                AlgorithmParameters::RSA(rsa) => rsa.n.len() >= MODULUS_CHARS_MIN,
+                other => matches!(other, AlgorithmParameters::EllipticCurve(_)),
+            };
+            let decoding = DecodingKey::from_jwk(&key).ok()?;
+            (is_strong
+                && matches!(
+                    key.common.public_key_use,
+                    None | Some(PublicKeyUse::Signature)
+                ))
+            .then_some((key, decoding))
+        };
+        let keys: Vec<_> = document.keys.into_iter().filter_map(usable).collect();
+        if keys.is_empty() {
+            return Err(
+                "it has no signing key of type EC, or RSA with at least 2048 bits".to_owned(),
+            );
+        }
+        Ok(Self(keys))
+    }
+
+    pub fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Without any private parts that the input had.
+    pub fn public_text(&self) -> String {
+        json!({"keys": Vec::from_iter(self.0.iter().map(|(key, _)| key))}).to_string()
+    }
+}
+
+/// A token that names a known provider. Nothing in it is trusted yet.
+pub struct UnverifiedToken {
+    text: String,
+    header: Header,
+    /// Its issuer.
+    pub provider: Record<Provider>,
+}
+
+/// The claims of a valid token.
+pub struct Claims {
+    pub(super) provider: Record<Provider>,
+    /// The claim `sub`.
+    pub subject: String,
+    pub(super) audience: String,
+    all: Map<String, Value>,
+}
+
+impl UnverifiedToken {
+    /// Refuses `none` and symmetric algorithms.
+    pub fn parse(state: &State, text: &str) -> Result<Self, Exception> {
+        let text = text.trim();
+        let decoded = jsonwebtoken::dangerous::insecure_decode::<Map<String, Value>>(text).ok();
+        let decoded = decoded.filter(|it| {
+            matches!(
+                it.header.alg.family(),
+                AlgorithmFamily::Rsa | AlgorithmFamily::Ec
+            ) && it.header.crit.is_none()
+        });
+        let decoded = decoded.ok_or_else(|| {
+            invalid(
+                "The ID Token provided is not a valid JWT. It must be signed with RSA or ECDSA.",
+            )
+        })?;
+        let issuer = decoded
+            .claims
+            .get("iss")
+            .and_then(Value::as_str)
+            .unwrap_or_default();
+        let provider = issuer
+            .strip_prefix("https://")
+            .and_then(|id| Record::get(state, id));
+        let provider = provider.ok_or_else(|| {
+            invalid(format!(
+                "No OpenIDConnect provider found in your account for {issuer:.255}"
+            ))
+        })?;
+        Ok(Self {
+            text: text.to_owned(),
+            header: decoded.header,
+            provider,
+        })
+    }
+
+    /// Whether one of the keys has signed it. If not, the provider may have rotated them.
+    #[must_use]
+    pub fn is_signed_by(&self, keys: &KeySet) -> bool {
+        self.signed_claims(keys).is_some()
+    }
+
+    fn signed_claims(&self, keys: &KeySet) -> Option<Map<String, Value>> {
+        let Header { alg, kid, .. } = &self.header;
+        // The library would read the machine's clock.
+        let mut validation = Validation::new(*alg);
+        (
+            validation.validate_exp,
+            validation.validate_nbf,
+            validation.validate_aud,
+        ) = (false, false, false);
+        validation.required_spec_claims.clear();
+        let fits = |(key, decoding): &&(Jwk, DecodingKey)| {
+            let is_for_algorithm = key.common.key_algorithm.is_none_or(|own| {
+                own.to_string()
+                    .parse::<Algorithm>()
+                    .is_ok_and(|own| own == *alg)
+            });
+            decoding.family() == alg.family()
+                && is_for_algorithm
+                && (kid.is_none() || key.common.key_id.is_none() || key.common.key_id == *kid)
+        };
+        keys.0.iter().filter(fits).find_map(|(_, key)| {
+            Some(
+                jsonwebtoken::decode(&self.text, key, &validation)
+                    .ok()?
+                    .claims,
+            )
+        })
+    }
+
+    /// `keys` are the provider's.
+    pub fn verify(self, keys: &KeySet, now: Millis) -> Result<Claims, Exception> {
+        let all = self.signed_claims(keys).ok_or_else(|| {
+            invalid("Couldn't verify the token's signature with any key of its provider.")
+        })?;
+        let (now_s, time) = (now.as_epoch_seconds(), |name: &str| {
+            all.get(name).map(Value::as_f64)
+        });
+        let expires_s = time("exp")
+            .flatten()
+            .ok_or_else(|| invalid("Missing a required claim: exp"))?;
+        if now_s >= expires_s + CLOCK_SKEW_S {
+            return Err(error(
+                "ExpiredTokenException",
+                format!(
+                    "Token expired: current date/time {now_s:.0} must be before the expiration date/time {expires_s:.0}"
+                ),
+            ));
+        }
+        if ["nbf", "iat"]
+            .into_iter()
+            .filter_map(time)
+            .any(|at| at.is_none_or(|at| at > now_s + CLOCK_SKEW_S))
+        {
+            return Err(invalid(
+                "The token is not valid yet. Check the clocks of the provider and of the nodes.",
+            ));
+        }
+        let subject = all
+            .get("sub")
+            .and_then(Value::as_str)
+            .filter(|it| (1..=SUBJECT_BYTES_MAX).contains(&it.len()))
+            .ok_or_else(|| {
+                invalid(format!(
+                    "Missing a required claim: sub, of at most {SUBJECT_BYTES_MAX} bytes"
+                ))
+            })?;
+        let mut claims = Claims {
+            provider: self.provider,
+            subject: subject.to_owned(),
+            audience: String::new(),
+            all,
+        };
+        // Users can often set an address of their choice. The second claim is Entra's.
+        if ["email_verified", "xms_edov"]
+            .iter()
+            .all(|name| claims.get(name) != ["true"])
+        {
+            claims.all.remove("email");
+        }
+        // As in IAM, the authorized party stands for the audience.
+        let audiences = claims.get(if claims.all.contains_key("azp") {
+            "azp"
+        } else {
+            "aud"
+        });
+        claims.audience = audiences
+            .iter()
+            .find(|it| claims.provider.data.client_ids.contains(it))
+            .cloned()
+            .ok_or_else(|| {
+                invalid(format!(
+                    "Incorrect token audience: [{:.255}] has none of the provider's client ids",
+                    audiences.join(", ")
+                ))
+            })?;
+        match claims
+            .all
+            .keys()
+            .find(|name| name.starts_with("https://aws.amazon.com/"))
+        {
+            Some(name) => Err(Exception::unsupported(&format!("The claim {name:.128}"))),
+            None => Ok(claims),
+        }
+    }
+}
+
+impl Claims {
+    /// The strings, numbers and booleans of a claim. A name such as `realm_access.roles` can lead into an object.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Vec<String> {
+        let nested = || {
+            let mut path = name.split('.');
+            let first = self.all.get(path.next()?)?;
+            path.try_fold(first, |value, member| value.get(member))
+        };
+        let items = self.all.get(name).or_else(nested).map_or(&[][..], |it| {
+            it.as_array()
+                .map_or(std::slice::from_ref(it), Vec::as_slice)
+        });
+        let text = |item: &Value| match item {
+            Value::String(text) => Some(text.clone()),
+            Value::Bool(_) | Value::Number(_) => Some(item.to_string()),
+            _ => None,
+        };
+        items.iter().filter_map(text).collect()
+    }
+
+    /// `PROVIDER:CLAIM` for each claim but `iss`, which IAM lacks too, and for the nested one that sign-in uses.
+    pub(super) fn condition_keys(&self) -> Keys {
+        let (mut keys, id) = (Keys::default(), self.provider.id());
+        let nested = self
+            .provider
+            .data
+            .sign_in
+            .as_ref()
+            .map(|it| &it.claim)
+            .filter(|it| !self.all.contains_key(*it));
+        for name in self.all.keys().chain(nested) {
+            // Keys ignore case, so `SUB` must not add a value to `sub`.
+            let lower = name.to_ascii_lowercase();
+            if !["aud", "oaud", "iss"].contains(&&*lower)
+                && (lower == *name || !self.all.contains_key(&lower))
+            {
+                self.get(name)
+                    .into_iter()
+                    .for_each(|value| keys.add(format!("{id}:{name}"), value));
+            }
+        }
+        keys.add(format!("{id}:aud"), &self.audience);
+        self.get("aud")
+            .into_iter()
+            .for_each(|value| keys.add(format!("{id}:oaud"), value));
+        keys
+    }
+}

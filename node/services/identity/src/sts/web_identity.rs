@@ -1,0 +1,203 @@
+//! Sessions from a provider's token: AssumeRoleWithWebIdentity, and the sign-in of people. Only the role's trust policy authorizes them.
+
+use bytes::Bytes;
+use quorate_aws::exception::{Exception, Kind};
+use quorate_aws::input::Input;
+use quorate_aws::policy::{Decision, FEDERATED, Request, evaluate};
+use quorate_aws::sigv4::{PROVIDER_PREFIX, SessionScope};
+use quorate_services_base::access::{KeyStamp, Need, add_environment};
+use quorate_services_base::context::Context;
+use quorate_services_base::identity::provider::provider_arn;
+use quorate_services_base::identity::rows::{Entity, EntityKind, last_name};
+
+use super::assume_role::{
+    SECONDS_DEFAULT, check_duration, check_session_name, role_name, session_policies, shown,
+};
+use super::session::Session;
+use super::token::Claims;
+use super::types::{AssumeRoleWithWebIdentityRequest, AssumeRoleWithWebIdentityResponse};
+
+/// Its IAM action.
+pub const ACTION: &str = "sts:AssumeRoleWithWebIdentity";
+
+/// AssumeRoleWithWebIdentity, once its token is verified.
+pub fn assume_role(cx: &Context<'_>, input: Input, claims: &Claims) -> Result<Bytes, Exception> {
+    quorate_services_base::typed::read(
+        cx,
+        input,
+        |cx, request: AssumeRoleWithWebIdentityRequest| {
+            let _verified_by_the_caller = &request.web_identity_token;
+            check_session_name(&request.role_session_name)?;
+            let role = trusting_role(
+                cx,
+                claims,
+                role_name(cx, &request.role_arn)?,
+                &request.role_session_name,
+            )?;
+            let seconds = request
+                .duration_seconds
+                .map_or(SECONDS_DEFAULT, i64::unsigned_abs);
+            check_duration(&role, seconds)?;
+            let scope = session_policies(cx, request.policy, &request.policy_arns)?;
+            let response = shown(
+                cx,
+                session(
+                    cx,
+                    claims,
+                    &role,
+                    &request.role_session_name,
+                    seconds,
+                    scope,
+                ),
+            );
+            Ok(AssumeRoleWithWebIdentityResponse {
+                assumed_role_user: response.assumed_role_user,
+                audience: Some(claims.audience.clone()),
+                credentials: response.credentials,
+                provider: Some(provider_arn(cx.arn_scope, claims.provider.id())),
+                subject_from_web_identity_token: Some(claims.subject.clone()),
+            })
+        },
+    )
+}
+
+/// A person's session, for as long as the role allows. The role is `wanted`, or else the first that the claim maps to.
+pub fn sign_in(cx: &Context<'_>, claims: &Claims, wanted: &str) -> Result<Session, Exception> {
+    let denied = |why: String| Exception::new(Kind::AccessDenied, why);
+    let settings =
+        claims.provider.data.sign_in.as_ref().filter(|it| {
+            claims.audience == it.client_id && claims.get("aud").contains(&it.client_id)
+        });
+    let settings = settings
+        .ok_or_else(|| denied("The token was not issued for this cluster's sign-in.".to_owned()))?;
+    if settings.claim == "email" && claims.get("email").is_empty() {
+        return Err(denied(
+            "The provider has not verified the email address.".to_owned(),
+        ));
+    }
+    let values = claims.get(&settings.claim);
+    let mapped = settings.roles.iter().find(|(value, role)| {
+        values.contains(value)
+            && (wanted.is_empty() || role.eq_ignore_ascii_case(last_name(wanted)))
+    });
+    let which = if wanted.is_empty() { "a role" } else { wanted };
+    let (_, role) = mapped.ok_or_else(|| {
+        denied(format!(
+            "No value of your claim {} is mapped to {which}. Its values are: [{:.512}]",
+            settings.claim,
+            values.join(", ")
+        ))
+    })?;
+    let name = ["email", "sub"]
+        .iter()
+        .find_map(|claim| claims.get(claim).pop())
+        .unwrap_or_default();
+    let name = format!("{name:-<2.64}").replace(
+        |it: char| !it.is_ascii_alphanumeric() && !"+=,.@_".contains(it),
+        "-",
+    );
+    let role = trusting_role(cx, claims, role, &name)?;
+    Ok(session(
+        cx,
+        claims,
+        &role,
+        &name,
+        role.max_session_s.unwrap_or(SECONDS_DEFAULT),
+        SessionScope::default(),
+    ))
+}
+
+/// The error does not say whether the role exists.
+fn trusting_role(
+    cx: &Context<'_>,
+    claims: &Claims,
+    name: &str,
+    session_name: &str,
+) -> Result<Entity, Exception> {
+    let provider = provider_arn(cx.arn_scope, claims.provider.id());
+    let mut keys = claims.condition_keys();
+    add_environment(&mut keys, cx.arn_scope, cx.now);
+    keys.add("aws:FederatedProvider", &provider);
+    keys.add("aws:SecureTransport", cx.caller.context.is_tls.to_string());
+    keys.add("sts:RoleSessionName", session_name);
+    cx.caller
+        .context
+        .source_ip
+        .inspect(|address| keys.add("aws:SourceIp", address.to_string()));
+    let aliases = quorate_services_base::image_rows::Settings::record(cx.state)
+        .data
+        .aliases;
+    let accounts = aliases.iter().chain([&cx.arn_scope.account]);
+    let arns: Vec<String> = accounts
+        .map(|account| {
+            format!(
+                "{FEDERATED}arn:aws:iam::{account}:oidc-provider/{}",
+                claims.provider.id()
+            )
+        })
+        .collect();
+    let role = EntityKind::Role.get(cx.state, name).filter(|role| {
+        keys.extend(&Need::new("iam:", "").tagged(Some(&role.tags)).keys);
+        // A Deny for everyone applies. An Allow for everyone means the principals of AWS accounts.
+        let names: Vec<&str> = ["*"]
+            .into_iter()
+            .chain(arns.iter().map(String::as_str))
+            .collect();
+        role.trust().is_some_and(|trust| {
+            [&names[1..], &names[..]].into_iter().all(|principals| {
+                matches!(
+                    evaluate(
+                        [("", &trust)],
+                        &Request {
+                            action: ACTION,
+                            resource: "*",
+                            keys: &keys,
+                            principals
+                        }
+                    ),
+                    Decision::Allowed(..)
+                )
+            })
+        })
+    });
+    role.map(|it| it.data).ok_or_else(|| {
+        let text = format!("Not authorized to perform {ACTION}: there is no role {name} that trusts {provider} with sub {:.255} and aud {}", claims.subject, claims.audience);
+        Exception::new(Kind::AccessDenied, text)
+    })
+}
+
+fn session(
+    cx: &Context<'_>,
+    claims: &Claims,
+    role: &Entity,
+    name: &str,
+    seconds: u64,
+    scope: SessionScope,
+) -> Session {
+    let begun_by = format!("{PROVIDER_PREFIX}{}", claims.provider.id());
+    let id = claims.provider.id();
+    let provider_keys = vec![
+        (
+            "aws:FederatedProvider".to_owned(),
+            provider_arn(cx.arn_scope, id),
+        ),
+        (format!("{id}:sub"), claims.subject.clone()),
+        (format!("{id}:aud"), claims.audience.clone()),
+    ];
+    Session {
+        key: KeyStamp::of(cx.state, &begun_by),
+        scope: SessionScope {
+            provider_keys,
+            role_id: Some(role.id.clone()),
+            issued_at: Some(cx.now),
+            ..scope
+        },
+        ..Session::new(
+            cx.arn_scope,
+            (&role.name, &role.id),
+            name,
+            begun_by,
+            cx.now.plus_ms(seconds * 1000),
+        )
+    }
+}

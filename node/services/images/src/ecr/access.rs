@@ -1,0 +1,151 @@
+//! Who may use a repository: the needs of ECR's actions, and the pulls of tasks.
+
+use quorate_aws::arn;
+use quorate_aws::exception::Exception;
+use quorate_aws::policy::{Policy, PolicyKind};
+use quorate_core::state::Task;
+use quorate_core::{ArnScope, Millis, State};
+use quorate_services_base::access::{Need, Subject, each_named};
+use quorate_services_base::context::Context;
+use quorate_services_base::keychain::Keychain;
+use quorate_services_base::operation::Operation;
+use quorate_services_base::records::{Record, Resource as _};
+use quorate_services_identity::iam::task_roles::TaskRoles;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::names::{ImageName, is_known_host};
+use super::rows::{self, Repository};
+
+/// The actions of a pull.
+pub const PULL: [&str; 2] = ["ecr:BatchGetImage", "ecr:GetDownloadUrlForLayer"];
+const SEALED_AS: &str = "image pull";
+/// Each layer's download has to begin within this.
+const PULL_MS: u64 = 6 * 3_600_000;
+
+/// The ARN of the repository with this name.
+#[must_use]
+pub fn repository_arn(arn_scope: &ArnScope, name: &str) -> String {
+    arn::regional(arn_scope, "ecr", &format!("repository/{name}"))
+}
+
+/// An action on a repository, which need not exist.
+#[must_use]
+pub fn need(state: &State, arn_scope: &ArnScope, action: &str, name: &str) -> Need {
+    let found = Record::<Repository>::get(state, name);
+    let policy = found.as_ref().and_then(|it| it.data.policy.as_ref());
+    Need {
+        resource_policy: policy.and_then(|text| Policy::parse(text, PolicyKind::Resource).ok()),
+        ..Need::new(action, repository_arn(arn_scope, name))
+            .tagged(found.as_ref().map(|it| &it.tags))
+    }
+}
+
+pub(super) fn needs(
+    cx: &Context<'_>,
+    operation: &Operation,
+    input: &Map<String, Value>,
+) -> Vec<Need> {
+    // There is no root user who could undo a policy that denies everyone.
+    let is_exempt =
+        operation.name.ends_with("RepositoryPolicy") && Subject::of(cx).is_unrestricted();
+    let prefix = repository_arn(cx.arn_scope, "");
+    each_named(operation, input, "*", |action, text| {
+        let mut need = need(
+            cx.state,
+            cx.arn_scope,
+            &action,
+            text.strip_prefix(&prefix).unwrap_or(text),
+        );
+        need.resource_policy.take_if(|_| is_exempt);
+        need
+    })
+}
+
+/// Nothing for an image of another registry. A repository that does not exist yet counts, once the cluster has any.
+pub fn needs_to_pull(state: &State, arn_scope: &ArnScope, image: &str) -> Vec<Need> {
+    let is_in_use = state.table().count(Repository::KIND) > 0;
+    let name = ImageName::in_registry(state, arn_scope, image).or_else(|| {
+        ImageName::parse(image).filter(|it| is_in_use && is_known_host(state, arn_scope, it.host))
+    });
+    name.iter()
+        .flat_map(|name| PULL.map(|action| need(state, arn_scope, action, name.repository)))
+        .collect()
+}
+
+/// Lets an agent read one repository by digest.
+#[derive(Serialize, Deserialize)]
+pub struct PullGrant {
+    /// Its name.
+    pub repository: String,
+    /// Of the image that was asked for.
+    pub digest: String,
+    expires_at: Millis,
+}
+
+impl PullGrant {
+    /// For one container of a task or, by its image, the seed of one of its volumes, if its execution role allows it.
+    pub fn of_task(roles: &TaskRoles<'_>, task: &Task, container: &str) -> Result<Self, Exception> {
+        let TaskRoles {
+            state,
+            arn_scope,
+            now,
+        } = *roles;
+        let image = task
+            .containers
+            .iter()
+            .find(|it| it.name == container)
+            .map(|it| &it.image)
+            .or_else(|| {
+                state
+                    .definition(&task.definition)?
+                    .spec
+                    .seed_images
+                    .iter()
+                    .find(|it| *it == container)
+            })
+            .map_or("", String::as_str);
+        let name = ImageName::in_registry(state, arn_scope, image)
+            .ok_or_else(|| Exception::client("Its repository or its registry alias was deleted"))?;
+        roles.check_execution_role(task, needs_to_pull(state, arn_scope, image).into_iter())?;
+        let revision = task
+            .service
+            .as_ref()
+            .and_then(|it| state.revision(it.deployment));
+        let pinned = revision.and_then(|it| it.image_digests.get(container));
+        let reference = pinned.map_or(name.reference, String::as_str);
+        let digest = match rows::image(state, name.repository, reference) {
+            Some(image) => image.key.part,
+            // The machine may still have it.
+            None if reference.contains(':') => reference.to_owned(),
+            None if Record::<Repository>::get(state, name.repository).is_none() => {
+                return Err(rows::no_repository(name.repository, &arn_scope.account));
+            }
+            None => {
+                return Err(Exception::client(format!(
+                    "not found: the repository {} has no tag {reference}",
+                    name.repository
+                )));
+            }
+        };
+        Ok(Self {
+            repository: name.repository.to_owned(),
+            digest,
+            expires_at: now.plus_ms(PULL_MS),
+        })
+    }
+
+    /// As a token.
+    #[must_use]
+    pub fn seal(&self, keychain: &Keychain) -> String {
+        keychain.seal_token(SEALED_AS, self)
+    }
+
+    /// Whether the token is a current one for this repository.
+    #[must_use]
+    pub fn allows(keychain: &Keychain, token: &str, repository: &str, now: Millis) -> bool {
+        keychain
+            .open_token(SEALED_AS, token)
+            .is_some_and(|it: Self| it.repository == repository && now < it.expires_at)
+    }
+}

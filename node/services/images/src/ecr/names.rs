@@ -1,0 +1,141 @@
+//! Names of repositories, tags and images, and which registry hosts mean this cluster.
+
+use std::sync::LazyLock;
+
+pub use quorate_core::image_use::is_host;
+use quorate_core::image_use::split_image;
+use quorate_core::{ArnScope, State};
+use quorate_services_base::records::Record;
+use regex::Regex;
+
+use super::rows::{Repository, Settings};
+
+/// In the registry's settings.
+pub const ALIASES_MAX: usize = 100;
+
+/// By ECR's rule.
+#[must_use]
+pub fn is_repository_name(name: &str) -> bool {
+    static PATTERN: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r"^[a-z0-9]+((\.|_|__|-+|/)[a-z0-9]+)*$").expect("it is a valid pattern")
+    });
+    (2..=256).contains(&name.len()) && PATTERN.is_match(name)
+}
+
+/// By the rule of the OCI distribution API.
+#[must_use]
+pub fn is_tag(tag: &str) -> bool {
+    (1..=128).contains(&tag.len())
+        && !tag.starts_with(['.', '-'])
+        && tag
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+}
+
+/// `*` in the pattern stands for any text.
+pub(super) fn matches_wildcard(pattern: &str, text: &str) -> bool {
+    let Some((first, rest)) = pattern.split_once('*') else {
+        return pattern == text;
+    };
+    let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
+    let between = text
+        .strip_prefix(first)
+        .and_then(|text| text.strip_suffix(last));
+    between
+        .and_then(|text| {
+            middle
+                .split('*')
+                .try_fold(text, |text, part| Some(text.split_once(part)?.1))
+        })
+        .is_some()
+}
+
+/// The registry's name in Amazon's form.
+#[must_use]
+pub fn amazon_host(arn_scope: &ArnScope) -> String {
+    format!(
+        "{}.dkr.ecr.{}.amazonaws.com",
+        arn_scope.account, arn_scope.region
+    )
+}
+
+/// Whether the host is this registry's without doubt: the address of a present or former node, or the configured one.
+fn is_own_host(state: &State, settings: &Settings, host: &str) -> bool {
+    settings.host.as_deref() == Some(host) || state.nodes().any(|node| node.api_address == host)
+}
+
+/// Whether task definitions can name this registry by `host`.
+#[must_use]
+pub fn is_known_host(state: &State, arn_scope: &ArnScope, host: &str) -> bool {
+    let settings = Settings::record(state).data;
+    let account = host
+        .strip_suffix(".amazonaws.com")
+        .and_then(|rest| rest.split_once(".dkr.ecr."));
+    let is_our_account =
+        account.is_some_and(|(id, _)| id == arn_scope.account || settings.aliases.contains(id));
+    is_our_account || settings.aliases.contains(host) || is_own_host(state, &settings, host)
+}
+
+/// An image that names its registry.
+#[derive(Debug, PartialEq, Eq)]
+pub struct ImageName<'a> {
+    pub(super) host: &'a str,
+    /// Without the host.
+    pub repository: &'a str,
+    /// The digest, or else the tag.
+    pub reference: &'a str,
+}
+
+impl<'a> ImageName<'a> {
+    /// `None` without a registry.
+    #[must_use]
+    pub fn parse(image: &'a str) -> Option<Self> {
+        split_image(image).map(|(host, repository, reference)| Self {
+            host,
+            repository,
+            reference,
+        })
+    }
+
+    /// `None` unless the image comes from this registry. An account or an alias may also be a real registry, which keeps the repositories that
+    /// do not exist here.
+    #[must_use]
+    pub fn in_registry(state: &State, arn_scope: &ArnScope, image: &'a str) -> Option<Self> {
+        let name = Self::parse(image).filter(|name| is_known_host(state, arn_scope, name.host))?;
+        let is_only_here = name.host.starts_with("000000000000.")
+            || is_own_host(state, &Settings::record(state).data, name.host);
+        (is_only_here || Record::<Repository>::get(state, name.repository).is_some())
+            .then_some(name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wildcards_match_any_text_and_parts_do_not_overlap() {
+        for (pattern, text, expected) in [
+            ("*", "a", true),
+            ("a*a", "a", false),
+            ("a*b*c", "abbc", true),
+            ("*b*b*", "abc", false),
+            ("v1", "v10", false),
+        ] {
+            assert_eq!(
+                matches_wildcard(pattern, text),
+                expected,
+                "{pattern} {text}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_digest_wins_over_a_tag() {
+        let parts =
+            |image| ImageName::parse(image).map(|it| (it.host, it.repository, it.reference));
+        assert_eq!(parts("n:1/a/b"), Some(("n:1", "a/b", "latest")));
+        assert_eq!(parts("n.x/a:v@sha256:0"), Some(("n.x", "a", "sha256:0")));
+        assert_eq!(parts("team/a:v"), None);
+    }
+}

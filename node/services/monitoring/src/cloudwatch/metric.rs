@@ -1,0 +1,206 @@
+//! A metric's identity, its statistics, and combining buckets into periods. Pure.
+
+use std::collections::BTreeMap;
+
+use quorate_aws::exception::Exception;
+use quorate_proto::monitoring::{Bucket, NodeReply};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::types::Metric;
+use quorate_resources::cloudwatch::{Alarm, Dimension, Statistic};
+use quorate_services_base::request::error;
+
+/// The resolutions in seconds at which every series is kept, each with how far back it goes.
+pub(super) const TIERS: [(i64, i64); 3] = [(10, 15 * 60), (60, 3 * 3600), (300, 24 * 3600)];
+/// Only Quorate itself writes to namespaces with this prefix.
+pub(crate) const BUILTIN_PREFIX: &str = "AWS/";
+pub(super) const INSIGHTS: &str = "ECS/ContainerInsights";
+/// Between two samples of a level, such as the CPU of a task.
+const SAMPLE_EVERY_S: f64 = 5.0;
+
+pub(super) fn invalid(message: impl Into<String>) -> Exception {
+    error("InvalidParameterValueException", message)
+}
+
+/// The namespace, the name and the dimensions.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub struct MetricId(
+    pub(super) String,
+    pub(super) String,
+    pub(super) BTreeMap<String, String>,
+);
+
+impl MetricId {
+    pub fn new(namespace: &str, name: &str, dimensions: &[Dimension]) -> Self {
+        let dimensions = dimensions
+            .iter()
+            .map(|one| (one.name.clone(), one.value.clone()));
+        Self(namespace.to_owned(), name.to_owned(), dimensions.collect())
+    }
+
+    pub fn of(alarm: &Alarm) -> Self {
+        Self::new(&alarm.namespace, &alarm.metric_name, &alarm.dimensions)
+    }
+
+    pub fn name(&self) -> &str {
+        &self.1
+    }
+
+    pub fn key(&self) -> String {
+        json!(self).to_string()
+    }
+
+    /// What the keys of all namespaces that start with `start` begin with.
+    pub(super) fn key_prefix(start: &str) -> String {
+        let mut prefix = json!([start]).to_string();
+        prefix.truncate(prefix.len() - 2);
+        prefix
+    }
+
+    pub(super) fn render(self) -> Metric {
+        let dimensions = self
+            .2
+            .into_iter()
+            .map(|(name, value)| Dimension { name, value });
+        Metric {
+            namespace: Some(self.0),
+            metric_name: Some(self.1),
+            dimensions: dimensions.collect(),
+        }
+    }
+}
+
+pub(crate) fn parse_statistic(name: Option<&str>) -> Result<Statistic, Exception> {
+    name.and_then(Statistic::parse).ok_or_else(|| {
+        invalid(format!(
+            "The statistic {} is not supported. Use SampleCount, Average, Sum, Minimum or Maximum.",
+            json!(name)
+        ))
+    })
+}
+
+pub fn value(statistic: Statistic, bucket: &Bucket) -> f64 {
+    match statistic {
+        Statistic::SampleCount => bucket.count,
+        Statistic::Average => bucket.sum / bucket.count,
+        Statistic::Sum => bucket.sum,
+        Statistic::Minimum => bucket.min,
+        Statistic::Maximum => bucket.max,
+    }
+}
+
+/// `count` samples of one value.
+pub(crate) fn sample(time_s: i64, value: f64, count: f64) -> Bucket {
+    Bucket {
+        time_s,
+        count,
+        sum: value * count,
+        min: value,
+        max: value,
+    }
+}
+
+pub(super) fn combine(into: &mut Bucket, other: &Bucket) {
+    (into.count, into.sum) = (into.count + other.count, into.sum + other.sum);
+    (into.min, into.max) = (into.min.min(other.min), into.max.max(other.max));
+}
+
+/// The finest tier that divides `period_s` and goes back `age_s`, or else the one that goes back furthest.
+pub fn tier(period_s: i64, age_s: i64) -> Option<(i64, i64)> {
+    let fitting = || {
+        TIERS
+            .into_iter()
+            .filter(|(resolution, _)| period_s % resolution == 0)
+    };
+    fitting()
+        .find(|(_, kept_s)| age_s <= *kept_s)
+        .or_else(|| fitting().next_back())
+}
+
+pub(super) fn check_period(period_s: i64) -> Result<i64, Exception> {
+    let is_valid = matches!(period_s, 10 | 20 | 30) || period_s > 0 && period_s % 60 == 0;
+    is_valid
+        .then_some(period_s)
+        .ok_or_else(|| invalid("The parameter Period must be 10, 20, 30 or a multiple of 60."))
+}
+
+/// One range of one series.
+#[derive(Default)]
+pub struct Samples {
+    pub(super) unit: String,
+    pub(super) buckets: BTreeMap<i64, Bucket>,
+    /// It is sampled every few seconds here, and once a minute on AWS.
+    is_level: bool,
+    resolution_s: i64,
+}
+
+impl Samples {
+    /// One for each of `count` ranges. Of two copies of a bucket the one with more samples wins, since a node may have missed some.
+    pub fn merge(replies: Vec<NodeReply>, count: usize) -> Vec<Self> {
+        let mut merged: Vec<Self> = (0..count).map(|_| Self::default()).collect();
+        for reply in replies {
+            for (samples, series) in merged
+                .iter_mut()
+                .zip(reply.series)
+                .filter(|(_, series)| !series.buckets.is_empty())
+            {
+                samples.unit = series.unit;
+                samples.resolution_s = i64::from(series.resolution_s).max(TIERS[0].0);
+                let is_in = |namespace| series.key.starts_with(&MetricId::key_prefix(namespace));
+                samples.is_level = is_in("AWS/ECS")
+                    || is_in(INSIGHTS)
+                    || is_in(BUILTIN_PREFIX) && series.key.contains("HealthyHostCount\",");
+                for bucket in series.buckets {
+                    samples
+                        .buckets
+                        .entry(bucket.time_s)
+                        .and_modify(|known| keep_fuller(known, &bucket))
+                        .or_insert(bucket);
+                }
+            }
+        }
+        merged
+    }
+
+    /// One bucket for each period after `start_s` that has samples, oldest first. None if `unit` is another.
+    pub fn periods(&self, start_s: i64, period_s: i64, unit: Option<&str>) -> Vec<Bucket> {
+        let mut periods: Vec<Bucket> = Vec::new();
+        for bucket in self
+            .buckets
+            .values()
+            .filter(|_| unit.is_none_or(|unit| unit == self.unit))
+        {
+            let time_s = bucket.time_s - (bucket.time_s - start_s).rem_euclid(period_s);
+            match periods.last_mut().filter(|last| last.time_s == time_s) {
+                Some(last) => combine(last, bucket),
+                None => periods.push(Bucket { time_s, ..*bucket }),
+            }
+        }
+        for one in periods.iter_mut().filter(|_| self.is_level) {
+            self.count_as_aws(one, period_s);
+        }
+        periods
+    }
+
+    /// One sample for each source and minute. The number of sources comes from the median bucket, so a late or lost report does not change it.
+    fn count_as_aws(&self, period: &mut Bucket, period_s: i64) {
+        let mut counts = Vec::from_iter(
+            self.buckets
+                .range(period.time_s..period.time_s + period_s)
+                .map(|(_, it)| it.count),
+        );
+        counts.sort_by(f64::total_cmp);
+        let sources = (counts[counts.len() / 2] * SAMPLE_EVERY_S / self.resolution_s as f64)
+            .round()
+            .max(1.0);
+        let count = sources * (counts.len() as f64 * self.resolution_s as f64 / 60.0).ceil();
+        (period.sum, period.count) = (period.sum / period.count * count, count);
+    }
+}
+
+pub(super) fn keep_fuller(known: &mut Bucket, other: &Bucket) {
+    if other.count > known.count {
+        *known = *other;
+    }
+}

@@ -1,0 +1,54 @@
+//! Amazon CloudWatch: metrics, which every node keeps in memory, and metric alarms, which are replicated.
+
+pub mod alarm_changes;
+pub mod alarms;
+mod builtin;
+pub mod dashboards;
+pub mod metric;
+mod metrics;
+mod series;
+mod types;
+pub mod usage;
+
+use quorate_aws::codec::Protocol;
+use quorate_aws::exception::Kind;
+use quorate_core::StateVersion;
+use quorate_services_base::operation::{ServiceDefinition, embedded_model};
+use quorate_services_base::typed::operation;
+
+pub use self::builtin::is_published;
+pub use self::builtin::{Points, UsageLabels};
+pub use self::series::SeriesStore;
+
+const NAME: &str = "cloudwatch";
+const SINCE: StateVersion = StateVersion::MONITORING;
+
+#[rustfmt::skip]
+pub static SERVICE: ServiceDefinition = ServiceDefinition {
+    name: NAME,
+    signing_name: "monitoring",
+    protocol: Protocol::QueryCompatible { target_prefix: "GraniteServiceVersion20100801" },
+    model: embedded_model!(Kind::VALIDATION),
+    needs: alarms::needs,
+    operations: &[
+        operation!(NAME, monitor, "PutMetricData", "*", metrics::put),
+        operation!(NAME, monitor, "GetMetricData", "*", metrics::get_data),
+        operation!(NAME, monitor, "GetMetricStatistics", "*", metrics::get_statistics),
+        operation!(NAME, monitor_list, "ListMetrics", "*", metrics::list),
+        operation!(NAME, write, "PutMetricAlarm", "alarm:{AlarmName}", alarms::put).since(SINCE),
+        operation!(NAME, write, "DeleteAlarms", "alarm:{AlarmNames}", alarms::delete).since(SINCE),
+        operation!(NAME, list, "DescribeAlarms", "alarm:{AlarmNames}", alarms::describe).point_in_time(),
+        operation!(NAME, read, "DescribeAlarmsForMetric", "*", alarms::describe_for_metric),
+        operation!(NAME, list, "DescribeAlarmHistory", "alarm:{AlarmName}", alarms::describe_history),
+        operation!(NAME, write, "SetAlarmState", "alarm:{AlarmName}", alarms::set_state).since(SINCE),
+        operation!(NAME, write, "EnableAlarmActions", "alarm:{AlarmNames}", alarms::switch_actions).since(SINCE),
+        operation!(NAME, write, "DisableAlarmActions", "alarm:{AlarmNames}", alarms::switch_actions).since(SINCE),
+        operation!(NAME, list_tags, "ListTagsForResource", "{ResourceARN}", alarms::find_tagged),
+        operation!(NAME, tag, "TagResource", "{ResourceARN}", alarms::find_tagged).since(SINCE),
+        operation!(NAME, untag, "UntagResource", "{ResourceARN}", alarms::find_tagged).since(SINCE),
+        operation!(NAME, write, "PutDashboard", "dashboard/{DashboardName}", dashboards::put).stored_only("Nothing draws it. Use the console, or Grafana.").since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, read, "GetDashboard", "dashboard/{DashboardName}", dashboards::get),
+        operation!(NAME, list, "ListDashboards", "*", dashboards::list),
+        operation!(NAME, write, "DeleteDashboards", "dashboard/{DashboardNames}", dashboards::delete).since(StateVersion::NOTIFICATIONS),
+    ],
+};

@@ -1,0 +1,182 @@
+//! Decides which log group and stream a container's output goes to. Agents have no say in it.
+
+use quorate_aws::exception::Exception;
+use quorate_core::documents::Document;
+use quorate_core::state::{DesiredStatus, Instance, Task};
+use quorate_core::{Command, State};
+use quorate_proto::monitoring::Source;
+use quorate_services_base::records::{Changes, Record};
+use quorate_services_identity::iam::task_roles::TaskRoles;
+use serde_json::Map;
+
+use super::groups;
+use super::rows::{self, Group, NAME_BYTES_MAX, Stream};
+
+const DEFAULT_RETENTION_DAYS: i64 = 7;
+
+/// Where the blocks of one container are stored.
+#[derive(Clone, Debug)]
+pub struct Destination {
+    /// For their headers.
+    pub source: Source,
+    /// Says why this is not the group that `awslogs` names.
+    pub notice: Option<String>,
+}
+
+/// A group has to be created first, by this command.
+pub struct MissingGroup(pub Box<Command>);
+
+impl Destination {
+    /// The destination of what `instance` sends as `claimed`. `is_first` marks the container's first block. `unique` differs between calls.
+    pub fn of(
+        roles: TaskRoles<'_>,
+        instance: &Instance,
+        claimed: &Source,
+        is_first: bool,
+        unique: &str,
+    ) -> Result<Self, MissingGroup> {
+        let state = roles.state;
+        let known = claimed.task.parse().ok().and_then(|id| state.task(&id));
+        let own = known.filter(|task| task.instance == instance.id);
+        let cluster = own
+            .map_or(&instance.cluster, |task| &task.cluster)
+            .to_string();
+        // A task that the state has forgotten keeps the labels that its agent gives. That of another instance gets none.
+        let is_labelled = own.is_some() || known.is_none();
+        let service = own.map_or(claimed.service.as_str(), |task| {
+            task.service
+                .as_ref()
+                .map_or("", |member| member.name.as_str())
+        });
+        let label = |text: &str| {
+            if is_labelled {
+                shortened(text)
+            } else {
+                String::new()
+            }
+        };
+        let mut source = Source {
+            id: rows::derived_id(&[
+                &instance.id.to_string(),
+                &claimed.task,
+                &claimed.container,
+                &claimed.stream,
+            ]),
+            group: format!("/quorate/{cluster}"),
+            stream: stream_name(&[
+                own.map_or("unknown", |task| task.definition.family.as_str()),
+                &claimed.container,
+                &claimed.task,
+            ]),
+            service: label(service),
+            task: label(&claimed.task),
+            container: label(&claimed.container),
+            cluster,
+            ..Source::default()
+        };
+        let (mut notice, mut retention_days) = (None, Some(DEFAULT_RETENTION_DAYS));
+        match own.and_then(|task| configured(roles, task, claimed, is_first)) {
+            Some(Ok((group, stream))) => {
+                (source.group, source.stream, retention_days) = (group, stream, None);
+            }
+            Some(Err(why)) => {
+                notice = Some(format!(
+                    "[quorate] This output is in the log group {} instead of awslogs-group: {why}",
+                    source.group
+                ));
+            }
+            None => {}
+        }
+        let Some(group) = Record::<Group>::get(state, &source.group) else {
+            let (mut group, mut changes) = (
+                groups::new(&source.group, unique, roles.now),
+                Changes::default(),
+            );
+            group.data.retention_days = retention_days;
+            changes.put(&group);
+            return Err(MissingGroup(Box::new(Command::Transact(Box::new(
+                changes.into_transaction(Document::new(&Map::new())),
+            )))));
+        };
+        source.group_id = group.data.id;
+        source.generation = group
+            .part::<Stream>(state, &source.stream)
+            .map_or(0, |stream| stream.generation);
+        Ok(Self { source, notice })
+    }
+}
+
+/// The group and the stream that `awslogs` names, or why they cannot be used. `None` for another driver.
+fn configured(
+    roles: TaskRoles<'_>,
+    task: &Task,
+    claimed: &Source,
+    is_first: bool,
+) -> Option<Result<(String, String), String>> {
+    let state: &State = roles.state;
+    let place = task
+        .containers
+        .iter()
+        .position(|one| one.name == claimed.container)?;
+    let awslogs = state
+        .definition(&task.definition)?
+        .features()
+        .containers
+        .get(place)?
+        .awslogs
+        .as_ref()?;
+    let (group, prefix) = (&awslogs.group, awslogs.stream_prefix.as_str());
+    let stream = if prefix.is_empty() {
+        stream_name(&[&claimed.stream])
+    } else {
+        stream_name(&[prefix, &claimed.container, &claimed.task])
+    };
+    let exists = Record::<Group>::get(state, group).is_some();
+    let need = |action: &str, stream: &str| {
+        rows::need(
+            state,
+            roles.arn_scope,
+            action.to_owned(),
+            group,
+            Some(stream),
+        )
+    };
+    let needs = [need("logs:PutLogEvents", &stream)]
+        .into_iter()
+        .chain((!exists).then(|| need("logs:CreateLogGroup", "")));
+    let checked = match exists {
+        _ if !rows::is_group_name(group) => Err(Exception::invalid_parameter(format!(
+            "{:?} is not a valid name.",
+            shortened(group)
+        ))),
+        true => Ok(()),
+        // The last lines of a task that is being stopped must not bring back a group that was just deleted.
+        false if awslogs.creates_group && (is_first || task.desired == DesiredStatus::Running) => {
+            groups::check_room(state)
+        }
+        false if awslogs.creates_group => Err(Exception::invalid_parameter(format!(
+            "{group} was deleted."
+        ))),
+        false => Err(Exception::invalid_parameter(format!(
+            "{group} does not exist, and awslogs-create-group is not true."
+        ))),
+    };
+    Some(
+        checked
+            .and_then(|()| roles.check_execution_role(task, needs))
+            .map(|()| (group.clone(), stream))
+            .map_err(|error| error.message().to_owned()),
+    )
+}
+
+fn shortened(text: &str) -> String {
+    text[..text.floor_char_boundary(NAME_BYTES_MAX)].to_owned()
+}
+
+/// A name that is too long loses its start, so that the task's id stays.
+fn stream_name(parts: &[&str]) -> String {
+    let name = parts.join("/").replace([':', '*'], "_");
+    Some(name[name.ceil_char_boundary(name.len().saturating_sub(NAME_BYTES_MAX))..].to_owned())
+        .filter(|name| !name.is_empty())
+        .unwrap_or_else(|| "_".to_owned())
+}

@@ -1,0 +1,16 @@
+//! What topics and alerts share: recipients, the queue of their messages, and the form in which each is sent.
+//!
+//! ```text
+//! Publish, an alarm, a rule --> topic --+
+//!                                       +--> a message, and a delivery for each recipient --> HTTP or SMTP
+//! the attention list --> alerts --------+
+//! ```
+//!
+//! A delivery is deleted only after its recipient has answered, so a new leader may repeat one and loses none.
+
+pub mod outgoing;
+pub mod queue;
+pub mod signing;
+
+pub use quorate_services_base::notification_settings as settings;
+pub use quorate_services_base::recipients;

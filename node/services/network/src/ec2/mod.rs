@@ -1,0 +1,124 @@
+//! Amazon EC2: VPCs and what belongs to them, security groups, and container instances as machines.
+
+mod acls;
+mod endpoints;
+mod filter;
+mod flow_logs;
+mod gateways;
+mod groups;
+mod instances;
+mod interfaces;
+mod ipv6;
+mod needs;
+pub mod prefix_lists;
+mod resource;
+mod routes;
+mod rules;
+mod tags;
+mod types;
+pub mod vpcs;
+mod zones;
+
+use quorate_aws::codec::Protocol;
+use quorate_aws::exception::Kind;
+use quorate_core::StateVersion;
+use quorate_services_base::operation::{ServiceDefinition, embedded_model};
+use quorate_services_base::typed::operation;
+
+const NAME: &str = "ec2";
+const SINCE: StateVersion = StateVersion::NETWORK;
+
+const NOT_ROUTED: &str = "Tasks reach other networks through their machine.";
+const NOT_FILTERED: &str = "It filters no packet. Use security groups.";
+const NOMINAL: &str = "Its range selects tasks in security group rules. Tasks get their addresses from their instance.";
+const NO_IPV6: &str = "Tasks get no IPv6 address.";
+
+#[rustfmt::skip]
+pub static SERVICE: ServiceDefinition = ServiceDefinition {
+    name: NAME,
+    signing_name: NAME,
+    protocol: Protocol::Ec2Query,
+    model: embedded_model!(Kind::InvalidParameter),
+    needs: needs::of,
+    operations: &[
+        operation!(NAME, list, "DescribeInstances", "*", instances::describe),
+        operation!(NAME, list, "DescribeNetworkInterfaces", "*", interfaces::describe),
+        operation!(NAME, read, "DescribeAvailabilityZones", "*", zones::describe),
+        operation!(NAME, write, "CreateVpc", "vpc/*", vpcs::create).since(SINCE).stored_only(NOMINAL),
+        operation!(NAME, write, "CreateDefaultVpc", "*", vpcs::create_default).since(SINCE).stored_only(NOMINAL),
+        operation!(NAME, list, "DescribeVpcs", "*", vpcs::describe),
+        operation!(NAME, read, "DescribeVpcAttribute", "vpc/{VpcId}", vpcs::describe_attribute),
+        operation!(NAME, write, "ModifyVpcAttribute", "vpc/{VpcId}", vpcs::modify_attribute).since(SINCE),
+        operation!(NAME, write, "DeleteVpc", "vpc/{VpcId}", vpcs::delete).since(SINCE),
+        operation!(NAME, write, "CreateSubnet", "vpc/{VpcId}", vpcs::create_subnet).also(&["subnet/*"]).since(SINCE).stored_only(NOMINAL),
+        operation!(NAME, list, "DescribeSubnets", "*", vpcs::describe_subnets),
+        operation!(NAME, write, "ModifySubnetAttribute", "subnet/{SubnetId}", vpcs::modify_subnet).since(SINCE),
+        operation!(NAME, write, "DeleteSubnet", "subnet/{SubnetId}", vpcs::delete_subnet).since(SINCE),
+        operation!(NAME, write, "CreateSecurityGroup", "vpc/{VpcId}", groups::create).also(&["security-group/*"]).since(SINCE),
+        operation!(NAME, list, "DescribeSecurityGroups", "*", groups::describe),
+        operation!(NAME, write, "DeleteSecurityGroup", "security-group/{GroupId}", groups::delete).since(SINCE),
+        operation!(NAME, write, "AuthorizeSecurityGroupIngress", "security-group/{GroupId}", rules::authorize).since(SINCE),
+        operation!(NAME, write, "AuthorizeSecurityGroupEgress", "security-group/{GroupId}", rules::authorize).since(SINCE),
+        operation!(NAME, write, "RevokeSecurityGroupIngress", "security-group/{GroupId}", rules::revoke).since(SINCE),
+        operation!(NAME, write, "RevokeSecurityGroupEgress", "security-group/{GroupId}", rules::revoke).since(SINCE),
+        operation!(NAME, write, "UpdateSecurityGroupRuleDescriptionsIngress", "security-group/{GroupId}", rules::update_descriptions).since(SINCE),
+        operation!(NAME, write, "UpdateSecurityGroupRuleDescriptionsEgress", "security-group/{GroupId}", rules::update_descriptions).since(SINCE),
+        operation!(NAME, write, "ModifySecurityGroupRules", "security-group/{GroupId}", rules::modify).also(&["security-group-rule/{SecurityGroupRules}"]).since(SINCE),
+        operation!(NAME, list, "DescribeSecurityGroupRules", "*", rules::describe),
+        operation!(NAME, write, "CreateRouteTable", "vpc/{VpcId}", routes::create).also(&["route-table/*"]).since(SINCE).stored_only(NOT_ROUTED),
+        operation!(NAME, list, "DescribeRouteTables", "*", routes::describe),
+        operation!(NAME, write, "DeleteRouteTable", "route-table/{RouteTableId}", routes::delete).since(SINCE),
+        operation!(NAME, write, "CreateRoute", "route-table/{RouteTableId}", routes::create_route).since(SINCE).stored_only(NOT_ROUTED),
+        operation!(NAME, write, "ReplaceRoute", "route-table/{RouteTableId}", routes::replace_route).since(SINCE),
+        operation!(NAME, write, "DeleteRoute", "route-table/{RouteTableId}", routes::delete_route).since(SINCE),
+        operation!(NAME, write, "AssociateRouteTable", "route-table/{RouteTableId}", routes::associate).also(&["subnet/{SubnetId}"]).since(SINCE).stored_only(NOT_ROUTED),
+        operation!(NAME, write, "DisassociateRouteTable", "route-table/{AssociationId}", routes::disassociate).since(SINCE),
+        operation!(NAME, write, "ReplaceRouteTableAssociation", "route-table/{RouteTableId}", routes::replace_association).also(&["route-table/{AssociationId}"]).since(SINCE).stored_only(NOT_ROUTED),
+        operation!(NAME, list, "DescribeNetworkAcls", "*", acls::describe),
+        operation!(NAME, write, "CreateNetworkAclEntry", "network-acl/{NetworkAclId}", acls::create_entry).since(SINCE).stored_only(NOT_FILTERED),
+        operation!(NAME, write, "ReplaceNetworkAclEntry", "network-acl/{NetworkAclId}", acls::replace_entry).since(SINCE),
+        operation!(NAME, write, "DeleteNetworkAclEntry", "network-acl/{NetworkAclId}", acls::delete_entry).since(SINCE),
+        operation!(NAME, write, "CreateInternetGateway", "internet-gateway/*", gateways::create).since(SINCE).stored_only(NOT_ROUTED),
+        operation!(NAME, list, "DescribeInternetGateways", "*", gateways::describe),
+        operation!(NAME, write, "AttachInternetGateway", "internet-gateway/{InternetGatewayId}", gateways::attach).also(&["vpc/{VpcId}"]).since(SINCE).stored_only(NOT_ROUTED),
+        operation!(NAME, write, "DetachInternetGateway", "internet-gateway/{InternetGatewayId}", gateways::detach).also(&["vpc/{VpcId}"]).since(SINCE),
+        operation!(NAME, write, "DeleteInternetGateway", "internet-gateway/{InternetGatewayId}", gateways::delete).since(SINCE),
+        operation!(NAME, write, "CreateNatGateway", "subnet/{SubnetId}", gateways::create_nat).also(&["natgateway/*", "elastic-ip/{AllocationId}"]).since(SINCE).stored_only(NOT_ROUTED),
+        operation!(NAME, list, "DescribeNatGateways", "*", gateways::describe_nat),
+        operation!(NAME, write, "DeleteNatGateway", "natgateway/{NatGatewayId}", gateways::delete_nat).since(SINCE),
+        operation!(NAME, read, "DescribeVpnGateways", "*", gateways::describe_vpn),
+        operation!(NAME, write, "AllocateAddress", "elastic-ip/*", gateways::allocate_address).since(SINCE).stored_only(NOT_ROUTED),
+        operation!(NAME, list, "DescribeAddresses", "*", gateways::describe_addresses),
+        operation!(NAME, list, "DescribeAddressesAttribute", "*", gateways::describe_address_attribute),
+        operation!(NAME, write, "DisassociateAddress", "*", gateways::disassociate_address).since(SINCE),
+        operation!(NAME, write, "ReleaseAddress", "elastic-ip/{AllocationId}", gateways::release_address).since(SINCE),
+        operation!(NAME, write, "CreateTags", "{Resources}", tags::create).since(SINCE),
+        operation!(NAME, write, "DeleteTags", "{Resources}", tags::delete).since(SINCE),
+        operation!(NAME, list, "DescribeTags", "*", tags::describe),
+        operation!(NAME, read, "DescribeRegions", "*", zones::describe_regions),
+        operation!(NAME, write, "AssociateVpcCidrBlock", "vpc/{VpcId}", ipv6::associate_vpc).stored_only(NO_IPV6).since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, write, "DisassociateVpcCidrBlock", "vpc/{AssociationId}", ipv6::disassociate_vpc).since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, write, "AssociateSubnetCidrBlock", "subnet/{SubnetId}", ipv6::associate_subnet).stored_only(NO_IPV6).since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, write, "DisassociateSubnetCidrBlock", "subnet/{AssociationId}", ipv6::disassociate_subnet).since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, write, "CreateEgressOnlyInternetGateway", "vpc/{VpcId}", ipv6::create_gateway).also(&["egress-only-internet-gateway/*"]).stored_only(NO_IPV6).since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, list, "DescribeEgressOnlyInternetGateways", "*", ipv6::describe_gateways),
+        operation!(NAME, write, "DeleteEgressOnlyInternetGateway", "egress-only-internet-gateway/{EgressOnlyInternetGatewayId}", ipv6::delete_gateway).since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, write, "CreateNetworkAcl", "vpc/{VpcId}", acls::create).also(&["network-acl/*"]).stored_only(NOT_FILTERED).since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, write, "DeleteNetworkAcl", "network-acl/{NetworkAclId}", acls::delete).since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, write, "ReplaceNetworkAclAssociation", "network-acl/{NetworkAclId}", acls::replace_association).also(&["subnet/{AssociationId}"]).stored_only(NOT_FILTERED).since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, write, "CreateVpcEndpoint", "vpc/{VpcId}", endpoints::create).also(&["vpc-endpoint/*"]).stored_only(NOT_ROUTED).since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, write, "ModifyVpcEndpoint", "vpc-endpoint/{VpcEndpointId}", endpoints::modify).stored_only(NOT_ROUTED).since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, list, "DescribeVpcEndpoints", "*", endpoints::describe),
+        operation!(NAME, write, "DeleteVpcEndpoints", "vpc-endpoint/{VpcEndpointIds}", endpoints::delete).since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, list, "DescribeVpcEndpointServices", "*", endpoints::describe_services),
+        operation!(NAME, write, "CreateFlowLogs", "{ResourceIds}", flow_logs::create).also(&["vpc-flow-log/*"]).stored_only("No traffic is logged.").since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, list, "DescribeFlowLogs", "*", flow_logs::describe),
+        operation!(NAME, write, "DeleteFlowLogs", "vpc-flow-log/{FlowLogIds}", flow_logs::delete).since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, write, "CreateManagedPrefixList", "prefix-list/*", prefix_lists::create).since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, write, "ModifyManagedPrefixList", "prefix-list/{PrefixListId}", prefix_lists::modify).since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, write, "DeleteManagedPrefixList", "prefix-list/{PrefixListId}", prefix_lists::delete).since(StateVersion::NOTIFICATIONS),
+        operation!(NAME, list, "DescribeManagedPrefixLists", "*", prefix_lists::describe),
+        operation!(NAME, list, "DescribePrefixLists", "*", prefix_lists::describe),
+        operation!(NAME, list, "GetManagedPrefixListEntries", "prefix-list/{PrefixListId}", prefix_lists::entries),
+    ],
+};

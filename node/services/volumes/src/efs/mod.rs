@@ -1,0 +1,51 @@
+//! Amazon EFS: file systems, access points and mount targets as records. The agents' setting `efs` maps their ids to directories.
+
+mod access_points;
+mod file_systems;
+mod mount_targets;
+pub mod rows;
+mod types;
+
+use quorate_aws::codec::Protocol;
+use quorate_aws::exception::Kind;
+use quorate_core::StateVersion;
+use quorate_services_base::operation::{ServiceDefinition, embedded_model};
+use quorate_services_base::typed::operation;
+
+const NAME: &str = "elasticfilesystem";
+const SINCE: StateVersion = StateVersion::NOTIFICATIONS;
+const MAPPED: &str = "No storage is made. Mount a share on the machines, and map the id to its directory in the agents' setting `efs`.";
+
+#[rustfmt::skip]
+pub static SERVICE: ServiceDefinition = ServiceDefinition {
+    name: NAME,
+    signing_name: NAME,
+    protocol: Protocol::RestJson,
+    model: embedded_model!(Kind::Modeled("BadRequest")),
+    needs: rows::needs,
+    operations: &[
+        operation!(NAME, write, "CreateFileSystem", "*", file_systems::create).stored_only(MAPPED).since(SINCE),
+        operation!(NAME, list, "DescribeFileSystems", "file-system/{FileSystemId}", file_systems::describe),
+        operation!(NAME, write, "UpdateFileSystem", "file-system/{FileSystemId}", file_systems::update).since(SINCE),
+        operation!(NAME, write, "UpdateFileSystemProtection", "file-system/{FileSystemId}", file_systems::set_protection).since(SINCE),
+        operation!(NAME, write, "DeleteFileSystem", "file-system/{FileSystemId}", file_systems::delete).since(SINCE),
+        operation!(NAME, write, "PutLifecycleConfiguration", "file-system/{FileSystemId}", file_systems::set_lifecycle).stored_only("No file is moved.").since(SINCE),
+        operation!(NAME, read, "DescribeLifecycleConfiguration", "file-system/{FileSystemId}", file_systems::lifecycle),
+        operation!(NAME, write, "PutBackupPolicy", "file-system/{FileSystemId}", file_systems::set_backup).stored_only("No backup is made. Back the share up on its server.").since(SINCE),
+        operation!(NAME, read, "DescribeBackupPolicy", "file-system/{FileSystemId}", file_systems::backup),
+        operation!(NAME, write, "PutFileSystemPolicy", "file-system/{FileSystemId}", file_systems::set_policy).stored_only("Any task on a machine that maps the file system can mount it.").since(SINCE),
+        operation!(NAME, read, "DescribeFileSystemPolicy", "file-system/{FileSystemId}", file_systems::policy),
+        operation!(NAME, write, "DeleteFileSystemPolicy", "file-system/{FileSystemId}", file_systems::delete_policy).since(SINCE),
+        operation!(NAME, write, "CreateAccessPoint", "file-system/{FileSystemId}", access_points::create).stored_only("Its directory and user are not applied. Map its id to a directory in the agents' setting `efs`.").since(SINCE),
+        operation!(NAME, list, "DescribeAccessPoints", "file-system/{FileSystemId}", access_points::describe).also(&["access-point/{AccessPointId}"]),
+        operation!(NAME, write, "DeleteAccessPoint", "access-point/{AccessPointId}", access_points::delete).since(SINCE),
+        operation!(NAME, write, "CreateMountTarget", "file-system/{FileSystemId}", mount_targets::create).stored_only("Nothing listens at its address.").since(SINCE),
+        operation!(NAME, list, "DescribeMountTargets", "file-system/{FileSystemId}", mount_targets::describe).also(&["file-system/{MountTargetId}", "access-point/{AccessPointId}"]),
+        operation!(NAME, write, "DeleteMountTarget", "file-system/{MountTargetId}", mount_targets::delete).since(SINCE),
+        operation!(NAME, read, "DescribeMountTargetSecurityGroups", "file-system/{MountTargetId}", mount_targets::groups),
+        operation!(NAME, write, "ModifyMountTargetSecurityGroups", "file-system/{MountTargetId}", mount_targets::set_groups).since(SINCE),
+        operation!(NAME, tag, "TagResource", "{ResourceId}", rows::find_tagged).since(SINCE),
+        operation!(NAME, untag, "UntagResource", "{ResourceId}", rows::find_tagged).since(SINCE),
+        operation!(NAME, list_tags, "ListTagsForResource", "{ResourceId}", rows::find_tagged),
+    ],
+};

@@ -1,0 +1,10 @@
+//! The handlers for the backups of sticky volumes, and those of EFS.
+//!
+//! Each AWS service is a folder. Start with its `mod.rs`, which lists its operations.
+#![expect(
+    missing_docs,
+    reason = "items are public for the other crates of the services"
+)]
+
+pub mod efs;
+pub mod volumes;

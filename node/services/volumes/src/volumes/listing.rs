@@ -1,0 +1,260 @@
+//! Brings a volume's list of backups into line with what a bucket or a directory holds. A node reads the destination, and these functions decide.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_aws::exception::Exception;
+use quorate_aws::input::Input;
+use quorate_core::ids::ClusterName;
+use quorate_core::restoration::Restoration;
+use quorate_core::{Millis, State, StateVersion};
+use quorate_proto::agent::SavedVolume;
+use quorate_services_base::context::Context;
+use quorate_services_base::records::{Changes, Record};
+use serde::Deserialize;
+
+use super::off_site;
+use super::ownership::{Descriptor, identity};
+use super::policy::{BLOB_STORE, Consistency};
+use super::rows::{Backup, Job, Volume};
+
+/// A row has to fit into a log entry. A list of this length gains only backups that are newer than all it has.
+const LISTED_MAX: usize = 300;
+const NEWER_MAX: usize = 20;
+const STARTED_TAG: &str = "started-ms=";
+const CONSISTENCY_TAG: &str = "consistency=";
+const JOB_ID_DIGITS: usize = 12;
+
+/// The snapshots of one repository.
+pub struct Listed {
+    pub repository: Descriptor,
+    /// The ids of all its snapshots.
+    pub snapshots: BTreeSet<String>,
+    /// At least those snapshots that the state does not list.
+    pub decoded: Vec<Backup>,
+}
+
+/// The tags from which [`backup_of`] gets what restic's own members do not say.
+pub(super) fn tags(job: &Job) -> Vec<String> {
+    vec![
+        format!("{STARTED_TAG}{}", job.since.0),
+        format!(
+            "{CONSISTENCY_TAG}{}",
+            quorate_services_base::json::name(job.consistency())
+        ),
+    ]
+}
+
+/// The backup that a snapshot stands for, from its content, time and tags. `None` if no job made the snapshot.
+pub fn backup_of((saved, at_ms, tags): (SavedVolume, u64, Vec<String>)) -> Option<Backup> {
+    let tag = |prefix: &str| tags.iter().find_map(|it| it.strip_prefix(prefix));
+    let consistency = match tag(CONSISTENCY_TAG) {
+        Some("none") => Consistency::None,
+        Some("stop") => Consistency::Stop,
+        _ => Consistency::Pause,
+    };
+    Some(Backup {
+        id: tags
+            .iter()
+            .find(|it| {
+                it.len() == JOB_ID_DIGITS && it.bytes().all(|byte| byte.is_ascii_hexdigit())
+            })?
+            .clone(),
+        started_at: Millis(
+            tag(STARTED_TAG)
+                .and_then(|it| it.parse().ok())
+                .unwrap_or(at_ms),
+        ),
+        consistency,
+        saved: (&saved).into(),
+        ..Backup::default()
+    })
+}
+
+/// The repositories to list, by volume: those that the state knows at the destination, and those `found` there.
+/// Those of clusters that were restored later than this cluster, such as drills, are left out.
+pub fn repositories(
+    state: &State,
+    destination: &str,
+    found: Vec<Descriptor>,
+) -> BTreeMap<String, Vec<Descriptor>> {
+    let me = identity(state);
+    let mut all = BTreeMap::<String, Vec<Descriptor>>::new();
+    let mut add = |new: Descriptor| {
+        let known = all.entry(new.volume.clone()).or_default();
+        if known.iter().all(|it| it.id != new.id) {
+            known.push(new);
+        }
+    };
+    found
+        .into_iter()
+        .filter(|it| {
+            (it.id.owner <= me.id || me.ancestors.contains(&it.id.owner)) && has_valid_name(it)
+        })
+        .for_each(&mut add);
+    for volume in Record::<Volume>::list(state, "") {
+        let backups = || volume.data.backups.iter();
+        let stored = backups()
+            .filter(|it| it.destination == destination)
+            .map(|it| it.repository);
+        let copies = backups()
+            .filter_map(|it| it.off_site_copy)
+            .filter(|_| destination == off_site::DESTINATION);
+        // A restored state may not know all repositories of an earlier release, and those have no descriptor.
+        let first = (!me.id.is_empty() && !volume.data.repository.is_empty()).then_some(None);
+        for position in BTreeSet::from_iter(stored.chain(copies.map(Some)).chain(first)) {
+            add(Descriptor::new(
+                state,
+                &volume,
+                volume.data.repository_at(position),
+            ));
+        }
+    }
+    all
+}
+
+fn has_valid_name(repository: &Descriptor) -> bool {
+    repository
+        .volume
+        .split_once('/')
+        .is_some_and(|(cluster, name)| {
+            cluster.parse::<ClusterName>().is_ok() && super::operations::check_name(name).is_ok()
+        })
+}
+
+/// Works the listings of one volume into its row. `before` is that row from before the listings, because a job may have ended since.
+pub fn record(
+    state: &State,
+    destination: &str,
+    before: &Volume,
+    listings: &[Listed],
+    changes: &mut Changes,
+) {
+    let Some(id) = listings.first().map(|it| &it.repository.volume) else {
+        return;
+    };
+    let mut row = Record::get(state, id).unwrap_or_else(|| Record::new(id, Volume::default()));
+    let unchanged = row.data.backups.clone();
+    let me = identity(state);
+    for listed in listings {
+        let id = &listed.repository.id;
+        let is_related = listed.repository.origin == state.origin()
+            && (id.owner == me.id || me.ancestors.contains(&id.owner));
+        let merge = Merge {
+            me: &me,
+            destination,
+            before,
+            listed,
+            is_related,
+        };
+        merge.check_known(&mut row.data);
+        merge.add_unknown(&mut row.data);
+    }
+    if row.data.backups != unchanged {
+        changes.put(&row);
+    }
+}
+
+/// One listing, on its way into a volume's row.
+struct Merge<'a> {
+    me: &'a Restoration,
+    destination: &'a str,
+    before: &'a Volume,
+    listed: &'a Listed,
+    /// This cluster or an ancestor owns the repository.
+    is_related: bool,
+}
+
+impl Merge<'_> {
+    fn is_own(&self) -> bool {
+        self.is_related && self.listed.repository.id.owner == self.me.id
+    }
+
+    fn check_known(&self, volume: &mut Volume) {
+        let Listed {
+            repository,
+            snapshots,
+            ..
+        } = self.listed;
+        let position = volume.position_of(&repository.id);
+        let is_copy = repository.id.copy_of.is_some() && self.destination == off_site::DESTINATION;
+        volume.backups.retain_mut(|backup| {
+            let is_present = snapshots.contains(&backup.saved.snapshot);
+            if backup.destination == self.destination && backup.repository == position {
+                backup.is_absent =
+                    !is_present && self.before.backups.iter().any(|it| it.id == backup.id);
+                // Its owner has expired it. An empty repository is more likely a share that is not mounted.
+                return !backup.is_absent
+                    || backup.off_site_copy.is_some()
+                    || self.is_own()
+                    || self.is_related && snapshots.is_empty();
+            }
+            if is_copy && is_present {
+                backup.off_site_copy = backup.off_site_copy.max(position);
+            } else if is_copy && backup.off_site_copy == position {
+                backup.off_site_copy = None;
+            }
+            true
+        });
+    }
+
+    fn add_unknown(&self, volume: &mut Volume) {
+        let id = &self.listed.repository.id;
+        if self.is_own() && id.copy_of.is_some() {
+            return;
+        }
+        let expires_here = self.is_own()
+            || self.is_related
+                && (self.me.taken_over_at.is_some() || id.copy_of.as_deref() == Some(BLOB_STORE));
+        let is_new = |found: &&Backup| {
+            let knows = |row: &Volume| {
+                self.is_own() && row.recent_jobs.contains(&found.id)
+                    || row.backups.iter().any(|it| it.id == found.id)
+                    || row.forgotten.iter().any(|it| it.1 == found.id)
+            };
+            !(knows(volume)
+                || knows(self.before)
+                || expires_here && found.started_at <= volume.forgotten_through)
+        };
+        let mut found = Vec::from_iter(self.listed.decoded.iter().filter(is_new));
+        found.sort_by_key(|it| std::cmp::Reverse(it.started_at));
+        // A step that was repeated leaves two snapshots.
+        found.dedup_by_key(|it| it.id.clone());
+        let newest = volume.history().next_back().map(|it| it.started_at);
+        let newer = found
+            .iter()
+            .take(NEWER_MAX)
+            .filter(|it| self.is_related && Some(it.started_at) > newest)
+            .count();
+        found.truncate(LISTED_MAX.saturating_sub(volume.backups.len()).max(newer));
+        let repository = volume.position_of(id);
+        for backup in found {
+            let at = volume
+                .backups
+                .partition_point(|it| it.started_at <= backup.started_at);
+            volume.backups.insert(
+                at,
+                Backup {
+                    destination: self.destination.to_owned(),
+                    repository,
+                    // A clone of this cluster may have made it.
+                    is_pinned: self.is_own(),
+                    is_of_other_cluster: !self.is_related,
+                    ..backup.clone()
+                },
+            );
+        }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RefreshRequest {
+    cluster: Option<String>,
+}
+
+/// The input of RefreshVolumeBackups: the cluster whose repositories are to be listed. `None` while some node could not store the result.
+pub fn to_refresh(cx: &Context<'_>, input: Input) -> Result<Option<ClusterName>, Exception> {
+    let request: RefreshRequest = input.read()?;
+    let cluster = quorate_services_base::clusters::existing(cx, request.cluster.as_deref())?;
+    Ok((cx.state.version() >= StateVersion::RESTORES).then(|| cluster.name.clone()))
+}

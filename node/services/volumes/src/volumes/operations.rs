@@ -1,0 +1,226 @@
+//! The operations that start and cancel jobs, and that change a volume's settings.
+
+use quorate_aws::exception::Exception;
+use quorate_aws::input::check_at_most;
+use quorate_core::StateVersion;
+use quorate_resources::Empty;
+use quorate_responses::admin;
+use quorate_services_base::context::Context;
+use quorate_services_base::records::{Changes, refuse_members};
+use quorate_services_base::request::check_version;
+use quorate_services_base::{clusters, instances};
+use serde::Deserialize;
+
+use super::describe::{self, JobRequest};
+use super::policy::{SHARED_SETTINGS, Settings};
+use super::rows::{JobKind, JobOptions, Volume};
+use super::start::Order;
+use super::users::Users;
+
+const LIST_MAX: usize = 1000;
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct StartRequest {
+    cluster: Option<String>,
+    name: String,
+    other_names: Vec<String>,
+    backup: Option<String>,
+    new_name: Option<String>,
+    container_instance: Option<String>,
+    excluded_instances: Vec<String>,
+    only: bool,
+    skip_damaged: bool,
+    leave_host_data: bool,
+    all_backups: bool,
+}
+
+/// By ECS's rule.
+pub(super) fn check_name(name: &str) -> Result<(), Exception> {
+    let is_valid = (1..=255).contains(&name.len())
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    is_valid.then_some(()).ok_or_else(|| Exception::invalid_parameter(format!("Invalid name '{name:.64}': up to 255 letters, numbers, hyphens and underscores are allowed.")))
+}
+
+/// Serves one operation for each kind of job.
+pub fn start(
+    cx: &Context<'_>,
+    request: StartRequest,
+    changes: &mut Changes,
+) -> Result<admin::VolumeJob, Exception> {
+    let kind = match cx.operation {
+        "RestoreVolume" => JobKind::Restore,
+        "RecoverVolume" => JobKind::Recover,
+        "MoveVolume" => JobKind::Move,
+        "VerifyVolumeBackup" => JobKind::Verify,
+        "DeleteVolumeBackup" => JobKind::Delete,
+        _ => JobKind::Backup,
+    };
+    let has_target = matches!(kind, JobKind::Restore | JobKind::Recover | JobKind::Move);
+    let options = JobOptions {
+        skips_damage: request.skip_damaged,
+        leaves_host_data: request.leave_host_data,
+        verifies_all: request.all_backups,
+    };
+    if options != JobOptions::default() {
+        check_version(cx.state, StateVersion::RESTORES)?;
+    }
+    refuse_members(&[
+        ("only", kind != JobKind::Restore && request.only),
+        (
+            "skipDamaged",
+            !matches!(kind, JobKind::Restore | JobKind::Recover) && request.skip_damaged,
+        ),
+        ("leaveHostData", !has_target && request.leave_host_data),
+        ("allBackups", kind != JobKind::Verify && request.all_backups),
+        (
+            "otherNames",
+            kind != JobKind::Restore && !request.other_names.is_empty(),
+        ),
+        (
+            "newName",
+            kind != JobKind::Restore && request.new_name.is_some(),
+        ),
+        (
+            "A new name for several volumes",
+            request.new_name.is_some() && !request.other_names.is_empty(),
+        ),
+        (
+            "backup",
+            matches!(kind, JobKind::Backup | JobKind::Move) && request.backup.is_some(),
+        ),
+        (
+            "containerInstance",
+            !has_target && request.container_instance.is_some(),
+        ),
+        (
+            "excludedInstances",
+            kind != JobKind::Move && !request.excluded_instances.is_empty(),
+        ),
+    ])?;
+    if matches!(kind, JobKind::Recover | JobKind::Delete) && request.backup.is_none() {
+        return Err(Exception::invalid_parameter(
+            "This loses data, so backup has to name one.",
+        ));
+    }
+    check_at_most("Excluded instances", &request.excluded_instances, LIST_MAX)?;
+    let cluster = clusters::existing(cx, request.cluster.as_deref())?;
+    let instance = |text: &String| instances::named(cx, cluster, text).map(|it| it.id);
+    let others = std::collections::BTreeSet::from_iter(
+        request
+            .other_names
+            .into_iter()
+            .filter(|it| *it != request.name),
+    );
+    let order = Order {
+        kind,
+        names: [request.name].into_iter().chain(others).collect(),
+        backup: request.backup,
+        new_name: request.new_name,
+        options,
+        is_alone: request.only,
+        target: request
+            .container_instance
+            .as_ref()
+            .map(instance)
+            .transpose()?,
+        excluded: request
+            .excluded_instances
+            .iter()
+            .map(instance)
+            .collect::<Result<_, _>>()?,
+    };
+    order
+        .names
+        .iter()
+        .chain(&order.new_name)
+        .try_for_each(|name| check_name(name))?;
+    Ok(describe::shown_job(
+        cx.state,
+        &order.start(cx, &cluster.name, cx.request, changes)?,
+    ))
+}
+
+pub fn cancel(
+    cx: &Context<'_>,
+    request: JobRequest,
+    changes: &mut Changes,
+) -> Result<admin::VolumeJob, Exception> {
+    let mut job = request.find(cx)?;
+    if job.data.phase().is_none() {
+        return Err(Exception::invalid_parameter("The job has ended."));
+    }
+    job.data.is_cancelled = true;
+    changes.put(&job);
+    Ok(describe::shown_job(cx.state, &job))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ConfigureRequest {
+    cluster: Option<String>,
+    name: String,
+    /// An empty value gives the setting back to the label or the default.
+    settings: Settings,
+    /// Ends the warning about shortened retention or an emptied volume.
+    #[serde(default)]
+    acknowledge: bool,
+}
+
+pub fn configure(
+    cx: &Context<'_>,
+    request: ConfigureRequest,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let cluster = &clusters::existing(cx, request.cluster.as_deref())?.name;
+    let users = Users::of(cx.state, cluster);
+    super::policy::check_readable(cx.state, &request.settings)?;
+    let names = users.group(&request.name);
+    let mut rows = vec![describe::existing(cx.state, cluster, &request.name)?];
+    for name in &names[1..] {
+        rows.push(Volume::record(cx.state, cluster, name)?);
+    }
+    // A deployment's change must get its warning before this change hides it.
+    for (name, row) in names.iter().zip(&mut rows) {
+        row.data.follow(&users, name, cx.wall);
+        row.data.warning.take_if(|_| request.acknowledge);
+    }
+    for (key, value) in request.settings {
+        let count = if SHARED_SETTINGS.contains(&key.as_str()) {
+            rows.len()
+        } else {
+            1
+        };
+        if value.is_empty()
+            && rows[..count]
+                .iter()
+                .all(|row| !row.data.settings.contains_key(&key))
+        {
+            return Err(Exception::invalid_parameter(format!(
+                "No command has set {key:.64} for this volume."
+            )));
+        }
+        for row in &mut rows[..count] {
+            match value.as_str() {
+                "" => row.data.settings.remove(&key),
+                _ => row.data.settings.insert(key.clone(), value.clone()),
+            };
+        }
+    }
+    let members = Vec::from_iter(
+        names
+            .iter()
+            .zip(&rows)
+            .map(|(name, row)| users.layers(name, &row.data)),
+    );
+    for (at, row) in rows.iter_mut().enumerate() {
+        let policy = super::users::combined_policy(&members[at], &members)?;
+        super::destinations::find(cx.state, &policy.destination)?;
+        row.data.verify_failure.take_if(|_| request.acknowledge);
+        row.data.seen_policy = Some(policy);
+        changes.put(row);
+    }
+    Ok(Empty {})
+}

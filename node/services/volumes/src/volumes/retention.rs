@@ -1,0 +1,241 @@
+//! Records a new backup and expires old ones. A deployment or an emptied volume must not make backups disappear before the operator has noticed.
+
+use std::collections::BTreeSet;
+
+use quorate_core::{Millis, State};
+use quorate_services_base::records::Record;
+
+use super::off_site::OffSite;
+use super::ownership::identity;
+use super::policy::Policy;
+use super::repository::is_missing;
+use super::rows::{Backup, Job, Volume};
+use super::users::Users;
+
+const GRACE_MS: u64 = 7 * 86_400_000;
+const KEPT: &str =
+    "The earlier backups are kept until you acknowledge this, and for at least 7 days.";
+/// While so many backups are in their grace period, no further one gets it. Otherwise repeated changes would let the row grow without a limit.
+const PROTECTED_MAX: usize = 100;
+/// A smaller volume counts as emptied only when it has no bytes left.
+const SHRINKING_MIN_BYTES: u64 = 1 << 20;
+
+fn is_suddenly_empty(before: u64, now: u64) -> bool {
+    now == 0 && before > 0 || before >= SHRINKING_MIN_BYTES && now < before / 10
+}
+
+impl Volume {
+    /// Keeps the present backups for the grace period.
+    fn protect_backups(&mut self, now: Millis) {
+        if self
+            .backups
+            .iter()
+            .filter(|it| {
+                it.kept_until
+                    .is_some_and(|until| until > now || self.warning.is_some())
+            })
+            .count()
+            < PROTECTED_MAX
+        {
+            for backup in self
+                .backups
+                .iter_mut()
+                .filter(|it| it.kept_until <= Some(now))
+            {
+                backup.kept_until = Some(now.plus_ms(GRACE_MS));
+                backup.is_expired = false;
+            }
+        }
+    }
+
+    /// Warns about what has happened to the volume since it was last looked at. Returns whether the row has changed.
+    pub fn follow(&mut self, users: &Users<'_>, name: &str, now: Millis) -> bool {
+        self.follow_labels(users, name, now)
+            | self.note_rollback(users.holder(name), name, now).is_some()
+    }
+
+    /// Warns once if the holder has booted from a disk that is older than a backup of the volume.
+    fn note_rollback(
+        &mut self,
+        holder: Option<&quorate_core::state::Instance>,
+        name: &str,
+        now: Millis,
+    ) -> Option<()> {
+        let holder = holder?;
+        let owner = holder
+            .ownership
+            .as_ref()
+            .filter(|it| it.id != self.rolled_back_claim && it.disk_time > Millis(0))?;
+        if holder.sticky_volumes[name].tied_at > owner.since {
+            return None;
+        }
+        let newer = self
+            .history()
+            .rfind(|it| (owner.disk_time.plus_ms(1)..owner.since).contains(&it.started_at))?;
+        self.warning = Some(format!(
+            "The disk of container instance {} was rolled back, and backup {id} is newer than the volume on that disk. \
+         To get the newer data, run `quorate volume restore {name} --backup {id}`. {KEPT}",
+            holder.id,
+            id = newer.id
+        ));
+        self.protect_backups(now);
+        self.rolled_back_claim.clone_from(&owner.id);
+        Some(())
+    }
+
+    /// Takes the labels of the volume's writer, and warns if they keep less than before. Returns whether the row has changed.
+    pub fn follow_labels(&mut self, users: &Users<'_>, name: &str, now: Millis) -> bool {
+        let labels = users.labels(name, self);
+        let has_new_labels = labels != self.labels;
+        self.labels = labels;
+        let Ok(policy) = users.declared_policy(name, self) else {
+            return has_new_labels;
+        };
+        let before = self.seen_policy.replace(policy.clone());
+        let mut reductions = before
+            .as_ref()
+            .map(|it| policy.reductions_from(it))
+            .unwrap_or_default();
+        // Each backup of another volume of the task counts against this volume's `keep`.
+        let seen = std::mem::replace(
+            &mut self.companion_schedules,
+            users.companion_schedules(name),
+        );
+        let added = self
+            .companion_schedules
+            .difference(&seen)
+            .filter(|it| before.is_some() && policy.schedule.as_ref() != Some(it));
+        reductions
+            .extend(added.map(|it| format!("the schedule of another volume of the task to {it}")));
+        if !reductions.is_empty() && self.history().next().is_some() {
+            self.protect_backups(now);
+            self.warning = Some(format!(
+                "A deployment changed {}. {KEPT}",
+                reductions.join(" and ")
+            ));
+        }
+        // Earlier releases counted the backups of each volume of a task separately, and so kept more.
+        if before.is_none() && users.group(name).len() > 1 {
+            self.protect_backups(now);
+        }
+        has_new_labels || before != Some(policy) || seen != self.companion_schedules
+    }
+
+    /// The schedule that the off-site backup gives to a volume must not expire the backups that were made by hand before.
+    pub(super) fn pin_manual_backups(&mut self, state: &State) {
+        let has_no_schedule = self
+            .seen_policy
+            .as_ref()
+            .is_some_and(|it| it.schedule.is_none());
+        if let Some(off_site) = OffSite::of(state).filter(|_| has_no_schedule) {
+            for backup in &mut self.backups {
+                backup.is_pinned |= backup.started_at < off_site.data.since;
+            }
+        }
+    }
+
+    fn add_backup(&mut self, backup: Backup, generation: u64) {
+        let is_other_copy = std::mem::replace(&mut self.generation, generation) != generation;
+        if let Some(last) = self.backups.iter_mut().rfind(|it| !it.is_of_other_cluster) {
+            let is_emptied = is_suddenly_empty(last.saved.bytes, backup.saved.bytes);
+            last.is_pinned |= is_other_copy;
+            if is_emptied {
+                let warning = format!(
+                    "The volume shrank from {} to {} bytes after backup {}. {KEPT}",
+                    last.saved.bytes, backup.saved.bytes, last.id
+                );
+                self.protect_backups(backup.started_at);
+                self.warning = Some(warning);
+            }
+        }
+        self.backups.push(backup);
+        self.failure = None;
+    }
+}
+
+/// Adds the job's backup to each of its volumes, whose `rows` are in the job's order, and expires the backups that the policy no longer keeps.
+pub fn record_backup(state: &State, id: &str, job: &Job, rows: &mut [Record<Volume>]) {
+    for (at, (row, volume)) in rows.iter_mut().zip(&job.volumes).enumerate() {
+        // A backup that began before a reboot and has ended after it is no sign of a rollback.
+        let holder = state.volume_holder(&job.cluster, &volume.name);
+        if let Some(owner) = holder
+            .and_then(|it| it.ownership.as_ref())
+            .filter(|it| it.since > job.since)
+        {
+            row.data.note_rollback(holder, &volume.name, owner.since);
+            row.data.rolled_back_claim.clone_from(&owner.id);
+        }
+        let backup = Backup {
+            id: id.to_owned(),
+            started_at: job.since,
+            destination: volume.policy.destination.clone(),
+            repository: volume.repository,
+            consistency: job.consistency(),
+            saved: volume.saved.clone(),
+            is_of_companion: at > 0,
+            ..Backup::default()
+        };
+        row.data
+            .add_backup(backup, volume.from.map_or(0, |(_, generation)| generation));
+    }
+    expire(state, &job.volumes[0].policy, rows, job.since);
+}
+
+/// A backup of several volumes expires in all of them or in none.
+fn expire(state: &State, policy: &Policy, rows: &mut [Record<Volume>], now: Millis) {
+    let me = identity(state);
+    let all = || {
+        rows.iter()
+            .flat_map(|row| row.data.backups.iter().map(move |it| (row, it)))
+    };
+    let unusable = BTreeSet::from_iter(
+        all()
+            .filter(|(row, it)| it.damage.is_some() || is_missing(state, row, it))
+            .map(|(_, it)| it.id.clone()),
+    );
+    let is_protected = |row: &Volume, it: &Backup| {
+        it.is_pinned
+            || it
+                .kept_until
+                .is_some_and(|until| until > now || row.warning.is_some())
+    };
+    let mut kept = BTreeSet::from_iter(
+        all()
+            .filter(|(row, it)| is_protected(&row.data, it))
+            .map(|(_, it)| it.id.clone()),
+    );
+    let is_copy = |row: &Volume, it: &Backup| row.repository_at(it.repository).copy_of.is_some();
+    let candidates = |row: &Volume| {
+        let is_candidate = |it: &&Backup| {
+            (it.destination == policy.destination || is_copy(row, it))
+                && row.check_deletion(&me, it).is_ok()
+        };
+        Vec::from_iter(row.backups.iter().filter(is_candidate).cloned())
+    };
+    for row in &*rows {
+        let backups = candidates(&row.data);
+        let expired = policy.expired(&backups, |it| unusable.contains(&it.id));
+        kept.extend(
+            backups
+                .into_iter()
+                .map(|it| it.id)
+                .filter(|id| !expired.contains(id)),
+        );
+    }
+    for Record { data: row, .. } in rows {
+        row.backups.iter_mut().for_each(|it| it.is_expired = false);
+        for backup in candidates(row).iter().filter(|it| !kept.contains(&it.id)) {
+            if row.repository_at(backup.repository) == row.own_repository(&me, &backup.destination)
+            {
+                row.forget(&backup.destination, &backup.id);
+            } else if is_copy(row, backup) || backup.is_absent {
+                row.unlist(&backup.id);
+            } else {
+                row.backups
+                    .iter_mut()
+                    .filter(|it| it.id == backup.id)
+                    .for_each(|it| it.is_expired = true);
+            }
+        }
+    }
+}

@@ -1,0 +1,503 @@
+//! Checks that a job can begin, and plans its phases.
+
+use quorate_aws::exception::{Exception, Kind};
+use quorate_core::State;
+use quorate_core::ids::{ClusterName, InstanceId, TaskId};
+use quorate_core::state::{Instance, VolumeBlock};
+use quorate_services_base::context::Context;
+use quorate_services_base::records::{Changes, Record};
+
+use super::ownership::identity;
+use super::policy::Consistency;
+use super::rows::Phase::{
+    BackingUp, Copying, Loading, Pending, Pruning, Starting, Stopping, Verifying,
+};
+use super::rows::{Job, JobKind, JobOptions, JobVolume, Phase, Volume};
+use super::users::{Users, check_agent};
+use super::{choice, destinations};
+
+const VOLUMES_MAX: usize = 32;
+
+/// What is asked for.
+#[derive(Default)]
+pub struct Order {
+    pub kind: JobKind,
+    /// A restore can name several. The job adds the volumes that belong with them.
+    pub names: Vec<String>,
+    /// An id or its beginning; otherwise the newest.
+    pub backup: Option<String>,
+    pub new_name: Option<String>,
+    pub target: Option<InstanceId>,
+    /// Not chosen as the target.
+    pub excluded: Vec<InstanceId>,
+    /// A restore leaves the task's other volumes as they are.
+    pub is_alone: bool,
+    pub options: JobOptions,
+}
+
+pub(super) fn not_found(text: String) -> Exception {
+    Exception::new(Kind::ResourceNotFound, text)
+}
+
+pub(super) fn refused(why: impl std::fmt::Display) -> Exception {
+    Exception::invalid_parameter(format!("Nothing was changed: {why}."))
+}
+
+/// Refuses while a job has the volume.
+pub fn check_idle(state: &State, cluster: &ClusterName, name: &str) -> Result<(), Exception> {
+    let has_it = |job: &Job| {
+        job.cluster == *cluster
+            && job
+                .volumes
+                .iter()
+                .any(|it| it.name == name || it.copy_name == name)
+    };
+    Record::list(state, "").find(|job| has_it(&job.data)).map_or(Ok(()), |job| {
+        let kind = quorate_services_base::json::name(job.data.kind).to_lowercase();
+        Err(Exception::new(Kind::ResourceInUse, format!("The volume {name} is busy with a job ({kind}). Wait for it, or cancel it: quorate volume job {} [--cancel]", job.id())))
+    })
+}
+
+/// Why the job cannot stop the tasks now. It is asked at the start, and again just before.
+pub fn check_stop(state: &State, job: &Job) -> Result<(), String> {
+    let users = Users::of(state, &job.cluster);
+    for volume in &job.volumes {
+        let (name, holder) = (
+            &volume.copy_name,
+            state.volume_holder(&job.cluster, &volume.copy_name),
+        );
+        for task in holder
+            .into_iter()
+            .flat_map(|it| state.tasks_mounting(it, name))
+            .filter(|_| job.kind != JobKind::Recover)
+        {
+            if task.service.is_none() {
+                return Err(format!(
+                    "task {} mounts {name}, and no service would start it again; stop it first",
+                    task.id
+                ));
+            }
+        }
+        let Some(target) = job.target.and_then(|id| state.instance(&id)) else {
+            continue;
+        };
+        check_agent(state, target).and_then(|()| users.check_fit(name, target))?;
+        if holder.is_some_and(|it| it.id != target.id) && !job.options.leaves_host_data {
+            users.check_no_host_data(name)?;
+        }
+        if job.options.skips_damage && !target.stores_marks() {
+            return Err(format!(
+                "the agent of container instance {} is too old to skip damaged files; upgrade it",
+                target.id
+            ));
+        }
+        let is_left = |other: &String| {
+            job.volumes.iter().all(|it| it.copy_name != *other)
+                && state
+                    .volume_holder(&job.cluster, other)
+                    .is_some_and(|it| it.id != target.id)
+        };
+        if let Some(other) = users.group(name).into_iter().find(is_left) {
+            return Err(format!(
+                "a task mounts {name} with {other}, which would stay on another instance; name both"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Gives the first volume's policy the strictest consistency and the commands of all. Returns the running task in which those run.
+fn combine(
+    state: &State,
+    cluster: &ClusterName,
+    volumes: &mut [JobVolume],
+) -> Result<Option<TaskId>, Exception> {
+    let commands = |it: &JobVolume| {
+        [&it.policy.before, &it.policy.after, &it.policy.container].map(Clone::clone)
+    };
+    let mut with_commands = volumes
+        .iter()
+        .filter(|it| it.policy.before.is_some() || it.policy.after.is_some());
+    let (owner, consistency) = (
+        with_commands.next().unwrap_or(&volumes[0]),
+        volumes
+            .iter()
+            .map(|it| it.policy.consistency)
+            .max()
+            .unwrap_or_default(),
+    );
+    if with_commands.any(|other| commands(other) != commands(owner))
+        || consistency == Consistency::Stop && owner.policy.after.is_some()
+    {
+        return Err(refused(format!(
+            "{} is backed up with other volumes, whose commands or consistency conflict with its commands",
+            owner.name
+        )));
+    }
+    let writer = state
+        .volume_holder(cluster, &owner.name)
+        .and_then(|holder| state.volume_writer(holder, &owner.name));
+    let (task, commands) = (
+        writer.filter(|it| it.started_at.is_some()).map(|it| it.id),
+        commands(owner),
+    );
+    let policy = &mut volumes[0].policy;
+    (
+        [policy.before, policy.after, policy.container],
+        policy.consistency,
+    ) = (
+        if task.is_some() {
+            commands
+        } else {
+            Default::default()
+        },
+        consistency,
+    );
+    Ok(task)
+}
+
+impl Order {
+    /// The job's id follows from `seed`.
+    pub fn start(
+        mut self,
+        cx: &Context<'_>,
+        cluster: &ClusterName,
+        seed: impl std::fmt::Display,
+        changes: &mut Changes,
+    ) -> Result<Record<Job>, Exception> {
+        let (users, id) = (
+            Users::of(cx.state, cluster),
+            quorate_services_base::request::derived_id("", seed)[1..13].to_owned(),
+        );
+        if !self.is_saving() {
+            self.backup = Some(self.choose_backup(cx.state, (cluster, &users))?);
+        }
+        self.add_companions(cx.state, (cluster, &users));
+        quorate_aws::input::check_at_most("Volumes of one job", &self.names, VOLUMES_MAX)?;
+        let (mut volumes, mut rows) = (Vec::new(), Vec::new());
+        for name in self.names.clone() {
+            let mut row = Volume::record(cx.state, cluster, &name)?;
+
+            if row.data.repository.is_empty() {
+                (row.data.repository, row.data.key) =
+                    (id.clone(), cx.keychain.current_fingerprint());
+            }
+            volumes.push(self.include(cx, (cluster, &users), name, &mut row)?);
+            row.data.begin_job(&id);
+            rows.push(row);
+        }
+        let (worker, target) = self
+            .instances(cx.state, (cluster, &users), &volumes)
+            .map_err(refused)?;
+        let task = if self.kind == JobKind::Backup {
+            combine(cx.state, cluster, &mut volumes)?
+        } else {
+            None
+        };
+        let job = Job {
+            task,
+            cluster: cluster.clone(),
+            kind: self.kind,
+            phases: self.phases(volumes[0].policy.consistency),
+            volumes,
+            worker,
+            target,
+            backup: self.backup,
+            started_at: cx.wall,
+            at: 0,
+            since: cx.wall,
+            is_holding: false,
+            stopped_at: None,
+            switched_after: None,
+            is_cancelled: false,
+            failure: None,
+            pause_ms: None,
+            stopped_ms: None,
+            options: self.options,
+            skipped: Default::default(),
+        };
+        // The task could not start again.
+        let doubt = job
+            .volumes
+            .iter()
+            .find_map(|it| cx.state.volume_doubt(cluster, &it.name))
+            .filter(|_| job.kind == JobKind::Backup);
+        if let Some(doubt) = doubt.filter(|_| job.phases.contains(&Stopping)) {
+            return Err(Exception::invalid_parameter(format!(
+                "Nothing was changed. {doubt}"
+            )));
+        }
+        if job.phases.contains(&Stopping) {
+            check_stop(cx.state, &job).map_err(refused)?;
+        }
+        let job = Record::new(&id, job);
+        rows.iter().for_each(|row| changes.put(row));
+        changes.put(&job);
+        Ok(job)
+    }
+
+    /// The whole id of the backup that the job reads or deletes.
+    fn choose_backup(
+        &self,
+        state: &State,
+        (cluster, users): (&ClusterName, &Users<'_>),
+    ) -> Result<String, Exception> {
+        let name = &self.names[0];
+        let row = Volume::record(state, cluster, name)?;
+        if let Some(id) = &self.backup {
+            return Ok(choice::named_backup(name, &row.data, id)?.id.clone());
+        }
+        if let Some(destination) = destinations::unlisted(state) {
+            return Err(refused(format!(
+                "the destination {destination} is still being searched for newer backups; try again in a minute"
+            )));
+        }
+        let newest = choice::default_backup(
+            state,
+            (cluster, users),
+            name,
+            &row,
+            self.kind == JobKind::Recover,
+        )
+        .map(|it| it.id.clone());
+        newest.ok_or_else(|| {
+            not_found(format!(
+                "This cluster has no backup of a volume {name}. See: quorate volume backups"
+            ))
+        })
+    }
+
+    /// Adds the volumes that are one unit with the first.
+    fn add_companions(&mut self, state: &State, (cluster, users): (&ClusterName, &Users<'_>)) {
+        let holder = |name: &str| state.volume_holder(cluster, name).map(|it| it.id);
+        let own = holder(&self.names[0]);
+        let of_backup =
+            || choice::volumes_of(state, cluster, self.backup.as_deref().unwrap_or_default());
+        let mut others = match self.kind {
+            _ if self.is_alone || self.new_name.is_some() => Vec::new(),
+            JobKind::Verify => Vec::new(),
+            JobKind::Delete => of_backup(),
+            _ if own.is_none() => of_backup(),
+            _ => users.group(&self.names[0]),
+        };
+        others.retain(|name| {
+            !self.names.contains(name) && (self.kind == JobKind::Delete || holder(name) == own)
+        });
+        // The volume that only keeps services together is empty, and a restore in place leaves it.
+        let stays = self.kind == JobKind::Restore && self.target.is_none_or(|it| Some(it) == own);
+        others.retain(|name| {
+            !(stays && name.ends_with(quorate_resources::extensions::COLOCATION_SUFFIX))
+        });
+        self.names.extend(others);
+    }
+
+    fn is_saving(&self) -> bool {
+        matches!(self.kind, JobKind::Backup | JobKind::Move)
+    }
+
+    fn phases(&self, consistency: Consistency) -> Vec<Phase> {
+        match self.kind {
+            JobKind::Backup if consistency == Consistency::Stop => {
+                vec![Pending, Copying, Stopping, BackingUp, Pruning]
+            }
+            JobKind::Backup => vec![Pending, BackingUp, Pruning],
+            // The second round has only what changed during the first.
+            JobKind::Move => vec![
+                Pending, Copying, Loading, Copying, Loading, Stopping, BackingUp, Loading,
+                Starting, Pruning,
+            ],
+            JobKind::Restore | JobKind::Recover => vec![Pending, Loading, Stopping, Starting],
+            JobKind::Verify => vec![Pending, Verifying],
+            JobKind::Delete => vec![Pending, Pruning],
+        }
+    }
+
+    fn include(
+        &self,
+        cx: &Context<'_>,
+        (cluster, users): (&ClusterName, &Users<'_>),
+        name: String,
+        row: &mut Record<Volume>,
+    ) -> Result<JobVolume, Exception> {
+        let copy_name = self.new_name.clone().unwrap_or_else(|| name.clone());
+        check_idle(cx.state, cluster, &name).and(check_idle(cx.state, cluster, &copy_name))?;
+        let mut volume = JobVolume {
+            from: cx.state.current_copy(cluster, &copy_name),
+            to: None,
+            policy: Default::default(),
+            saved: Default::default(),
+            loaded_tree: String::new(),
+            lost_files: Vec::new(),
+            repository: None,
+            name,
+            copy_name,
+        };
+        if self.is_saving() {
+            self.plan_saving(cx, (cluster, users), &mut volume, &mut row.data)?;
+        } else {
+            self.plan_reading(cx, &mut volume, row)?;
+        }
+        if self.new_name.is_some() && volume.from.is_some() {
+            return Err(refused(format!(
+                "a volume {} exists already",
+                volume.copy_name
+            )));
+        }
+        destinations::find(cx.state, &volume.policy.destination)?;
+        Ok(volume)
+    }
+
+    fn plan_saving(
+        &self,
+        cx: &Context<'_>,
+        (cluster, users): (&ClusterName, &Users<'_>),
+        volume: &mut JobVolume,
+        row: &mut Volume,
+    ) -> Result<(), Exception> {
+        let name = &volume.name;
+        if !cx
+            .state
+            .volume_holder(cluster, name)
+            .is_some_and(|it| it.sticky_volumes[name].has_data)
+        {
+            return Err(not_found(format!(
+                "No task has run with a sticky volume {name} in the cluster {cluster}. See: quorate volume ls"
+            )));
+        }
+        // An outdated copy must not become the newest backup. A machine that does not report is no reason to stop backing up.
+        match cx.state.volume_doubt(cluster, name) {
+            Some(VolumeBlock::Unreported(..)) if self.kind == JobKind::Backup => {}
+            Some(doubt) => {
+                return Err(Exception::invalid_parameter(format!(
+                    "Nothing was changed. {doubt}"
+                )));
+            }
+            None => {}
+        }
+        row.follow(users, name, cx.wall);
+        row.pin_manual_backups(cx.state);
+        volume.policy = users.policy(name, row)?;
+        destinations::check_writable(cx.state, &volume.policy.destination).map_err(refused)?;
+        volume.repository =
+            row.position_of(&row.own_repository(&identity(cx.state), &volume.policy.destination));
+        row.verify_from.get_or_insert(cx.wall);
+        if self.kind == JobKind::Backup {
+            row.attempted_at = Some(cx.wall);
+        }
+        Ok(())
+    }
+
+    fn plan_reading(
+        &self,
+        cx: &Context<'_>,
+        volume: &mut JobVolume,
+        row: &mut Record<Volume>,
+    ) -> Result<(), Exception> {
+        let name = &volume.name;
+        let id = self.backup.as_deref().unwrap_or_default();
+        let backup = choice::named_backup(name, &row.data, id).cloned().map_err(|_| {
+        let advice = match self.kind {
+            JobKind::Recover if row.data.backups.is_empty() => format!("{name} has no backup at all. If its machine will never return, give {name} up with `quorate volume release {name} --force`"),
+            JobKind::Recover => format!("Choose a backup that has both volumes; see `quorate volume backups {name}`"),
+            _ => format!("Choose another backup, or leave {name} as it is with --only"),
+        };
+        refused(format!("backup {id} does not have {name}, which is restored together with {}. {advice}", self.names[0]))
+    })?;
+        (volume.policy.destination, volume.repository) = match self.kind {
+            JobKind::Restore | JobKind::Recover => choice::source(cx.state, row, &backup),
+            _ => (backup.destination.clone(), backup.repository),
+        };
+        if self.kind == JobKind::Delete {
+            destinations::check_writable(cx.state, &backup.destination).map_err(refused)?;
+            row.data
+                .check_deletion(&identity(cx.state), &backup)
+                .map_err(refused)?;
+            row.data.forget(&backup.destination, id);
+        }
+        if self.options.verifies_all {
+            row.data.verify_from = Some(cx.wall);
+        }
+        volume.saved = backup.saved;
+        Ok(())
+    }
+
+    /// The worker and the target.
+    fn instances(
+        &self,
+        state: &State,
+        (cluster, users): (&ClusterName, &Users<'_>),
+        volumes: &[JobVolume],
+    ) -> Result<(InstanceId, Option<InstanceId>), String> {
+        let name = &volumes[0].copy_name;
+        let holder = state.volume_holder(cluster, name);
+        let fits = |one: &Instance| {
+            check_agent(state, one).and_then(|()| {
+                volumes
+                    .iter()
+                    .try_for_each(|it| users.check_fit(&it.copy_name, one))
+            })
+        };
+        let other = || {
+            let mut all = Vec::from_iter(state.instances_in(cluster).filter(|one| {
+                holder.is_none_or(|it| it.id != one.id) && !self.excluded.contains(&one.id)
+            }));
+            all.sort_by_key(|one| {
+                (
+                    !one.is_reporting(),
+                    one.sticky_volumes.len(),
+                    state.live_task_count(&one.id),
+                )
+            });
+            self.target
+                .or_else(|| Some(all.iter().find(|one| fits(one).is_ok())?.id))
+                .ok_or_else(|| {
+                    let example = all
+                        .first()
+                        .and_then(|one| fits(one).err())
+                        .map(|why| format!("; {why}"));
+                    format!(
+                        "no other container instance can take {name}{}",
+                        example.unwrap_or_default()
+                    )
+                })
+        };
+        match (self.kind, holder) {
+            (JobKind::Verify | JobKind::Delete, _) => {
+                let able = holder
+                    .into_iter()
+                    .chain(state.instances_in(cluster))
+                    .find(|one| check_agent(state, one).is_ok());
+                Ok((
+                    able.ok_or("no container instance of the cluster can read backups now")?
+                        .id,
+                    None,
+                ))
+            }
+            (JobKind::Recover, Some(holder)) if holder.is_reporting() => Err(format!(
+                "container instance {} still reports; use `quorate volume move` or `restore`. If its machine has just died, try again in a minute",
+                holder.id
+            )),
+            (JobKind::Recover, _) | (_, None) => other().map(|id| (id, Some(id))),
+            (_, Some(holder)) if !holder.is_reporting() => Err(format!(
+                "container instance {} does not report. If its machine is gone for good, see `quorate volume recover {name}`",
+                holder.id
+            )),
+            (JobKind::Restore, Some(holder)) => Ok((holder.id, self.target.or(Some(holder.id)))),
+            (JobKind::Backup, Some(holder)) => {
+                check_agent(state, holder).map(|()| (holder.id, None))
+            }
+            (JobKind::Move, Some(holder)) if self.target == Some(holder.id) => {
+                Err(format!("{name} is on that instance already"))
+            }
+            (JobKind::Move, Some(holder)) => {
+                check_agent(state, holder).and_then(|()| Ok((holder.id, Some(other()?))))
+            }
+        }
+    }
+}
+
+/// Refuses to delete a cluster with backups, which the next one of that name would get.
+pub fn check_no_backups(state: &State, cluster: &ClusterName) -> Result<(), Exception> {
+    Record::<Volume>::list(state, &format!("{cluster}/")).find(|it| it.data.history().next().is_some()).map_or(Ok(()), |volume| {
+Err(Exception::client(format!("The volume {} has backups. Delete them first with `quorate volume forget`, which needs a container instance in the cluster.", volume.id()))) })
+}

@@ -1,0 +1,303 @@
+//! The steps of jobs in an agent's heartbeats, and what a step lets the agent do with a repository.
+
+use quorate_core::ids::InstanceId;
+use quorate_core::{Command, Millis, State, StateVersion};
+use quorate_proto::agent::findings::Pruning;
+use quorate_proto::agent::volume_step::Action;
+use quorate_proto::agent::{RepositoryFile, StepVolume, VolumeStep, VolumeStepReport};
+use quorate_resources::elbv2::TargetGroup;
+use quorate_services_base::keychain::Keychain;
+use quorate_services_base::records::{Changes, Record};
+
+use super::destinations::check_writable;
+use super::off_site::{self, OffSite};
+use super::ownership::{Descriptor, identity};
+use super::policy::{BLOB_STORE, Consistency};
+use super::repository::{Location, is_missing};
+use super::rows::{Backup, Findings, Job, JobKind, JobVolume, Phase, Saved, Step, Volume};
+
+/// Each report of progress is an entry in the log.
+const PROGRESS_EVERY_MS: u64 = 2000;
+
+/// Paths that the record of a restore names.
+const SKIPPED_MAX: usize = 200;
+
+/// The response to a heartbeat.
+#[derive(Default)]
+pub struct Exchange {
+    pub steps: Vec<VolumeStep>,
+    pub expects_step: bool,
+    /// Records the reports.
+    pub command: Option<Command>,
+}
+
+pub fn exchange(
+    state: &State,
+    keychain: &Keychain,
+    instance: InstanceId,
+    reports: &[VolumeStepReport],
+    now: Millis,
+) -> Exchange {
+    let (mut exchange, mut changes, prefix) =
+        (Exchange::default(), None::<Changes>, Step::id(instance, ""));
+    for mut step in Record::<Step>::list(state, &prefix) {
+        let Some(job) = Record::<Job>::get(state, &step.id()[prefix.len()..]) else {
+            continue;
+        };
+        exchange.expects_step = true;
+        if step.data.number != job.data.at || step.data.result.is_some() {
+            continue;
+        }
+        exchange.steps.extend(wire_step(state, keychain, &job));
+        let report = reports
+            .iter()
+            .find(|it| it.job == job.id() && it.number as usize == job.data.at);
+        if let Some(report) = report.filter(|it| {
+            it.has_ended
+                || it.done_bytes != step.data.done_bytes
+                    && now.0.abs_diff(step.data.reported_at.0) >= PROGRESS_EVERY_MS
+        }) {
+            step.data = Step {
+                number: job.data.at,
+                done_bytes: report.done_bytes,
+                reported_at: now,
+                result: report.has_ended.then(|| result(&job.data, report)),
+                pause_ms: report.pause_ms,
+                findings: findings(state, &job.data, report),
+            };
+            changes.get_or_insert_default().put(&step);
+        }
+    }
+    Exchange {
+        command: changes.map(Changes::into_command),
+        ..exchange
+    }
+}
+
+fn result(job: &Job, report: &VolumeStepReport) -> Result<Vec<Saved>, String> {
+    let expected = if matches!(job.phase(), Some(Phase::Copying | Phase::BackingUp)) {
+        job.volumes.len()
+    } else {
+        0
+    };
+    match report.error.as_str() {
+        "" if report.saved.len() == expected => Ok(report.saved.iter().map(Saved::from).collect()),
+        "" => Err("the agent's report is incomplete".to_owned()),
+        error => Err(format!("{error:.600}")),
+    }
+}
+
+/// Translates the snapshots in a report into the backups that the job's repositories hold.
+fn findings(state: &State, job: &Job, report: &VolumeStepReport) -> Vec<Findings> {
+    let each = job
+        .volumes
+        .iter()
+        .zip(&report.findings)
+        .map(|(volume, found)| {
+            let backups = Volume::record(state, &job.cluster, &volume.name)
+                .map(|it| it.data.backups)
+                .unwrap_or_default();
+            let ids = |snapshots: &[String]| {
+                backups
+                    .iter()
+                    .filter(|it| volume.has(it) && snapshots.contains(&it.saved.snapshot))
+                    .map(|it| it.id.clone())
+                    .collect()
+            };
+            Findings {
+                intact: ids(&found.intact_snapshots),
+                damaged: ids(&found.damaged_snapshots),
+                skipped_paths: found
+                    .skipped_paths
+                    .iter()
+                    .take(SKIPPED_MAX / job.volumes.len())
+                    .map(|path| format!("{}:{path:.300}", volume.copy_name))
+                    .collect(),
+                skipped_count: found.skipped_count,
+                is_pruning_postponed: found.pruning() == Pruning::Postponed,
+                is_pruning_denied: found.pruning() == Pruning::Denied,
+            }
+        });
+    each.collect()
+}
+
+/// Whether this cluster may change the repository. A job that deletes an ancestor's backup was checked when it began.
+fn may_change(state: &State, job: &Job, volume: &JobVolume, row: &Volume) -> bool {
+    let destination = &volume.policy.destination;
+    let is_own =
+        row.repository_at(volume.repository) == row.own_repository(&identity(state), destination);
+    check_writable(state, destination).is_ok() && (is_own || job.kind == JobKind::Delete)
+}
+
+fn wire_volume(
+    state: &State,
+    keychain: &Keychain,
+    job: &Job,
+    volume: &JobVolume,
+    action: Action,
+) -> Option<StepVolume> {
+    let row = Volume::record(state, &job.cluster, &volume.name).ok()?;
+    let destination = &volume.policy.destination;
+    let is_external = destination != BLOB_STORE;
+    let backups = || row.data.backups.iter().filter(|it| volume.has(it));
+    let snapshot = |backup: &Backup| backup.saved.snapshot.clone();
+    let present = backups().filter(|it| !is_missing(state, &row, it));
+    let kept_snapshots = match action {
+        Action::Prune => backups().map(snapshot).collect(),
+        Action::Verify | Action::Load => present.map(snapshot).collect(),
+        // The operator's request also starts over at a new or emptied off-site destination.
+        _ if destination == off_site::DESTINATION
+            && OffSite::of(state).is_some_and(|it| it.data.requested_at.is_some()) =>
+        {
+            Vec::new()
+        }
+        // With none, the agent creates a lost repository again. A directory that seems empty may be a share that is not mounted.
+        _ => Vec::from_iter(
+            backups()
+                .filter(|_| is_external)
+                .chain(present)
+                .next_back()
+                .map(snapshot),
+        ),
+    };
+    let damaged_snapshots =
+        Vec::from_iter(backups().filter(|it| it.damage.is_some()).map(snapshot));
+    let forgotten = row
+        .data
+        .forgotten
+        .iter()
+        .filter(|it| action == Action::Prune && it.0 == *destination);
+    let copy = if action == Action::Load {
+        volume.to
+    } else {
+        volume.from
+    };
+    Some(StepVolume {
+        name: volume.copy_name.clone(),
+        generation: copy.map_or(0, |(_, generation)| generation),
+        password: row
+            .data
+            .repository_at(volume.repository)
+            .password(keychain, row.id())?,
+        tree: volume.saved.tree.clone(),
+        loaded_tree: volume.loaded_tree.clone(),
+        kept_snapshots,
+        forgotten_jobs: forgotten.map(|it| it.1.clone()).collect(),
+        // A move reads everything anyway.
+        has_damage: job.kind == JobKind::Backup && !damaged_snapshots.is_empty(),
+        damaged_snapshots,
+        uses_locks: is_external
+            && state.version() >= StateVersion::RESTORES
+            && may_change(state, job, volume, &row.data),
+        own_jobs: row.data.recent_jobs.clone(),
+        delays_deletion: is_external && job.kind != JobKind::Delete,
+        skips_damage: job.options.skips_damage,
+        verifies_all: job.options.verifies_all,
+        tags: super::listing::tags(job),
+    })
+}
+
+fn wire_step(state: &State, keychain: &Keychain, record: &Record<Job>) -> Option<VolumeStep> {
+    let job = &record.data;
+    let action = match job.phase()? {
+        Phase::Copying => Action::Copy,
+        Phase::BackingUp if job.is_holding => Action::BackUpStopped,
+        Phase::BackingUp => Action::BackUp,
+        Phase::Loading => Action::Load,
+        Phase::Verifying => Action::Verify,
+        Phase::Pruning => Action::Prune,
+        Phase::Pending | Phase::Stopping | Phase::Starting | Phase::Returning => return None,
+    };
+    let volume = |volume| wire_volume(state, keychain, job, volume, action);
+    let is_live_backup =
+        job.kind == JobKind::Backup && matches!(action, Action::Copy | Action::BackUp);
+    let policy = Some(&job.volumes.first()?.policy).filter(|_| is_live_backup);
+    Some(VolumeStep {
+        job: record.id().to_owned(),
+        number: job.at as u32,
+        action: action.into(),
+        volumes: job.volumes.iter().map(volume).collect::<Option<_>>()?,
+        is_urgent: job.is_holding,
+        task_id: job.task.map(|id| id.to_string()).unwrap_or_default(),
+        pause_limit_s: policy
+            .filter(|it| it.consistency == Consistency::Pause)
+            .map(|it| tolerated_pauses_s(state, job).fold(it.pause_limit, u64::min)),
+        before: policy.and_then(|it| it.before.clone()),
+        after: policy.and_then(|it| it.after.clone()),
+        container: policy.and_then(|it| it.container.clone()),
+    })
+}
+
+/// After a longer pause, a balancer's health check would have the task replaced. The kernel answers a TCP check by itself.
+fn tolerated_pauses_s<'a>(state: &'a State, job: &'a Job) -> impl Iterator<Item = u64> {
+    let tasks = state.instance(&job.worker).into_iter().flat_map(|holder| {
+        job.volumes
+            .iter()
+            .flat_map(|it| state.tasks_mounting(holder, &it.name))
+    });
+    let groups = tasks
+        .flat_map(|task| task.required_healths())
+        .filter_map(|(arn, _)| {
+            state
+                .table()
+                .get(&quorate_core::balancing::rows::key(arn)?)?
+                .read::<TargetGroup>()
+        });
+    groups
+        .filter(|it| it.health_check_protocol.is_http())
+        .map(|it| {
+            u64::from(it.unhealthy_threshold_count.saturating_sub(1))
+                * it.health_check_interval_seconds
+        })
+}
+
+/// What an agent's step allows with one repository.
+pub struct Access {
+    pub location: Location,
+    pub descriptor: Descriptor,
+    pub phase: Phase,
+    /// Otherwise the repository belongs to another cluster, or this cluster is a drill.
+    pub may_change: bool,
+}
+
+impl Access {
+    pub fn allows_writing(&self, path: &str) -> bool {
+        self.may_change
+            && match path.split('/').next() {
+                Some(super::repository::LOCKS) => true,
+                Some(super::repository::DAMAGED) => false,
+                _ => matches!(
+                    self.phase,
+                    Phase::Copying | Phase::BackingUp | Phase::Pruning
+                ),
+            }
+    }
+
+    pub fn allows_removing(&self, path: &str) -> bool {
+        self.allows_writing(path)
+            && (self.phase == Phase::Pruning
+                || path.starts_with("index/")
+                || path.starts_with(super::repository::LOCKS))
+    }
+}
+
+/// The access to the repository that a request names, if the instance has that step now.
+pub fn access(
+    state: &State,
+    keychain: &Keychain,
+    instance: InstanceId,
+    request: &RepositoryFile,
+) -> Option<Access> {
+    let job = Record::<Job>::get(state, &request.job)
+        .filter(|it| it.data.agent() == Some(instance) && it.data.at == request.step as usize)?;
+    Step::of(state, &job).filter(|step| step.data.result.is_none())?;
+    let volume = job.data.volumes.get(request.volume as usize)?;
+    let row = Volume::record(state, &job.data.cluster, &volume.name).ok()?;
+    let id = row.data.repository_at(volume.repository);
+    Some(Access {
+        location: Location::of(state, keychain, &row, (&volume.policy.destination, &id)).ok()?,
+        descriptor: Descriptor::new(state, &row, id),
+        phase: job.data.phase()?,
+        may_change: may_change(state, &job.data, volume, &row.data),
+    })
+}

@@ -1,0 +1,379 @@
+//! The services and tasks that mount the sticky volumes of a cluster, and what follows from them.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use quorate_aws::exception::Exception;
+use quorate_core::State;
+use quorate_core::documents::Overrides;
+use quorate_core::ids::ClusterName;
+use quorate_core::network::NetworkRequest;
+use quorate_core::placement::{Need, Pool, Problem, Rules, place_on};
+use quorate_core::state::{Instance, InstanceStatus, Service, ServiceStatus, TaskDefinition};
+use quorate_resources::extensions::COLOCATION_SUFFIX;
+use quorate_resources::host_paths::is_system_path;
+use quorate_services_base::json::{items, text};
+
+use super::off_site::OffSite;
+use super::policy::{BLOB_STORE, COMMAND_SETTINGS, Policy, SHARED_SETTINGS, Settings, of_labels};
+use super::rows::Volume;
+
+const CAPABILITY: &str = "quorate.capability.volume-backups";
+
+pub struct Users<'a> {
+    state: &'a State,
+    cluster: &'a ClusterName,
+    /// A task of no service has none.
+    all: Vec<(&'a TaskDefinition, Option<&'a Service>)>,
+}
+
+impl<'a> Users<'a> {
+    pub fn of(state: &'a State, cluster: &'a ClusterName) -> Self {
+        let services = state
+            .services_in(cluster)
+            .filter(|it| it.status == ServiceStatus::Active)
+            .filter_map(|it| Some((&it.primary()?.definition, Some(it))));
+        let holders = state
+            .instances_in(cluster)
+            .filter(|it| !it.sticky_volumes.is_empty());
+        let tasks = holders
+            .flat_map(|it| state.live_tasks_on(&it.id))
+            .filter(|it| it.service.is_none())
+            .map(|it| (&it.definition, None));
+        let all = services.chain(tasks).filter_map(|(id, service)| {
+            Some((
+                state
+                    .definition(id)
+                    .filter(|it| !it.spec.sticky_volumes.is_empty())?,
+                service,
+            ))
+        });
+        Self {
+            state,
+            cluster,
+            all: all.collect(),
+        }
+    }
+
+    fn mounting(
+        &self,
+        name: &str,
+    ) -> impl Iterator<Item = &(&'a TaskDefinition, Option<&'a Service>)> {
+        self.all.iter().filter(move |(definition, _)| {
+            definition.spec.sticky_volumes.iter().any(|it| it == name)
+        })
+    }
+
+    /// The instance that has the volume's current copy.
+    pub(super) fn holder(&self, name: &str) -> Option<&'a Instance> {
+        self.state.volume_holder(self.cluster, name)
+    }
+
+    /// The volume, and those that have to be on one machine with it.
+    pub(super) fn group(&self, name: &str) -> Vec<String> {
+        let (mut group, mut at) = (vec![name.to_owned()], 0);
+        while let Some(next) = group.get(at).cloned() {
+            for other in self
+                .mounting(&next)
+                .flat_map(|(definition, _)| &definition.spec.sticky_volumes)
+            {
+                if !group.contains(other) {
+                    group.push(other.clone());
+                }
+            }
+            at += 1;
+        }
+        group
+    }
+
+    /// The backup labels of the volume's writer, since any deployer can define another service that names the volume.
+    /// A writer without any keeps the earlier labels, except for the commands.
+    pub(super) fn labels(&self, name: &str, volume: &Volume) -> Settings {
+        let writer = self
+            .state
+            .volume_holder(self.cluster, name)
+            .and_then(|holder| self.state.volume_writer(holder, name));
+        let mut earlier = volume.labels.clone();
+        match writer
+            .and_then(|task| Some(labels_in(self.state.definition(&task.definition)?, name)))
+        {
+            Some(labels) if !labels.is_empty() => return labels,
+            Some(_) => earlier.retain(|key, _| !COMMAND_SETTINGS.contains(&key.as_str())),
+            None => {}
+        }
+        earlier
+    }
+
+    fn row(&self, name: &str) -> Volume {
+        Volume::record(self.state, self.cluster, name)
+            .map(|it| it.data)
+            .unwrap_or_default()
+    }
+
+    /// The schedules in the labels of the volumes that are backed up with this volume.
+    pub(super) fn companion_schedules(&self, name: &str) -> BTreeSet<String> {
+        self.group(name)[1..]
+            .iter()
+            .filter_map(|it| self.labels(it, &self.row(it)).remove("schedule"))
+            .filter(|it| it != "off")
+            .collect()
+    }
+
+    /// The labels that would begin to affect the backups of `name` if it became one unit with `members`.
+    fn settings_gained(&self, name: &str, members: &BTreeSet<String>) -> Vec<String> {
+        let (row, group) = (self.row(name), self.group(name));
+        let Some(newest) = row.history().next_back() else {
+            return Vec::new();
+        };
+        let own = self.labels(name, &row);
+        let mut gained = Vec::new();
+        for other in members.iter().filter(|it| !group.contains(it)) {
+            let other_row = self.row(other);
+            // Volumes with a common backup were one unit before their service was deleted.
+            if other_row.backups.iter().all(|it| it.id != newest.id) {
+                let deployed = self
+                    .mounting(other)
+                    .flat_map(|(definition, _)| labels_in(definition, other));
+                let labels = deployed.chain(self.labels(other, &other_row));
+                gained.extend(
+                    labels
+                        .filter(|(key, value)| own.get(key) != Some(value))
+                        .map(|it| it.0),
+                );
+            }
+        }
+        gained
+    }
+
+    /// The backup settings that `definition` would change for a volume that has data or backups.
+    pub fn settings_changed_by(&self, definition: &TaskDefinition) -> Vec<String> {
+        let names = &definition.spec.sticky_volumes;
+        let members = BTreeSet::from_iter(names.iter().flat_map(|it| self.group(it)));
+        let has_data = |name: &String| {
+            !self.row(name).backups.is_empty()
+                || self
+                    .state
+                    .volume_holder(self.cluster, name)
+                    .is_some_and(|it| it.sticky_volumes[name].has_data)
+        };
+        if !members.iter().any(has_data) {
+            return Vec::new();
+        }
+        let mut changed = Vec::from_iter(
+            members
+                .iter()
+                .flat_map(|it| self.settings_gained(it, &members)),
+        );
+        for name in names {
+            let new = labels_in(definition, name);
+            // The launch of a service that has these labels was authorized already.
+            let is_deployed = self
+                .mounting(name)
+                .any(|(other, _)| labels_in(other, name) == new);
+            if !new.is_empty() && !is_deployed {
+                let old = self.labels(name, &self.row(name));
+                changed.extend(
+                    new.keys()
+                        .chain(old.keys())
+                        .filter(|key| new.get(*key) != old.get(*key))
+                        .cloned(),
+                );
+            }
+        }
+        changed
+    }
+
+    /// A volume's labels, and the settings from `volume configure` that override them.
+    pub(super) fn layers(&self, name: &str, volume: &Volume) -> [Settings; 2] {
+        [self.labels(name, volume), volume.settings.clone()]
+    }
+
+    /// The policy that labels and `volume configure` give.
+    pub(super) fn declared_policy(&self, name: &str, volume: &Volume) -> Result<Policy, Exception> {
+        let mut members = vec![self.layers(name, volume)];
+        for other in &self.group(name)[1..] {
+            members.push(self.layers(
+                other,
+                &Volume::record(self.state, self.cluster, other)?.data,
+            ));
+        }
+        combined_policy(&members[0], &members)
+    }
+
+    /// The policy in force. The off-site backup gives its schedule to each volume that has none.
+    pub fn policy(&self, name: &str, volume: &Volume) -> Result<Policy, Exception> {
+        let mut policy = self.declared_policy(name, volume)?;
+        if name.ends_with(COLOCATION_SUFFIX) {
+            // It is empty.
+            policy.schedule = Some("off".to_owned());
+        } else if let Some(off_site) = OffSite::of(self.state).filter(|_| policy.schedule.is_none())
+        {
+            policy.inherit(off_site.data.schedule, off_site.data.keep_daily);
+        }
+        Ok(policy)
+    }
+
+    /// Refuses if a service of the volume also writes to a place that would stay behind on its machine.
+    pub(super) fn check_no_host_data(&self, name: &str) -> Result<(), String> {
+        let found = self.mounting(name).find_map(|(definition, service)| {
+            Some((&(*service)?.key.name, host_data(definition)?))
+        });
+        found.map_or(Ok(()), |(service, place)| Err(format!(
+        "the service {service} also writes to {place} on its machine, and would not find those files on another machine. \
+         Once the other machine has the files, or if they are not needed, add --leave-host-data to `quorate volume move`, `restore` or `recover` for {name}"
+    )))
+    }
+
+    /// Whether a service would start a task with it.
+    pub fn is_wanted(&self, name: &str) -> bool {
+        self.mounting(name)
+            .any(|(_, service)| service.is_some_and(|it| it.spec.desired_count > 0))
+    }
+
+    /// Why a service of the volume could not run on the instance.
+    pub fn check_fit(&self, name: &str, instance: &Instance) -> Result<(), String> {
+        if instance.sticky_volumes.contains_key(name) {
+            return Ok(());
+        }
+        if instance.status != InstanceStatus::Active {
+            return Err(format!(
+                "container instance {} is {}",
+                instance.id,
+                instance.status.as_str()
+            ));
+        }
+        for (definition, service) in self
+            .mounting(name)
+            .filter_map(|(definition, service)| Some((definition, (*service)?)))
+        {
+            let (state, cluster) = (self.state, &service.key.cluster);
+            let Some(revision) = service.primary().and_then(|it| state.revision(it.id)) else {
+                continue;
+            };
+            let need = Need::of(
+                state,
+                cluster,
+                definition,
+                &Overrides::default(),
+                &NetworkRequest::of_revision(&revision.document),
+            );
+            let need = Need {
+                volumes: Default::default(),
+                volume_block: None,
+                ..need
+            };
+            let rules = Rules::read(&definition.spec, &service.spec.constraints, &[])
+                .map_err(|why| why.to_string())?;
+            let refused = |why: String| {
+                format!(
+                    "the service {} does not fit on container instance {} ({})",
+                    service.key.name,
+                    instance.id,
+                    why.trim_end_matches('.')
+                )
+            };
+            let problem = Problem {
+                state,
+                cluster,
+                need: &need,
+                group: &service.group(),
+                rules: &rules,
+                seed: 0,
+                count: 1,
+            };
+            place_on(&problem, instance)
+                .map_err(|why| refused(why.detail().unwrap_or_else(|| why.to_string())))?;
+            let strategy = &revision.spec.strategy;
+            if !strategy.is_empty()
+                && !strategy.iter().any(|item| {
+                    Pool::of(state, &item.provider).is_some_and(|pool| pool.has(instance))
+                })
+            {
+                return Err(refused("it is of another capacity provider".to_owned()));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The policy of one of the `members` that are backed up together. In a shared setting, a command wins over labels, and then the value that keeps more.
+pub(super) fn combined_policy(
+    own: &[Settings; 2],
+    members: &[[Settings; 2]],
+) -> Result<Policy, Exception> {
+    let mut settings = Settings::from_iter(own.clone().into_iter().flatten());
+    for key in SHARED_SETTINGS {
+        let values = members
+            .iter()
+            .flat_map(|it| it.iter().enumerate())
+            .filter_map(|(layer, it)| Some((layer, it.get(key)?)));
+        let chosen = values.max_by_key(|&(layer, value)| {
+            (
+                layer,
+                value != BLOB_STORE,
+                value.parse::<usize>().ok(),
+                value,
+            )
+        });
+        settings.extend(chosen.map(|(_, value)| (key.to_owned(), value.clone())));
+    }
+    // A volume without a schedule is backed up whenever another volume of its task is.
+    let schedules = members
+        .iter()
+        .filter_map(|[labels, set]| set.get("schedule").or(labels.get("schedule")));
+    if let Some(schedule) = schedules.filter(|it| *it != "off").max() {
+        settings
+            .entry("schedule".to_owned())
+            .or_insert_with(|| schedule.clone());
+    }
+    Policy::parse(&settings)
+}
+
+fn labels_in(definition: &TaskDefinition, name: &str) -> Settings {
+    let document = definition.document.object();
+    let mut volumes = document.get("volumes").into_iter().flat_map(items);
+    volumes
+        .find(|it| it["name"] == name)
+        .map(of_labels)
+        .unwrap_or_default()
+}
+
+/// A host path, or a local Docker volume that outlasts the task and is not sticky, to which a container of the definition can write.
+fn host_data(definition: &TaskDefinition) -> Option<String> {
+    let document = serde_json::Value::Object(definition.document.object());
+    let points = || {
+        items(&document["containerDefinitions"])
+            .iter()
+            .flat_map(|it| items(&it["mountPoints"]))
+    };
+    let mut written = items(&document["volumes"]).iter().filter(|volume| {
+        points().any(|it| it["sourceVolume"] == volume["name"] && it["readOnly"] != true)
+    });
+    written.find_map(|volume| {
+        let name = text(&volume["name"]);
+        let path = text(&volume["host"]["sourcePath"]);
+        if !path.is_empty() && !is_system_path(Path::new(path)) {
+            return Some(path.to_owned());
+        }
+        let docker = &volume["dockerVolumeConfiguration"];
+        let is_local = matches!(text(&docker["driver"]), "" | "local")
+            && matches!(text(&docker["driverOpts"]["type"]), "" | "none");
+        let is_sticky = definition.spec.sticky_volumes.iter().any(|it| it == name);
+        (docker["scope"] == "shared" && is_local && !is_sticky)
+            .then(|| format!("the Docker volume {name}"))
+    })
+}
+
+/// Why its agent cannot carry out a step.
+pub fn check_agent(state: &State, instance: &Instance) -> Result<(), String> {
+    let why = if !instance.is_reporting() || instance.status == InstanceStatus::Inactive {
+        "does not report"
+    } else if !instance.attributes.contains_key(CAPABILITY) {
+        "cannot copy volumes; that needs a current agent beside a local Docker engine"
+    } else if !quorate_services_identity::security::has_key(state, instance.id) {
+        "has joined without a token; run `quorate join` on its machine"
+    } else {
+        return Ok(());
+    };
+    Err(format!("container instance {} {why}", instance.id))
+}
