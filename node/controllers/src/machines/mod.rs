@@ -313,16 +313,9 @@ fn scale(
             .filter(|one| wanted.contains(&one.data.status))
             .count()
     };
-    let (starting, running) = (
-        count(&[Status::Creating, Status::Joining]),
-        count(&[Status::Running]),
-    );
-    let GroupLimits {
-        min,
-        max,
-        scale_in_after_ms,
-        ..
-    } = policy.limits;
+    let starting = count(&[Status::Creating, Status::Joining]);
+    let running = count(&[Status::Running]);
+    let GroupLimits { min, max, .. } = policy.limits;
     scaling.desired = if pool.is_attached {
         ((pool.busy + pool.needed) * 100)
             .div_ceil(policy.target_percent)
@@ -372,6 +365,27 @@ fn scale(
         scaling.surplus_since = None;
         return true;
     }
+    let removed = scale_in(scaling, cx, pool, machines, running, policy, step);
+    if removed > 0 {
+        step.emit(
+            "SCALE_IN",
+            format!("removing {removed} machines: {figures}"),
+        );
+    }
+    removed > 0
+}
+
+/// Removes surplus machines once the surplus has lasted long enough. Returns how many it removes.
+fn scale_in(
+    scaling: &mut Scaling,
+    cx: &Context<'_>,
+    pool: &Capacity<'_>,
+    machines: &mut [Record<Machine>],
+    running: usize,
+    policy: &Policy,
+    step: &mut FleetChange,
+) -> usize {
+    let max = policy.limits.max;
     // Machines beyond the maximum, or in a cluster that the provider has left, go even if they are busy.
     let home = pool.is_attached.then(|| step.cluster.clone());
     let strays = machines
@@ -390,15 +404,15 @@ fn scale(
     let wait_ms = if pool.provider.status == ProviderStatus::Inactive {
         0
     } else {
-        scale_in_after_ms
+        policy.limits.scale_in_after_ms
     };
     if scaling
         .surplus_since
         .is_none_or(|since| cx.now.since_ms(since) < wait_ms)
     {
-        return false;
+        return 0;
     }
-    let removed = remove(
+    remove(
         cx,
         machines,
         home.as_ref(),
@@ -408,14 +422,7 @@ fn scale(
             if policy.protects { 0 } else { excess },
         ],
         step,
-    );
-    if removed > 0 {
-        step.emit(
-            "SCALE_IN",
-            format!("removing {removed} machines: {figures}"),
-        );
-    }
-    removed > 0
+    )
 }
 
 /// Drains up to `count` machines: first those outside `home`, and idle ones before busy ones. A busy one is taken only among the first `forced`, and

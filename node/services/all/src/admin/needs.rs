@@ -46,13 +46,7 @@ pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Va
             }
         }
         // These run commands in whichever task has the volume.
-        "ConfigureVolumeBackups"
-            if input.get("settings").is_some_and(|it| {
-                quorate_services_volumes::volumes::policy::COMMAND_SETTINGS
-                    .iter()
-                    .any(|key| it.get(key).is_some())
-            }) =>
-        {
+        "ConfigureVolumeBackups" if sets_backup_commands(input) => {
             needs.push(on_cluster(cx, "ecs:ExecuteCommand", &cluster()));
         }
         "StartInstanceRoll" if input.get("moveVolumes") == Some(&Value::Bool(true)) => {
@@ -86,6 +80,14 @@ pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Va
         _ => {}
     }
     needs
+}
+
+fn sets_backup_commands(input: &Map<String, Value>) -> bool {
+    input.get("settings").is_some_and(|it| {
+        quorate_services_volumes::volumes::policy::COMMAND_SETTINGS
+            .iter()
+            .any(|key| it.get(key).is_some())
+    })
 }
 
 fn new_administrator(cx: &Context<'_>, user: &str) -> [Need; 3] {

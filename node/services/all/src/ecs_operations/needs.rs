@@ -27,14 +27,7 @@ fn is_privileged(attribute: &str) -> bool {
 }
 
 pub(crate) fn of(cx: &Context<'_>, operation: &Operation, input: &Members) -> Vec<Need> {
-    let listing = match operation.name {
-        "DescribeAttention" => Some("ListClusters"),
-        "SearchTasks" => Some("ListTasks"),
-        "ListServiceSummaries" => Some("ListServices"),
-        "ListInstanceSummaries" => Some("ListContainerInstances"),
-        _ => None,
-    };
-    let operation = listing.map_or(operation, |name| {
+    let operation = equivalent_listing(operation.name).map_or(operation, |name| {
         crate::find("ecs", name).expect("ECS has these operations")
     });
     let named = texts(input, "cluster").next();
@@ -43,29 +36,7 @@ pub(crate) fn of(cx: &Context<'_>, operation: &Operation, input: &Members) -> Ve
     }
     let cluster = cx.arn_scope.parse_cluster(named.unwrap_or_default()).ok();
     let call = Call { cx, input, cluster };
-    let mut needs = match operation.name {
-        "RegisterTaskDefinition" => each_named(operation, input, "*", |action, family| {
-            Need::new(action, call.arn(&format!("task-definition/{family}:*")))
-        }),
-        "PutAttributes" | "DeleteAttributes" => call.attribute_targets(operation),
-        _ => {
-            let kind = operation.resource.split('/').next().unwrap_or_default();
-            each_named(
-                operation,
-                input,
-                if kind == "cluster" { "" } else { "*" },
-                |action, text| call.need(action, kind, text),
-            )
-        }
-    };
-    if operation.name == "CreateTaskSet" {
-        needs = vec![call.need(operation.action(), "task-set", "*")];
-    }
-    if matches!(operation.name, "RunTask" | "StartTask" | "ListServices") {
-        needs
-            .iter_mut()
-            .for_each(|need| call.add_cluster(need, call.cluster.as_ref()));
-    }
+    let mut needs = on_named_resources(&call, operation);
     match operation.name {
         "RegisterTaskDefinition" => launch::add_privileges(
             cx,
@@ -114,6 +85,46 @@ pub(crate) fn of(cx: &Context<'_>, operation: &Operation, input: &Members) -> Ve
             needs.extend(services.collect::<Vec<_>>());
         }
         _ => {}
+    }
+    needs
+}
+
+/// The ECS listing whose permission also covers the operation `name`.
+fn equivalent_listing(name: &str) -> Option<&'static str> {
+    match name {
+        "DescribeAttention" => Some("ListClusters"),
+        "SearchTasks" => Some("ListTasks"),
+        "ListServiceSummaries" => Some("ListServices"),
+        "ListInstanceSummaries" => Some("ListContainerInstances"),
+        _ => None,
+    }
+}
+
+/// The operation's own action on each resource that the request names.
+fn on_named_resources(call: &Call<'_>, operation: &Operation) -> Vec<Need> {
+    let input = call.input;
+    let mut needs = match operation.name {
+        "RegisterTaskDefinition" => each_named(operation, input, "*", |action, family| {
+            Need::new(action, call.arn(&format!("task-definition/{family}:*")))
+        }),
+        "PutAttributes" | "DeleteAttributes" => call.attribute_targets(operation),
+        _ => {
+            let kind = operation.resource.split('/').next().unwrap_or_default();
+            each_named(
+                operation,
+                input,
+                if kind == "cluster" { "" } else { "*" },
+                |action, text| call.need(action, kind, text),
+            )
+        }
+    };
+    if operation.name == "CreateTaskSet" {
+        needs = vec![call.need(operation.action(), "task-set", "*")];
+    }
+    if matches!(operation.name, "RunTask" | "StartTask" | "ListServices") {
+        needs
+            .iter_mut()
+            .for_each(|need| call.add_cluster(need, call.cluster.as_ref()));
     }
     needs
 }

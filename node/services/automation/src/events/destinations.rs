@@ -1,5 +1,7 @@
 //! API destinations: the HTTP endpoints that rules may call, and the request for one call.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use http::Uri;
 use http::header::{CONTENT_TYPE, HeaderValue, USER_AGENT};
@@ -86,35 +88,7 @@ impl Destination {
         {
             return Err(Exception::unsupported("A JSON path in HttpParameters"));
         }
-        let encode = |text: &str| utf8_percent_encode(text, ENCODED).to_string();
-        let mut url = self.settings.invocation_endpoint.clone();
-        for value in &in_path {
-            let path_at = url
-                .match_indices('/')
-                .nth(2)
-                .map_or(url.len(), |(at, _)| at);
-            let star = url[path_at..].find('*').ok_or_else(|| {
-                validation("There are more PathParameterValues than * in the path of the endpoint.")
-            })?;
-            url.replace_range(path_at + star..=path_at + star, &encode(value));
-        }
-        for (name, value) in &query {
-            url = format!(
-                "{url}{}{}={}",
-                if url.contains('?') { '&' } else { '?' },
-                encode(name),
-                encode(value)
-            );
-        }
-        let uri = url.parse::<Uri>().ok().filter(|uri| {
-            matches!(uri.scheme_str(), Some("http" | "https"))
-                && uri
-                    .authority()
-                    .is_some_and(|host| !host.as_str().contains('@'))
-        });
-        let uri = uri.ok_or_else(|| {
-            validation("InvocationEndpoint must be an http or https URL without a user name.")
-        })?;
+        let uri = self.uri(&in_path, &query)?;
         let method = self.settings.http_method.as_str();
         let body = if matches!(method, "GET" | "HEAD") {
             Bytes::new()
@@ -151,6 +125,39 @@ impl Destination {
             headers.insert(name, value);
         }
         Ok(request)
+    }
+
+    /// The endpoint, with the wildcards of its path filled in and the query appended.
+    fn uri(&self, in_path: &[String], query: &BTreeMap<String, String>) -> Result<Uri, Exception> {
+        let encode = |text: &str| utf8_percent_encode(text, ENCODED).to_string();
+        let mut url = self.settings.invocation_endpoint.clone();
+        for value in in_path {
+            let path_at = url
+                .match_indices('/')
+                .nth(2)
+                .map_or(url.len(), |(at, _)| at);
+            let star = url[path_at..].find('*').ok_or_else(|| {
+                validation("There are more PathParameterValues than * in the path of the endpoint.")
+            })?;
+            url.replace_range(path_at + star..=path_at + star, &encode(value));
+        }
+        for (name, value) in query {
+            url = format!(
+                "{url}{}{}={}",
+                if url.contains('?') { '&' } else { '?' },
+                encode(name),
+                encode(value)
+            );
+        }
+        let uri = url.parse::<Uri>().ok().filter(|uri| {
+            matches!(uri.scheme_str(), Some("http" | "https"))
+                && uri
+                    .authority()
+                    .is_some_and(|host| !host.as_str().contains('@'))
+        });
+        uri.ok_or_else(|| {
+            validation("InvocationEndpoint must be an http or https URL without a user name.")
+        })
     }
 
     fn connection(&self, cx: &Context<'_>) -> Result<Record<Connection>, Exception> {

@@ -80,20 +80,7 @@ pub fn start(
         quorate_core::version::admit(cx.state, quorate_core::StateVersion::VOLUME_BACKUPS)
             .map_err(|why| Exception::client(format!("Volumes cannot be moved yet: {why}.")))?;
     }
-    let all = roll.remaining(cx.state);
-    if all.is_empty() {
-        return Err(Exception::client("There is no container instance to roll."));
-    }
-    refuse_any(
-        &all,
-        |one| !one.connected,
-        "are not connected. Deregister them, or name the others",
-    )?;
-    let advice = format!(
-        "have no hook {:.64}. Add it to `hooks` in their agents' settings and restart the agents",
-        roll.hook
-    );
-    refuse_any(&all, |one| !hooks::is_defined(one, &roll.hook), &advice)?;
+    check_instances(cx, &roll)?;
     let record = match Record::<Roll>::get(cx.state, cluster.name.as_str()) {
         Some(last)
             if last.data.status == Status::InProgress
@@ -113,6 +100,24 @@ pub fn start(
     };
     changes.put(&record);
     Ok(shown(cx, &record.data))
+}
+
+/// Checks that the roll has instances, and that each is connected and has the hook.
+fn check_instances(cx: &Context<'_>, roll: &Roll) -> Result<(), Exception> {
+    let all = roll.remaining(cx.state);
+    if all.is_empty() {
+        return Err(Exception::client("There is no container instance to roll."));
+    }
+    refuse_any(
+        &all,
+        |one| !one.connected,
+        "are not connected. Deregister them, or name the others",
+    )?;
+    let advice = format!(
+        "have no hook {:.64}. Add it to `hooks` in their agents' settings and restart the agents",
+        roll.hook
+    );
+    refuse_any(&all, |one| !hooks::is_defined(one, &roll.hook), &advice)
 }
 
 fn refuse_any(

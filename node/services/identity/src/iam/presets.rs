@@ -74,59 +74,68 @@ pub fn create_user(
     Ok(json!({"userName": request.user_name}))
 }
 
+/// Read access to what is in a cluster.
+const CLUSTER_READS: &[&str] = &[
+    "ecs:Describe*",
+    "ecs:Get*",
+    "ecs:List*",
+    "quorate:Describe*",
+    "quorate:ListVolumes",
+    "quorate:ListEndpoints",
+    "quorate:ReadTaskLogs",
+    "quorate:WatchEvents",
+];
+
+/// Read access to what all clusters share.
+const GLOBAL_READS: &[&str] = &[
+    "ecs:ListClusters",
+    "ecs:ListTaskDefinition*",
+    "ecs:DescribeTaskDefinition",
+    "ecs:DescribeCapacityProviders",
+    "quorate:ListNodes",
+    "quorate:DescribeSettings",
+    "quorate:ValidateTaskDefinition",
+    "quorate:ReadPastState",
+];
+
+/// Read access to the services besides ECS, for a user who is not limited to one cluster.
+const OTHER_SERVICE_READS: &[&str] = &[
+    "ec2:Describe*",
+    "acm:DescribeCertificate",
+    "acm:GetCertificate",
+    "acm:List*",
+    "application-autoscaling:Describe*",
+    "application-autoscaling:List*",
+    "events:Describe*",
+    "events:List*",
+    "quorate:DescribeSchedules",
+    "quorate:DescribeManagedScaling",
+    "cloudwatch:Describe*",
+    "cloudwatch:Get*",
+    "cloudwatch:List*",
+    "logs:Describe*",
+    "logs:FilterLogEvents",
+    "logs:Get*",
+    "logs:List*",
+    "elasticloadbalancing:Describe*",
+    "quorate:DescribeLoadBalancing",
+    "ssm:Describe*",
+    "secretsmanager:DescribeSecret",
+    "secretsmanager:List*",
+    "scheduler:Get*",
+    "scheduler:List*",
+    "servicediscovery:DiscoverInstances",
+    "servicediscovery:Get*",
+    "servicediscovery:List*",
+];
+
 fn policy(access: Access, cluster_arn: Option<String>) -> Value {
-    let mut in_cluster = vec![
-        "ecs:Describe*",
-        "ecs:Get*",
-        "ecs:List*",
-        "quorate:Describe*",
-        "quorate:ListVolumes",
-        "quorate:ListEndpoints",
-        "quorate:ReadTaskLogs",
-        "quorate:WatchEvents",
-    ];
-    let mut global = vec![
-        "ecs:ListClusters",
-        "ecs:ListTaskDefinition*",
-        "ecs:DescribeTaskDefinition",
-        "ecs:DescribeCapacityProviders",
-        "quorate:ListNodes",
-        "quorate:DescribeSettings",
-        "quorate:ValidateTaskDefinition",
-        "quorate:ReadPastState",
-    ];
+    let mut in_cluster = CLUSTER_READS.to_vec();
+    let mut global = GLOBAL_READS.to_vec();
     let statement = |sid, effect, actions: Value, condition: Value| json!({"Sid": sid, "Effect": effect, "Action": actions, "Resource": "*", "Condition": condition});
     let mut statements = Vec::new();
     if cluster_arn.is_none() {
-        global.extend([
-            "ec2:Describe*",
-            "acm:DescribeCertificate",
-            "acm:GetCertificate",
-            "acm:List*",
-            "application-autoscaling:Describe*",
-            "application-autoscaling:List*",
-            "events:Describe*",
-            "events:List*",
-            "quorate:DescribeSchedules",
-            "quorate:DescribeManagedScaling",
-            "cloudwatch:Describe*",
-            "cloudwatch:Get*",
-            "cloudwatch:List*",
-            "logs:Describe*",
-            "logs:FilterLogEvents",
-            "logs:Get*",
-            "logs:List*",
-            "elasticloadbalancing:Describe*",
-            "quorate:DescribeLoadBalancing",
-            "ssm:Describe*",
-            "secretsmanager:DescribeSecret",
-            "secretsmanager:List*",
-            "scheduler:Get*",
-            "scheduler:List*",
-            "servicediscovery:DiscoverInstances",
-            "servicediscovery:Get*",
-            "servicediscovery:List*",
-        ]);
+        global.extend_from_slice(OTHER_SERVICE_READS);
     }
     if access >= Access::Deployer {
         in_cluster.extend([

@@ -107,17 +107,16 @@ impl LifecyclePolicy {
         if !(1..=RULES_MAX).contains(&policy.rules.len()) {
             return Err(invalid(format!("a policy has 1 to {RULES_MAX} rules")));
         }
+        policy.check_rules().map_err(invalid)?;
+        Ok(policy)
+    }
+
+    /// Reports the first fault in the rules, which must be sorted by priority.
+    fn check_rules(&self) -> Result<(), String> {
         let (mut priorities, mut selections) = (BTreeSet::from([0]), BTreeSet::new());
-        for (
-            Rule {
-                rule_priority,
-                selection: it,
-                action,
-                ..
-            },
-            place,
-        ) in policy.rules.iter().zip(1..)
-        {
+        for (rule, place) in self.rules.iter().zip(1..) {
+            let priority = rule.rule_priority;
+            let it = &rule.selection;
             let lists = it
                 .tag_prefix_list
                 .iter()
@@ -126,11 +125,11 @@ impl LifecyclePolicy {
                 .count();
             let faults = [
                 (
-                    !priorities.insert(*rule_priority),
+                    !priorities.insert(priority),
                     "rulePriority must be positive and unique",
                 ),
                 (
-                    action.r#type != "expire",
+                    rule.action.r#type != "expire",
                     "only the action expire is supported",
                 ),
                 (
@@ -156,13 +155,13 @@ impl LifecyclePolicy {
                 ),
                 (
                     !it.can_match()
-                        && policy.rules[place..]
+                        && self.rules[place..]
                             .iter()
                             .any(|later| later.selection.tag_status != TagStatus::Untagged),
                     "a prefix with * matches no tag, so it keeps no image from later rules; use tagPatternList",
                 ),
                 (
-                    it.tag_status == TagStatus::Any && place != policy.rules.len(),
+                    it.tag_status == TagStatus::Any && place != self.rules.len(),
                     "a rule with the tagStatus any must have the highest rulePriority",
                 ),
                 (
@@ -171,10 +170,10 @@ impl LifecyclePolicy {
                 ),
             ];
             if let Some((_, why)) = faults.iter().find(|(is_wrong, _)| *is_wrong) {
-                return Err(invalid(format!("in rule {rule_priority}, {why}")));
+                return Err(format!("in rule {priority}, {why}"));
             }
         }
-        Ok(policy)
+        Ok(())
     }
 
     /// The images that it expires, each with its rule's priority.

@@ -162,27 +162,10 @@ impl Points {
         let Some(balancer) = exists(BALANCER, &traffic.balancer).filter(is_application) else {
             return;
         };
-        let (time_s, of_balancer) = (
-            now_s - (traffic.age_ms / 1000) as i64,
-            ("LoadBalancer", balancer.id.as_str()),
-        );
-        let responses = traffic
-            .responses
-            .iter()
-            .filter(|(status, _)| (100..600).contains(*status));
+        let time_s = now_s - (traffic.age_ms / 1000) as i64;
+        let of_balancer = ("LoadBalancer", balancer.id.as_str());
         if traffic.group.is_empty() {
-            for (status, count) in responses.filter(|(status, _)| **status >= 300) {
-                let exact = [500, 502, 503, 504]
-                    .contains(status)
-                    .then(|| status.to_string());
-                for code in exact.into_iter().chain([format!("{}XX", status / 100)]) {
-                    self.add(
-                        (ELB, &format!("HTTPCode_ELB_{code}_Count"), "Count"),
-                        &[of_balancer],
-                        metric::sample(time_s, 1.0, *count as f64),
-                    );
-                }
-            }
+            self.add_balancer_responses(traffic, of_balancer, time_s);
             return;
         }
         let Some(group) =
@@ -190,6 +173,10 @@ impl Points {
         else {
             return;
         };
+        let responses = traffic
+            .responses
+            .iter()
+            .filter(|(status, _)| (100..600).contains(*status));
         let (both, count) = (
             [of_balancer, ("TargetGroup", &group)],
             responses.clone().map(|(_, count)| *count as f64).sum(),
@@ -233,6 +220,31 @@ impl Points {
                     1.0,
                 ),
             );
+        }
+    }
+
+    /// Adds the redirects and errors that the load balancer answered without a target group.
+    fn add_balancer_responses(
+        &mut self,
+        traffic: &Traffic,
+        of_balancer: (&str, &str),
+        time_s: i64,
+    ) {
+        let responses = traffic
+            .responses
+            .iter()
+            .filter(|(status, _)| (300..600).contains(*status));
+        for (status, count) in responses {
+            let exact = [500, 502, 503, 504]
+                .contains(status)
+                .then(|| status.to_string());
+            for code in exact.into_iter().chain([format!("{}XX", status / 100)]) {
+                self.add(
+                    (ELB, &format!("HTTPCode_ELB_{code}_Count"), "Count"),
+                    &[of_balancer],
+                    metric::sample(time_s, 1.0, *count as f64),
+                );
+            }
         }
     }
 

@@ -244,43 +244,14 @@ pub(super) async fn get_data(
     request: GetMetricDataInput,
 ) -> Result<GetMetricDataOutput, Exception> {
     let queries = &request.metric_data_queries;
-    let ids: BTreeSet<&str> = queries.iter().map(|query| query.id.as_str()).collect();
-    if !(1..=QUERIES_MAX).contains(&queries.len()) || ids.len() < queries.len() {
-        return Err(invalid(format!(
-            "MetricDataQueries must have between 1 and {QUERIES_MAX} members, each with an Id of its own."
-        )));
-    }
-    let skipped: usize = request
-        .next_token
-        .given()
-        .map_or(Ok(0), str::parse)
-        .map_err(|_| error("InvalidNextToken", "The NextToken is invalid."))?;
-    let page = skipped
-        ..skipped.saturating_add(
-            request
-                .max_datapoints
-                .unwrap_or(DATAPOINTS_MAX)
-                .clamp(1, DATAPOINTS_MAX) as usize,
-        );
+    check_query_ids(queries)?;
+    let page = requested_page(&request)?;
     let _no_label_has_a_time = request.label_options.map(|it| it.timezone);
     let is_ascending = request.scan_by.given() == Some("TimestampAscending");
     let (mut ranges, mut plans, absent) = (Vec::new(), Vec::new(), MetricStat::default());
     for query in queries {
         let stat = query.metric_stat.as_ref().unwrap_or(&absent);
-        refuse_members(&[
-            ("Expression (metric math)", query.expression.is_some()),
-            (
-                "AccountId",
-                query
-                    .account_id
-                    .as_ref()
-                    .is_some_and(|id| *id != cx.arn_scope.account),
-            ),
-            (
-                "A Period that differs from that of MetricStat",
-                query.period.is_some_and(|period| period != stat.period),
-            ),
-        ])?;
+        refuse_unsupported(cx, query, stat)?;
         let id = MetricId::new(
             stat.metric.namespace.or_empty(),
             stat.metric.metric_name.or_empty(),
@@ -336,6 +307,51 @@ pub(super) async fn get_data(
         messages: Vec::new(),
         next_token: (seen > page.end).then(|| page.end.to_string()),
     })
+}
+
+fn check_query_ids(queries: &[MetricDataQuery]) -> Result<(), Exception> {
+    let ids: BTreeSet<&str> = queries.iter().map(|query| query.id.as_str()).collect();
+    if !(1..=QUERIES_MAX).contains(&queries.len()) || ids.len() < queries.len() {
+        return Err(invalid(format!(
+            "MetricDataQueries must have between 1 and {QUERIES_MAX} members, each with an Id of its own."
+        )));
+    }
+    Ok(())
+}
+
+/// The positions of the page's datapoints, counted across all queries.
+fn requested_page(request: &GetMetricDataInput) -> Result<std::ops::Range<usize>, Exception> {
+    let skipped: usize = request
+        .next_token
+        .given()
+        .map_or(Ok(0), str::parse)
+        .map_err(|_| error("InvalidNextToken", "The NextToken is invalid."))?;
+    let size = request
+        .max_datapoints
+        .unwrap_or(DATAPOINTS_MAX)
+        .clamp(1, DATAPOINTS_MAX) as usize;
+    Ok(skipped..skipped.saturating_add(size))
+}
+
+fn refuse_unsupported(
+    cx: &Context<'_>,
+    query: &MetricDataQuery,
+    stat: &MetricStat,
+) -> Result<(), Exception> {
+    refuse_members(&[
+        ("Expression (metric math)", query.expression.is_some()),
+        (
+            "AccountId",
+            query
+                .account_id
+                .as_ref()
+                .is_some_and(|id| *id != cx.arn_scope.account),
+        ),
+        (
+            "A Period that differs from that of MetricStat",
+            query.period.is_some_and(|period| period != stat.period),
+        ),
+    ])
 }
 
 pub(super) async fn list(

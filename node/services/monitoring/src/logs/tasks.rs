@@ -54,22 +54,7 @@ pub async fn read(
     let request: Request = input.read()?;
     version::admit(cx.state, StateVersion::MONITORING)
         .map_err(|why| Exception::new(Kind::UnsupportedFeature, why.to_string()))?;
-    if request.service.is_empty() && request.task.is_empty() {
-        return Err(Exception::invalid_parameter(
-            "A service or a task is required.",
-        ));
-    }
-    if request
-        .tail
-        .is_some_and(|tail| !(1..=quorate_logstore::PAGE_EVENTS_MAX).contains(&tail))
-    {
-        return Err(Exception::invalid_parameter(
-            "tail must be between 1 and 10000.",
-        ));
-    }
-    Pattern::default()
-        .and_regex(&request.grep)
-        .map_err(|why| Exception::invalid_parameter(format!("grep: {why}")))?;
+    validate(&request)?;
     let cursor = request.next_token.as_deref().map(decode).transpose()?;
     let tail = request.tail.filter(|_| cursor.is_none());
     let LogQuery {
@@ -121,8 +106,32 @@ pub async fn read(
     if page.damaged_blocks > 0 {
         warnings.push("A node has a damaged log block. Its lines are missing unless the second copy is intact.".to_owned());
     }
+    Ok(json_body(&render(&query, &page, warnings)))
+}
+
+fn validate(request: &Request) -> Result<(), Exception> {
+    if request.service.is_empty() && request.task.is_empty() {
+        return Err(Exception::invalid_parameter(
+            "A service or a task is required.",
+        ));
+    }
+    if request
+        .tail
+        .is_some_and(|tail| !(1..=quorate_logstore::PAGE_EVENTS_MAX).contains(&tail))
+    {
+        return Err(Exception::invalid_parameter(
+            "tail must be between 1 and 10000.",
+        ));
+    }
+    Pattern::default()
+        .and_regex(&request.grep)
+        .map_err(|why| Exception::invalid_parameter(format!("grep: {why}")))?;
+    Ok(())
+}
+
+fn render(query: &LogQuery, page: &LogPage, warnings: Vec<String>) -> admin::LogPage {
     let events = page.events.iter().filter_map(|event| {
-        let (key, source) = (event.key?, source_of(&page, event.key?)?);
+        let (key, source) = (event.key?, source_of(page, event.key?)?);
         Some(admin::LogEvent {
             timestamp: key.time_ms,
             task_id: source.task.clone(),
@@ -140,13 +149,13 @@ pub async fn read(
             task_id: source.task.clone(),
             container: source.container.clone(),
         });
-    Ok(json_body(&admin::LogPage {
+    admin::LogPage {
         events: events.collect(),
         ended: ended.collect(),
         warnings,
         has_more: page.resume_after.is_some(),
-        next_token: URL_SAFE_NO_PAD.encode(next_cursor(&query, &page).encode_to_vec()),
-    }))
+        next_token: URL_SAFE_NO_PAD.encode(next_cursor(query, page).encode_to_vec()),
+    }
 }
 
 fn decode(token: &str) -> Result<LogQuery, Exception> {

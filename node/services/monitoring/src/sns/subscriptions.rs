@@ -156,21 +156,7 @@ pub(super) fn create(
         // Writing the topic orders concurrent calls.
         changes.put(&topic);
         changes.put(&record);
-        let text = format!(
-            "You have chosen to subscribe to the topic {}.\nTo confirm the subscription, visit the SubscribeURL included in this message.",
-            request.topic_arn
-        );
-        let message = Message {
-            is_confirmation: true,
-            ..super::publish::message(cx, &topic, None, text)
-        };
-        queue::add(
-            cx,
-            &derived_uuid(format_args!("confirmation {}", cx.request)),
-            message,
-            std::slice::from_ref(&record),
-            changes,
-        );
+        queue_confirmation(cx, &topic, &request.topic_arn, &record, changes);
     }
     let is_hidden = is_pending && request.return_subscription_arn != Some(true);
     Ok(SubscribeResponse {
@@ -180,6 +166,29 @@ pub(super) fn create(
             record.data.subscription.arn
         }),
     })
+}
+
+fn queue_confirmation(
+    cx: &Context<'_>,
+    topic: &Record<topics::Topic>,
+    topic_arn: &str,
+    record: &Record<Recipient>,
+    changes: &mut Changes,
+) {
+    let text = format!(
+        "You have chosen to subscribe to the topic {topic_arn}.\nTo confirm the subscription, visit the SubscribeURL included in this message."
+    );
+    let message = Message {
+        is_confirmation: true,
+        ..super::publish::message(cx, topic, None, text)
+    };
+    queue::add(
+        cx,
+        &derived_uuid(format_args!("confirmation {}", cx.request)),
+        message,
+        std::slice::from_ref(record),
+        changes,
+    );
 }
 
 /// The error does not say whether the topic exists.

@@ -123,31 +123,7 @@ pub(super) fn request(
             Source::ClusterCa
         },
     )?;
-    for name in [request.domain_name.required("DomainName")?]
-        .into_iter()
-        .chain(request.subject_alternative_names.iter().map(String::as_str))
-        .map(str::to_lowercase)
-    {
-        let host = name.strip_prefix("*.").unwrap_or(&name);
-        if !crate::cloudmap::is_dns_name(host)
-            || host.parse::<std::net::IpAddr>().is_ok()
-            || quorate_pki::is_reserved_name(host)
-        {
-            return Err(error(
-                "InvalidParameterException",
-                format!("{name:?} is not a DNS name that a certificate can be issued for."),
-            ));
-        }
-        if is_acme && host != name && request.validation_method.given() != Some("DNS") {
-            return Err(Exception::unsupported(
-                "A wildcard name from an ACME directory without the ValidationMethod DNS",
-            ));
-        }
-        quorate_services_base::request::check_upgraded(cx.state, is_acme && host != name)?;
-        if !record.data.names.contains(&name) {
-            record.data.names.push(name);
-        }
-    }
+    add_names(cx, &request, is_acme, &mut record.data.names)?;
     if let Some(other) = request
         .key_algorithm
         .given()
@@ -194,6 +170,41 @@ pub(super) fn request(
     Ok(ImportCertificateResponse {
         certificate_arn: record.data.arn,
     })
+}
+
+/// Validates the requested domain names, and adds each to `names` once, in lower case.
+fn add_names(
+    cx: &Context<'_>,
+    request: &RequestCertificateRequest,
+    is_acme: bool,
+    names: &mut Vec<String>,
+) -> Result<(), Exception> {
+    for name in [request.domain_name.required("DomainName")?]
+        .into_iter()
+        .chain(request.subject_alternative_names.iter().map(String::as_str))
+        .map(str::to_lowercase)
+    {
+        let host = name.strip_prefix("*.").unwrap_or(&name);
+        if !crate::cloudmap::is_dns_name(host)
+            || host.parse::<std::net::IpAddr>().is_ok()
+            || quorate_pki::is_reserved_name(host)
+        {
+            return Err(error(
+                "InvalidParameterException",
+                format!("{name:?} is not a DNS name that a certificate can be issued for."),
+            ));
+        }
+        if is_acme && host != name && request.validation_method.given() != Some("DNS") {
+            return Err(Exception::unsupported(
+                "A wildcard name from an ACME directory without the ValidationMethod DNS",
+            ));
+        }
+        quorate_services_base::request::check_upgraded(cx.state, is_acme && host != name)?;
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    Ok(())
 }
 
 fn status(cx: &Context<'_>, certificate: &Certificate) -> &'static str {

@@ -41,19 +41,7 @@ pub(super) fn create(
         cx,
         namespace.ok_or_else(|| invalid("NamespaceId is required."))?,
     )?;
-    rows::check_dns_name(name)?;
-    if name.len() > NAME_MAX_CHARS {
-        return Err(invalid(format!(
-            "A service's name has at most {NAME_MAX_CHARS} characters."
-        )));
-    }
-    if request.dns_config.is_some()
-        && (request.r#type.is_some() || namespace.data.r#type == NamespaceType::Http)
-    {
-        return Err(invalid(
-            "An HTTP service, or one in an HTTP namespace, cannot have a DnsConfig.",
-        ));
-    }
+    validate(&request, name, &namespace.data)?;
     let dns_config = request
         .dns_config
         .map(|given| dns_config(given, name, &namespace.data))
@@ -108,6 +96,28 @@ pub(super) fn create(
     Ok(CreateServiceResponse {
         service: render(cx, service),
     })
+}
+
+/// Checks the name of a new service, and whether the service may have DNS records.
+fn validate(
+    request: &CreateServiceRequest,
+    name: &str,
+    namespace: &Namespace,
+) -> Result<(), Exception> {
+    rows::check_dns_name(name)?;
+    if name.len() > NAME_MAX_CHARS {
+        return Err(invalid(format!(
+            "A service's name has at most {NAME_MAX_CHARS} characters."
+        )));
+    }
+    if request.dns_config.is_some()
+        && (request.r#type.is_some() || namespace.r#type == NamespaceType::Http)
+    {
+        return Err(invalid(
+            "An HTTP service, or one in an HTTP namespace, cannot have a DnsConfig.",
+        ));
+    }
+    Ok(())
 }
 
 fn record_types(records: &[DnsRecord]) -> Vec<&str> {

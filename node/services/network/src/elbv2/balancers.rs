@@ -109,30 +109,38 @@ pub(super) fn create(
             );
             return Err(error("DuplicateLoadBalancerNameException", message));
         }
-        None => {
-            let (count, limit) = (
-                cx.state.table().count(BALANCER) + 1,
-                quorate_services_base::quotas::limit(cx.state, BALANCER),
-            );
-            rows::check_limit(
-                count,
-                limit,
-                "TooManyLoadBalancersException",
-                "load balancers",
-            )?;
-            apply_tags(cx, &mut balancer)?;
-            if balancer.data.scheme == Scheme::Internal
-                && stable_addresses::check_version(cx.state).is_ok()
-            {
-                balancer.data.stable_address = stable_addresses::allocate(cx.state, name, changes);
-            }
-            rows::lock_names(cx, changes);
-            changes.put(&balancer);
-        }
+        None => insert(cx, name, &mut balancer, changes)?,
     }
     Ok(CreateLoadBalancerOutput {
         load_balancers: vec![render(cx, balancer, &BTreeMap::new())],
     })
+}
+
+/// Checks the quota, gives a new load balancer its addresses, and stores it.
+fn insert(
+    cx: &Context<'_>,
+    name: &str,
+    balancer: &mut Balancer,
+    changes: &mut Changes,
+) -> Result<(), Exception> {
+    let (count, limit) = (
+        cx.state.table().count(BALANCER) + 1,
+        quorate_services_base::quotas::limit(cx.state, BALANCER),
+    );
+    rows::check_limit(
+        count,
+        limit,
+        "TooManyLoadBalancersException",
+        "load balancers",
+    )?;
+    apply_tags(cx, balancer)?;
+    if balancer.data.scheme == Scheme::Internal && stable_addresses::check_version(cx.state).is_ok()
+    {
+        balancer.data.stable_address = stable_addresses::allocate(cx.state, name, changes);
+    }
+    rows::lock_names(cx, changes);
+    changes.put(balancer);
+    Ok(())
 }
 
 fn floating_tag(balancer: &Balancer) -> Option<String> {

@@ -62,15 +62,8 @@ fn configurations(of: &RuleCondition) -> usize {
 fn parse_one(field: &str, given: RuleCondition, count: &mut usize) -> Result<Condition, Exception> {
     let mut check = |regex_values: &[String], validity: Vec<bool>| {
         *count += validity.len();
-        if !regex_values.is_empty() || !given.regex_values.is_empty() {
-            Err(Exception::unsupported("RegexValues"))
-        } else if validity.is_empty() || validity.contains(&false) {
-            Err(invalid(format!(
-                "A {field} condition needs valid values, each of 1 to {VALUE_MAX_BYTES} printable ASCII characters."
-            )))
-        } else {
-            Ok(())
-        }
+        let has_regex = !regex_values.is_empty() || !given.regex_values.is_empty();
+        check_values(field, has_regex, &validity)
     };
     let mut patterns = |regex_values: &[String], values: Vec<String>| {
         let values = if values.is_empty() {
@@ -78,11 +71,7 @@ fn parse_one(field: &str, given: RuleCondition, count: &mut usize) -> Result<Con
         } else {
             values
         };
-        check(
-            regex_values,
-            values.iter().map(|value| is_text(value)).collect(),
-        )
-        .map(|()| (values.clone(), Values { values }))
+        check(regex_values, are_texts(&values)).map(|()| (values.clone(), Values { values }))
     };
     Ok(match field {
         "host-header" => {
@@ -103,19 +92,8 @@ fn parse_one(field: &str, given: RuleCondition, count: &mut usize) -> Result<Con
         }
         "http-header" => {
             let config = given.http_header_config.unwrap_or_default();
-            check(
-                &config.regex_values,
-                config.values.iter().map(|value| is_text(value)).collect(),
-            )?;
-            let name = config.http_header_name.filter(|name| is_token(name));
-            let http_header_name = name
-                .ok_or_else(|| invalid("An http-header condition needs a valid HttpHeaderName."))?;
-            Condition::HttpHeader {
-                http_header_config: HeaderValues {
-                    http_header_name,
-                    values: config.values,
-                },
-            }
+            check(&config.regex_values, are_texts(&config.values))?;
+            http_header(config.http_header_name, config.values)?
         }
         "query-string" => {
             let values = given.query_string_config.unwrap_or_default().values;
@@ -136,13 +114,8 @@ fn parse_one(field: &str, given: RuleCondition, count: &mut usize) -> Result<Con
         }
         "source-ip" => {
             let values = given.source_ip_config.unwrap_or_default().values;
-            check(
-                &[],
-                values
-                    .iter()
-                    .map(|value| value.parse::<ipnet::IpNet>().is_ok())
-                    .collect(),
-            )?;
+            let is_cidr = |value: &String| value.parse::<ipnet::IpNet>().is_ok();
+            check(&[], values.iter().map(is_cidr).collect())?;
             Condition::SourceIp {
                 source_ip_config: Values { values },
             }
@@ -153,6 +126,35 @@ fn parse_one(field: &str, given: RuleCondition, count: &mut usize) -> Result<Con
             ));
         }
     })
+}
+
+/// `validity` says for each value of the condition whether it is valid.
+fn check_values(field: &str, has_regex: bool, validity: &[bool]) -> Result<(), Exception> {
+    if has_regex {
+        Err(Exception::unsupported("RegexValues"))
+    } else if validity.is_empty() || validity.contains(&false) {
+        Err(invalid(format!(
+            "A {field} condition needs valid values, each of 1 to {VALUE_MAX_BYTES} printable ASCII characters."
+        )))
+    } else {
+        Ok(())
+    }
+}
+
+fn http_header(name: Option<String>, values: Vec<String>) -> Result<Condition, Exception> {
+    let http_header_name = name
+        .filter(|name| is_token(name))
+        .ok_or_else(|| invalid("An http-header condition needs a valid HttpHeaderName."))?;
+    Ok(Condition::HttpHeader {
+        http_header_config: HeaderValues {
+            http_header_name,
+            values,
+        },
+    })
+}
+
+fn are_texts(values: &[String]) -> Vec<bool> {
+    values.iter().map(|value| is_text(value)).collect()
 }
 
 fn is_text(value: &str) -> bool {

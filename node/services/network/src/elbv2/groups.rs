@@ -110,24 +110,32 @@ pub(super) fn create(
             );
             return Err(error("DuplicateTargetGroupNameException", message));
         }
-        None => {
-            let (count, limit) = (
-                cx.state.table().count(GROUP) + 1,
-                quorate_services_base::quotas::limit(cx.state, GROUP),
-            );
-            rows::check_limit(
-                count,
-                limit,
-                "TooManyTargetGroupsException",
-                "target groups",
-            )?;
-            rows::lock_names(cx, changes);
-            changes.put(&group);
-        }
+        None => insert(cx, &group, changes)?,
     }
     Ok(CreateTargetGroupOutput {
         target_groups: vec![render(cx, group)],
     })
+}
+
+/// Checks the quota and stores a new target group.
+fn insert(
+    cx: &Context<'_>,
+    group: &Record<TargetGroup>,
+    changes: &mut Changes,
+) -> Result<(), Exception> {
+    let (count, limit) = (
+        cx.state.table().count(GROUP) + 1,
+        quorate_services_base::quotas::limit(cx.state, GROUP),
+    );
+    rows::check_limit(
+        count,
+        limit,
+        "TooManyTargetGroupsException",
+        "target groups",
+    )?;
+    rows::lock_names(cx, changes);
+    changes.put(group);
+    Ok(())
 }
 
 fn protocols(

@@ -72,25 +72,7 @@ pub(super) fn create(
             vpcs: Vec::from_iter(request.vpc.clone()),
         },
     );
-    let servers = NAME_SERVERS.map(|label| format!("{label}.{name}."));
-    let soa = format!("{} {mailbox}. 1 7200 900 1209600 86400", servers[0]);
-    for (r#type, ttl, values) in [
-        (RecordType::Ns, 172_800, servers.into()),
-        (RecordType::Soa, 900, vec![soa]),
-    ] {
-        record_sets::put(
-            cx,
-            &zone,
-            RecordSet {
-                name: name.clone(),
-                r#type,
-                ttl: Some(ttl),
-                values,
-                alias_target: None,
-            },
-            changes,
-        );
-    }
+    put_required_sets(cx, &zone, &mailbox, changes);
     changes.put(&zone);
     changes.serialize_on(cx.state, RowKey::new("route53:names", "all"));
     Ok(CreateHostedZoneResponse {
@@ -103,6 +85,30 @@ pub(super) fn create(
         location: format!("/2013-04-01/hostedzone/{id}"),
         vpc: request.vpc,
     })
+}
+
+/// Writes the NS and SOA record sets that every zone has.
+fn put_required_sets(cx: &Context<'_>, zone: &Zone, mailbox: &str, changes: &mut Changes) {
+    let name = &zone.data.name;
+    let servers = NAME_SERVERS.map(|label| format!("{label}.{name}."));
+    let soa = format!("{} {mailbox}. 1 7200 900 1209600 86400", servers[0]);
+    for (r#type, ttl, values) in [
+        (RecordType::Ns, 172_800, servers.into()),
+        (RecordType::Soa, 900, vec![soa]),
+    ] {
+        record_sets::put(
+            cx,
+            zone,
+            RecordSet {
+                name: name.clone(),
+                r#type,
+                ttl: Some(ttl),
+                values,
+                alias_target: None,
+            },
+            changes,
+        );
+    }
 }
 
 /// It need not exist here: a stack may keep an id from AWS.

@@ -285,6 +285,17 @@ impl Plan {
                 }
             }
         }
+        plan.check_volumes(state, now, is_copied);
+        plan
+    }
+
+    /// Notes a problem for each protected volume whose newest backup is unusable, and sets `volumes_at` from the other volumes.
+    fn check_volumes(
+        &mut self,
+        state: &State,
+        now: Millis,
+        is_copied: impl Fn(&Record<Volume>, &Backup) -> bool,
+    ) {
         for (_, row, _) in protected_volumes(state) {
             let is_sent = |it: &Backup| {
                 is_copied(&row, it)
@@ -301,19 +312,18 @@ impl Plan {
                 Some(newest) if is_damaged(newest) => "has a damaged backup",
                 Some(newest) if !is_sent(newest) => "needs a new backup",
                 Some(newest)
-                    if Some(newest.started_at) < plan.request || row.data.failure.is_some() =>
+                    if Some(newest.started_at) < self.request || row.data.failure.is_some() =>
                 {
                     "could not be backed up"
                 }
                 Some(newest) => {
-                    plan.volumes_at = Some(newest.started_at.min(plan.volumes_at.unwrap_or(now)));
+                    self.volumes_at = Some(newest.started_at.min(self.volumes_at.unwrap_or(now)));
                     continue;
                 }
             };
-            plan.problems
+            self.problems
                 .push(format!("the volume {} {problem}", row.id()));
         }
-        plan
     }
 
     /// Records the end of the attempt, which is complete if there are no problems.

@@ -58,7 +58,6 @@ pub fn start(
         "DeleteVolumeBackup" => JobKind::Delete,
         _ => JobKind::Backup,
     };
-    let has_target = matches!(kind, JobKind::Restore | JobKind::Recover | JobKind::Move);
     let options = JobOptions {
         skips_damage: request.skip_damaged,
         leaves_host_data: request.leave_host_data,
@@ -67,6 +66,47 @@ pub fn start(
     if options != JobOptions::default() {
         check_version(cx.state, StateVersion::RESTORES)?;
     }
+    check_members(kind, &request)?;
+    let cluster = clusters::existing(cx, request.cluster.as_deref())?;
+    let instance = |text: &String| instances::named(cx, cluster, text).map(|it| it.id);
+    let others = std::collections::BTreeSet::from_iter(
+        request
+            .other_names
+            .into_iter()
+            .filter(|it| *it != request.name),
+    );
+    let order = Order {
+        kind,
+        names: [request.name].into_iter().chain(others).collect(),
+        backup: request.backup,
+        new_name: request.new_name,
+        options,
+        is_alone: request.only,
+        target: request
+            .container_instance
+            .as_ref()
+            .map(instance)
+            .transpose()?,
+        excluded: request
+            .excluded_instances
+            .iter()
+            .map(instance)
+            .collect::<Result<_, _>>()?,
+    };
+    order
+        .names
+        .iter()
+        .chain(&order.new_name)
+        .try_for_each(|name| check_name(name))?;
+    Ok(describe::shown_job(
+        cx.state,
+        &order.start(cx, &cluster.name, cx.request, changes)?,
+    ))
+}
+
+/// Checks that the members of the request suit this kind of job.
+fn check_members(kind: JobKind, request: &StartRequest) -> Result<(), Exception> {
+    let has_target = matches!(kind, JobKind::Restore | JobKind::Recover | JobKind::Move);
     refuse_members(&[
         ("only", kind != JobKind::Restore && request.only),
         (
@@ -106,41 +146,7 @@ pub fn start(
         ));
     }
     check_at_most("Excluded instances", &request.excluded_instances, LIST_MAX)?;
-    let cluster = clusters::existing(cx, request.cluster.as_deref())?;
-    let instance = |text: &String| instances::named(cx, cluster, text).map(|it| it.id);
-    let others = std::collections::BTreeSet::from_iter(
-        request
-            .other_names
-            .into_iter()
-            .filter(|it| *it != request.name),
-    );
-    let order = Order {
-        kind,
-        names: [request.name].into_iter().chain(others).collect(),
-        backup: request.backup,
-        new_name: request.new_name,
-        options,
-        is_alone: request.only,
-        target: request
-            .container_instance
-            .as_ref()
-            .map(instance)
-            .transpose()?,
-        excluded: request
-            .excluded_instances
-            .iter()
-            .map(instance)
-            .collect::<Result<_, _>>()?,
-    };
-    order
-        .names
-        .iter()
-        .chain(&order.new_name)
-        .try_for_each(|name| check_name(name))?;
-    Ok(describe::shown_job(
-        cx.state,
-        &order.start(cx, &cluster.name, cx.request, changes)?,
-    ))
+    Ok(())
 }
 
 pub fn cancel(

@@ -40,16 +40,7 @@ pub(super) fn balancing(
     let given = of_revision.get(MEMBER).map(items).unwrap_or_default();
     let has_optional_ports = cx.state.version() >= quorate_core::StateVersion::COMPOSE
         && definition.spec.extensions().optional_ports;
-    let most = if has_optional_ports {
-        quorate_resources::extensions::PORTS_MAX
-    } else {
-        GROUPS_MAX
-    };
-    if given.len() > most {
-        return Err(invalid(format!(
-            "load balancers can have at most {most} items."
-        )));
-    }
+    check_count(given.len(), has_optional_ports)?;
     check_strategy(strategy.as_ref(), of_revision)?;
     if let (Some(_), Some(name)) = (&strategy, definition.spec.sticky_volumes.first()) {
         return Err(invalid(format!(
@@ -95,17 +86,35 @@ pub(super) fn balancing(
         balancing.targets.push(target);
     }
     connect::add(cx, key, definition, of_revision, &mut balancing)?;
-    let has_stable_address = |registry: &Value| {
-        find_service(cx, text(&registry["registryArn"]))
-            .is_ok_and(|one| one.data.stable_address.is_some())
-    };
-    if of_revision
-        .get(registries::MEMBER)
-        .is_some_and(|all| items(all).iter().any(has_stable_address))
-    {
+    if has_stable_address(cx, of_revision) {
         balancing.targets.push(TargetSpec::of_stable_address());
     }
     Ok(balancing)
+}
+
+fn check_count(count: usize, has_optional_ports: bool) -> Result<(), Exception> {
+    let most = if has_optional_ports {
+        quorate_resources::extensions::PORTS_MAX
+    } else {
+        GROUPS_MAX
+    };
+    if count > most {
+        return Err(invalid(format!(
+            "load balancers can have at most {most} items."
+        )));
+    }
+    Ok(())
+}
+
+/// Whether one of the revision's Cloud Map services has a stable address.
+fn has_stable_address(cx: &Context<'_>, of_revision: &Map<String, Value>) -> bool {
+    let is_stable = |registry: &Value| {
+        find_service(cx, text(&registry["registryArn"]))
+            .is_ok_and(|one| one.data.stable_address.is_some())
+    };
+    of_revision
+        .get(registries::MEMBER)
+        .is_some_and(|all| items(all).iter().any(is_stable))
 }
 
 pub(super) fn check_strategy(
