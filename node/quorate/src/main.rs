@@ -423,6 +423,10 @@ fn run(command: Command) -> Result<(), Failure> {
 
 /// The commands for which one thread is enough. `dev` needs it to be one: its children are bound to the thread that
 /// starts them.
+#[expect(
+    clippy::too_many_lines,
+    reason = "one flat match, with an arm for each command"
+)]
 async fn run_small(command: Command) -> Result<(), Failure> {
     match command {
         Command::Dev(args) => commands::dev::run(args).await,

@@ -7,11 +7,13 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use quorate_api::keychain::{Encryptor, Keychain, decrypted, remove_secret};
+use quorate_client::Download;
 use quorate_raft::{About, check_backup, read_backup};
 use quorate_responses::admin;
 use serde_json::{Value, json};
 
 use super::ClientArgs;
+use super::backup_blobs::Copied;
 use super::backup_source::SourceArgs;
 use super::off_site::{self, OffSiteArgs};
 use super::restore::{self, RestoreArgs};
@@ -159,40 +161,10 @@ async fn save(
         let security = client.call_quorate("DescribeSecurity", json!({})).await?;
         keychain.select(&security.typed::<admin::Security>()?.key_file.fingerprint);
     }
-    let mut download = client.backup().await?;
+    let download = client.backup().await?;
     let unfinished = path.with_added_extension("unfinished");
-    let doing = |what: &str| format!("{what} {}", unfinished.display());
-    let failed = |what: &str| {
-        let what = doing(what);
-        move |error: io::Error| Failure::new(Exit::Failed, what).because(error)
-    };
-    remove_secret(&unfinished).map_err(failed("remove"))?;
-    let file = File::options()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&unfinished)
-        .map_err(failed("create"))?;
-    let mut encryptor = keychain
-        .as_ref()
-        .map(|keychain| Encryptor::new(keychain, &file))
-        .transpose()
-        .map_err(failed("write"))?;
-    while let Some(piece) = download.next().await? {
-        encryptor
-            .as_mut()
-            .map_or_else(|| (&file).write_all(&piece), |to| to.write_all(&piece))
-            .map_err(failed("write"))?;
-    }
-    encryptor
-        .map(Encryptor::finish)
-        .transpose()
-        .map_err(failed("write"))?;
-    let bytes = file
-        .sync_all()
-        .and_then(|()| file.metadata())
-        .map_err(failed("sync"))?
-        .len();
+    let failed = |action| file_failure(action, &unfinished);
+    let bytes = receive(download, &unfinished, keychain.as_ref()).await?;
     let checked = check_backup(open(&unfinished, key_file).map_err(failed("read"))?);
     let (about, digest) = checked.map_err(|error| {
         Failure::new(Exit::Unreachable, "the node did not send the whole backup")
@@ -235,29 +207,76 @@ async fn save(
     told["bytes"] = bytes.into();
     told["encrypted"] = key_file.is_some().into();
     if let Some(copied) = copied {
-        let kinds = [
-            ("these images", &copied.missing_images),
-            (
-                "the backups of these volumes",
-                &copied.missing_volume_backups,
-            ),
-        ];
-        let missing = kinds.iter().filter(|(_, names)| !names.is_empty());
-        let missing =
-            Vec::from_iter(missing.map(|(kind, names)| format!("{kind}: {}", names.join(", "))));
-        if !missing.is_empty() {
-            return Err(Failure::new(
-                Exit::Failed,
-                format!(
-                    "{} was saved, but without all blobs of {}",
-                    path.display(),
-                    missing.join("; and of ")
-                ),
-            ).next("save again, in case blobs were deleted meanwhile; `quorate status` names what the cluster has lost"));
-        }
+        require_all_blobs(&path, &copied)?;
         told["blobs"] = json!(copied);
     }
     Ok(told)
+}
+
+/// Writes the download to a new file, encrypted if there is a keychain, and fsyncs the file. Returns its size in bytes.
+async fn receive(
+    mut download: Download,
+    path: &Path,
+    keychain: Option<&Keychain>,
+) -> Result<u64, Failure> {
+    let failed = |action| file_failure(action, path);
+    remove_secret(path).map_err(failed("remove"))?;
+    let file = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)
+        .map_err(failed("create"))?;
+    let mut encryptor = keychain
+        .map(|keychain| Encryptor::new(keychain, &file))
+        .transpose()
+        .map_err(failed("write"))?;
+    while let Some(piece) = download.next().await? {
+        encryptor
+            .as_mut()
+            .map_or_else(|| (&file).write_all(&piece), |to| to.write_all(&piece))
+            .map_err(failed("write"))?;
+    }
+    encryptor
+        .map(Encryptor::finish)
+        .transpose()
+        .map_err(failed("write"))?;
+    let bytes = file
+        .sync_all()
+        .and_then(|()| file.metadata())
+        .map_err(failed("sync"))?
+        .len();
+    Ok(bytes)
+}
+
+fn file_failure(action: &str, path: &Path) -> impl FnOnce(io::Error) -> Failure + use<> {
+    let what = format!("{action} {}", path.display());
+    move |error: io::Error| Failure::new(Exit::Failed, what).because(error)
+}
+
+/// Fails if the backup at `path` refers to blobs that could not be copied.
+fn require_all_blobs(path: &Path, copied: &Copied) -> Result<(), Failure> {
+    let kinds = [
+        ("these images", &copied.missing_images),
+        (
+            "the backups of these volumes",
+            &copied.missing_volume_backups,
+        ),
+    ];
+    let missing = kinds.iter().filter(|(_, names)| !names.is_empty());
+    let missing =
+        Vec::from_iter(missing.map(|(kind, names)| format!("{kind}: {}", names.join(", "))));
+    if !missing.is_empty() {
+        return Err(Failure::new(
+            Exit::Failed,
+            format!(
+                "{} was saved, but without all blobs of {}",
+                path.display(),
+                missing.join("; and of ")
+            ),
+        ).next("save again, in case blobs were deleted meanwhile; `quorate status` names what the cluster has lost"));
+    }
+    Ok(())
 }
 
 /// Reads a backup, encrypted or not.

@@ -107,28 +107,26 @@ pub(crate) async fn run(command: OidcCommand, client_args: &ClientArgs) -> Resul
         .client()?
         .call_quorate(operation, input)
         .await?;
-    show(
-        client_args.output,
-        &answer,
-        |answer: &admin::IdentityProviderList| {
-            let row = |it: &admin::IdentityProvider| {
-                let keys = if it.stored_key_count == 0 {
-                    "fetched".to_owned()
-                } else {
-                    format!("{} given", it.stored_key_count)
-                };
-                row![
-                    it.url,
-                    it.audiences.join(","),
-                    keys,
-                    it.sign_in_claim,
-                    it.sign_in_roles.join(",")
-                ]
-            };
-            table(
-                &["PROVIDER", "AUDIENCES", "KEYS", "SIGN-IN CLAIM", "ROLES"],
-                answer.providers.iter().map(row),
-            )
-        },
+    show(client_args.output, &answer, providers_table)
+}
+
+fn providers_table(answer: &admin::IdentityProviderList) -> String {
+    let row = |it: &admin::IdentityProvider| {
+        let keys = if it.stored_key_count == 0 {
+            "fetched".to_owned()
+        } else {
+            format!("{} given", it.stored_key_count)
+        };
+        row![
+            it.url,
+            it.audiences.join(","),
+            keys,
+            it.sign_in_claim,
+            it.sign_in_roles.join(",")
+        ]
+    };
+    table(
+        &["PROVIDER", "AUDIENCES", "KEYS", "SIGN-IN CLAIM", "ROLES"],
+        answer.providers.iter().map(row),
     )
 }

@@ -267,18 +267,7 @@ async fn set_up(
             .next("for a rehearsal, add --drill. To replace that cluster, stop its nodes first"));
     }
     let config = setup.config().clone();
-    let kept = Keychain::load(&config.key_file()).ok();
-    if config.key_file().exists()
-        && kept
-            .as_ref()
-            .is_none_or(|kept| kept.fingerprint() != keychain.fingerprint())
-    {
-        let why = format!(
-            "{} is another key file; move it away",
-            config.key_file().display()
-        );
-        return Err(not_restored(Exit::DataDir).because(why));
-    }
+    let kept = existing_keychain(&config, &keychain)?;
     let target = Target {
         data_dir: config.data_dir.clone(),
         key_file: key_file.clone(),
@@ -306,6 +295,36 @@ async fn set_up(
         quorate_server::write_restored_access_key(&config, &restored, &keychain).map_err(failed)?;
 
     let running = setup.install_restored()?;
+    let next = next_steps(args, &about, &config, place.node, &running, has_key);
+    Ok((restored, copied, next))
+}
+
+/// Loads the key file that this machine already has, if any. Fails if the file is not of the same deployment as `keychain`.
+fn existing_keychain(config: &Config, keychain: &Keychain) -> Result<Option<Keychain>, Failure> {
+    let kept = Keychain::load(&config.key_file()).ok();
+    if config.key_file().exists()
+        && kept
+            .as_ref()
+            .is_none_or(|kept| kept.fingerprint() != keychain.fingerprint())
+    {
+        let why = format!(
+            "{} is another key file; move it away",
+            config.key_file().display()
+        );
+        return Err(not_restored(Exit::DataDir).because(why));
+    }
+    Ok(kept)
+}
+
+/// What is left to do after this machine has been set up as the node `node`.
+fn next_steps(
+    args: &RestoreArgs,
+    about: &About,
+    config: &Config,
+    node: u64,
+    running: &str,
+    has_key: bool,
+) -> String {
     let access = match has_key {
         true => format!(
             "To call the cluster as its administrator: . {}\n",
@@ -326,11 +345,7 @@ async fn set_up(
     } else {
         "next: add nodes, with quorate token create --role node\n"
     };
-    let next = format!(
-        "{settings}\n\nThis machine is node {}.\n{running}\n{access}{nodes}",
-        place.node
-    );
-    Ok((restored, copied, next))
+    format!("{settings}\n\nThis machine is node {node}.\n{running}\n{access}{nodes}")
 }
 
 /// The new node's id and addresses.

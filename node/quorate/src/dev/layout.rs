@@ -101,35 +101,7 @@ impl Layout {
                 health,
             }
         };
-        let agent = |number: u16| {
-            let data_dir = directory.join(format!("agent-{number}"));
-            let flags = [
-                ("--nodes", peers.join(",")),
-                ("--data-dir", data_dir.display().to_string()),
-                ("--runtime", runtime.to_owned()),
-                ("--ecs-config", String::new()),
-                ("--dynamic-ports", dynamic_ports(number, agents)),
-                ("--ingress-address", Ipv4Addr::LOCALHOST.to_string()),
-                (
-                    "--proxy-metrics",
-                    format!(
-                        "127.0.0.{number}:{}",
-                        base_port.saturating_add(defaults::PROXY_METRICS_OFFSET)
-                    ),
-                ),
-            ];
-            // They share this machine, and a GPU has one owner.
-            let no_gpus = ("QUORATE_AGENT_GPUS".to_owned(), "[]".to_owned());
-            let variables = Vec::from_iter((number > 1).then_some(no_gpus));
-            let log = directory.join(format!("agent-{number}.log"));
-            Member {
-                name: format!("agent {number}"),
-                arguments: arguments("agent", &flags),
-                variables,
-                data_dir,
-                log,
-            }
-        };
+        let agent = |number| agent_member(directory, base_port, number, agents, runtime, &peers);
         Ok(Self {
             nodes: (1..=nodes).map(node).collect(),
             agents: (1..=agents).map(agent).collect(),
@@ -158,6 +130,44 @@ impl Layout {
             }
         }
         Ok(())
+    }
+}
+
+/// Lays out agent `number` of `agents`, which connects to the nodes at `peers`.
+fn agent_member(
+    directory: &Path,
+    base_port: u16,
+    number: u16,
+    agents: u16,
+    runtime: &str,
+    peers: &[String],
+) -> Member {
+    let data_dir = directory.join(format!("agent-{number}"));
+    let flags = [
+        ("--nodes", peers.join(",")),
+        ("--data-dir", data_dir.display().to_string()),
+        ("--runtime", runtime.to_owned()),
+        ("--ecs-config", String::new()),
+        ("--dynamic-ports", dynamic_ports(number, agents)),
+        ("--ingress-address", Ipv4Addr::LOCALHOST.to_string()),
+        (
+            "--proxy-metrics",
+            format!(
+                "127.0.0.{number}:{}",
+                base_port.saturating_add(defaults::PROXY_METRICS_OFFSET)
+            ),
+        ),
+    ];
+    // They share this machine, and a GPU has one owner.
+    let no_gpus = ("QUORATE_AGENT_GPUS".to_owned(), "[]".to_owned());
+    let variables = Vec::from_iter((number > 1).then_some(no_gpus));
+    let log = directory.join(format!("agent-{number}.log"));
+    Member {
+        name: format!("agent {number}"),
+        arguments: arguments("agent", &flags),
+        variables,
+        data_dir,
+        log,
     }
 }
 

@@ -88,24 +88,19 @@ pub(super) fn all(facts: &Facts) -> Vec<Finding> {
                 |(name, mtu)| format!("{mtu} on {name}"),
             ),
         ),
-        (
-            "disk",
-            disks(facts),
-            format!(
-                "{} GiB free",
-                facts
-                    .disks
-                    .iter()
-                    .map(|disk| disk.1 / GIB)
-                    .min()
-                    .unwrap_or(0)
-            ),
-        ),
+        ("disk", disks(facts), least_free_space(facts)),
     ];
     let latency = facts.latency.as_ref();
     let latency = latency.map(|latency| ("latency", timing(latency), measured(latency)));
+    findings_of(checks.into_iter().chain(latency))
+}
+
+/// The name of a check, its problems, and the detail to show if it has none.
+type CheckResult = (&'static str, Vec<Problem>, String);
+
+fn findings_of(checks: impl Iterator<Item = CheckResult>) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (check, problems, detail) in checks.into_iter().chain(latency) {
+    for (check, problems, detail) in checks {
         if problems.is_empty() {
             findings.push(Finding {
                 check,
@@ -122,6 +117,11 @@ pub(super) fn all(facts: &Facts) -> Vec<Finding> {
         }));
     }
     findings
+}
+
+fn least_free_space(facts: &Facts) -> String {
+    let free_gib = facts.disks.iter().map(|disk| disk.1 / GIB).min();
+    format!("{} GiB free", free_gib.unwrap_or(0))
 }
 
 fn settings(facts: &Facts) -> Vec<Problem> {

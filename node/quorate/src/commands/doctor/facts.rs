@@ -121,11 +121,7 @@ pub(super) async fn read(agent_file: Option<PathBuf>, node_file: Option<PathBuf>
     .await
     .map(|text| text.trim() == "yes");
     for address in quorate_agent::first_nodes(&agent) {
-        let error = timeout(WAIT, TcpStream::connect(&address))
-            .await
-            .map_or(Some("no answer".to_owned()), |result| {
-                result.err().map(|error| error.to_string())
-            });
+        let error = connect_error(&address).await;
         facts.nodes.push((address, error));
     }
     let (links, routes) = (ip(&["link"]).await, ip(&["route", "show", "default"]).await);
@@ -135,26 +131,7 @@ pub(super) async fn read(agent_file: Option<PathBuf>, node_file: Option<PathBuf>
         .map(|route| route.dev.clone())
         .unwrap_or_default();
     (facts.docker_mtu, facts.uplink) = (mtu("docker0"), mtu(&uplink).map(|mtu| (uplink, mtu)));
-    let mut ports = vec![
-        (node.api.port(), "tcp", "a node's API"),
-        (node.peer.port(), "tcp", "a node's peers"),
-        (node.health.port(), "tcp", "a node's metrics"),
-    ];
-    if facts.wants_task_network {
-        ports.extend([
-            (node.vxlan_port, "udp", "the task network"),
-            (DNS_PORT, "udp", "the tasks' DNS"),
-        ]);
-    }
-    for (number, protocol, purpose) in ports {
-        let holder = holder(number, protocol, mtu("quorate0").is_some()).await;
-        facts.ports.push(Port {
-            number,
-            protocol,
-            purpose,
-            holder,
-        });
-    }
+    facts.ports = read_ports(&node, facts.wants_task_network, mtu("quorate0").is_some()).await;
     facts.firewall = Firewall::probe(&agent, Ports::of(Some(&node), &agent), true).await;
     if has_valid_node_settings {
         facts.latency = latency::measure(&node, &agent).await;
@@ -166,6 +143,45 @@ pub(super) async fn read(agent_file: Option<PathBuf>, node_file: Option<PathBuf>
         .filter_map(disk)
         .collect();
     facts
+}
+
+/// Why a TCP connection to the address fails, if it does.
+async fn connect_error(address: &str) -> Option<String> {
+    timeout(WAIT, TcpStream::connect(address))
+        .await
+        .map_or(Some("no answer".to_owned()), |result| {
+            result.err().map(|error| error.to_string())
+        })
+}
+
+/// The ports that Quorate needs, each with the other program that has it, if any.
+async fn read_ports(
+    node: &quorate_server::Config,
+    wants_task_network: bool,
+    has_vxlan_link: bool,
+) -> Vec<Port> {
+    let mut needed = vec![
+        (node.api.port(), "tcp", "a node's API"),
+        (node.peer.port(), "tcp", "a node's peers"),
+        (node.health.port(), "tcp", "a node's metrics"),
+    ];
+    if wants_task_network {
+        needed.extend([
+            (node.vxlan_port, "udp", "the task network"),
+            (DNS_PORT, "udp", "the tasks' DNS"),
+        ]);
+    }
+    let mut ports = Vec::new();
+    for (number, protocol, purpose) in needed {
+        let holder = holder(number, protocol, has_vxlan_link).await;
+        ports.push(Port {
+            number,
+            protocol,
+            purpose,
+            holder,
+        });
+    }
+    ports
 }
 
 /// A member's data directory, with settings that a purge has reset.

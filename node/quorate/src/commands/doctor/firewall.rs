@@ -394,6 +394,10 @@ mod tests {
                 "{rule}"
             );
         }
+    }
+
+    #[test]
+    fn a_port_that_is_closed_by_default_is_a_warning() {
         assert_eq!(
             level(
                 HostFirewall::Other,

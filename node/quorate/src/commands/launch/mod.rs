@@ -155,17 +155,7 @@ async fn update(
 
 pub(crate) async fn run(args: &LaunchArgs, client_args: &ClientArgs) -> Result<(), Failure> {
     let (name, client) = (args.service_name()?, client_args.access.client()?);
-    let mut before = service(&client, &args.cluster, &name).await?;
-    for second in 0..args.timeout {
-        if before.as_ref().is_none_or(|it| it.status == "ACTIVE") {
-            break;
-        }
-        if second == 0 {
-            say("waiting until the deleted service of this name has stopped");
-        }
-        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-        before = service(&client, &args.cluster, &name).await?;
-    }
+    let before = service_after_draining(&client, args, &name).await?;
     let is_dev = defaults::is_dev(&client);
     let running: ecs::DescribeTaskDefinitionResponse = match &before {
         Some(it) if it.resource_management_type != "ECS" => {
@@ -187,7 +177,7 @@ pub(crate) async fn run(args: &LaunchArgs, client_args: &ClientArgs) -> Result<(
     let mut definition =
         Box::pin(args.definition(&client, &name, &running.task_definition, is_dev)).await?;
     let address = args.address(before.as_ref(), is_dev);
-    let mut body = json!({"healthCheckPath": args.health_path, "scalingTarget": {"minTaskCount": args.count, "maxTaskCount": args.count}});
+    let body = json!({"healthCheckPath": args.health_path, "scalingTarget": {"minTaskCount": args.count, "maxTaskCount": args.count}});
     let hash = hex::encode(Sha256::digest(format!("{definition}{address}{body}")));
     let deploys = args.force
         || running.tags.iter().all(|it| it.value != hash)
@@ -200,40 +190,8 @@ pub(crate) async fn run(args: &LaunchArgs, client_args: &ClientArgs) -> Result<(
         });
     if deploys {
         definition["tags"] = json!([{"key": HASH_TAG, "value": hash}]);
-        let registered = client
-            .call("RegisterTaskDefinition", definition)
-            .await?
-            .typed::<ecs::DescribeTaskDefinitionResponse>()?
-            .task_definition;
-        body["taskDefinitionArn"] = json!(registered.task_definition_arn);
-        let deployed = if let Some(service) = &before {
-            update(&client, service, &address, body).await
-        } else {
-            body["infrastructureRoleArn"] = format!(
-                "arn:aws:iam::{}:role/{ROLE}",
-                client.caller_identity().await?.account
-            )
-            .into();
-            (body["cluster"], body["serviceName"], body["tags"]) = (
-                json!(args.cluster),
-                json!(name),
-                json!([{"key": URL_TAG, "value": address}]),
-            );
-            client.call("CreateExpressGatewayService", body).await
-        };
-        if deployed.as_ref().is_err_and(|it| !it.is_passing()) {
-            let _ = client
-                .call(
-                    "DeregisterTaskDefinition",
-                    json!({"taskDefinition": registered.task_definition_arn}),
-                )
-                .await;
-        }
-        deployed?;
-        say(&format!(
-            "deploying {}:{} as the service {name}",
-            registered.family, registered.revision
-        ));
+        let before = before.as_ref();
+        deploy(&client, args, &name, before, &address, definition, body).await?;
     } else {
         say("nothing has changed");
     }
@@ -256,4 +214,71 @@ pub(crate) async fn run(args: &LaunchArgs, client_args: &ClientArgs) -> Result<(
         &json!({"url": url, "serviceArn": service.service_arn, "deploys": deploys}),
         &format!("{url}\n"),
     )
+}
+
+/// Looks the service up. If it was deleted, waits until it has stopped or the timeout has passed.
+async fn service_after_draining(
+    client: &Client,
+    args: &LaunchArgs,
+    name: &str,
+) -> Result<Option<ecs::Service>, Failure> {
+    let mut found = service(client, &args.cluster, name).await?;
+    for second in 0..args.timeout {
+        if found.as_ref().is_none_or(|it| it.status == "ACTIVE") {
+            break;
+        }
+        if second == 0 {
+            say("waiting until the deleted service of this name has stopped");
+        }
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        found = service(client, &args.cluster, name).await?;
+    }
+    Ok(found)
+}
+
+/// Registers the definition, and creates or updates the service. If that is refused, the definition is deregistered.
+async fn deploy(
+    client: &Client,
+    args: &LaunchArgs,
+    name: &str,
+    before: Option<&ecs::Service>,
+    address: &str,
+    definition: Value,
+    mut body: Value,
+) -> Result<(), Failure> {
+    let registered = client
+        .call("RegisterTaskDefinition", definition)
+        .await?
+        .typed::<ecs::DescribeTaskDefinitionResponse>()?
+        .task_definition;
+    body["taskDefinitionArn"] = json!(registered.task_definition_arn);
+    let deployed = if let Some(service) = before {
+        update(client, service, address, body).await
+    } else {
+        body["infrastructureRoleArn"] = format!(
+            "arn:aws:iam::{}:role/{ROLE}",
+            client.caller_identity().await?.account
+        )
+        .into();
+        (body["cluster"], body["serviceName"], body["tags"]) = (
+            json!(args.cluster),
+            json!(name),
+            json!([{"key": URL_TAG, "value": address}]),
+        );
+        client.call("CreateExpressGatewayService", body).await
+    };
+    if deployed.as_ref().is_err_and(|it| !it.is_passing()) {
+        let _ = client
+            .call(
+                "DeregisterTaskDefinition",
+                json!({"taskDefinition": registered.task_definition_arn}),
+            )
+            .await;
+    }
+    deployed?;
+    say(&format!(
+        "deploying {}:{} as the service {name}",
+        registered.family, registered.revision
+    ));
+    Ok(())
 }

@@ -74,6 +74,17 @@ pub(super) async fn until_it_answers(
         }
         sleep(POLL).await;
     }
+    fetch_url(client, service, &groups[0], began, limit).await
+}
+
+/// Looks up the service's URL, and fetches it until it answers or `limit` has passed since `began`.
+async fn fetch_url(
+    client: &Client,
+    service: &ecs::Service,
+    group: &str,
+    began: Instant,
+    limit: Duration,
+) -> Result<(String, Fetched), Failure> {
     let described: ecs::DescribeExpressGatewayServiceResponse = client
         .call(
             "DescribeExpressGatewayService",
@@ -106,7 +117,7 @@ pub(super) async fn until_it_answers(
     let fetched = Site {
         client,
         service,
-        group: &groups[0],
+        group,
         name,
         port,
         certificate: certificate.as_deref(),

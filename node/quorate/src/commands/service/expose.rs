@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_client::Client;
-use quorate_responses::ecs;
+use quorate_responses::{ecs, elbv2};
 use serde::Serialize;
 use serde_json::json;
 
@@ -66,12 +66,7 @@ pub(super) async fn run(args: &ExposeArgs, client: &Client) -> Result<Exposed, F
         .await?
         .typed::<ecs::DescribeTaskDefinitionResponse>()?
         .task_definition;
-    let (container, container_port) = container_port(&definition, args.container_port)?;
-    let target_type = if definition.network_mode == "awsvpc" {
-        "ip"
-    } else {
-        "instance"
-    };
+    let target = container_port(&definition, args.container_port)?;
     let (port, host) = (
         args.port.unwrap_or(if args.tls { 443 } else { 80 }),
         &args.host,
@@ -83,44 +78,16 @@ pub(super) async fn run(args: &ExposeArgs, client: &Client) -> Result<Exposed, F
         false => None,
     };
     let listener = provision::listener(client, &balancer, port, certificate.as_deref()).await?;
-    let group = provision::group(
+    let (group, deploys) = Box::pin(attach(
+        args,
         client,
-        &group_name(&service, target_type, container_port),
-        target_type,
-        container_port,
-        args.health_path.as_deref(),
-    )
+        &service,
+        &definition,
+        target,
+        &balancer,
+        &listener,
+    ))
     .await?;
-    let is_attached = |arn: &str| {
-        service
-            .load_balancers
-            .iter()
-            .any(|one| one.target_group_arn == arn)
-    };
-    // An earlier run may have failed with another port of this service.
-    let is_own = |arn: &str| {
-        tcp_ports(&definition).any(|(_, port)| {
-            arn.contains(&format!("/{}/", group_name(&service, target_type, port)))
-        })
-    };
-    provision::route(client, &listener, host.as_deref(), &group, |arn| {
-        is_own(arn) && !is_attached(arn)
-    })
-    .await?;
-    if let Some(network) = &service.network_configuration.awsvpc_configuration {
-        for tasks_group in provision::security_groups(client, network).await? {
-            if provision::allow(client, &balancer, &tasks_group, container_port).await? {
-                break;
-            }
-        }
-    }
-    let deploys = !is_attached(&group);
-    if deploys {
-        let mut balancers =
-            Vec::from_iter(service.load_balancers.iter().map(|one| one.json.clone()));
-        balancers.push(json!({"targetGroupArn": group, "containerName": container, "containerPort": container_port}));
-        client.call("UpdateService", json!({"cluster": args.cluster, "service": args.service, "loadBalancers": balancers})).await?;
-    }
     let site = Site {
         client,
         service: &service,
@@ -139,22 +106,82 @@ pub(super) async fn run(args: &ExposeArgs, client: &Client) -> Result<Exposed, F
             .await?,
         ),
     };
-    let suffix = if (port, args.tls) == (80, false) || (port, args.tls) == (443, true) {
-        String::new()
-    } else {
-        format!(":{port}")
-    };
     Ok(Exposed {
-        url: format!(
-            "{}://{name}{suffix}/",
-            if args.tls { "https" } else { "http" }
-        ),
+        url: site_url(&name, port, args.tls),
         load_balancer_name: balancer.load_balancer_name,
         dns_name: balancer.dns_name,
         target_group_arn: group,
         deploys,
         fetched,
     })
+}
+
+/// Routes the listener to the container's port. Returns the ARN of the target group, and whether a deployment was started.
+async fn attach(
+    args: &ExposeArgs,
+    client: &Client,
+    service: &ecs::Service,
+    definition: &ecs::TaskDefinition,
+    (container, container_port): (String, u16),
+    balancer: &elbv2::LoadBalancer,
+    listener: &elbv2::Listener,
+) -> Result<(String, bool), Failure> {
+    let target_type = if definition.network_mode == "awsvpc" {
+        "ip"
+    } else {
+        "instance"
+    };
+    let group = provision::group(
+        client,
+        &group_name(service, target_type, container_port),
+        target_type,
+        container_port,
+        args.health_path.as_deref(),
+    )
+    .await?;
+    let is_attached = |arn: &str| {
+        service
+            .load_balancers
+            .iter()
+            .any(|one| one.target_group_arn == arn)
+    };
+    // An earlier run may have failed with another port of this service.
+    let is_own = |arn: &str| {
+        tcp_ports(definition)
+            .any(|(_, port)| arn.contains(&format!("/{}/", group_name(service, target_type, port))))
+    };
+    provision::route(client, listener, args.host.as_deref(), &group, |arn| {
+        is_own(arn) && !is_attached(arn)
+    })
+    .await?;
+    if let Some(network) = &service.network_configuration.awsvpc_configuration {
+        for tasks_group in provision::security_groups(client, network).await? {
+            if provision::allow(client, balancer, &tasks_group, container_port).await? {
+                break;
+            }
+        }
+    }
+    let deploys = !is_attached(&group);
+    if deploys {
+        let mut balancers =
+            Vec::from_iter(service.load_balancers.iter().map(|one| one.json.clone()));
+        balancers.push(json!({"targetGroupArn": group, "containerName": container, "containerPort": container_port}));
+        client.call("UpdateService", json!({"cluster": args.cluster, "service": args.service, "loadBalancers": balancers})).await?;
+    }
+    Ok((group, deploys))
+}
+
+fn site_url(name: &str, port: u16, has_tls: bool) -> String {
+    let (scheme, default_port) = if has_tls {
+        ("https", 443)
+    } else {
+        ("http", 80)
+    };
+    if port == default_port {
+        format!("{scheme}://{name}/")
+    } else {
+        format!("{scheme}://{name}:{port}/")
+    }
 }
 
 async fn rolling_service(args: &ExposeArgs, client: &Client) -> Result<ecs::Service, Failure> {

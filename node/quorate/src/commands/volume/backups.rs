@@ -105,18 +105,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     match command {
         BackupCommand::Backups { name, cluster } => {
-            refresh(client, &cluster).await;
-            let answer = client
-                .call_quorate(
-                    "DescribeVolumeBackups",
-                    json!({"cluster": cluster, "name": name}),
-                )
-                .await?;
-            show(
-                output,
-                &answer,
-                if name.is_some() { details } else { overview },
-            )
+            show_backups(client, &cluster, name.as_deref(), output).await
         }
         BackupCommand::Configure { volume, settings } => {
             configure(
@@ -145,16 +134,7 @@ pub(super) async fn run(
         } => {
             let all = repositories_at(&Source::open(&url, &bucket, key_file.as_deref())?, &volume)
                 .await?;
-            if all.len() > 1 {
-                note(
-                    "The volume has several repositories there. These variables are for the repository with the newest backup. To see all, add --output json.",
-                );
-            }
-            show_text(
-                output,
-                &json!({"repositories": all}),
-                &all.first().map(variables).unwrap_or_default(),
-            )
+            show_repositories(&all, output)
         }
         BackupCommand::Password { bucket, .. } if bucket.access_key.is_some() => {
             Err(Failure::new(Exit::Usage, "--access-key needs --from"))
@@ -182,6 +162,40 @@ pub(super) async fn run(
         }
         BackupCommand::Destination(command) => destination(client, command, output).await,
     }
+}
+
+async fn show_backups(
+    client: &Client,
+    cluster: &str,
+    name: Option<&str>,
+    output: Format,
+) -> Result<(), Failure> {
+    refresh(client, cluster).await;
+    let answer = client
+        .call_quorate(
+            "DescribeVolumeBackups",
+            json!({"cluster": cluster, "name": name}),
+        )
+        .await?;
+    show(
+        output,
+        &answer,
+        if name.is_some() { details } else { overview },
+    )
+}
+
+/// Prints restic's variables for the first repository, or all repositories as JSON.
+fn show_repositories(all: &[VolumeRepository], output: Format) -> Result<(), Failure> {
+    if all.len() > 1 {
+        note(
+            "The volume has several repositories there. These variables are for the repository with the newest backup. To see all, add --output json.",
+        );
+    }
+    show_text(
+        output,
+        &json!({"repositories": all}),
+        &all.first().map(variables).unwrap_or_default(),
+    )
 }
 
 /// Has a node compare the lists of backups with the destinations. An older node cannot, and the call that follows reports any other error.

@@ -150,26 +150,23 @@ pub(crate) async fn run(command: VolumeCommand, client_args: &ClientArgs) -> Res
         }
         VolumeCommand::Delete(copy) => {
             let answer = copy.call(&client, "DeleteVolumeCopy", false).await?;
-            show(
-                client_args.output,
-                &answer,
-                |answer: &admin::VolumeHolder| {
-                    let (name, instance) = (&copy.name, instance(answer));
-                    match (
-                        answer.instance_status.as_deref(),
-                        answer.agent_connected == Some(true),
-                    ) {
-                        (Some("INACTIVE"), _) => format!(
-                            "{instance} is deregistered, so only the record of its copy of {name} was removed\n"
-                        ),
-                        (_, true) => format!("{instance} is deleting its copy of {name}\n"),
-                        (_, false) => format!(
-                            "{instance} will delete its copy of {name} when its agent is back\n"
-                        ),
-                    }
-                },
-            )
+            show(client_args.output, &answer, |answer| {
+                deletion_report(answer, &copy.name, &instance(answer))
+            })
         }
+    }
+}
+
+fn deletion_report(answer: &admin::VolumeHolder, name: &str, instance: &str) -> String {
+    match (
+        answer.instance_status.as_deref(),
+        answer.agent_connected == Some(true),
+    ) {
+        (Some("INACTIVE"), _) => format!(
+            "{instance} is deregistered, so only the record of its copy of {name} was removed\n"
+        ),
+        (_, true) => format!("{instance} is deleting its copy of {name}\n"),
+        (_, false) => format!("{instance} will delete its copy of {name} when its agent is back\n"),
     }
 }
 

@@ -249,19 +249,7 @@ async fn loss_of(client: &Client, cluster: String) -> Result<Loss, Failure> {
 
 /// One volume at a time, so that each finds the room that the volumes before it have left. After an interruption, the command goes on with the rest.
 async fn recover_all(client: &Client, args: &RecoverArgs, output: Format) -> Result<(), Failure> {
-    let clusters = match &args.cluster {
-        Some(one) => vec![one.clone()],
-        None => cluster::describe_all(client)
-            .await?
-            .clusters
-            .iter()
-            .map(|it| it.cluster_name.clone())
-            .collect(),
-    };
-    let mut losses = Vec::new();
-    for cluster in clusters {
-        losses.push(loss_of(client, cluster).await?);
-    }
+    let losses = find_losses(client, args).await?;
     let mut planned = Vec::new();
     let mut failed = Vec::new();
     for Loss {
@@ -320,6 +308,29 @@ async fn recover_all(client: &Client, args: &RecoverArgs, output: Format) -> Res
                 .await?;
         }
     }
+    report(&done, &failed, output)
+}
+
+/// What the named cluster has lost, or else what each cluster has lost.
+async fn find_losses(client: &Client, args: &RecoverArgs) -> Result<Vec<Loss>, Failure> {
+    let clusters = match &args.cluster {
+        Some(one) => vec![one.clone()],
+        None => cluster::describe_all(client)
+            .await?
+            .clusters
+            .iter()
+            .map(|it| it.cluster_name.clone())
+            .collect(),
+    };
+    let mut losses = Vec::new();
+    for cluster in clusters {
+        losses.push(loss_of(client, cluster).await?);
+    }
+    Ok(losses)
+}
+
+/// Prints the outcome of `--all`, and fails if a volume was not recovered.
+fn report(done: &[VolumeJob], failed: &[&str], output: Format) -> Result<(), Failure> {
     if done.is_empty() && failed.is_empty() {
         note(
             "No volume is on a machine that has stopped reporting. If a service waits for a volume, `quorate status` says why.",

@@ -177,40 +177,8 @@ impl<'a> Applier<'a> {
                     )?
                 }
             };
-            let label = format!(
-                "{}/{} to {}:{}",
-                port.published, port.protocol, service.name, port.target
-            );
-            let mut body = json!({"Port": port.published, "Protocol": protocol, "DefaultActions": [{"Type": "forward", "TargetGroupArn": group}]});
-            if !self.is_served(&listeners, &group, port).await? {
-                // A listener's address cannot be changed.
-                let replaced = Vec::from_iter(listeners.extract_if(.., |it| overlaps(it, port)));
-                for old in &replaced {
-                    self.write(
-                        "elasticloadbalancing:DeleteListener",
-                        json!({"ListenerArn": old.listener_arn}),
-                    )
-                    .await?;
-                }
-                body["LoadBalancerArn"] = json!(balancer.load_balancer_arn);
-                if let Some(address) = port.address {
-                    body["Tags"] = json!([{"Key": ADDRESS_TAG, "Value": address}]);
-                }
-                self.change(
-                    (
-                        if replaced.is_empty() {
-                            "create"
-                        } else {
-                            "update"
-                        },
-                        "port",
-                        &label,
-                    ),
-                    "elasticloadbalancing:CreateListener",
-                    body,
-                )
+            self.ensure_listener(&balancer, &mut listeners, service, port, &group)
                 .await?;
-            }
             groups.insert((port.published, port.protocol.clone()), group);
             let host = port
                 .address
@@ -223,6 +191,53 @@ impl<'a> Applier<'a> {
             }));
         }
         Ok(groups)
+    }
+
+    /// Forwards the port to the target group. Listeners that are in the way are deleted, and removed from `listeners`.
+    async fn ensure_listener(
+        &mut self,
+        balancer: &elbv2::LoadBalancer,
+        listeners: &mut Vec<WithJson<elbv2::Listener>>,
+        service: &Service,
+        port: &Port,
+        group: &str,
+    ) -> Result<()> {
+        if self.is_served(listeners, group, port).await? {
+            return Ok(());
+        }
+        let label = format!(
+            "{}/{} to {}:{}",
+            port.published, port.protocol, service.name, port.target
+        );
+        let mut body = json!({"Port": port.published, "Protocol": port.protocol.to_uppercase(), "DefaultActions": [{"Type": "forward", "TargetGroupArn": group}]});
+        // A listener's address cannot be changed.
+        let replaced = Vec::from_iter(listeners.extract_if(.., |it| overlaps(it, port)));
+        for old in &replaced {
+            self.write(
+                "elasticloadbalancing:DeleteListener",
+                json!({"ListenerArn": old.listener_arn}),
+            )
+            .await?;
+        }
+        body["LoadBalancerArn"] = json!(balancer.load_balancer_arn);
+        if let Some(address) = port.address {
+            body["Tags"] = json!([{"Key": ADDRESS_TAG, "Value": address}]);
+        }
+        self.change(
+            (
+                if replaced.is_empty() {
+                    "create"
+                } else {
+                    "update"
+                },
+                "port",
+                &label,
+            ),
+            "elasticloadbalancing:CreateListener",
+            body,
+        )
+        .await?;
+        Ok(())
     }
 
     /// Fails if no ingress instance can listen on some port.

@@ -239,6 +239,32 @@ impl Applier<'_> {
                 })
                 .collect();
         }
+        self.update_name_tags(network).await?;
+        for name in Vec::from_iter(
+            self.named()
+                .into_iter()
+                .filter(|name| !network.names.contains_key(name)),
+        ) {
+            let tags = tag_list(&self.name_tags(network, &name).unwrap_or_default());
+            let body = json!({"Name": name, "Tags": tags, "NamespaceId": network.namespace, "DnsConfig": {"DnsRecords": [{"Type": "A", "TTL": NAME_TTL_S}]}});
+            let created = self
+                .change(
+                    ("create", "name", &format!("{name}.{domain}")),
+                    "servicediscovery:CreateService",
+                    body,
+                )
+                .await?;
+            network.names.insert(
+                name,
+                created.typed::<cloudmap::CreateServiceResponse>()?.service,
+            );
+        }
+        Ok(())
+    }
+
+    /// Makes the tags of the existing names match the project, and removes stale aliases.
+    async fn update_name_tags(&mut self, network: &Network) -> Result<()> {
+        let domain = self.project.domain();
         for (name, service) in &network.names {
             let Some(wanted) = self.name_tags(network, name) else {
                 continue;
@@ -276,25 +302,6 @@ impl Applier<'_> {
                 )
                 .await?;
             }
-        }
-        for name in Vec::from_iter(
-            self.named()
-                .into_iter()
-                .filter(|name| !network.names.contains_key(name)),
-        ) {
-            let tags = tag_list(&self.name_tags(network, &name).unwrap_or_default());
-            let body = json!({"Name": name, "Tags": tags, "NamespaceId": network.namespace, "DnsConfig": {"DnsRecords": [{"Type": "A", "TTL": NAME_TTL_S}]}});
-            let created = self
-                .change(
-                    ("create", "name", &format!("{name}.{domain}")),
-                    "servicediscovery:CreateService",
-                    body,
-                )
-                .await?;
-            network.names.insert(
-                name,
-                created.typed::<cloudmap::CreateServiceResponse>()?.service,
-            );
         }
         Ok(())
     }

@@ -196,20 +196,7 @@ impl Applier<'_> {
                         .deployments
                         .first()
                         .is_some_and(|it| it.rollout_state == "FAILED");
-                if !is_forced
-                    && [
-                        "taskDefinition",
-                        "networkConfiguration",
-                        "desiredCount",
-                        "loadBalancers",
-                        "serviceRegistries",
-                    ]
-                    .iter()
-                    .all(|member| {
-                        body.get(member)
-                            .is_none_or(|wanted| found.json[member] == *wanted)
-                    })
-                {
+                if !is_forced && is_up_to_date(&found.json, &body) {
                     return Ok(found.value);
                 }
                 (body["service"], body["forceNewDeployment"]) =
@@ -379,6 +366,22 @@ impl Applier<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether the described service already has what the request `body` asks for.
+fn is_up_to_date(described: &Value, body: &Value) -> bool {
+    [
+        "taskDefinition",
+        "networkConfiguration",
+        "desiredCount",
+        "loadBalancers",
+        "serviceRegistries",
+    ]
+    .iter()
+    .all(|member| {
+        body.get(member)
+            .is_none_or(|wanted| described[member] == *wanted)
+    })
 }
 
 fn deployment(service: &Service, has_breaker: bool) -> Value {
