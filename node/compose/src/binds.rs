@@ -182,8 +182,14 @@ impl Reader {
                 self.copy(&path, mount, mounts);
             }
         }
+        self.mount_data_below(&path, mount, mounts);
+        Ok(())
+    }
+
+    /// Mounts a volume for each data path at or below `path`.
+    fn mount_data_below(&mut self, path: &Path, mount: &Mount, mounts: &mut Mounts) {
         for (inner, source) in self.data.clone() {
-            let Ok(below) = inner.strip_prefix(&path) else {
+            let Ok(below) = inner.strip_prefix(path) else {
                 continue;
             };
             let target = clean(&Path::new(&mount.target).join(below))
@@ -201,7 +207,6 @@ impl Reader {
                 );
             }
         }
-        Ok(())
     }
 
     /// A volume of the task, with what the path holds now.

@@ -140,35 +140,40 @@ impl Reader {
             }
             build.flags.push(format!("--build-context={name}={source}"));
         }
-        for mut used in item.take("secrets").items() {
-            let key = if used.value.is_object() {
-                used.take("source")
-            } else {
-                used.clone()
-            }
-            .required()?;
-            let mut secret = self.declared("secrets", &key, &used)?;
-            let source = match secret.take("environment").text()? {
-                Some(name) => {
-                    build.variables.extend(
-                        self.variables
-                            .values
-                            .get(&name)
-                            .map(|value| (name.clone(), value.clone())),
-                    );
-                    format!("env={name}")
-                }
-                None => format!(
-                    "src={}",
-                    self.local_path(&secret.take("file").required()?).display()
-                ),
-            };
-            build.flags.push(format!(
-                "--secret=id={},{source}",
-                used.take("target").text()?.unwrap_or(key)
-            ));
+        for used in item.take("secrets").items() {
+            self.add_secret_flag(used, build)?;
         }
         self.project.notes.rest(item);
+        Ok(())
+    }
+
+    fn add_secret_flag(&self, mut used: Item, build: &mut Build) -> Result<()> {
+        let key = if used.value.is_object() {
+            used.take("source")
+        } else {
+            used.clone()
+        }
+        .required()?;
+        let mut secret = self.declared("secrets", &key, &used)?;
+        let source = match secret.take("environment").text()? {
+            Some(name) => {
+                build.variables.extend(
+                    self.variables
+                        .values
+                        .get(&name)
+                        .map(|value| (name.clone(), value.clone())),
+                );
+                format!("env={name}")
+            }
+            None => format!(
+                "src={}",
+                self.local_path(&secret.take("file").required()?).display()
+            ),
+        };
+        build.flags.push(format!(
+            "--secret=id={},{source}",
+            used.take("target").text()?.unwrap_or(key)
+        ));
         Ok(())
     }
 }

@@ -59,41 +59,7 @@ impl Reader {
             .into_iter()
             .map(|(name, value)| (name, value.unwrap_or_default()))
             .collect();
-        container["dockerSecurityOptions"] = item
-            .take("security_opt")
-            .texts()?
-            .iter()
-            .map(|one| one.trim_end_matches(":true").trim_end_matches("=true"))
-            .collect();
-        let options = quorate_presentation::list(&container, "/dockerSecurityOptions");
-        if options.iter().filter_map(Value::as_str).any(|it| {
-            it.starts_with("seccomp") && !it.ends_with("unconfined") && !it.ends_with("builtin")
-        }) {
-            return Err(item.error("a seccomp profile in a file is not supported"));
-        }
-        let devices = item.take("devices").texts()?;
-        if let Some(name) = devices.iter().find(|it| !it.starts_with('/')) {
-            return Err(item.error(format!(
-                "the device {name:.64} is no path; for a GPU, use `gpus`"
-            )));
-        }
-        container["systemControls"] = texts_by_key(item.take("sysctls"))?
-            .iter()
-            .map(|(name, value)| json!({"namespace": name, "value": value}))
-            .collect();
-        container["ulimits"] = item
-            .take("ulimits")
-            .entries()?
-            .into_iter()
-            .map(ulimit)
-            .collect::<Result<_>>()?;
-
-        container["linuxParameters"] = json!({
-            "initProcessEnabled": item.take("init").is_true()?.then_some(true),
-            "sharedMemorySize": item.take("shm_size").mib()?,
-            "capabilities": {"add": item.take("cap_add").texts()?, "drop": item.take("cap_drop").texts()?},
-            "devices": devices.iter().map(|text| device(text)).collect::<Value>(),
-        });
+        add_linux_settings(item, &mut container)?;
         container["logConfiguration"] = self.logging(item.take("logging"))?;
         Ok(container)
     }
@@ -310,6 +276,46 @@ impl Reader {
             .for_each(|rest| self.project.notes.rest(rest));
         Ok(cpu.map(|units| units.max(TASK_CPU_MIN)))
     }
+}
+
+/// Adds the security options, sysctls, ulimits and Linux parameters to a container definition.
+fn add_linux_settings(item: &mut Item, container: &mut Value) -> Result<()> {
+    container["dockerSecurityOptions"] = item
+        .take("security_opt")
+        .texts()?
+        .iter()
+        .map(|one| one.trim_end_matches(":true").trim_end_matches("=true"))
+        .collect();
+    let options = quorate_presentation::list(container, "/dockerSecurityOptions");
+    if options.iter().filter_map(Value::as_str).any(|it| {
+        it.starts_with("seccomp") && !it.ends_with("unconfined") && !it.ends_with("builtin")
+    }) {
+        return Err(item.error("a seccomp profile in a file is not supported"));
+    }
+    let devices = item.take("devices").texts()?;
+    if let Some(name) = devices.iter().find(|it| !it.starts_with('/')) {
+        return Err(item.error(format!(
+            "the device {name:.64} is no path; for a GPU, use `gpus`"
+        )));
+    }
+    container["systemControls"] = texts_by_key(item.take("sysctls"))?
+        .iter()
+        .map(|(name, value)| json!({"namespace": name, "value": value}))
+        .collect();
+    container["ulimits"] = item
+        .take("ulimits")
+        .entries()?
+        .into_iter()
+        .map(ulimit)
+        .collect::<Result<_>>()?;
+
+    container["linuxParameters"] = json!({
+        "initProcessEnabled": item.take("init").is_true()?.then_some(true),
+        "sharedMemorySize": item.take("shm_size").mib()?,
+        "capabilities": {"add": item.take("cap_add").texts()?, "drop": item.take("cap_drop").texts()?},
+        "devices": devices.iter().map(|text| device(text)).collect::<Value>(),
+    });
+    Ok(())
 }
 
 pub(super) fn texts_by_key(item: Item) -> Result<Map<String, Value>> {

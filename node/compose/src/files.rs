@@ -83,34 +83,7 @@ impl Reader {
         .join(used.take("target").text()?.as_ref().unwrap_or(&key))
         .display()
         .to_string();
-        let mode = used.take("mode");
-        let bits = match mode.value.as_str() {
-            Some(text) => Some(
-                u32::from_str_radix(text.trim_start_matches("0o"), 8)
-                    .map_err(|_| mode.error("expected a mode such as 0440"))?,
-            ),
-            None => mode.parse("a mode such as 0440")?,
-        };
-        let (uid, gid) = (
-            used.take("uid").parse("a number")?,
-            used.take("gid").parse("a number")?,
-        );
-        let owner = uid.or(mounts.uid);
-        if owner.or(gid).is_none() && bits.is_some_and(|it| it & 0o004 == 0) {
-            self.project
-                .notes
-                .differs(&mode, "only root can read it, unless you add uid");
-        }
-        if bits.or(uid).or(gid).is_some() {
-            self.extensions.file_modes.insert(
-                target.clone(),
-                FileMode {
-                    mode: bits.unwrap_or(DEFAULT_MODE),
-                    uid: owner.unwrap_or(0),
-                    gid: gid.unwrap_or(0),
-                },
-            );
-        }
+        self.add_file_mode(&target, &mut used, mounts)?;
         let (mut item, own_name) = (
             self.declared(section, &key, &used)?,
             format!("{}{section}/{key}", self.project.secret_prefix()),
@@ -145,6 +118,39 @@ impl Reader {
         [used, item]
             .into_iter()
             .for_each(|rest| self.project.notes.rest(rest));
+        Ok(())
+    }
+
+    /// Records the mode and owner of a secret or config, if the service gives any.
+    fn add_file_mode(&mut self, target: &str, used: &mut Item, mounts: &Mounts) -> Result<()> {
+        let mode = used.take("mode");
+        let bits = match mode.value.as_str() {
+            Some(text) => Some(
+                u32::from_str_radix(text.trim_start_matches("0o"), 8)
+                    .map_err(|_| mode.error("expected a mode such as 0440"))?,
+            ),
+            None => mode.parse("a mode such as 0440")?,
+        };
+        let (uid, gid) = (
+            used.take("uid").parse("a number")?,
+            used.take("gid").parse("a number")?,
+        );
+        let owner = uid.or(mounts.uid);
+        if owner.or(gid).is_none() && bits.is_some_and(|it| it & 0o004 == 0) {
+            self.project
+                .notes
+                .differs(&mode, "only root can read it, unless you add uid");
+        }
+        if bits.or(uid).or(gid).is_some() {
+            self.extensions.file_modes.insert(
+                target.to_owned(),
+                FileMode {
+                    mode: bits.unwrap_or(DEFAULT_MODE),
+                    uid: owner.unwrap_or(0),
+                    gid: gid.unwrap_or(0),
+                },
+            );
+        }
         Ok(())
     }
 }

@@ -212,6 +212,48 @@ fn usual_files(directory: &Path) -> Option<Vec<PathBuf>> {
     Some([main?].into_iter().chain(more).collect())
 }
 
+/// The first project name that is not empty: the given name, the variable, the files' `name`, or the directory's name.
+fn choose_name(
+    given: Option<String>,
+    documents: &[yaml::Document],
+    directory: &Path,
+    variables: &mut Variables,
+) -> Result<String> {
+    let in_file = documents
+        .iter()
+        .rev()
+        .find_map(|it| it.value.get("name"))
+        .map(|it| variables.substitute(&it.as_str().map_or_else(|| it.to_string(), str::to_owned)))
+        .transpose()?;
+    let of_directory = directory
+        .canonicalize()
+        .ok()
+        .and_then(|it| Some(it.file_name()?.to_string_lossy().into_owned()));
+    let chosen = [
+        given,
+        variables.values.get("COMPOSE_PROJECT_NAME").cloned(),
+        in_file,
+        of_directory,
+    ]
+    .into_iter()
+    .flatten()
+    .find(|it| !it.is_empty())
+    .unwrap_or_default();
+    Ok(chosen)
+}
+
+/// The services that another service waits for with the condition `service_healthy`.
+fn awaited_services(enabled: &BTreeMap<String, Item>) -> BTreeSet<String> {
+    BTreeSet::from_iter(
+        enabled
+            .values()
+            .filter_map(|it| it.value["depends_on"].as_object())
+            .flatten()
+            .filter(|(_, it)| it["condition"] == "service_healthy")
+            .map(|(name, _)| name.clone()),
+    )
+}
+
 impl Sources {
     pub fn read(mut given: Selection) -> Result<Self> {
         let listed = given
@@ -263,28 +305,7 @@ impl Sources {
         for file in &files {
             documents.extend(load::documents(file)?);
         }
-        let in_file = documents
-            .iter()
-            .rev()
-            .find_map(|it| it.value.get("name"))
-            .map(|it| {
-                variables.substitute(&it.as_str().map_or_else(|| it.to_string(), str::to_owned))
-            })
-            .transpose()?;
-        let of_directory = directory
-            .canonicalize()
-            .ok()
-            .and_then(|it| Some(it.file_name()?.to_string_lossy().into_owned()));
-        let chosen = [
-            given.name,
-            variables.values.get("COMPOSE_PROJECT_NAME").cloned(),
-            in_file,
-            of_directory,
-        ]
-        .into_iter()
-        .flatten()
-        .find(|it| !it.is_empty())
-        .unwrap_or_default();
+        let chosen = choose_name(given.name, &documents, &directory, &mut variables)?;
         let Project {
             name, written_name, ..
         } = Project::named(&chosen)?;
@@ -316,14 +337,6 @@ impl Sources {
                 0,
             )?,
         };
-        let listed = self
-            .variables
-            .values
-            .get("COMPOSE_PROFILES")
-            .filter(|_| profiles.is_empty())
-            .into_iter()
-            .flat_map(|list| list.split(',').map(str::trim));
-        let profiles = BTreeSet::from_iter(listed.chain(profiles.iter().map(String::as_str)));
         let project = Project {
             name: self.name.clone(),
             written_name: self.written_name.clone(),
@@ -346,7 +359,7 @@ impl Sources {
                     .map(|(name, item)| ((section, name), item)),
             );
         }
-        let (mut all, mut enabled) = (root.take("services").entries()?, BTreeMap::new());
+        let mut all = root.take("services").entries()?;
         reader.find_data(
             &mut all,
             self.documents.iter().any(|it| {
@@ -355,32 +368,10 @@ impl Sources {
                     .any(|word| it.value.to_string().contains(word))
             }),
         );
-        for (name, mut item) in all {
-            let own = item.take("profiles").texts()?;
-            if own.is_empty()
-                || profiles.contains("*")
-                || own.iter().any(|one| profiles.contains(one.as_str()))
-            {
-                enabled.insert(name, item);
-            } else {
-                reader.project.disabled.push(reader.project.family(&name));
-            }
-        }
-        if !(1..=SERVICES_MAX).contains(&enabled.len()) {
-            return Err(format!(
-                "a project must have 1 to {SERVICES_MAX} services that are enabled"
-            ));
-        }
+        let mut enabled = self.enabled_services(all, profiles, &mut reader.project)?;
         unnamed::add_volumes(&mut enabled, image_volumes)?;
         networks::note_docker_proxy(&enabled, &mut reader.project.notes);
-        let awaited = BTreeSet::from_iter(
-            enabled
-                .values()
-                .filter_map(|it| it.value["depends_on"].as_object())
-                .flatten()
-                .filter(|(_, it)| it["condition"] == "service_healthy")
-                .map(|(name, _)| name.clone()),
-        );
+        let awaited = awaited_services(&enabled);
         let services = enabled
             .into_iter()
             .map(|(name, item)| reader.service(&name, item, awaited.contains(&name)))
@@ -400,6 +391,41 @@ impl Sources {
                 .map(|name| format!("${name}: not set, so empty")),
         );
         Ok(project)
+    }
+
+    /// Returns the services that the profiles enable, and records the others in `project` as disabled.
+    fn enabled_services(
+        &self,
+        all: Vec<(String, Item)>,
+        profiles: &[String],
+        project: &mut Project,
+    ) -> Result<BTreeMap<String, Item>> {
+        let listed = self
+            .variables
+            .values
+            .get("COMPOSE_PROFILES")
+            .filter(|_| profiles.is_empty())
+            .into_iter()
+            .flat_map(|list| list.split(',').map(str::trim));
+        let profiles = BTreeSet::from_iter(listed.chain(profiles.iter().map(String::as_str)));
+        let mut enabled = BTreeMap::new();
+        for (name, mut item) in all {
+            let own = item.take("profiles").texts()?;
+            if own.is_empty()
+                || profiles.contains("*")
+                || own.iter().any(|one| profiles.contains(one.as_str()))
+            {
+                enabled.insert(name, item);
+            } else {
+                project.disabled.push(project.family(&name));
+            }
+        }
+        if !(1..=SERVICES_MAX).contains(&enabled.len()) {
+            return Err(format!(
+                "a project must have 1 to {SERVICES_MAX} services that are enabled"
+            ));
+        }
+        Ok(enabled)
     }
 }
 

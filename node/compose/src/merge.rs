@@ -95,21 +95,7 @@ pub(super) fn normalize(service: Item, base: &Path, variables: &Variables) -> Re
         rebase(long.get_mut(key), base);
         long
     };
-    // A name without a value takes the variable's.
-    let resolved = |item: Item| -> Result<Value> {
-        Ok(item
-            .entries()?
-            .into_iter()
-            .map(|(name, it)| {
-                let value = if it.value.is_null() {
-                    json!(variables.values.get(&name))
-                } else {
-                    it.value
-                };
-                (name, value)
-            })
-            .collect())
-    };
+    let resolved = |item| resolve_assignments(item, variables);
     let each = service.entries()?.into_iter().map(|(key, mut item)| {
         let value = match key.as_str() {
             _ if item.value.is_null() => Value::Null,
@@ -164,6 +150,22 @@ pub(super) fn normalize(service: Item, base: &Path, variables: &Variables) -> Re
         Ok((key, value))
     });
     each.collect()
+}
+
+/// Turns assignments into a mapping. A name without a value takes the value of the variable with that name.
+fn resolve_assignments(item: Item, variables: &Variables) -> Result<Value> {
+    Ok(item
+        .entries()?
+        .into_iter()
+        .map(|(name, it)| {
+            let value = if it.value.is_null() {
+                json!(variables.values.get(&name))
+            } else {
+                it.value
+            };
+            (name, value)
+        })
+        .collect())
 }
 
 pub(super) fn remove(value: &mut Value, path: &[String]) {

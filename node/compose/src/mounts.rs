@@ -175,15 +175,7 @@ impl Reader {
                     }
                 }
                 bind.take("create_host_path");
-                if !mount.is_read_only
-                    && !matches!(
-                        bind.value["propagation"].as_str(),
-                        None | Some("private" | "rprivate")
-                    )
-                {
-                    let why = "not applied, so a later mount below it is not shared";
-                    self.project.notes.risk(&bind.take("propagation"), why);
-                }
+                self.note_propagation(&mut bind, &mount);
                 self.bind(&source, &mount, mounts)?;
             }
             "volume" if !source.is_empty() => {
@@ -198,26 +190,7 @@ impl Reader {
                 mounts.add(self.named_volume(&source, &item)?, &mount);
             }
             "volume" if mounts.is_single || item.value[OWNER] != mounts.service => {
-                let name = format!(
-                    "{}_{}",
-                    self.project.name,
-                    unique(&format!(
-                        "{}:{}",
-                        item.take(OWNER).required()?,
-                        mount.target
-                    ))
-                );
-                mounts.add(
-                    sticky(
-                        &name,
-                        if item.value[IS_OF_IMAGE] == true {
-                            IMAGE_SOURCE
-                        } else {
-                            "anonymous"
-                        },
-                    ),
-                    &mount,
-                );
+                mounts.add(self.anonymous_volume(&mut item, &mount)?, &mount);
             }
             "volume" => {
                 self.project
@@ -231,6 +204,37 @@ impl Reader {
             .into_iter()
             .for_each(|rest| self.project.notes.rest(rest));
         Ok(())
+    }
+
+    fn note_propagation(&mut self, bind: &mut Item, mount: &Mount) {
+        if !mount.is_read_only
+            && !matches!(
+                bind.value["propagation"].as_str(),
+                None | Some("private" | "rprivate")
+            )
+        {
+            let why = "not applied, so a later mount below it is not shared";
+            self.project.notes.risk(&bind.take("propagation"), why);
+        }
+    }
+
+    /// The sticky volume for a mount without a source, named after its owner and target.
+    fn anonymous_volume(&self, item: &mut Item, mount: &Mount) -> Result<Value> {
+        let name = format!(
+            "{}_{}",
+            self.project.name,
+            unique(&format!(
+                "{}:{}",
+                item.take(OWNER).required()?,
+                mount.target
+            ))
+        );
+        let source = if item.value[IS_OF_IMAGE] == true {
+            IMAGE_SOURCE
+        } else {
+            "anonymous"
+        };
+        Ok(sticky(&name, source))
     }
 
     /// A local volume is sticky. One with a driver or a network file system is taken to be the same on every machine.

@@ -102,25 +102,7 @@ impl Reader {
                     is_internal: item.take("internal").is_true()?,
                 },
             );
-            if item.value["driver_opts"]["com.docker.network.bridge.host_binding_ipv4"]
-                .as_str()
-                .is_some_and(|it| it != "0.0.0.0")
-            {
-                let why = "ports would be open on all addresses; write the address in each port";
-                self.project.notes.risk(&item.take("driver_opts"), why);
-            }
-            let (driver, address) = (item.take("driver"), options.take("ipv4_address"));
-            if !matches!(driver.value.as_str(), None | Some("bridge" | "overlay")) {
-                self.project.notes.risk(&driver, "the task network is used instead, which other machines of the LAN cannot reach");
-            }
-            match address.text()? {
-                Some(text) if self.text.matches(&text).count() > 1 => {
-                    let why = "a task has no fixed address, and the file refers to this one; use the service's name";
-                    self.project.notes.risk(&address, why);
-                }
-                Some(_) => self.project.notes.differs(&address, "not applied"),
-                None => {}
-            }
+            self.note_ignored_network_settings(&mut item, &mut options)?;
             all.insert(
                 name,
                 BTreeSet::from_iter(
@@ -146,5 +128,32 @@ impl Reader {
             )));
         }
         Ok(all)
+    }
+
+    /// `item` is the top-level network, and `options` is the service's entry for that network.
+    fn note_ignored_network_settings(&mut self, item: &mut Item, options: &mut Item) -> Result<()> {
+        if item.value["driver_opts"]["com.docker.network.bridge.host_binding_ipv4"]
+            .as_str()
+            .is_some_and(|it| it != "0.0.0.0")
+        {
+            let why = "ports would be open on all addresses; write the address in each port";
+            self.project.notes.risk(&item.take("driver_opts"), why);
+        }
+        let (driver, address) = (item.take("driver"), options.take("ipv4_address"));
+        if !matches!(driver.value.as_str(), None | Some("bridge" | "overlay")) {
+            self.project.notes.risk(
+                &driver,
+                "the task network is used instead, which other machines of the LAN cannot reach",
+            );
+        }
+        match address.text()? {
+            Some(text) if self.text.matches(&text).count() > 1 => {
+                let why = "a task has no fixed address, and the file refers to this one; use the service's name";
+                self.project.notes.risk(&address, why);
+            }
+            Some(_) => self.project.notes.differs(&address, "not applied"),
+            None => {}
+        }
+        Ok(())
     }
 }

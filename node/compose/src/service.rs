@@ -99,6 +99,43 @@ impl Service {
     }
 }
 
+/// Translates the restart policy into the extension `completes_within`.
+fn completes_within_s(restart: &Item, deploy: &Item, service: &Service) -> Result<u32> {
+    let of_swarm = deploy
+        .value
+        .get("restart_policy")
+        .map(|it| it["condition"].as_str().unwrap_or("any"));
+    let seconds = match of_swarm
+        .or(restart.text()?.as_deref())
+        .and_then(|it| it.split(':').next())
+        .unwrap_or_default()
+    {
+        "always" | "unless-stopped" | "any" => 0,
+        "no" | "none" | "false" => u32::MAX,
+        "" | "on-failure" => {
+            if service.ports.is_empty() {
+                COMPLETES_WITHIN_S
+            } else {
+                0
+            }
+        }
+        _ => return Err(restart.error("expected no, always, on-failure or unless-stopped")),
+    };
+    Ok(seconds)
+}
+
+fn port_mappings(ports: &[Port]) -> Value {
+    let targets = BTreeSet::from_iter(
+        ports
+            .iter()
+            .flat_map(|port| port.protocols().map(|protocol| (port.target, protocol))),
+    );
+    targets
+        .iter()
+        .map(|(port, protocol)| json!({"containerPort": port, "protocol": protocol}))
+        .collect()
+}
+
 impl Reader {
     /// `is_awaited`: another waits until it is healthy.
     pub(super) fn service(
@@ -134,22 +171,8 @@ impl Reader {
         }
         service.has_host_data = mounts.has_host_data && service.is_single();
         if service.is_single() {
-            let mut update = deploy.take("update_config");
-            service.stops_first = match update.take("order").text()?.as_deref() {
-                None => mounts.writes_named_volume,
-                Some("stop-first") => true,
-                Some("start-first") => false,
-                Some(_) => return Err(update.error("the order is stop-first or start-first")),
-            };
-            if update
-                .value
-                .as_object()
-                .is_some_and(|rest| !rest.is_empty())
-            {
-                self.project
-                    .notes
-                    .differs(&update, "only its order is applied");
-            }
+            let update = deploy.take("update_config");
+            service.stops_first = self.stops_first(update, mounts.writes_named_volume)?;
         }
         service.definition = json!({"family": service.family, "cpu": cpu.map(|units| units.to_string()), "volumes": mounts.volumes});
         if !service.is_single()
@@ -170,29 +193,8 @@ impl Reader {
         }
         self.connect(&mut item, &mut container, &mut service)?;
         self.dependencies(&mut item, &mut service)?;
-        let (restart, of_swarm) = (
-            item.take("restart"),
-            deploy
-                .value
-                .get("restart_policy")
-                .map(|it| it["condition"].as_str().unwrap_or("any")),
-        );
-        self.extensions.completes_within = match of_swarm
-            .or(restart.text()?.as_deref())
-            .and_then(|it| it.split(':').next())
-            .unwrap_or_default()
-        {
-            "always" | "unless-stopped" | "any" => 0,
-            "no" | "none" | "false" => u32::MAX,
-            "" | "on-failure" => {
-                if service.ports.is_empty() {
-                    COMPLETES_WITHIN_S
-                } else {
-                    0
-                }
-            }
-            _ => return Err(restart.error("expected no, always, on-failure or unless-stopped")),
-        };
+        self.extensions.completes_within =
+            completes_within_s(&item.take("restart"), &deploy, &service)?;
         service.runs_once = self.extensions.completes_within == u32::MAX;
         container["essential"] = (service.joins.is_none() || !service.runs_once).into();
         let extensions = std::mem::take(&mut self.extensions);
@@ -205,6 +207,26 @@ impl Reader {
             .into_iter()
             .for_each(|rest| self.project.notes.rest(rest));
         Ok(service)
+    }
+
+    /// Reads from `update_config` whether the old task stops before the new task starts.
+    fn stops_first(&mut self, mut update: Item, default: bool) -> Result<bool> {
+        let stops_first = match update.take("order").text()?.as_deref() {
+            None => default,
+            Some("stop-first") => true,
+            Some("start-first") => false,
+            Some(_) => return Err(update.error("the order is stop-first or start-first")),
+        };
+        if update
+            .value
+            .as_object()
+            .is_some_and(|rest| !rest.is_empty())
+        {
+            self.project
+                .notes
+                .differs(&update, "only its order is applied");
+        }
+        Ok(stops_first)
     }
 
     /// Its network, names and ports.
@@ -278,16 +300,7 @@ impl Reader {
                     .into_iter()
                     .collect();
         }
-        let targets = BTreeSet::from_iter(
-            service
-                .ports
-                .iter()
-                .flat_map(|port| port.protocols().map(|protocol| (port.target, protocol))),
-        );
-        container["portMappings"] = targets
-            .iter()
-            .map(|(port, protocol)| json!({"containerPort": port, "protocol": protocol}))
-            .collect();
+        container["portMappings"] = port_mappings(&service.ports);
         Ok(())
     }
 

@@ -239,20 +239,7 @@ pub fn read(from: &mut dyn Read) -> Result<State, SnapshotError> {
     read_table(from, |instance: Instance| state.put_instance(instance))?;
     read_table(from, |task: Task| state.put_task(task))?;
     read_table(from, |node: NodeRecord| state.put_node(node))?;
-    read_table(
-        from,
-        |(key, record): ((ClusterName, Arc<str>), TokenRecord)| {
-            if !is_seeded(Bug::TokensNotInSnapshot) {
-                state.tokens.put(key, record.at, record);
-            }
-        },
-    )?;
-    read_table(
-        from,
-        |(request, Remembered { at, reply }): (RequestId, Remembered<Reply>)| {
-            state.requests.put(request, at, reply);
-        },
-    )?;
+    read_idempotency_records(from, &mut state)?;
     if found > FORMAT_WITHOUT_SERVICES {
         read_services(from, &mut state)?;
     }
@@ -290,6 +277,23 @@ pub fn read(from: &mut dyn Read) -> Result<State, SnapshotError> {
         read_sections(from, &mut state)?;
     }
     Ok(state)
+}
+
+fn read_idempotency_records(from: &mut dyn Read, state: &mut State) -> Result<(), SnapshotError> {
+    read_table(
+        from,
+        |(key, record): ((ClusterName, Arc<str>), TokenRecord)| {
+            if !is_seeded(Bug::TokensNotInSnapshot) {
+                state.tokens.put(key, record.at, record);
+            }
+        },
+    )?;
+    read_table(
+        from,
+        |(request, Remembered { at, reply }): (RequestId, Remembered<Reply>)| {
+            state.requests.put(request, at, reply);
+        },
+    )
 }
 
 fn read_services(from: &mut dyn Read, state: &mut State) -> Result<(), SnapshotError> {

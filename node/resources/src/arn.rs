@@ -325,6 +325,22 @@ mod tests {
         let provider = ProviderName::fargate();
         let named = arn_scope.parse_provider(&arn_scope.provider(&provider));
         assert_eq!(named, Ok(provider));
+        assert_deployment_arns_parse_back(&arn_scope, service);
+        let web: DefinitionId = "web:3".parse().unwrap();
+        assert_eq!(
+            arn_scope
+                .parse_definition(&arn_scope.definition(&web))
+                .unwrap(),
+            DefinitionReference::Exact(web)
+        );
+        let family = "arn:aws:ecs:us-east-1:000000000000:task-definition/web";
+        assert_eq!(
+            arn_scope.parse_definition(family).unwrap(),
+            DefinitionReference::Newest("web".parse().unwrap())
+        );
+    }
+
+    fn assert_deployment_arns_parse_back(arn_scope: &ArnScope, service: ServiceKey) {
         let id = DeploymentId(7);
         let arn = arn_scope.service_deployment(&service, id);
         assert_eq!(arn_scope.parse_service_deployment(&arn), Ok(id));
@@ -342,18 +358,6 @@ mod tests {
             );
         }
         assert!(arn_scope.parse_task_set("7", &set.service).is_err());
-        let web: DefinitionId = "web:3".parse().unwrap();
-        assert_eq!(
-            arn_scope
-                .parse_definition(&arn_scope.definition(&web))
-                .unwrap(),
-            DefinitionReference::Exact(web)
-        );
-        let family = "arn:aws:ecs:us-east-1:000000000000:task-definition/web";
-        assert_eq!(
-            arn_scope.parse_definition(family).unwrap(),
-            DefinitionReference::Newest("web".parse().unwrap())
-        );
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_chaos::cluster::Cluster;
+use quorate_client::Client;
 use serde_json::json;
 use tokio::process::{Child, Command};
 
@@ -191,30 +192,8 @@ pub async fn registry(options: &Options) -> Result<bool> {
         &[&eventually("a leader", LIMIT, || cluster.leader()).await],
         LIMIT,
     )?;
-    eventually("a repository", LIMIT, || async {
-        client
-            .call_service(
-                "ecr",
-                "CreateRepository",
-                json!({"repositoryName": "bench"}),
-            )
-            .await
-            .ok()
-    })
-    .await;
-    let token = client
-        .call_service("ecr", "GetAuthorizationToken", json!({}))
-        .await?;
-    let token = token["authorizationData"][0]["authorizationToken"]
-        .as_str()
-        .context("no token")?;
-    let (own, (peer, _running)) = (
-        Server {
-            origin: client.endpoint(),
-            authorization: format!("Authorization: Basic {token}"),
-        },
-        start_peer(folder.path()).await?,
-    );
+    let own = create_repository(&client).await?;
+    let (peer, _running) = start_peer(folder.path()).await?;
     let term = async || {
         client.call_quorate("ListNodes", json!({})).await?["nodes"][0]["term"]
             .as_f64()
@@ -251,22 +230,8 @@ pub async fn registry(options: &Options) -> Result<bool> {
         all_have(&cluster, &layer).await;
         pulls.extend((0..3).map(|_| (peer.pull(&layer), own.pull(&layer))));
     }
-    for (name, pairs, goal) in [("pull", pulls, 0.9), ("push to three nodes", pushes, 0.3)] {
-        let of = |pick: fn(&(f64, f64)) -> f64| median(pairs.iter().map(pick).collect());
-        figures.push(Figure::new(
-            format!("{name}: Quorate"),
-            of(|it| it.1),
-            "MB/s",
-        ));
-        figures.push(
-            Figure::new(
-                format!("{name}: over docker-registry"),
-                of(|it| it.1 / it.0),
-                "",
-            )
-            .at_least(goal),
-        );
-    }
+    figures.extend(speed_figures("pull", &pulls, 0.9));
+    figures.extend(speed_figures("push to three nodes", &pushes, 0.3));
 
     let before = term().await?;
     std::thread::scope(|threads| (0..PULLS).for_each(|_| drop(threads.spawn(|| own.pull(&layer)))));
@@ -279,4 +244,43 @@ pub async fn registry(options: &Options) -> Result<bool> {
         .at_most(0.0),
     );
     Ok(conclude("registry", &figures, options))
+}
+
+/// Creates the benchmark's repository, and returns the registry's address and authorization.
+async fn create_repository(client: &Client) -> Result<Server> {
+    eventually("a repository", LIMIT, || async {
+        client
+            .call_service(
+                "ecr",
+                "CreateRepository",
+                json!({"repositoryName": "bench"}),
+            )
+            .await
+            .ok()
+    })
+    .await;
+    let token = client
+        .call_service("ecr", "GetAuthorizationToken", json!({}))
+        .await?;
+    let token = token["authorizationData"][0]["authorizationToken"]
+        .as_str()
+        .context("no token")?;
+    Ok(Server {
+        origin: client.endpoint(),
+        authorization: format!("Authorization: Basic {token}"),
+    })
+}
+
+/// Each pair has the speed of docker-registry, then the speed of Quorate, in MB/s.
+fn speed_figures(name: &str, pairs: &[(f64, f64)], goal: f64) -> [Figure; 2] {
+    let of = |pick: fn(&(f64, f64)) -> f64| median(pairs.iter().map(pick).collect());
+    [
+        Figure::new(format!("{name}: Quorate"), of(|it| it.1), "MB/s"),
+        Figure::new(
+            format!("{name}: over docker-registry"),
+            of(|it| it.1 / it.0),
+            "",
+        )
+        .at_least(goal),
+    ]
 }

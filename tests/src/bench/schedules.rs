@@ -105,24 +105,7 @@ pub(super) async fn idle_cpu_percent(cluster: &Cluster, span: Duration) -> Resul
 
 async fn ticks(options: &Options, cluster: &Cluster, ecs: &Ecs) -> Result<Vec<Figure>> {
     let span = Duration::from_secs(if options.quick { 10 } else { 30 });
-    let container = json!({"name": "main", "image": IMAGE, "memory": 8, "command": ["true"]});
-    ecs.call(
-        "RegisterTaskDefinition",
-        json!({"family": "job", "containerDefinitions": [container]}),
-    )
-    .await;
-    let _ = Operator::of(cluster).ok(&[
-        "schedule",
-        "create",
-        "model",
-        "job",
-        "--once",
-        "2199-01-01T00:00:00",
-    ]);
-    let model = ecs
-        .client()
-        .call_service("scheduler", "GetSchedule", json!({"Name": "model"}))
-        .await?;
+    let model = create_model_schedule(cluster, ecs).await?;
     let (few, first_s) = (
         idle_cpu_percent(cluster, span).await?,
         now_s() + 45.0 + span.as_secs_f64(),
@@ -153,24 +136,7 @@ async fn ticks(options: &Options, cluster: &Cluster, ecs: &Ecs) -> Result<Vec<Fi
     sleep(Duration::from_secs_f64(tick_s(due) + 2.0 - now_s())).await;
     let mut delays = Vec::new();
     for number in 0..due {
-        let shown = ecs
-            .client()
-            .call_quorate(
-                "DescribeSchedules",
-                json!({"source": format!("schedule/default/{number}")}),
-            )
-            .await?;
-        let task = shown["schedules"][0]["runs"][0]["tasks"][0]
-            .as_str()
-            .context("a schedule has started no task")?
-            .to_owned();
-        delays.push(
-            1000.0
-                * (ecs.describe_tasks(&[task]).await[0]["createdAt"]
-                    .as_f64()
-                    .context("no time")?
-                    - tick_s(number)),
-        );
+        delays.push(1000.0 * (task_created_at_s(ecs, number).await? - tick_s(number)));
     }
     delays.sort_by(f64::total_cmp);
     Ok(vec![
@@ -189,4 +155,45 @@ async fn ticks(options: &Options, cluster: &Cluster, ecs: &Ecs) -> Result<Vec<Fi
         )
         .at_most(1.5),
     ])
+}
+
+/// Creates a schedule that is never due during the benchmark, and returns it to be copied.
+async fn create_model_schedule(cluster: &Cluster, ecs: &Ecs) -> Result<Value> {
+    let container = json!({"name": "main", "image": IMAGE, "memory": 8, "command": ["true"]});
+    ecs.call(
+        "RegisterTaskDefinition",
+        json!({"family": "job", "containerDefinitions": [container]}),
+    )
+    .await;
+    let _ = Operator::of(cluster).ok(&[
+        "schedule",
+        "create",
+        "model",
+        "job",
+        "--once",
+        "2199-01-01T00:00:00",
+    ]);
+    let model = ecs
+        .client()
+        .call_service("scheduler", "GetSchedule", json!({"Name": "model"}))
+        .await?;
+    Ok(model)
+}
+
+/// When the schedule with this number created its task, in seconds since the epoch.
+async fn task_created_at_s(ecs: &Ecs, number: u64) -> Result<f64> {
+    let shown = ecs
+        .client()
+        .call_quorate(
+            "DescribeSchedules",
+            json!({"source": format!("schedule/default/{number}")}),
+        )
+        .await?;
+    let task = shown["schedules"][0]["runs"][0]["tasks"][0]
+        .as_str()
+        .context("a schedule has started no task")?
+        .to_owned();
+    ecs.describe_tasks(&[task]).await[0]["createdAt"]
+        .as_f64()
+        .context("no time")
 }

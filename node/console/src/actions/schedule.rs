@@ -112,26 +112,7 @@ pub(super) async fn create(cx: &Context) -> Result<Outcome> {
         (launch.fields)
         (text_field("Role", "role", role, true, "It starts the task. The default is created if needed, and may start any task."))
     };
-    let (network, mut flags) = (
-        &launch.network["awsvpcConfiguration"],
-        vec![
-            ("--cron", cron),
-            ("--time-zone", zone),
-            ("--role", if role == DEFAULT_ROLE { "" } else { role }),
-        ],
-    );
-    for (flag, member) in [
-        ("--subnet", "subnets"),
-        ("--security-group", "securityGroups"),
-    ] {
-        flags.extend(
-            network[member]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .filter_map(|it| Some((flag, it.as_str()?))),
-        );
-    }
+    let network = &launch.network["awsvpcConfiguration"];
     let submit = async {
         let groups = network["securityGroups"]
             .as_array()
@@ -158,17 +139,7 @@ pub(super) async fn create(cx: &Context) -> Result<Outcome> {
                 .with("done", "schedule"),
         ))
     };
-    let command = shell(
-        &cx.cluster,
-        &[
-            "quorate",
-            "schedule",
-            "create",
-            if name.is_empty() { "NAME" } else { name },
-            &launch.definition,
-        ],
-        &flags,
-    );
+    let command = create_command(cx, &launch, name, cron, zone, role);
     Form::new(
         "schedules",
         "Create schedule".to_owned(),
@@ -179,4 +150,44 @@ pub(super) async fn create(cx: &Context) -> Result<Outcome> {
     .command(command)
     .run(cx, &[create_call()], submit)
     .await
+}
+
+/// The `quorate schedule create` command that is equivalent to the form.
+fn create_command(
+    cx: &Context,
+    launch: &Launch,
+    name: &str,
+    cron: &str,
+    zone: &str,
+    role: &str,
+) -> String {
+    let network = &launch.network["awsvpcConfiguration"];
+    let mut flags = vec![
+        ("--cron", cron),
+        ("--time-zone", zone),
+        ("--role", if role == DEFAULT_ROLE { "" } else { role }),
+    ];
+    for (flag, member) in [
+        ("--subnet", "subnets"),
+        ("--security-group", "securityGroups"),
+    ] {
+        flags.extend(
+            network[member]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(|it| Some((flag, it.as_str()?))),
+        );
+    }
+    shell(
+        &cx.cluster,
+        &[
+            "quorate",
+            "schedule",
+            "create",
+            if name.is_empty() { "NAME" } else { name },
+            &launch.definition,
+        ],
+        &flags,
+    )
 }

@@ -19,6 +19,7 @@ impl Command {
     /// A member that changes what a command does, and that older programs would overlook, counts like a new command: its version is that of the
     /// command where it is set.
     #[must_use]
+    #[expect(clippy::too_many_lines, reason = "one flat match over all commands")]
     pub fn since(&self) -> StateVersion {
         match self {
             Command::RegisterDefinition { spec, .. } if spec.has_extensions() => {

@@ -138,7 +138,12 @@ pub(super) async fn search(
         ));
     }
     let megabytes = batches as usize * BATCH_LINES * LINE_BYTES / 1_000_000;
-    Ok(vec![
+    Ok(figures(megabytes, &pairs, &recent_ms))
+}
+
+/// Each pair has the time of zstd and grep, then the time of `FilterLogEvents`, in milliseconds.
+fn figures(megabytes: usize, pairs: &[(f64, f64)], recent_ms: &[f64]) -> Vec<Figure> {
+    vec![
         Figure::new(
             format!("searching {megabytes} MB: FilterLogEvents"),
             median(pairs.iter().map(|pair| pair.1)),
@@ -167,5 +172,5 @@ pub(super) async fn search(
             "x",
         )
         .at_most(1.5),
-    ])
+    ]
 }

@@ -100,19 +100,24 @@ async fn urls(cx: &Context, groups: &[String]) -> Result<BTreeSet<String>> {
                 )
                 .await?;
             for rule in rules.iter().filter(|it| leads_here(&it.actions)) {
-                let host = rule
-                    .conditions
-                    .iter()
-                    .find_map(|it| it.host_header_config.values.first())
-                    .unwrap_or(&balancer.dns_name);
-                let path = rule
-                    .conditions
-                    .iter()
-                    .find_map(|it| it.path_pattern_config.values.first())
-                    .map_or("", String::as_str);
-                all.extend((!host.contains(['*', '?'])).then(|| url(&listener, host, path)));
+                all.extend(rule_url(rule, &listener, &balancer.dns_name));
             }
         }
     }
     Ok(all)
+}
+
+/// The URL that a rule matches, or `None` if its host has a wildcard.
+fn rule_url(rule: &elbv2::Rule, listener: &elbv2::Listener, default_host: &str) -> Option<String> {
+    let host = rule
+        .conditions
+        .iter()
+        .find_map(|it| it.host_header_config.values.first())
+        .map_or(default_host, String::as_str);
+    let path = rule
+        .conditions
+        .iter()
+        .find_map(|it| it.path_pattern_config.values.first())
+        .map_or("", String::as_str);
+    (!host.contains(['*', '?'])).then(|| url(listener, host, path))
 }

@@ -26,27 +26,7 @@ pub(super) async fn tab(cx: &Context, name: &str) -> Result<Markup> {
     );
     let targets: autoscaling::DescribeScalableTargetsResponse = cx.read_if_allowed(targets).await?;
     let Some(target) = targets.scalable_targets.first() else {
-        let line = shell(
-            &cx.cluster,
-            &[
-                "quorate",
-                "service",
-                "autoscale",
-                name,
-                "--min",
-                "2",
-                "--max",
-                "10",
-                "--cpu",
-                "60",
-            ],
-            &[],
-        );
-        return Ok(card(
-            "Autoscaling",
-            "",
-            html! { div.empty { (begin("The service does not scale by itself. To follow its CPU use:", &line)) } },
-        ));
+        return Ok(no_scaling_card(cx, name));
     };
     let (policies, scheduled, activities) = futures::try_join!(
         cx.read_all(
@@ -81,19 +61,7 @@ pub(super) async fn tab(cx: &Context, name: &str) -> Result<Markup> {
         .with("Target", Kind::Text, |it| {
             tracked(it).map(|(_, target)| target)
         });
-    let actions = Columns::of(&scheduled)
-        .with("Action", Kind::Text, |it| &it.scheduled_action_name)
-        .with("When", Kind::Code, |it| {
-            format!("{} {}", it.schedule, it.timezone)
-                .trim_end()
-                .to_owned()
-        })
-        .with("Minimum", Kind::Number, |it| {
-            it.scalable_target_action.min_capacity
-        })
-        .with("Maximum", Kind::Number, |it| {
-            it.scalable_target_action.max_capacity
-        });
+    let actions = action_columns(&scheduled);
     let activities = Columns::of(&activities)
         .with("When", Kind::Time, |it| it.start_time)
         .with("Status", Kind::Status, |it| &it.status_code)
@@ -105,4 +73,46 @@ pub(super) async fn tab(cx: &Context, name: &str) -> Result<Markup> {
         @if !scheduled.is_empty() { (List::new(cx, "Scheduled actions", actions).prefix("scheduled.").show( "")) }
         (List::new(cx, "Activities", activities).sorted("-when").show( "It has not scaled yet."))
     })
+}
+
+fn no_scaling_card(cx: &Context, name: &str) -> Markup {
+    let line = shell(
+        &cx.cluster,
+        &[
+            "quorate",
+            "service",
+            "autoscale",
+            name,
+            "--min",
+            "2",
+            "--max",
+            "10",
+            "--cpu",
+            "60",
+        ],
+        &[],
+    );
+    card(
+        "Autoscaling",
+        "",
+        html! { div.empty { (begin("The service does not scale by itself. To follow its CPU use:", &line)) } },
+    )
+}
+
+fn action_columns(
+    scheduled: &[autoscaling::ScheduledAction],
+) -> Columns<'_, autoscaling::ScheduledAction> {
+    Columns::of(scheduled)
+        .with("Action", Kind::Text, |it| &it.scheduled_action_name)
+        .with("When", Kind::Code, |it| {
+            format!("{} {}", it.schedule, it.timezone)
+                .trim_end()
+                .to_owned()
+        })
+        .with("Minimum", Kind::Number, |it| {
+            it.scalable_target_action.min_capacity
+        })
+        .with("Maximum", Kind::Number, |it| {
+            it.scalable_target_action.max_capacity
+        })
 }
