@@ -179,85 +179,7 @@ impl Injector {
     ) -> Result<Vec<Undo>, ClusterError> {
         let mut undo = Vec::new();
         for member in &aim.members {
-            let start = Undo::Start {
-                member: member.clone(),
-            };
-            let restart = Undo::Restart {
-                member: member.clone(),
-            };
-            match fault {
-                Fault::Kill | Fault::KillMachine | Fault::Stop | Fault::Upgrade => undo.push(start),
-                Fault::Pause => {
-                    let member = member.clone();
-                    undo.extend([Undo::Resume { member }, start]);
-                }
-                Fault::Cpu { .. } | Fault::Memory { .. } => {
-                    undo.extend([
-                        Undo::Free {
-                            group: Group::of(cluster, id, member)?,
-                        },
-                        start,
-                    ]);
-                }
-                Fault::Partition { .. } => undo.push(Undo::Unfilter {
-                    member: member.clone(),
-                    chain: network::chain(id),
-                }),
-                Fault::Link { .. } => undo.extend([
-                    Undo::Unfilter {
-                        member: member.clone(),
-                        chain: network::chain(id),
-                    },
-                    Undo::End {
-                        told_of: self.told_of(id, member),
-                    },
-                    Undo::Unshape {
-                        member: member.clone(),
-                    },
-                ]),
-                Fault::Clock { .. } => undo.push(Undo::SetClock {
-                    member: member.clone(),
-                }),
-                Fault::DiskFull => {
-                    let path = disk::ballast(cluster, member)?;
-                    undo.extend([
-                        Undo::Remove {
-                            member: member.clone(),
-                            path,
-                        },
-                        restart,
-                    ]);
-                }
-                Fault::DiskSlow { .. } => {
-                    let path = disk::probe(cluster, member)?;
-                    let group = Group::of(cluster, id, member)?;
-                    undo.extend([
-                        Undo::Free { group },
-                        Undo::Remove {
-                            member: member.clone(),
-                            path,
-                        },
-                        start,
-                    ]);
-                }
-                Fault::DiskErrors => undo.extend([
-                    Undo::End {
-                        told_of: self.told_of(id, member),
-                    },
-                    restart,
-                ]),
-                Fault::FsyncDelay { .. } => undo.push(Undo::End {
-                    told_of: self.told_of(id, member),
-                }),
-                Fault::PowerCut => undo.push(Undo::RestorePower {
-                    member: member.clone(),
-                }),
-                Fault::TransferLeader
-                | Fault::StopTasks { .. }
-                | Fault::KillTasks { .. }
-                | Fault::Drain
-                | Fault::Wait => {}
-            }
+            undo.extend(self.undo_for_member(cluster, id, fault, member)?);
         }
         if *fault == Fault::Drain {
             undo.push(Undo::Activate {
@@ -265,6 +187,58 @@ impl Injector {
             });
         }
         Ok(undo)
+    }
+
+    /// The steps that undo a fault on one member, in order.
+    fn undo_for_member(
+        &self,
+        cluster: &Cluster,
+        id: u64,
+        fault: &Fault,
+        name: &str,
+    ) -> Result<Vec<Undo>, ClusterError> {
+        let member = name.to_owned();
+        let start = Undo::Start {
+            member: member.clone(),
+        };
+        let restart = Undo::Restart {
+            member: member.clone(),
+        };
+        let unfilter = || Undo::Unfilter {
+            member: name.to_owned(),
+            chain: network::chain(id),
+        };
+        let end = || Undo::End {
+            told_of: self.told_of(id, name),
+        };
+        Ok(match fault {
+            Fault::Kill | Fault::KillMachine | Fault::Stop | Fault::Upgrade => vec![start],
+            Fault::Pause => vec![Undo::Resume { member }, start],
+            Fault::Cpu { .. } | Fault::Memory { .. } => {
+                let group = Group::of(cluster, id, name)?;
+                vec![Undo::Free { group }, start]
+            }
+            Fault::Partition { .. } => vec![unfilter()],
+            Fault::Link { .. } => vec![unfilter(), end(), Undo::Unshape { member }],
+            Fault::Clock { .. } => vec![Undo::SetClock { member }],
+            Fault::DiskFull => {
+                let path = disk::ballast(cluster, name)?;
+                vec![Undo::Remove { member, path }, restart]
+            }
+            Fault::DiskSlow { .. } => {
+                let path = disk::probe(cluster, name)?;
+                let group = Group::of(cluster, id, name)?;
+                vec![Undo::Free { group }, Undo::Remove { member, path }, start]
+            }
+            Fault::DiskErrors => vec![end(), restart],
+            Fault::FsyncDelay { .. } => vec![end()],
+            Fault::PowerCut => vec![Undo::RestorePower { member }],
+            Fault::TransferLeader
+            | Fault::StopTasks { .. }
+            | Fault::KillTasks { .. }
+            | Fault::Drain
+            | Fault::Wait => Vec::new(),
+        })
     }
 
     /// The file that a helper writes what it did to, and is known by.

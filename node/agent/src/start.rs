@@ -65,10 +65,8 @@ pub async fn run(
             .as_ref()
             .map_or_else(|| Connect::tcp_for(purpose), |one| one.connect(purpose))
     };
-    let nodes = (
-        Addresses::new(config.nodes.clone())?,
-        connect(Purpose::Control),
-    );
+    let addresses = Addresses::new(config.nodes.clone())?;
+    let nodes = (addresses, connect(Purpose::Control));
     let recorded = identity
         .runtime()
         .or_else(|| runtime_of_first_release(&config, &identity, directory.path()));
@@ -83,45 +81,24 @@ pub async fn run(
     else {
         return Ok(());
     };
-    let resolving =
-        futures::future::join_all(config.nodes.iter().map(|node| crate::dial::resolve(node)));
-    let _ = tokio::time::timeout(RESOLVE_WAIT, resolving).await;
-    let (mut services, metadata_port) = services(&config, has_key, s3)?;
+    resolve_nodes(&config).await;
+    let (mut services, port) = services(&config, has_key, s3)?;
     let ended = match selected? {
         Selected::Docker(docker) => {
             identity.record_runtime(RuntimeChoice::Docker)?;
             add_docker_services(&mut services, &config, &docker, connect).await;
-            let mut environment = here(*docker, &config, nodes, identity);
-            if let Err(why) =
-                Box::pin(join_network(&mut environment, &config, metadata_port)).await?
-            {
-                without_network(&config, &mut environment.host, why)?;
-            }
-            let network = environment.runtime.task_network();
-            let ended = Box::pin(run_with(environment, services, shutdown, turn)).await;
-            if let Some(network) = network {
-                network.release_subnet().await;
-            }
-            ended
+            let environment = here(*docker, &config, nodes, identity);
+            let running = run_on_docker(environment, &config, services, port, shutdown, turn);
+            Box::pin(running).await
         }
         Selected::Process { why } => {
             identity.record_runtime(RuntimeChoice::Process)?;
             info!(%why, "running tasks as processes");
             let process = processes(directory.path())?;
-            if !process.has_limits() {
-                warn!("no cgroup can be made here: processes run without limits of memory and CPU");
-            }
-            services.monitor = Some(Monitor::new(
-                &config,
-                process.access(),
-                connect(Purpose::Bulk),
-            ));
+            add_process_services(&mut services, &config, &process, connect);
             let mut environment = here(process, &config, nodes, identity);
-            without_network(
-                &config,
-                &mut environment.host,
-                "the agent runs tasks as processes, not with Docker".to_owned(),
-            )?;
+            let why = "the agent runs tasks as processes, not with Docker".to_owned();
+            without_network(&config, &mut environment.host, why)?;
             Box::pin(run_with(environment, services, shutdown, turn)).await
         }
     };
@@ -129,6 +106,49 @@ pub async fn run(
         remove_network(&config.data_dir).await?;
     }
     ended
+}
+
+/// Resolves the names of the nodes, and waits at most [`RESOLVE_WAIT`].
+async fn resolve_nodes(config: &Config) {
+    let resolving =
+        futures::future::join_all(config.nodes.iter().map(|node| crate::dial::resolve(node)));
+    let _ = tokio::time::timeout(RESOLVE_WAIT, resolving).await;
+}
+
+/// Joins the task network if it can, runs the agent, and then releases the subnet.
+async fn run_on_docker(
+    mut environment: Environment<Docker>,
+    config: &Config,
+    services: Services,
+    metadata_port: u16,
+    shutdown: CancellationToken,
+    turn: impl FnMut(),
+) -> Result<(), AgentError> {
+    if let Err(why) = Box::pin(join_network(&mut environment, config, metadata_port)).await? {
+        without_network(config, &mut environment.host, why)?;
+    }
+    let network = environment.runtime.task_network();
+    let ended = Box::pin(run_with(environment, services, shutdown, turn)).await;
+    if let Some(network) = network {
+        network.release_subnet().await;
+    }
+    ended
+}
+
+fn add_process_services(
+    services: &mut Services,
+    config: &Config,
+    process: &Process,
+    connect: impl Fn(Purpose) -> Connect,
+) {
+    if !process.has_limits() {
+        warn!("no cgroup can be made here: processes run without limits of memory and CPU");
+    }
+    services.monitor = Some(Monitor::new(
+        config,
+        process.access(),
+        connect(Purpose::Bulk),
+    ));
 }
 
 async fn add_docker_services(

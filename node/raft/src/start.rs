@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::barrier::{self, Confirm};
 use crate::config::ConsensusConfig;
-use crate::leadership::{self, Leadership};
+use crate::leadership::{self, Leadership, StopReason};
 use crate::liveness::Contacts;
 use crate::membership::gate::Gate;
 use crate::membership::watermarks::{PeerWatermarks, Watermarks};
@@ -153,22 +153,9 @@ async fn open_raft(config: &ConsensusConfig) -> Result<Opened, StartError> {
 /// Puts the desks around Raft where calls and peers find them, and sets them to work.
 fn wire_up(config: ConsensusConfig, threads: RaftThreads, opened: Opened) -> Shared {
     let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
-    let (leads, leadership) = watch::channel(Leadership::default());
     let (stopped, _) = watch::channel(None);
-    let following = leadership::follow(
-        opened.raft.metrics(),
-        opened.log.fatal(),
-        leads,
-        opened.contacts.clone(),
-        stopped.clone(),
-        stop.clone(),
-    );
-    tasks.spawn(following);
-    let calls = Calls {
-        from: opened.address.clone(),
-        peer_address: opened.me.peer_address.clone(),
-        channels: Arc::clone(&opened.channels),
-    };
+    let leadership = follow_leadership(&opened, &stopped, &stop, &tasks);
+    let calls = peer_calls(&opened);
     let view = opened.view.clone();
     let clock = time::of_cluster(config.clock.clone(), move || view.state().now());
     let (proposer, proposing) = proposals::proposer(
@@ -228,6 +215,34 @@ fn wire_up(config: ConsensusConfig, threads: RaftThreads, opened: Opened) -> Sha
         stop,
         tasks,
         threads,
+    }
+}
+
+/// Spawns the task that publishes who leads, and why Raft has stopped.
+fn follow_leadership(
+    opened: &Opened,
+    stopped: &watch::Sender<Option<StopReason>>,
+    stop: &CancellationToken,
+    tasks: &TaskTracker,
+) -> watch::Receiver<Leadership> {
+    let (leads, leadership) = watch::channel(Leadership::default());
+    let following = leadership::follow(
+        opened.raft.metrics(),
+        opened.log.fatal(),
+        leads,
+        opened.contacts.clone(),
+        stopped.clone(),
+        stop.clone(),
+    );
+    tasks.spawn(following);
+    leadership
+}
+
+fn peer_calls(opened: &Opened) -> Calls {
+    Calls {
+        from: opened.address.clone(),
+        peer_address: opened.me.peer_address.clone(),
+        channels: Arc::clone(&opened.channels),
     }
 }
 

@@ -88,10 +88,8 @@ mod tests {
     use super::super::{ContainerNow, NodeSaid, Phase, What};
     use super::*;
 
-    #[test]
-    fn every_kind_of_event_comes_back_as_it_was() {
-        let node = NodeId(2);
-        let ended = What::Container {
+    fn ended_container() -> What {
+        What::Container {
             host: 0,
             id: "r7".into(),
             instance: "mi-00000000000000001".into(),
@@ -99,7 +97,37 @@ mod tests {
             name: "main".into(),
             fencing: 12,
             now: ContainerNow::Ended { code: Some(137) },
-        };
+        }
+    }
+
+    fn run_header() -> What {
+        What::Run {
+            name: "leader-kill".into(),
+            seed: 7,
+            repeat: "quorate-chaos run leader-kill --seed 7".into(),
+            nodes: 3,
+            agents: 2,
+            began_at: 1_800_000_000,
+            hides_containers: true,
+        }
+    }
+
+    fn status_of(node: NodeId) -> What {
+        What::NodeSaid(NodeSaid {
+            node,
+            asked_us: 3,
+            life: 1,
+            term: 4,
+            is_leader: true,
+            last_index: 9,
+            applied_index: 8,
+            digest: Some("ab".into()),
+        })
+    }
+
+    #[test]
+    fn every_kind_of_event_comes_back_as_it_was() {
+        let node = NodeId(2);
         let invoke = What::Invoke {
             call: 1,
             client: 0,
@@ -124,27 +152,8 @@ mod tests {
             fault: "cut".into(),
             evidence: Some("9 packets dropped".into()),
         };
-        let said = What::NodeSaid(NodeSaid {
-            node,
-            asked_us: 3,
-            life: 1,
-            term: 4,
-            is_leader: true,
-            last_index: 9,
-            applied_index: 8,
-            digest: Some("ab".into()),
-        });
-        let run = What::Run {
-            name: "leader-kill".into(),
-            seed: 7,
-            repeat: "quorate-chaos run leader-kill --seed 7".into(),
-            nodes: 3,
-            agents: 2,
-            began_at: 1_800_000_000,
-            hides_containers: true,
-        };
         let kinds = [
-            run,
+            run_header(),
             What::Phase {
                 phase: Phase::AtRest,
             },
@@ -155,7 +164,7 @@ mod tests {
             },
             began,
             ended_fault,
-            said,
+            status_of(node),
             What::Note {
                 text: "aborted".into(),
             },
@@ -163,7 +172,7 @@ mod tests {
             returned,
             What::Unknown { call: 2 },
             What::NotSent { call: 3 },
-            ended,
+            ended_container(),
             What::Cloned { host: 1, of: 0 },
             What::NodeUp { node },
             What::NodeDown { node },

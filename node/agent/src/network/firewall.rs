@@ -215,10 +215,10 @@ impl Firewall {
         let OwnNetwork {
             host,
             subnet,
-            range,
             vxlan_port,
+            ..
         } = self.own;
-        let (gateway, veth) = (gateway(subnet), format!("\"{VETH_PREFIX}*\""));
+        let veth = format!("\"{VETH_PREFIX}*\"");
         let mut lines = [
             "add table @T",
             "add set @T hosts { type ipv4_addr; }",
@@ -241,59 +241,21 @@ impl Firewall {
         hook(
             "from_tasks",
             "filter hook prerouting priority -150",
-            &[
-                format!("iifname {veth} fib saddr . iif oif missing drop"),
-                format!("iifname != \"lo\" ip saddr {range} fib saddr . iif oif missing drop"),
-                format!("iifname != {veth} accept"),
-                "ct state established,related accept".to_owned(),
-                format!("ip daddr {gateway} meta l4proto {{ tcp, udp }} th dport 53 accept"),
-                format!(
-                    "fib daddr type local tcp dport {} accept",
-                    self.metadata_port
-                ),
-                format!("ip daddr {VIRTUAL_RANGE} accept"),
-                format!("ip daddr {STABLE_RANGE} accept"),
-                format!("ip saddr {} accept", probe_address(subnet)),
-                format!("ip saddr {subnet} jump egress"),
-                format!("ip saddr {subnet} drop"),
-            ],
+            &self.rules_from_tasks(&veth),
         );
         // After source NAT, so that a container on Docker's bridge counts as its instance.
-        let to_tasks = format!("oifname {veth} ip daddr {subnet}");
         hook(
             "to_tasks",
             "filter hook postrouting priority 150",
-            &[
-                "ct state established,related accept".to_owned(),
-                // A proxy has applied the security groups of whom it connects for.
-                "ip saddr @proxies accept".to_owned(),
-                format!("ip daddr {} accept", probe_address(subnet)),
-                format!("{to_tasks} jump ingress"),
-                format!("{to_tasks} drop"),
-            ],
+            &self.rules_to_tasks(&veth),
         );
-        let dns = ["udp", "tcp"].map(|protocol| {
-            format!("ip daddr {gateway} {protocol} dport 53 dnat to {gateway}:{DNS_PORT}")
-        });
-        // Another agent of this machine serves the aliases of its own tasks.
-        let aliases = ["", "!= "].into_iter().zip([subnet, range]).map(|(test, sources)| {
-            format!("ip saddr {test}{sources} ip daddr {VIRTUAL_RANGE} meta l4proto tcp dnat to {gateway}:{CONNECT_PORT}")
-        });
-        let redirects: Vec<String> = dns.into_iter().chain(aliases).collect();
+        let redirects = self.redirect_rules();
         hook("dns", "nat hook prerouting priority -110", &redirects);
         hook("host_dns", "nat hook output priority -110", &redirects);
-        // No interface has the subnet's first address, so nothing but a marked connection can come from it.
-        let proxy = format!(
-            "meta mark {PROXY_MARK} ip daddr {range} snat to {}",
-            subnet.network()
-        );
-        let masquerade = format!(
-            "ip saddr {subnet} oifname != {veth} oifname != {{ \"{VXLAN}\", \"lo\" }} masquerade"
-        );
         hook(
             "source_nat",
             "nat hook postrouting priority 100",
-            &[proxy, masquerade],
+            &self.source_nat_rules(&veth),
         );
         if !host.is_loopback() {
             // Whoever gets a vxlan packet in can claim any source. A container's packet would arrive with its machine's address.
@@ -316,6 +278,70 @@ impl Firewall {
         }
         lines.extend(translations::fixed(subnet));
         lines
+    }
+
+    /// Filters what tasks send. `veth` matches the interfaces of tasks.
+    fn rules_from_tasks(&self, veth: &str) -> Vec<String> {
+        let OwnNetwork { subnet, range, .. } = self.own;
+        let gateway = gateway(subnet);
+        vec![
+            format!("iifname {veth} fib saddr . iif oif missing drop"),
+            format!("iifname != \"lo\" ip saddr {range} fib saddr . iif oif missing drop"),
+            format!("iifname != {veth} accept"),
+            "ct state established,related accept".to_owned(),
+            format!("ip daddr {gateway} meta l4proto {{ tcp, udp }} th dport 53 accept"),
+            format!(
+                "fib daddr type local tcp dport {} accept",
+                self.metadata_port
+            ),
+            format!("ip daddr {VIRTUAL_RANGE} accept"),
+            format!("ip daddr {STABLE_RANGE} accept"),
+            format!("ip saddr {} accept", probe_address(subnet)),
+            format!("ip saddr {subnet} jump egress"),
+            format!("ip saddr {subnet} drop"),
+        ]
+    }
+
+    /// Filters what tasks receive. `veth` matches the interfaces of tasks.
+    fn rules_to_tasks(&self, veth: &str) -> Vec<String> {
+        let subnet = self.own.subnet;
+        let to_tasks = format!("oifname {veth} ip daddr {subnet}");
+        vec![
+            "ct state established,related accept".to_owned(),
+            // A proxy has applied the security groups of whom it connects for.
+            "ip saddr @proxies accept".to_owned(),
+            format!("ip daddr {} accept", probe_address(subnet)),
+            format!("{to_tasks} jump ingress"),
+            format!("{to_tasks} drop"),
+        ]
+    }
+
+    /// Redirects DNS queries and connections to aliases to the agent's ports.
+    fn redirect_rules(&self) -> Vec<String> {
+        let OwnNetwork { subnet, range, .. } = self.own;
+        let gateway = gateway(subnet);
+        let dns = ["udp", "tcp"].map(|protocol| {
+            format!("ip daddr {gateway} {protocol} dport 53 dnat to {gateway}:{DNS_PORT}")
+        });
+        // Another agent of this machine serves the aliases of its own tasks.
+        let aliases = ["", "!= "].into_iter().zip([subnet, range]).map(|(test, sources)| {
+            format!("ip saddr {test}{sources} ip daddr {VIRTUAL_RANGE} meta l4proto tcp dnat to {gateway}:{CONNECT_PORT}")
+        });
+        dns.into_iter().chain(aliases).collect()
+    }
+
+    /// Rewrites the source of the proxy's connections, and of traffic that leaves the task network.
+    fn source_nat_rules(&self, veth: &str) -> [String; 2] {
+        let OwnNetwork { subnet, range, .. } = self.own;
+        // No interface has the subnet's first address, so nothing but a marked connection can come from it.
+        let proxy = format!(
+            "meta mark {PROXY_MARK} ip daddr {range} snat to {}",
+            subnet.network()
+        );
+        let masquerade = format!(
+            "ip saddr {subnet} oifname != {veth} oifname != {{ \"{VXLAN}\", \"lo\" }} masquerade"
+        );
+        [proxy, masquerade]
     }
 
     fn host_elements(&self) -> Vec<String> {

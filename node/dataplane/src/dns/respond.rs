@@ -363,25 +363,7 @@ fn fill(
             );
         }
         (RecordType::SRV, _, Some((service, ttl))) => {
-            let members = names
-                .listed(service)
-                .filter_map(|one| Some((one, port(one, prefix)?)));
-            for (member, port) in sample(service, members) {
-                let labels = member.label.split('.').chain(service.name.split('.'));
-                let Ok(target) = Name::from_labels(labels.map(str::as_bytes)) else {
-                    continue;
-                };
-                response.additionals.push(Record::from_rdata(
-                    target.clone(),
-                    ttl,
-                    RData::A(A(member.address)),
-                ));
-                response.answers.push(Record::from_rdata(
-                    query.name.clone(),
-                    ttl,
-                    RData::SRV(SRV::new(1, 1, port, target)),
-                ));
-            }
+            add_srv_records(names, query, prefix, service, ttl, response);
         }
         _ => {}
     }
@@ -392,6 +374,36 @@ fn fill(
                 .members(service, "")
                 .any(|one| port(one, prefix).is_some())
         })
+}
+
+/// Adds SRV records for a sample of the service's members, with their addresses as additional records.
+fn add_srv_records(
+    names: &Names,
+    query: &Query,
+    prefix: &str,
+    service: &wire::Name,
+    ttl: u32,
+    response: &mut Message,
+) {
+    let members = names
+        .listed(service)
+        .filter_map(|one| Some((one, port(one, prefix)?)));
+    for (member, port) in sample(service, members) {
+        let labels = member.label.split('.').chain(service.name.split('.'));
+        let Ok(target) = Name::from_labels(labels.map(str::as_bytes)) else {
+            continue;
+        };
+        response.additionals.push(Record::from_rdata(
+            target.clone(),
+            ttl,
+            RData::A(A(member.address)),
+        ));
+        response.answers.push(Record::from_rdata(
+            query.name.clone(),
+            ttl,
+            RData::SRV(SRV::new(1, 1, port, target)),
+        ));
+    }
 }
 
 fn port(member: &Member, prefix: &str) -> Option<u16> {

@@ -26,7 +26,7 @@ use super::body::{BodyError, Payload, PeerBody, Polled, Upload};
 use super::cookies::{GroupCookie, TargetCookie};
 use super::dial::Options;
 use super::frontend::{Forward, Frontend};
-use super::group::{Affinity, Lease, Settings};
+use super::group::{Affinity, Group, Lease, Settings};
 use super::headers;
 use super::http::{Client, own};
 use super::watched::Activity;
@@ -136,25 +136,16 @@ pub(super) async fn forward(
     action: &Forward,
     request: Received,
 ) -> Result<Response<Reply>, Received> {
-    let Some((group, group_cookie)) =
-        GroupCookie::choose(action, &request.head.headers, request.now)
-    else {
+    let sent = &request.head.headers;
+    let Some((group, group_cookie)) = GroupCookie::choose(action, sent, request.now) else {
         return Err(request);
     };
     let settings = &*group.settings.load_full();
-    let target_cookie = TargetCookie::read(
-        &settings.stickiness,
-        group.token,
-        &request.head.headers,
-        request.now,
-    );
-    let Some(lease) = group.pick(
-        settings,
-        target_cookie
-            .as_ref()
-            .map_or(Affinity::None, TargetCookie::affinity),
-        &[],
-    ) else {
+    let target_cookie = TargetCookie::read(&settings.stickiness, group.token, sent, request.now);
+    let affinity = target_cookie
+        .as_ref()
+        .map_or(Affinity::None, TargetCookie::affinity);
+    let Some(lease) = group.pick(settings, affinity, &[]) else {
         return Err(request);
     };
     let Received {
@@ -169,10 +160,8 @@ pub(super) async fn forward(
     let (upload, body) = (!body.is_end_stream())
         .then(|| Upload::new(body, can_be_declined(frontend, settings), activity.clone()))
         .unzip();
-    let (timer, upload) = (
-        activity.map(|activity| (activity, frontend.idle_limit)),
-        upload.as_ref(),
-    );
+    let timer = activity.map(|activity| (activity, frontend.idle_limit));
+    let upload = upload.as_ref();
     let mut attempts = Attempts {
         connection: &client.connection,
         frontend,
@@ -202,20 +191,36 @@ pub(super) async fn forward(
             return Ok(own(frontend, StatusCode::GATEWAY_TIMEOUT));
         }
     };
-    let took = began.elapsed();
-    group.metrics.count_response(response.status(), took);
-    if let Some(tally) = &frontend.tally {
-        tally.count(&group.name, response.status().as_u16(), took);
-    }
-    let version = std::mem::replace(response.version_mut(), Version::HTTP_11);
     let status = response.status();
+    count_response(frontend, group, status, began.elapsed());
     let headers = response.headers_mut();
     headers::remove_hop_by_hop(headers);
     headers::repair_length(headers, status);
     target_cookie
         .inspect(|cookie| cookie.write(headers, exchange.lease.token, frontend.tls.is_some()));
     group_cookie.inspect(|cookie| cookie.write(headers, group.token));
-    Ok(match (response.status(), upgrade) {
+    Ok(relay(client, frontend, response, upgrade, exchange, timer))
+}
+
+/// Counts a target's response in the metrics of its group and of the load balancer.
+fn count_response(frontend: &Frontend, group: &Group, status: StatusCode, took: Duration) {
+    group.metrics.count_response(status, took);
+    if let Some(tally) = &frontend.tally {
+        tally.count(&group.name, status.as_u16(), took);
+    }
+}
+
+/// Turns the target's response into the client's, which streams the body or switches protocols.
+fn relay(
+    client: &Client,
+    frontend: &Frontend,
+    mut response: Response<Incoming>,
+    upgrade: Option<OnUpgrade>,
+    exchange: Exchange,
+    timer: StreamTimer,
+) -> Response<Reply> {
+    let version = std::mem::replace(response.version_mut(), Version::HTTP_11);
+    match (response.status(), upgrade) {
         (StatusCode::SWITCHING_PROTOCOLS, Some(upgrade)) => switch(
             client,
             frontend.idle_limit,
@@ -231,7 +236,7 @@ pub(super) async fn forward(
             deadline: None,
             request: None,
         }),
-    })
+    }
 }
 
 /// Turns the head into the target's. Returns the client's side of a WebSocket, and the kind of connection that the request needs.

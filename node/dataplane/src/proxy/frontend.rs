@@ -132,22 +132,10 @@ impl Compiler<'_> {
         balancer: &Balancer,
         listener: &Listener,
     ) -> (Frontend, Option<String>) {
-        let (attributes, records, is_http) = (
-            &balancer.attributes,
-            self.records,
-            listener.protocol.is_http(),
-        );
-        let subnets = balancer
-            .availability_zones
-            .iter()
-            .map(|zone| zone.subnet_id.clone())
-            .filter(|id| id.starts_with("subnet-"));
-        let party = Party {
-            address: self.source,
-            groups: balancer.security_groups.clone(),
-            subnets: subnets.collect(),
-            is_instance: true,
-        };
+        let attributes = &balancer.attributes;
+        let records = self.records;
+        let is_http = listener.protocol.is_http();
+        let party = self.party(balancer);
         let rules = records.rules_of(listener).into_iter().filter_map(|rule| {
             Some((
                 rule.conditions
@@ -203,28 +191,49 @@ impl Compiler<'_> {
                 attributes.get("client_keep_alive.seconds").unwrap_or(0),
             ),
             router,
-            ingress: Some(Ingress {
-                party,
-                is_internal: balancer.scheme == Scheme::Internal,
-                forwarded_for: match attributes.text("routing.http.xff_header_processing.mode") {
-                    "preserve" => ForwardedFor::Preserve,
-                    "remove" => ForwardedFor::Remove,
-                    _ => ForwardedFor::Append {
-                        with_port: attributes.is_on("routing.http.xff_client_port.enabled"),
-                    },
-                },
-                drops_invalid_headers: attributes
-                    .is_on("routing.http.drop_invalid_header_fields.enabled"),
-                logs: attributes.is_on("access_logs.s3.enabled"),
-                port: listener.port.into(),
-                response_headers: response_headers(listener),
-                tls_headers: attributes
-                    .is_on("routing.http.x_amzn_tls_version_and_cipher_suite.enabled")
-                    .then(|| tls_headers(listener)),
-                challenges: Arc::clone(&self.challenges),
-            }),
+            ingress: Some(self.ingress(balancer, listener, party)),
         };
         (frontend, problem)
+    }
+
+    /// The load balancer as security groups see it.
+    fn party(&self, balancer: &Balancer) -> Party {
+        let subnets = balancer
+            .availability_zones
+            .iter()
+            .map(|zone| zone.subnet_id.clone())
+            .filter(|id| id.starts_with("subnet-"));
+        Party {
+            address: self.source,
+            groups: balancer.security_groups.clone(),
+            subnets: subnets.collect(),
+            is_instance: true,
+        }
+    }
+
+    /// The settings that a listener has and an alias lacks.
+    fn ingress(&self, balancer: &Balancer, listener: &Listener, party: Party) -> Ingress {
+        let attributes = &balancer.attributes;
+        Ingress {
+            party,
+            is_internal: balancer.scheme == Scheme::Internal,
+            forwarded_for: match attributes.text("routing.http.xff_header_processing.mode") {
+                "preserve" => ForwardedFor::Preserve,
+                "remove" => ForwardedFor::Remove,
+                _ => ForwardedFor::Append {
+                    with_port: attributes.is_on("routing.http.xff_client_port.enabled"),
+                },
+            },
+            drops_invalid_headers: attributes
+                .is_on("routing.http.drop_invalid_header_fields.enabled"),
+            logs: attributes.is_on("access_logs.s3.enabled"),
+            port: listener.port.into(),
+            response_headers: response_headers(listener),
+            tls_headers: attributes
+                .is_on("routing.http.x_amzn_tls_version_and_cipher_suite.enabled")
+                .then(|| tls_headers(listener)),
+            challenges: Arc::clone(&self.challenges),
+        }
     }
 
     fn action(&mut self, actions: &[elbv2::Action], party: &Party) -> Action {

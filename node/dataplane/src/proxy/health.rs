@@ -244,27 +244,10 @@ async fn probe(
     let mut sender = Sender::handshake(stream, settings.is_http2)
         .await
         .map_err(|error| failed(&error))?;
-    let (path, matcher) = (
-        group.health_check_path.as_deref().unwrap_or_default(),
-        group.matcher.as_ref(),
-    );
+    let path = group.health_check_path.as_deref().unwrap_or_default();
+    let matcher = group.matcher.as_ref();
     let grpc_codes = matcher.and_then(|it| it.grpc_code.as_ref());
-    let mut request = Request::builder().header(USER_AGENT, "ELB-HealthChecker/2.0");
-    request = match settings.is_http2 {
-        true => request.version(Version::HTTP_2).uri(format!(
-            "{}://{address}{path}",
-            if how.is_tls { "https" } else { "http" }
-        )),
-        false => request.uri(path).header(HOST, address.to_string()),
-    };
-    let request = match grpc_codes {
-        Some(_) => request
-            .method("POST")
-            .header(CONTENT_TYPE, "application/grpc")
-            .header(TE, "trailers")
-            .body(Payload::fixed(EMPTY_MESSAGE)),
-        None => request.body(Payload::default()),
-    };
+    let request = probe_request(settings, how, address, path, grpc_codes.is_some());
     let (head, mut body) = sender
         .send(request.map_err(|error| failed(&error))?)
         .await
@@ -291,6 +274,32 @@ async fn probe(
             "Target.ResponseCodeMismatch",
             format!("Health checks failed with these codes: [{code}]"),
         )),
+    }
+}
+
+/// The request of an HTTP or gRPC health check.
+fn probe_request(
+    settings: &Settings,
+    how: dial::Options,
+    address: SocketAddrV4,
+    path: &str,
+    is_grpc: bool,
+) -> http::Result<Request<Payload>> {
+    let mut request = Request::builder().header(USER_AGENT, "ELB-HealthChecker/2.0");
+    request = match settings.is_http2 {
+        true => request.version(Version::HTTP_2).uri(format!(
+            "{}://{address}{path}",
+            if how.is_tls { "https" } else { "http" }
+        )),
+        false => request.uri(path).header(HOST, address.to_string()),
+    };
+    match is_grpc {
+        true => request
+            .method("POST")
+            .header(CONTENT_TYPE, "application/grpc")
+            .header(TE, "trailers")
+            .body(Payload::fixed(EMPTY_MESSAGE)),
+        false => request.body(Payload::default()),
     }
 }
 

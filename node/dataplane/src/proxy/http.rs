@@ -65,9 +65,8 @@ pub(super) struct Client {
     opened_at: Instant,
 }
 
-pub(super) async fn serve(connection: Connection, stream: Stream) {
-    let mut stream = BufReader::with_capacity(HTTP2_START.len(), stream);
-    let client = Arc::new(Client {
+fn new_client(connection: Connection) -> Client {
+    Client {
         address: connection
             .peer
             .ip()
@@ -81,7 +80,12 @@ pub(super) async fn serve(connection: Connection, stream: Stream) {
         is_http2: false.into(),
         is_close_delimited: false.into(),
         opened_at: Instant::now(),
-    });
+    }
+}
+
+pub(super) async fn serve(connection: Connection, stream: Stream) {
+    let mut stream = BufReader::with_capacity(HTTP2_START.len(), stream);
+    let client = Arc::new(new_client(connection));
     let is_http2 = tokio::select! {
         start = stream.fill_buf() => start.is_ok_and(|start| start == HTTP2_START),
         _ = client.until_ending() => return,
@@ -305,13 +309,7 @@ async fn respond(client: &Client, request: Request<Incoming>) -> Response<Reply>
         chosen.is_none(),
         chosen.unwrap_or_else(|| client.frontend()),
     );
-    if frontend.ingress.is_some() {
-        headers::trace(
-            &mut head.headers,
-            now.as_second(),
-            crate::random::draw(|generator| generator.random()),
-        );
-    }
+    add_trace_id(&frontend, &mut head, now);
     let logged = frontend
         .ingress
         .as_ref()
@@ -320,12 +318,8 @@ async fn respond(client: &Client, request: Request<Incoming>) -> Response<Reply>
     let mut response = if !is_valid {
         own(&frontend, StatusCode::BAD_REQUEST)
     } else if let Some(answer) = challenge(&frontend, &head) {
-        fixed(
-            &frontend,
-            StatusCode::OK,
-            HeaderValue::from_static("application/octet-stream"),
-            Payload::fixed(answer),
-        )
+        let binary = HeaderValue::from_static("application/octet-stream");
+        fixed(&frontend, StatusCode::OK, binary, Payload::fixed(answer))
     } else if is_misdirected {
         own(&frontend, StatusCode::MISDIRECTED_REQUEST)
     } else if !client.is_admitted_by(&frontend).await {
@@ -357,15 +351,36 @@ async fn respond(client: &Client, request: Request<Incoming>) -> Response<Reply>
         || connection.shared.is_retired.load(Ordering::Relaxed)
         || !frontend.age_limit.is_zero() && began - client.opened_at >= frontend.age_limit;
     fit_to_client(client, &mut response, (version, is_head), is_last);
-    if let Some(mut entry) = logged {
-        (entry["status"], entry["target"], entry["seconds"]) = (
-            response.status().as_u16().into(),
-            json!(response.body().target()),
-            began.elapsed().as_secs_f64().into(),
-        );
-        connection.shared.access_log.write(entry);
+    if let Some(entry) = logged {
+        log_response(connection, entry, &response, began);
     }
     response
+}
+
+/// Sets the trace header of a request to a load balancer. A request to an alias gets none.
+fn add_trace_id(frontend: &Frontend, head: &mut Parts, now: Timestamp) {
+    if frontend.ingress.is_some() {
+        headers::trace(
+            &mut head.headers,
+            now.as_second(),
+            crate::random::draw(|generator| generator.random()),
+        );
+    }
+}
+
+/// Adds the outcome to a request's entry, and writes the entry to the access log.
+fn log_response(
+    connection: &Connection,
+    mut entry: serde_json::Value,
+    response: &Response<Reply>,
+    began: Instant,
+) {
+    (entry["status"], entry["target"], entry["seconds"]) = (
+        response.status().as_u16().into(),
+        json!(response.body().target()),
+        began.elapsed().as_secs_f64().into(),
+    );
+    connection.shared.access_log.write(entry);
 }
 
 /// What hyper leaves undone for HTTP/2 and HTTP/1.0.

@@ -79,14 +79,7 @@ pub(super) fn plan(
     }
     for ((port, is_udp), mut candidates) in shared {
         let first = candidates[0];
-        for other in candidates.extract_if(1.., |other| !can_share(first.listener, other.listener))
-        {
-            let problem = format!(
-                "port {port} is taken by the load balancer {}; give one of them a floating address",
-                first.frontend.name
-            );
-            problems.insert(other.balancer.load_balancer_arn.clone(), problem);
-        }
+        remove_conflicts(port, &mut candidates, problems);
         let purpose = Purpose::Listener(Arc::new(virtual_hosts(records, &candidates)));
         for address in first
             .listener
@@ -96,6 +89,30 @@ pub(super) fn plan(
             add(address, port, is_udp, purpose.clone());
         }
     }
+    for (port, is_udp) in dns_ports(records, &all, addresses) {
+        add(addresses.outside(), port, is_udp, Purpose::Dns);
+    }
+    wanted
+}
+
+/// Removes the candidates that cannot share the port with the first, and adds their balancers to `problems`.
+fn remove_conflicts(
+    port: u16,
+    candidates: &mut Vec<&Compiled<'_>>,
+    problems: &mut BTreeMap<String, String>,
+) {
+    let first = candidates[0];
+    for other in candidates.extract_if(1.., |other| !can_share(first.listener, other.listener)) {
+        let problem = format!(
+            "port {port} is taken by the load balancer {}; give one of them a floating address",
+            first.frontend.name
+        );
+        problems.insert(other.balancer.load_balancer_arn.clone(), problem);
+    }
+}
+
+/// The ports that serve DNS on the outside address, and whether each is UDP.
+fn dns_ports(records: &Records, all: &[Compiled<'_>], addresses: &Addresses) -> Vec<(u16, bool)> {
     // Another program may need the port, so it is taken only for a zone whose name server was given an address.
     let is_name_server =
         records.recorded.iter().any(|name| {
@@ -103,21 +120,17 @@ pub(super) fn plan(
         }) && all
             .iter()
             .all(|one| one.listener.port != DELEGATED_DNS_PORT);
+    let mut ports = Vec::new();
     // The gateway's port belongs to the resolver of tasks.
     if Some(addresses.outside()) != addresses.gateway {
         for is_udp in [false, true] {
-            add(addresses.outside(), crate::DNS_PORT, is_udp, Purpose::Dns);
+            ports.push((crate::DNS_PORT, is_udp));
             if is_name_server {
-                add(
-                    addresses.outside(),
-                    DELEGATED_DNS_PORT,
-                    is_udp,
-                    Purpose::Dns,
-                );
+                ports.push((DELEGATED_DNS_PORT, is_udp));
             }
         }
     }
-    wanted
+    ports
 }
 
 fn virtual_hosts(records: &Records, present: &[&Compiled<'_>]) -> VirtualHosts {

@@ -91,12 +91,10 @@ impl Runner {
 
     pub(crate) async fn run<C: Controller>(self, mut controller: C) {
         let (mut leadership, mut changes) = (self.consensus.leadership(), self.consensus.changes());
-        let (started, mut clock, mut calls, mut mint) = (
-            Instant::now(),
-            ClockCheck::default(),
-            Calls::default(),
-            entropy::mint(),
-        );
+        let started = Instant::now();
+        let mut clock = ClockCheck::default();
+        let mut calls = Calls::default();
+        let mut mint = entropy::mint();
         let mut failures = 0;
         while let Ok(term) = leadership
             .wait_for(|now| now.is_me)
@@ -131,28 +129,18 @@ impl Runner {
                 again_after_ms,
                 wake,
             } = step;
-            let (seen, due) = (
-                Seen::of(&state),
-                again_after_ms
-                    .map(|ms| (began + Duration::from_millis(ms), self.wall().plus_ms(ms))),
-            );
+            let seen = Seen::of(&state);
+            let after = |ms| (began + Duration::from_millis(ms), self.wall().plus_ms(ms));
+            let due = again_after_ms.map(after);
             drop(state);
             if !propose_with(&self.consensus, commands, &mut mint).await {
-                counter!("quorate_controller_retries_total", "controller" => C::NAME).increment(1);
-                sleep(
-                    BACKOFF
-                        .pause(failures)
-                        .max(Duration::from_millis(C::GATHER_MS)),
-                )
-                .await;
+                Self::pause_before_retry(C::NAME, C::GATHER_MS, failures).await;
                 failures += 1;
                 continue;
             }
             failures = 0;
             calls.forget_results();
-            attempts
-                .iter()
-                .for_each(|attempt| self.outside.audit(attempt));
+            attempts.iter().for_each(|one| self.outside.audit(one));
             wanted
                 .into_iter()
                 .filter(|call| is_active || !call.is_outward())
@@ -165,6 +153,13 @@ impl Runner {
             }
             tokio::task::yield_now().await;
         }
+    }
+
+    /// Counts a failed proposal of a controller, and backs off for at least `gather_ms`.
+    async fn pause_before_retry(name: &'static str, gather_ms: u64, failures: u64) {
+        counter!("quorate_controller_retries_total", "controller" => name).increment(1);
+        let pause = BACKOFF.pause(failures);
+        sleep(pause.max(Duration::from_millis(gather_ms))).await;
     }
 
     pub(super) async fn call(&self, call: Call) -> Finished {

@@ -122,33 +122,15 @@ fn assignment(
     let overrides = Overrides::parse(&task.overrides.object())
         .expect("overrides are parsed before a task is placed");
     let (launch, features) = (definition.launch(&overrides), definition.features());
-    let revision = task
-        .service
-        .as_ref()
-        .and_then(|member| state.revision(member.deployment));
-    let revision = revision.filter(|_| state.version() >= StateVersion::WORKLOADS);
-    let connect = revision.and_then(|revision| revision.spec.balancing.connect.as_ref());
-    let aliases = connect.map(|connect| {
-        &*hosts
-            .entry(connect.namespace.clone())
-            .or_insert_with(|| alias_hosts(state, &connect.namespace))
-    });
-    let containers = launch.containers.iter().zip(&task.containers).enumerate();
-    let containers = containers.map(|(place, (spec, placed))| {
-        let mut container = container(arn_scope, task, spec, placed);
-        if let Some(features) = features.containers.get(place) {
-            container.options_json = options_json(features, &overrides, &spec.name);
-            container.pins_digest = features.pins_image && revision.is_some();
-        }
-        if let Some(aliases) = aliases {
-            container.options_json =
-                with_hosts(&container.options_json, aliases, &features.containers);
-        }
-        container.is_in_registry = ImageName::in_registry(state, arn_scope, &spec.image).is_some();
-        let pinned = revision.and_then(|revision| revision.image_digests.get(&spec.name));
-        container.pinned_digest = pinned.cloned().unwrap_or_default();
-        container
-    });
+    let containers = containers(
+        state,
+        arn_scope,
+        task,
+        &launch.containers,
+        &features.containers,
+        &overrides,
+        hosts,
+    );
     let tied = state
         .instance(&task.instance)
         .into_iter()
@@ -167,7 +149,7 @@ fn assignment(
         network_mode: launch.network_mode.as_str().to_owned(),
         cpu_units: signed(launch.cpu_units),
         memory_mib: signed(launch.memory_mib),
-        containers: containers.collect(),
+        containers,
         group: task.group.clone(),
         incarnation: task.incarnation,
         known_status: task.last.as_str().to_owned(),
@@ -194,6 +176,45 @@ fn assignment(
             .as_ref()
             .is_some_and(|network| network.is_exclusive),
     }
+}
+
+/// The containers of a task's assignment. `hosts` keeps the result of [`alias_hosts`] by namespace.
+fn containers(
+    state: &State,
+    arn_scope: &ArnScope,
+    task: &Task,
+    specs: &[ContainerSpec],
+    features: &[ContainerFeatures],
+    overrides: &Overrides,
+    hosts: &mut BTreeMap<String, AliasHosts>,
+) -> Vec<wire::Container> {
+    let revision = task
+        .service
+        .as_ref()
+        .and_then(|member| state.revision(member.deployment));
+    let revision = revision.filter(|_| state.version() >= StateVersion::WORKLOADS);
+    let connect = revision.and_then(|revision| revision.spec.balancing.connect.as_ref());
+    let aliases = connect.map(|connect| {
+        &*hosts
+            .entry(connect.namespace.clone())
+            .or_insert_with(|| alias_hosts(state, &connect.namespace))
+    });
+    let containers = specs.iter().zip(&task.containers).enumerate();
+    let containers = containers.map(|(place, (spec, placed))| {
+        let mut container = container(arn_scope, task, spec, placed);
+        if let Some(features) = features.get(place) {
+            container.options_json = options_json(features, overrides, &spec.name);
+            container.pins_digest = features.pins_image && revision.is_some();
+        }
+        if let Some(aliases) = aliases {
+            container.options_json = with_hosts(&container.options_json, aliases, features);
+        }
+        container.is_in_registry = ImageName::in_registry(state, arn_scope, &spec.image).is_some();
+        let pinned = revision.and_then(|revision| revision.image_digests.get(&spec.name));
+        container.pinned_digest = pinned.cloned().unwrap_or_default();
+        container
+    });
+    containers.collect()
 }
 
 type AliasHosts = BTreeMap<String, std::net::Ipv4Addr>;

@@ -90,16 +90,7 @@ pub(super) async fn enrol(
     };
     let (id, incarnation) = commit(dispatcher, command, new.id, deadline).await?;
     // This node may have been behind when it checked first.
-    let is_own = match key {
-        Some(_) => id == new.id,
-        None => !has_key(&dispatcher.consensus.state(), id),
-    };
-    if !is_own {
-        return Err(refused(
-            Code::Invalid,
-            format!("the instance {id} belongs to another agent"),
-        ));
-    }
+    check_own(dispatcher, key, new.id, id)?;
     if let Some(command) = quorate_api::restoration::activation(&dispatcher.consensus.state(), id) {
         // A rejection means that another agent's registration has activated the cluster.
         submit(&dispatcher.consensus, item(command), deadline)
@@ -119,6 +110,26 @@ pub(super) async fn enrol(
         incarnation,
         accepts_pieces,
     })
+}
+
+/// Refuses an agent whose registration resolved to `id`, if that instance belongs to another agent.
+fn check_own(
+    dispatcher: &Dispatcher,
+    key: Option<&str>,
+    requested: InstanceId,
+    id: InstanceId,
+) -> Result<(), Refused> {
+    let is_own = match key {
+        Some(_) => id == requested,
+        None => !has_key(&dispatcher.consensus.state(), id),
+    };
+    if !is_own {
+        return Err(refused(
+            Code::Invalid,
+            format!("the instance {id} belongs to another agent"),
+        ));
+    }
+    Ok(())
 }
 
 /// Returns the instance and its incarnation, once this node's state has them.

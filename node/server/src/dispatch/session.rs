@@ -355,20 +355,9 @@ impl Session {
             &heartbeat.runtime_error,
         ));
         let health = heartbeat.machine.as_ref();
-        if let Some(mut check) = heartbeat.check {
+        if let Some(check) = heartbeat.check {
             let problem = health.map(|it| it.problem.clone());
-            check.problems.extend(problem.filter(|it| !it.is_empty()));
-            check
-                .problems
-                .extend(machine::unreached_probes(&state, &check));
-            let (round, probed) = (check.round, check.peers_probed);
-            self.record(record_network_check(
-                &state,
-                id,
-                round,
-                probed,
-                &check.problems,
-            ));
+            self.record_check(&state, check, problem);
         }
         self.record(
             heartbeat
@@ -414,6 +403,26 @@ impl Session {
             ..reply
         })
         .await
+    }
+
+    /// Records a network check, together with the machine's own `problem` and the probes that were not reached.
+    fn record_check(
+        &mut self,
+        state: &State,
+        mut check: quorate_proto::agent::NetworkCheck,
+        problem: Option<String>,
+    ) {
+        check.problems.extend(problem.filter(|it| !it.is_empty()));
+        check
+            .problems
+            .extend(machine::unreached_probes(state, &check));
+        self.record(record_network_check(
+            state,
+            self.me.instance,
+            check.round,
+            check.peers_probed,
+            &check.problems,
+        ));
     }
 
     /// One command of a heartbeat is in flight at a time. A skipped report is repeated with the next heartbeat.

@@ -8,7 +8,7 @@ use quorate_api::logs::Retention;
 use quorate_logstore::Store;
 use quorate_proto::monitoring::node_monitoring_server::NodeMonitoring;
 use quorate_proto::monitoring::node_request::Kind;
-use quorate_proto::monitoring::{NodeReply, NodeRequest};
+use quorate_proto::monitoring::{AuditQuery, NodeReply, NodeRequest};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Response, Status};
@@ -83,38 +83,46 @@ impl Monitor {
                     .cloned()
                     .collect();
             }
-            Kind::Audit(query) => {
-                let turn = Arc::clone(&self.scans)
-                    .acquire_owned()
-                    .await
-                    .map_err(unavailable)?;
-                let (directory, node) = (self.settings.data_dir.clone(), self.consensus.node());
-                let found = self.consensus.spawn_blocking(move || {
-                    let _turn = turn;
-                    crate::security::search_audit_log(&directory, node, &query)
-                });
-                reply.audit_lines = found.await.flatten().map_err(unavailable)?;
-            }
+            Kind::Audit(query) => reply.audit_lines = self.search_own_audit_log(query).await?,
             // Only in a closed cluster is the caller known to be a node.
             Kind::AddKeys(_)
                 if !quorate_api::security::Settings::of(&self.consensus.state()).is_closed =>
             {
                 return Err(Status::permission_denied("the cluster is not closed"));
             }
-            Kind::AddKeys(text) => {
-                let (keychain, path) = (
-                    Arc::clone(&self.settings.keychain),
-                    self.settings.key_file.clone(),
-                );
-                let added = self
-                    .consensus
-                    .spawn_blocking(move || keychain.add_keys(&text, &path));
-                let added = added.await.flatten();
-                added.inspect_err(|error| tracing::error!(%error, "a new key cannot be added to the key file")).map_err(unavailable)?;
-            }
+            Kind::AddKeys(text) => self.add_to_key_file(text).await?,
             Kind::Session(request) => reply.has_agent = self.sessions.pass_to_agent(request),
         }
         Ok(reply)
+    }
+
+    async fn search_own_audit_log(&self, query: AuditQuery) -> Result<Vec<String>, Status> {
+        let turn = Arc::clone(&self.scans)
+            .acquire_owned()
+            .await
+            .map_err(unavailable)?;
+        let (directory, node) = (self.settings.data_dir.clone(), self.consensus.node());
+        let found = self.consensus.spawn_blocking(move || {
+            let _turn = turn;
+            crate::security::search_audit_log(&directory, node, &query)
+        });
+        found.await.flatten().map_err(unavailable)
+    }
+
+    async fn add_to_key_file(&self, text: String) -> Result<(), Status> {
+        let (keychain, path) = (
+            Arc::clone(&self.settings.keychain),
+            self.settings.key_file.clone(),
+        );
+        let added = self
+            .consensus
+            .spawn_blocking(move || keychain.add_keys(&text, &path));
+        let added = added.await.flatten();
+        added
+            .inspect_err(
+                |error| tracing::error!(%error, "a new key cannot be added to the key file"),
+            )
+            .map_err(unavailable)
     }
 
     /// Runs `work` on a thread for blocking, once the state has reached `index`.

@@ -13,6 +13,7 @@ const LEADER: Target = Target::Leader;
 impl Plan {
     /// A world that is likely to show `bug`. `random` is the seed's ordinary world.
     #[must_use]
+    #[expect(clippy::too_many_lines, reason = "one flat match over the bugs")]
     pub fn to_find(bug: Bug, random: Self) -> Self {
         let seed = random.seed;
         let node = Target::Node;

@@ -154,19 +154,7 @@ async fn stages(cluster: &Cluster, plan: &Plan) -> Result<(), Breach> {
         cluster.start_hosts();
     }
     let stop = CancellationToken::new();
-    let mut clients = JoinSet::new();
-    for number in 0..plan.clients {
-        let seed = plan.seed.wrapping_mul(31).wrapping_add(u64::from(number));
-        clients.spawn(workload::client(
-            number,
-            plan.mix.clone(),
-            seed,
-            Arc::clone(&gate) as Arc<dyn Api>,
-            cluster.history().clone(),
-            cluster.trace().clone(),
-            stop.clone(),
-        ));
-    }
+    let mut clients = spawn_clients(cluster, plan, &gate, &stop);
     cluster.start_faults();
     let faults_over = cluster.faults_over().clone();
     if matches!(plan.upkeep, Some(Upkeep::Restores | Upkeep::Clones)) {
@@ -215,6 +203,29 @@ async fn stages(cluster: &Cluster, plan: &Plan) -> Result<(), Breach> {
     // A duty may have come due meanwhile, and one node be a moment behind another.
     rest(cluster, plan.liveness()).await?;
     cluster.looking().settle()
+}
+
+/// Spawns the plan's clients, which run until `stop`.
+fn spawn_clients(
+    cluster: &Cluster,
+    plan: &Plan,
+    gate: &Arc<Gate>,
+    stop: &CancellationToken,
+) -> JoinSet<()> {
+    let mut clients = JoinSet::new();
+    for number in 0..plan.clients {
+        let seed = plan.seed.wrapping_mul(31).wrapping_add(u64::from(number));
+        clients.spawn(workload::client(
+            number,
+            plan.mix.clone(),
+            seed,
+            Arc::clone(gate) as Arc<dyn Api>,
+            cluster.history().clone(),
+            cluster.trace().clone(),
+            stop.clone(),
+        ));
+    }
+    clients
 }
 
 async fn start_application(cluster: &Cluster, gate: &Arc<Gate>) -> Result<(), Breach> {

@@ -72,6 +72,7 @@ struct Nemesis {
 
 impl Nemesis {
     /// Begins a fault; says how to take it back if it does not end by itself.
+    #[expect(clippy::too_many_lines, reason = "one flat match over the faults")]
     fn begin(&self, what: &What) -> Option<Undo> {
         match what {
             What::Cut(from, to) => self.cut(vec![(self.at(*from), self.at(*to))]),

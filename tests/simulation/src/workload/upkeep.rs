@@ -37,27 +37,7 @@ pub async fn create_upkeep(api: &dyn Api, upkeep: Upkeep) -> Result<(), String> 
         return super::create_application(api, 0).await;
     }
     if upkeep == Upkeep::Images {
-        for name in REPOSITORIES {
-            call(
-                api,
-                "ecr",
-                "CreateRepository",
-                json!({"repositoryName": name}),
-            )
-            .await?;
-        }
-        let rule = json!({"rulePriority": 1, "selection": {"tagStatus": "any", "countType": "imageCountMoreThan", "countNumber": 1}, "action": {"type": "expire"}});
-        call(api, "ecr", "PutLifecyclePolicy", json!({"repositoryName": REPOSITORIES[0], "lifecyclePolicyText": json!({"rules": [rule]}).to_string()})).await?;
-        let image = format!(
-            "000000000000.dkr.ecr.us-east-1.amazonaws.com/{}:used",
-            REPOSITORIES[0]
-        );
-        return create_service(
-            api,
-            json!({"serviceName": "web", "desiredCount": 0}),
-            json!({"image": image, "memory": 8}),
-        )
-        .await;
+        return create_repositories(api).await;
     }
     // A daemon ignores SIGTERM, so even an idle machine has a task that takes seconds to leave.
     let daemon = json!({"serviceName": "daemon", "schedulingStrategy": "DAEMON"});
@@ -75,6 +55,51 @@ pub async fn create_upkeep(api: &dyn Api, upkeep: Upkeep) -> Result<(), String> 
         )
         .await;
     }
+    create_scaled_service(api).await?;
+    call(
+        api,
+        "quorate",
+        "ConfigureLoadBalancing",
+        json!({"acmeDirectory": "https://acme.example/directory"}),
+    )
+    .await?;
+    call(
+        api,
+        "acm",
+        "RequestCertificate",
+        json!({"DomainName": "web.example.com"}),
+    )
+    .await
+    .map(drop)
+}
+
+/// Creates the repositories, a lifecycle policy, and a service that uses one of the images.
+async fn create_repositories(api: &dyn Api) -> Result<(), String> {
+    for name in REPOSITORIES {
+        call(
+            api,
+            "ecr",
+            "CreateRepository",
+            json!({"repositoryName": name}),
+        )
+        .await?;
+    }
+    let rule = json!({"rulePriority": 1, "selection": {"tagStatus": "any", "countType": "imageCountMoreThan", "countNumber": 1}, "action": {"type": "expire"}});
+    call(api, "ecr", "PutLifecyclePolicy", json!({"repositoryName": REPOSITORIES[0], "lifecyclePolicyText": json!({"rules": [rule]}).to_string()})).await?;
+    let image = format!(
+        "000000000000.dkr.ecr.us-east-1.amazonaws.com/{}:used",
+        REPOSITORIES[0]
+    );
+    create_service(
+        api,
+        json!({"serviceName": "web", "desiredCount": 0}),
+        json!({"image": image, "memory": 8}),
+    )
+    .await
+}
+
+/// Creates a service with scaling policies, on a capacity provider with managed scaling.
+async fn create_scaled_service(api: &dyn Api) -> Result<(), String> {
     let scaling = json!({"autoScalingGroupArn": GROUP, "managedScaling": {"status": "ENABLED", "instanceWarmupPeriod": 1}});
     call(
         api,
@@ -108,21 +133,7 @@ pub async fn create_upkeep(api: &dyn Api, upkeep: Upkeep) -> Result<(), String> 
         json!({"MetricIntervalUpperBound": 0, "ScalingAdjustment": -1}),
     )
     .await?;
-    call(
-        api,
-        "quorate",
-        "ConfigureLoadBalancing",
-        json!({"acmeDirectory": "https://acme.example/directory"}),
-    )
-    .await?;
-    call(
-        api,
-        "acm",
-        "RequestCertificate",
-        json!({"DomainName": "web.example.com"}),
-    )
-    .await
-    .map(drop)
+    Ok(())
 }
 
 async fn create_service(

@@ -287,10 +287,15 @@ impl DockerAccess {
             () = io.input.copy_to(input, tty, resize) => {}
             () = io.output.closed() => {}
         }
-        // The engine has no call that ends a command.
+        self.hang_up(runtime_id, &id).await;
+        Err("the client left".to_owned())
+    }
+
+    /// Sends SIGHUP to a command that still runs. The engine has no call that ends a command.
+    async fn hang_up(&self, runtime_id: &str, exec_id: &str) {
         let found = self
             .0
-            .inspect_exec(&id)
+            .inspect_exec(exec_id)
             .await
             .ok()
             .filter(|found| found.running == Some(true));
@@ -300,7 +305,6 @@ impl DockerAccess {
             let _ =
                 kill_process_group(pid, Signal::HUP).or_else(|_| kill_process(pid, Signal::HUP));
         }
-        Err("the client left".to_owned())
     }
 
     /// Fails only for a command that has ended.

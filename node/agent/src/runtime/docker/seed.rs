@@ -94,19 +94,7 @@ impl Docker {
                 .await
                 .map_err(|error| error.to_string())?;
         }
-        let mount = Mount {
-            typ: Some(MountType::VOLUME),
-            ..bind(Path::new(&name), &format!("/{SEED_ROOT}"), false)
-        };
-        let body = ContainerCreateBody {
-            image: Some(pause::IMAGE.to_owned()),
-            host_config: Some(HostConfig {
-                mounts: Some(vec![mount]),
-                network_mode: Some("none".to_owned()),
-                ..Default::default()
-            }),
-            ..Default::default()
-        };
+        let body = holder_body(&name);
         let container = container_of(&name);
         let _ = self.remove_holder(&container).await;
         Box::pin(
@@ -157,4 +145,21 @@ impl Docker {
 
 fn container_of(volume: &str) -> String {
     format!("{volume}.seed")
+}
+
+/// Describes the container that mounts a volume while the archive is unpacked into it.
+fn holder_body(docker_name: &str) -> ContainerCreateBody {
+    let mount = Mount {
+        typ: Some(MountType::VOLUME),
+        ..bind(Path::new(docker_name), &format!("/{SEED_ROOT}"), false)
+    };
+    ContainerCreateBody {
+        image: Some(pause::IMAGE.to_owned()),
+        host_config: Some(HostConfig {
+            mounts: Some(vec![mount]),
+            network_mode: Some("none".to_owned()),
+            ..Default::default()
+        }),
+        ..Default::default()
+    }
 }

@@ -174,9 +174,7 @@ impl Console {
         let Some(session) = self.session(api, parts) else {
             return self.ask_to_sign_in(parts);
         };
-        if form.as_ref().is_some_and(|form| {
-            !bool::from(form.get("csrf").as_bytes().ct_eq(session.csrf.as_bytes()))
-        }) {
+        if form.as_ref().is_some_and(|it| !has_csrf_of(it, &session)) {
             return refusal(
                 StatusCode::FORBIDDEN,
                 "The form is not of this session. Reload its page and try again.",
@@ -185,9 +183,8 @@ impl Console {
         if path == "sign-out" && form.is_some() {
             return self.sign_out(api, parts, &session).await;
         }
-        let (known, version) = (header(parts, "x-console-version"), || {
-            self.updates.version(self.gateway.consensus())
-        });
+        let known = header(parts, "x-console-version");
+        let version = || self.updates.version(self.gateway.consensus());
         let is_read = form.is_none();
         let is_refresh = is_read && !known.is_empty();
         if is_refresh && known == version() {
@@ -220,15 +217,7 @@ impl Console {
         if is_read && self.session(api, parts).is_none() {
             return self.ask_to_sign_in(parts);
         }
-        match reply {
-            Reply::Terminal(html) => response::terminal(html),
-            Reply::Download(text) => response::download(text),
-            Reply::Html(status, html) => response::html(
-                StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST),
-                html,
-            ),
-            Reply::Redirect(url) => redirect(&url),
-        }
+        into_response(reply)
     }
 
     fn origins(&self, parts: &Parts) -> Vec<String> {
@@ -293,4 +282,21 @@ fn prepare(principal: Principal, call: ApiCall) -> Result<Call, Exception> {
         request_id: request_id(),
         deadline: Instant::now() + if is_slow { CALL_TIME } else { READ_TIME },
     })
+}
+
+/// Checks in constant time that a form carries the session's CSRF token.
+fn has_csrf_of(form: &Params, session: &Session) -> bool {
+    bool::from(form.get("csrf").as_bytes().ct_eq(session.csrf.as_bytes()))
+}
+
+fn into_response(reply: Reply) -> Response {
+    match reply {
+        Reply::Terminal(html) => response::terminal(html),
+        Reply::Download(text) => response::download(text),
+        Reply::Html(status, html) => response::html(
+            StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST),
+            html,
+        ),
+        Reply::Redirect(url) => redirect(&url),
+    }
 }
