@@ -26,6 +26,7 @@ fn project(text: &str, files: &[(&str, &str)]) -> Result<Project> {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "one test")]
 fn short_and_long_syntax_give_the_same_project() {
     let short = r#"
 x-base: &base

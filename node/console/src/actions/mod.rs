@@ -55,24 +55,3 @@ pub(crate) fn find<'a>(
         _ => return None,
     })
 }
-
-/// What the page after an action says. The URL has only a key, so a link cannot put words on a page.
-pub(crate) fn confirmation(done: &str) -> Option<&'static str> {
-    Some(match done {
-        "create" => "Service created.",
-        "schedule" => "Schedule created.",
-        "pause" => "Paused.",
-        "resume" => "Resumed.",
-        "run" => "Started.",
-        "register" => "Revision registered.",
-        "scale" => "Desired count changed.",
-        "deploy" => "Deployment started.",
-        "roll-back" => "Rollback started.",
-        "continue" => "Deployment continued.",
-        "delete" => "Service deleted.",
-        "stop" => "The task is stopping.",
-        "drain" => "The instance is draining.",
-        "activate" => "The instance is active.",
-        _ => return None,
-    })
-}

@@ -181,7 +181,7 @@ pub(crate) fn render(cx: &Context, page: &Page) -> Reply {
         div.content {
             (top_bar(cx, period_s.is_some()))
             (connection_notice(cx))
-            @if let Some(done) = crate::actions::confirmation(&cx.done) { div.toast role="status" { (done) } }
+            @if let Some(done) = confirmation(&cx.done) { div.toast role="status" { (done) } }
             main #main data-version=(cx.request.version) data-period=[period_s] data-csrf=(cx.request.csrf) {
                 @if let Some(at) = &cx.at { (past_notice(cx, at)) }
                 div.heading {
@@ -299,4 +299,25 @@ fn past_notice(cx: &Context, at: &str) -> Markup {
             " ·" (link(cx.here().without("at"), "Back to now"))
         },
     )
+}
+
+/// What the page after an action says. The URL has only a key, so a link cannot put words on a page.
+fn confirmation(done: &str) -> Option<&'static str> {
+    Some(match done {
+        "create" => "Service created.",
+        "schedule" => "Schedule created.",
+        "pause" => "Paused.",
+        "resume" => "Resumed.",
+        "run" => "Started.",
+        "register" => "Revision registered.",
+        "scale" => "Desired count changed.",
+        "deploy" => "Deployment started.",
+        "roll-back" => "Rollback started.",
+        "continue" => "Deployment continued.",
+        "delete" => "Service deleted.",
+        "stop" => "The task is stopping.",
+        "drain" => "The instance is draining.",
+        "activate" => "The instance is active.",
+        _ => return None,
+    })
 }

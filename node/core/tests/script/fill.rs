@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 /// The command with everything it needs.
+#[expect(clippy::too_many_lines, reason = "one arm for each command")]
 pub(crate) fn command(mut command: Value) -> Value {
     if command.is_string() {
         return command;

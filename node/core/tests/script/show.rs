@@ -12,6 +12,7 @@ use quorate_core::state::{
 use super::words::{instance, port, readable, short, task};
 
 /// The lines of `show WHAT`.
+#[expect(clippy::too_many_lines, reason = "one arm for each kind of row")]
 pub(crate) fn show(state: &State, what: &str) -> String {
     let words: Vec<&str> = what.split(' ').collect();
     let shown = match words[..] {

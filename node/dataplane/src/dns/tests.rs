@@ -260,6 +260,7 @@ fn a_negative_response_names_its_zone() {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "one scenario")]
 fn tasks_get_private_zones_whole_and_public_zones_before_the_upstream_server() {
     let mut zones = Zones::default();
     for (id, vpcs) in [("private", 1), ("public", 0)] {

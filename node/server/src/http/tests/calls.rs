@@ -234,6 +234,7 @@ async fn ec2_uses_its_own_xml_and_ssm_json() {
 }
 
 #[tokio::test]
+#[expect(clippy::too_many_lines, reason = "one scenario")]
 async fn other_services_refuse_in_their_own_protocol_by_name() {
     let server = Server::start().await;
     let of = |service| Signer {
