@@ -1,5 +1,11 @@
 //! The gRPC protocols between Quorate's own processes. Read `proto/*.proto`; `tests/generated.rs` writes the Rust code from those files.
-#![allow(missing_docs, unreachable_pub, clippy::all, clippy::too_many_lines, unused_qualifications)]
+#![allow(
+    missing_docs,
+    unreachable_pub,
+    clippy::all,
+    clippy::too_many_lines,
+    unused_qualifications
+)]
 
 pub mod build_info;
 mod cidr;

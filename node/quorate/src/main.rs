@@ -41,6 +41,7 @@ use crate::signals::die_with;
 
 /// Entries, messages and paths of maps are many small pieces that come and go on several threads; the system's own costs a sixth of a node's time. This
 /// one also gives back what is free, so that a node under load does not grow.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

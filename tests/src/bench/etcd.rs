@@ -12,7 +12,13 @@ use tonic::transport::{Channel, Endpoint};
 use crate::harness::eventually;
 
 /// Generated from `proto/etcd.proto`.
-#[allow(missing_docs, unused_qualifications, unreachable_pub, clippy::all, clippy::too_many_lines)]
+#[allow(
+    missing_docs,
+    unused_qualifications,
+    unreachable_pub,
+    clippy::all,
+    clippy::too_many_lines
+)]
 pub(super) mod api {
     tonic::include_proto!("etcdserverpb");
 }

@@ -1,5 +1,8 @@
 //! Every integration test of the project, in one binary, so that it is linked once. Each module is one promise.
-#![expect(clippy::too_many_lines, reason = "a scenario reads best as one function")]
+#![expect(
+    clippy::too_many_lines,
+    reason = "a scenario reads best as one function"
+)]
 
 mod agent;
 mod automation;

@@ -1,5 +1,8 @@
 //! Operations as callers see them, on a state that `apply` built: every input and every answer is held to the model.
-#![expect(clippy::too_many_lines, reason = "a scenario reads best as one function")]
+#![expect(
+    clippy::too_many_lines,
+    reason = "a scenario reads best as one function"
+)]
 #![allow(clippy::unwrap_used)]
 
 mod access_keys;

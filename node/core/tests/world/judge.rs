@@ -65,7 +65,10 @@ fn load(problem: &Problem<'_>, instance: &Instance, earlier: &[Placement]) -> Lo
 }
 
 /// Whether one more task fits, and how it compares with other instances.
-#[expect(clippy::too_many_lines, reason = "the reference model has all rules in one place")]
+#[expect(
+    clippy::too_many_lines,
+    reason = "the reference model has all rules in one place"
+)]
 fn score(case: &Case<'_>, instance: &Instance, earlier: &[Placement]) -> Option<impl Ord + use<>> {
     let problem = case.problem;
     let Need {

@@ -66,7 +66,7 @@ pub(super) fn create(
         &id,
         stored::HostedZone {
             id: id.clone(),
-            name: name.clone(),
+            name,
             caller_reference: request.caller_reference,
             comment: config.comment,
             vpcs: Vec::from_iter(request.vpc.clone()),
