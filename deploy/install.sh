@@ -12,6 +12,7 @@ usage: install.sh SOURCE [TOKEN [FLAG...]]
 
 environment:
   INSTALL_QUORATE_FORMAT   deb, rpm or tarball (default: deb with apt-get, rpm with dnf, otherwise tarball)
+                           A machine that was installed from the tarball keeps that format.
 
 Needs root and systemd. It checks the package against SHA256SUMS of the same SOURCE, so use a SOURCE that you trust.
 TEXT
@@ -30,15 +31,19 @@ fetch() {
     url=$source/$(echo "$1" | sed 's/+/%2B/g')
     case $source in
     http://* | https://*)
+                echo "Downloading $1. A stalled download is tried again, up to four times in all."
         if has curl; then
             curl --fail --silent --show-error --location --proto-redir "=https,${source%%:*}" --retry 3 --connect-timeout 30 --speed-time 60 --output "$work/$1" "$url"
         elif has wget; then
-            wget -q -T 60 -t 3 -O "$work/$1" "$url"
+            wget -q -T 60 -t 4 -O "$work/$1" "$url"
         else
             fail "a download needs curl or wget. Install one, or give a directory"
         fi
         ;;
-    *) cp -- "$source/$1" "$work/$1" ;;
+        *)
+        [ -d "$source" ] || fail "nothing was installed: $source is neither a directory nor a URL that starts with http:// or https://"
+        cp -- "$source/$1" "$work/$1"
+        ;;
     esac || fail "nothing was installed: $1 could not be fetched from $source"
 }
 
@@ -51,9 +56,18 @@ choose_package() {
     *) fail "there is no package for $machine; Quorate runs on x86_64 and aarch64" ;;
     esac
     if has apt-get; then format=deb; elif has dnf; then format=rpm; else format=tarball; fi
-    # The units of a tarball would hide those of a package.
-    if [ -f /etc/systemd/system/quorate-server.service ] || [ -f /etc/systemd/system/quorate-agent.service ]; then format=tarball; fi
-    format=${INSTALL_QUORATE_FORMAT:-$format}
+        # The units of a tarball would hide those of a package, so a machine keeps its format.
+    present=
+    if [ -f /lib/systemd/system/quorate-server.service ] || [ -f /usr/lib/systemd/system/quorate-server.service ]; then
+        present=$format
+    elif [ -f /etc/systemd/system/quorate-server.service ] || [ -f /etc/systemd/system/quorate-agent.service ]; then
+        present=tarball
+    fi
+    format=${INSTALL_QUORATE_FORMAT:-${present:-$format}}
+    [ "${present:-$format}" = "$format" ] || fail "nothing was installed: this machine has Quorate from the $present. Remove that before you install the $format"
+    [ "$format" != deb ] || has apt-get || fail "nothing was installed: the deb needs apt-get"
+    [ "$format" != rpm ] || has dnf || fail "nothing was installed: the rpm needs dnf"
+    grep -Eq '^[0-9a-f]{64} ' "$work/SHA256SUMS" || fail "nothing was installed: $source/SHA256SUMS is not a list of checksums"
     version='[0-9][0-9A-Za-z.+~]*'
     case $format in
     deb) pattern="quorate_${version}_$arch\\.deb" ;;
@@ -72,7 +86,9 @@ install_package() {
         export DEBIAN_FRONTEND=noninteractive
         # A fresh machine has no package lists. A machine without a mirror may have all dependencies already.
         apt-get update -qq -o Acquire::Retries=0 || true
-        apt-get install -y -q -o DPkg::Lock::Timeout=300 -o DPkg::Options::=--force-confold "$work/$file"
+                [ -e /usr/bin/quorate ] || set -- --reinstall
+        apt-get install -y -q --no-remove -o DPkg::Lock::Timeout=300 -o DPkg::Options::=--force-confold "$@" "$work/$file" ||
+            fail "apt could not install $file. If it is an older version, read /usr/share/doc/quorate/docs/compatibility.md, and then install it with apt-get install --allow-downgrades"
         ;;
     rpm) dnf install -y "$work/$file" ;;
     tarball)
@@ -89,9 +105,10 @@ install_package() {
 main() {
     case ${1:-} in
     -h | --help) usage && exit 0 ;;
-    '' | -*) usage >&2 && exit 2 ;;
+        '') usage >&2 && exit 2 ;;
+    -*) echo "install.sh: unknown option $1" >&2 && usage >&2 && exit 2 ;;
     esac
-    case ${2-none} in '' | -*) fail "nothing was installed: the second argument must be a join token" ;; esac
+    case ${2-none} in '' | -* | quorate | *' '*) fail "nothing was installed: the second argument must be a join token, which is the one word after \`quorate join\`" ;; esac
     source=${1%/}
     shift
     [ "$(id -u)" = 0 ] || fail "run this script as root"
@@ -110,7 +127,7 @@ main() {
     (cd "$work" && echo "$line" | sha256sum -c >/dev/null 2>&1) || fail "nothing was installed: $file does not have the checksum that SHA256SUMS lists"
     install_package
     installed=$(/usr/bin/quorate --version)
-    echo "Installed $installed."
+    echo "This machine has $installed."
     if echo "${1:-}" | grep -q '^[^@]*\.node\.' && systemctl --quiet is-enabled quorate-server; then
         echo "This machine is a node already, so the token and its flags were not used."
     elif [ $# -gt 0 ]; then

@@ -148,7 +148,7 @@ fn merged(before: &str, settings: Table) -> Result<String, toml::de::Error> {
 }
 
 fn run(command: &mut Command) -> Result<(), Failure> {
-    let failed = Failure::new(Exit::Failed, format!("run {command:?}"));
+    let failed = Failure::new(Exit::Failed, format!("the command {command:?} failed"));
     match command.output() {
         Ok(output) if output.status.success() => Ok(()),
         Ok(output) => Err(failed.because(String::from_utf8_lossy(&output.stderr).trim())),

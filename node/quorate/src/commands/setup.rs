@@ -352,6 +352,9 @@ async fn warn_about_engine(config: &quorate_agent::Config) {
         return;
     }
     let Ok(engine) = quorate_agent::check_engine(config).await else {
+        warn(
+            "no usable Docker engine was found. Install and start Docker, or join with --runtime process to run tasks without containers",
+        );
         return;
     };
     if !engine.has_live_restore {
@@ -508,7 +511,9 @@ pub(crate) async fn join_as_agent(token: JoinToken, args: AgentArgs) -> Result<(
     Box::pin(warn_about_engine(&config)).await;
     if setup.is_packaged {
         Unit::AGENT.systemctl("enable")?;
-        Unit::AGENT.systemctl("restart")?;
+        Unit::AGENT.systemctl("restart").inspect_err(|_| {
+            warn("this machine has joined, but its agent did not start. systemd keeps trying to start it");
+        })?;
     }
     print(&format!(
         "This machine has joined as an agent.\n{}\n",

@@ -186,4 +186,7 @@ fn the_install_script_checks_the_package_and_joins() {
         until [ "$(instances | grep -c ' yes ')" = 2 ]; do sleep 1; done"#,
     );
     assert_eq!(shell.run("instances | grep -c ACTIVE"), "2\n");
+    shell.run("ssh root@10.0.0.3 ls /usr/share/quorate/compose.yaml /usr/share/doc/quorate/THIRD-PARTY-NOTICES");
+    let refusal = shell.run("ssh root@10.0.0.2 INSTALL_QUORATE_FORMAT=tarball sh -s http://127.0.0.1:8000/dist <install.sh || true");
+    assert!(refusal.contains("has Quorate from the deb"), "{refusal}");
 }
