@@ -91,10 +91,13 @@ impl Machine {
     #[must_use]
     pub fn disk_image(&self) -> DiskImage {
         let inner = self.inner.lock();
+        // The simulated engine treats a created container as one that is about to run, which is not true after a boot from this image.
+        let mut containers = inner.containers.clone();
+        containers.retain(|_, it| it.state != super::Seen::Created);
         DiskImage {
             identity: inner.identity.clone(),
             assignments: inner.assignments.clone(),
-            containers: inner.containers.clone(),
+            containers,
             volumes: inner.volumes.clone(),
         }
     }
