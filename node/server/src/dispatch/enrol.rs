@@ -57,6 +57,8 @@ pub(super) async fn enrol(
     let deadline = Instant::now() + ENROL_TIMEOUT;
     // A node that is behind must not leave out the claim, and so let a clone in.
     if claim.is_some() && dispatcher.consensus.state().version() < StateVersion::CLAIMS {
+        // Otherwise the first agents of a new cluster would have to register twice.
+        dispatcher.consensus.await_first_version(deadline).await;
         let caught_up = dispatcher.consensus.barrier(deadline).await;
         caught_up.map_err(|error| refused(Code::Retry, error.to_string()))?;
     }
