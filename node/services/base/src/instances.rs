@@ -19,7 +19,7 @@ pub fn find<'a>(
     Ok(found.filter(|instance| instance.cluster == cluster.name))
 }
 
-/// The same, where it has to be.
+/// The container instance with this id or ARN, or ECS's error for a missing instance.
 pub fn named<'a>(
     cx: &Context<'a>,
     cluster: &Cluster,

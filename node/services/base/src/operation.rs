@@ -92,9 +92,9 @@ type RespondFn = fn(&Context<'_>, &Outcome) -> Result<Bytes, Exception>;
 pub enum Handler {
     /// On any node, after a read barrier.
     Read(ReadFn),
-    /// The same for a read that may take seconds of CPU time.
+    /// Like `Read`, for a read that may take seconds of CPU time.
     ExpensiveRead(ReadFn),
-    /// The same for an operation on logs or metrics. It waits for the answers of other nodes.
+    /// Like `Read`, for an operation on logs or metrics. It waits for the answers of other nodes.
     Monitoring(MonitoringFn),
     /// On the called node, without a barrier. It must not depend on the state.
     Local(ReadFn),

@@ -55,7 +55,7 @@ impl Resource for Secret {
 pub(super) trait SecretRecord: Sized {
     /// The secret with this name, ARN, or ARN without its suffix.
     fn find(state: &State, arn_scope: &ArnScope, id: &str) -> Result<Self, Exception>;
-    /// The same, unless it is scheduled for deletion.
+    /// Like [`Self::find`], but fails for a secret that is scheduled for deletion.
     fn find_active(state: &State, arn_scope: &ArnScope, id: &str) -> Result<Self, Exception>;
     fn arn(&self, arn_scope: &ArnScope) -> Option<String>;
     fn name(&self) -> Option<String>;

@@ -49,7 +49,7 @@ pub(crate) fn find<'a>(
     }))
 }
 
-/// The same, where it has to be.
+/// The service with this name or ARN, or `ServiceNotFoundException`.
 pub fn named<'a>(
     cx: &Context<'a>,
     cluster: &Cluster,
