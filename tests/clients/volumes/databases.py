@@ -87,6 +87,11 @@ def check(wanted, source=None):
         assert not rows - set(map(int, text.split()))
 
 
+def remove_volume(name):
+    """Retries, because the agent replaces the removed container that protects the volume."""
+    until(lambda: name in sh(f"docker ps -aq --filter volume={name} | xargs -r docker rm -f >/dev/null; docker volume rm {name} || true"))
+
+
 def backups():
     volume(f"configure {VOLUME} keep=3")
     for number in range(20):
@@ -94,7 +99,7 @@ def backups():
         assert volume(f"backup {VOLUME}")["pauseMs"] > 0
         volume(f"restore {VOLUME} --as {NAME}_{number}")
         check(wanted, f"{NAME}_{number}")
-        sh(f"docker ps -aq --filter volume={NAME}_{number} | xargs -r docker rm -f; docker volume rm {NAME}_{number}")
+        remove_volume(f"{NAME}_{number}")
 
 
 def moves():
@@ -125,7 +130,7 @@ def recovery():
     sh("".join(blocks("docs/postgresql.md", "sh")[1:]))
     lost = current()["dockerVolume"]
     harness("kill", holder())
-    sh(f"docker rm -f $(docker ps -aq --filter volume={lost}); docker volume rm {lost}")
+    remove_volume(lost)
     until(lambda: not current()["agentConnected"])
     refused(f"recover {VOLUME}", "will be lost")
     sh("".join(blocks("deploy/runbook.md", "sh", "A database's machine is lost")))

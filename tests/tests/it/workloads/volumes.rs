@@ -202,6 +202,13 @@ async fn return_to_first_copy(ecs: &Ecs, operator: &Operator, volume: &SharedVol
     scale(1).await;
     let task = settled(ecs, "db").await;
     assert_eq!(exec(&task, "db", "cat /data/file"), "first");
+    let keeper = format!("quorate-{}.keep", volume.0);
+    let mounts = eventually("the copy has a keeper", TASK_LIMIT, || async {
+        let script = "docker inspect --format '{{json .HostConfig.Mounts}}' $0 || true";
+        Some(run("sh", &["-c", script, &keeper])).filter(|it| it.contains(&volume.0))
+    })
+    .await;
+    assert!(mounts.contains("volume-must-exist"), "{mounts}");
     assert!(copy("delete", "1").2.contains("current copy"));
     eventually("the second copy is deleted", TASK_LIMIT, || async {
         let _ = copy("delete", "2");
@@ -211,14 +218,15 @@ async fn return_to_first_copy(ecs: &Ecs, operator: &Operator, volume: &SharedVol
 
     scale(0).await;
     ecs.stopped(&[text(&task["taskArn"])]).await;
-    let _ = run(
-        "sh",
-        &[
-            "-c",
-            "docker ps -aq --filter volume=$0 | xargs docker rm -f; docker volume rm $0",
-            &volume.0,
-        ],
-    );
+    // The agent replaces the removed keeper at once. The new keeper may save the volume, but must never create an empty one.
+    let remove =
+        "docker ps -aq --filter volume=$0 | xargs -r docker rm -f >&2; docker volume rm $0 || true";
+    eventually("the volume is removed", TASK_LIMIT, || async {
+        run("sh", &["-c", remove, &volume.0])
+            .contains(&volume.0)
+            .then_some(())
+    })
+    .await;
     scale(1).await;
     eventually(
         "the loss is in the events, in status and in why",

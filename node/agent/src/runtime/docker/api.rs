@@ -10,9 +10,10 @@ pub(super) use bollard::models::{
     ContainerCreateBody, ContainerCreateResponse, ContainerInspectResponse, ContainerState,
     ContainerStateStatusEnum, ContainerSummary, ContainerSummaryStateEnum, CreateImageInfo,
     DeviceMapping, DeviceRequest, HealthConfig, HealthStatusEnum, HostConfig, HostConfigLogConfig,
-    ImageInspect, Mount, MountType, MountVolumeOptions, PortBinding, ResourcesUlimits,
-    RestartPolicy, RestartPolicyNameEnum, SystemInfo, SystemInfoCgroupDriverEnum,
-    SystemInfoCgroupVersionEnum, Volume as EngineVolume, VolumeCreateRequest,
+    ImageInspect, Mount, MountType, MountVolumeOptions, MountVolumeOptionsDriverConfig,
+    PortBinding, ResourcesUlimits, RestartPolicy, RestartPolicyNameEnum, SystemInfo,
+    SystemInfoCgroupDriverEnum, SystemInfoCgroupVersionEnum, Volume as EngineVolume,
+    VolumeCreateRequest,
 };
 pub(super) use bollard::query_parameters::{
     CreateContainerOptionsBuilder, CreateImageOptionsBuilder, EventsOptionsBuilder,

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use quorate_resources::extensions::SEED_ROOT;
 
 use super::api::{
-    ContainerCreateBody, CreateContainerOptionsBuilder, EngineError, HostConfig, Mount, MountType,
+    ContainerCreateBody, CreateContainerOptionsBuilder, EngineError, HostConfig,
     UploadToContainerOptionsBuilder, body_try_stream, is_status, text,
 };
 use super::sticky::find_copy;
-use super::volumes::{bind, name_in_task};
+use super::volumes::{existing_volume, name_in_task};
 use super::{Docker, pause};
 use crate::runtime::options::Volume;
 use crate::runtime::{Archive, ContainerSpec};
@@ -149,10 +149,7 @@ fn container_of(volume: &str) -> String {
 
 /// Describes the container that mounts a volume while the archive is unpacked into it.
 fn holder_body(docker_name: &str) -> ContainerCreateBody {
-    let mount = Mount {
-        typ: Some(MountType::VOLUME),
-        ..bind(Path::new(docker_name), &format!("/{SEED_ROOT}"), false)
-    };
+    let mount = existing_volume(docker_name, &format!("/{SEED_ROOT}"), false);
     ContainerCreateBody {
         image: Some(pause::IMAGE.to_owned()),
         host_config: Some(HostConfig {

@@ -10,12 +10,12 @@ use quorate_proto::agent::VolumeCopy;
 
 use super::api::{
     ContainerCreateBody, ContainerSummary, ContainerSummaryStateEnum,
-    CreateContainerOptionsBuilder, EngineVolume, HostConfig, ListContainersOptionsBuilder, Mount,
-    MountType, RestartPolicy, RestartPolicyNameEnum, failed, is_status, text,
+    CreateContainerOptionsBuilder, EngineVolume, HostConfig, ListContainersOptionsBuilder,
+    RestartPolicy, RestartPolicyNameEnum, failed, is_status, text,
 };
 use super::network::{label, no_logs};
 use super::sticky::find_copy;
-use super::volumes::bind;
+use super::volumes::existing_volume;
 use super::{Docker, labels, pause};
 use crate::runtime::{ContainerSpec, RuntimeError, StartError};
 
@@ -135,10 +135,7 @@ impl Docker {
             // As process 1 it ignores SIGTERM, which would delay every shutdown.
             stop_signal: Some("SIGKILL".to_owned()),
             host_config: Some(HostConfig {
-                mounts: Some(vec![Mount {
-                    typ: Some(MountType::VOLUME),
-                    ..bind(Path::new(docker_name), "/volume", true)
-                }]),
+                mounts: Some(vec![existing_volume(docker_name, "/volume", true)]),
                 network_mode: Some("none".to_owned()),
                 log_config: Some(no_logs()),
                 restart_policy: Some(RestartPolicy {

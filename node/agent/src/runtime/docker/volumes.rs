@@ -6,8 +6,9 @@ use std::path::Path;
 use quorate_resources::extensions::REQUIRE_MOUNTS_LABEL;
 
 use super::api::{
-    ListVolumesOptionsBuilder, Mount, MountType, RemoveVolumeOptions, VolumeCreateRequest, failed,
-    is_status, text,
+    ListVolumesOptionsBuilder, Mount, MountType, MountVolumeOptions,
+    MountVolumeOptionsDriverConfig, RemoveVolumeOptions, VolumeCreateRequest, failed, is_status,
+    text,
 };
 use super::create::non_blank;
 use super::{Docker, labels};
@@ -22,6 +23,25 @@ pub(super) fn bind(source: &Path, target: &str, is_read_only: bool) -> Mount {
         target: Some(target.to_owned()),
         read_only: Some(is_read_only),
         ..Default::default()
+    }
+}
+
+/// A mount of a Docker volume that must already exist.
+///
+/// Docker silently creates a missing volume, and that empty volume would pass for the lost one. Docker reads a mount's driver options only
+/// when it creates the volume. An option that the default driver does not know therefore makes exactly that case fail.
+pub(super) fn existing_volume(name: &str, target: &str, is_read_only: bool) -> Mount {
+    let unknown_option = ("volume-must-exist".to_owned(), "true".to_owned());
+    Mount {
+        typ: Some(MountType::VOLUME),
+        volume_options: Some(MountVolumeOptions {
+            driver_config: Some(MountVolumeOptionsDriverConfig {
+                name: None,
+                options: Some([unknown_option].into()),
+            }),
+            ..Default::default()
+        }),
+        ..bind(Path::new(name), target, is_read_only)
     }
 }
 
@@ -112,14 +132,15 @@ impl Docker {
                 ));
                 continue;
             }
-            mounts.push(Mount {
-                typ: Some(kind),
-                volume_options: volume.seed().map(|_| super::api::MountVolumeOptions {
-                    no_copy: Some(true),
-                    ..Default::default()
-                }),
-                ..bind(Path::new(&source), &point.container_path, point.read_only)
-            });
+            let mut mount = if kind == MountType::VOLUME {
+                existing_volume(&source, &point.container_path, point.read_only)
+            } else {
+                bind(Path::new(&source), &point.container_path, point.read_only)
+            };
+            if let Some(options) = &mut mount.volume_options {
+                options.no_copy = volume.seed().map(|_| true);
+            }
+            mounts.push(mount);
         }
         Ok(mounts)
     }
