@@ -1,5 +1,5 @@
 # A web service behind a load balancer, with logs, autoscaling, a nightly job and an alert on failed deployments.
-# See docs/terraform.md. The provider block comes from `quorate env --terraform > provider.tf`;
+# See docs/how-to/terraform.md. The provider block comes from `quorate env --terraform > provider.tf`;
 # add `--endpoint URL` for any cluster but that of `quorate dev`.
 
 terraform {

@@ -1,4 +1,4 @@
-"""Real PostgreSQL and SQLite under write load. The service is that of docs/postgresql.md, with an image of Debian's packages.
+"""Real PostgreSQL and SQLite under write load. The service is that of docs/how-to/postgresql.md, with an image of Debian's packages.
 
 usage: databases.py CHECK
 """
@@ -127,23 +127,23 @@ def moves():
 
 def recovery():
     wanted = written()
-    sh("".join(blocks("docs/postgresql.md", "sh")[1:]))
+    sh("".join(blocks("docs/how-to/postgresql.md", "sh")[1:]))
     lost = current()["dockerVolume"]
     harness("kill", holder())
     remove_volume(lost)
     until(lambda: not current()["agentConnected"])
     refused(f"recover {VOLUME}", "will be lost")
-    sh("".join(blocks("deploy/runbook.md", "sh", "A database's machine is lost")))
+    sh("".join(blocks("docs/how-to/runbook.md", "sh", "A database's machine is lost")))
     written()
     check(wanted)
-    sh(blocks("docs/volumes.md", "sh", "Restore without Quorate")[0].replace("restic ", "restic --no-cache "))
+    sh(blocks("docs/how-to/volumes.md", "sh", "Restore without Quorate")[0].replace("restic ", "restic --no-cache "))
     check(wanted, "$PWD/restored/volume")
 
 
 def run():
     sh(BUILD)
-    pathlib.Path("compose.yaml").write_text(blocks("docs/postgresql.md", "yaml")[0])
-    sh(blocks("docs/postgresql.md", "sh")[0])
+    pathlib.Path("compose.yaml").write_text(blocks("docs/how-to/postgresql.md", "yaml")[0])
+    sh(blocks("docs/how-to/postgresql.md", "sh")[0])
     until(lambda: described()["backups"] and not described().get("job"))
     # A debug build on a busy machine can need more than the default to read the busy files. `tests/bench volumes` measures the pause.
     volume(f"configure {VOLUME} pause-limit=600")

@@ -87,7 +87,7 @@ fn figures(query: &str) -> BTreeSet<String> {
 
 /// Each alert names a section of the runbook.
 fn leads_somewhere(annotations: &Value) {
-    let runbook = fs::read_to_string(root().join("deploy/runbook.md")).expect("it is there");
+    let runbook = fs::read_to_string(root().join("docs/how-to/runbook.md")).expect("it is there");
     let anchor = |head: &str| {
         let head = head.trim_start_matches('#').trim().to_lowercase();
         format!("runbook.md#{}", head.replace(' ', "-"))

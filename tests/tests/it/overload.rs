@@ -1,5 +1,5 @@
 //! More callers than the nodes have room for: who finds none is told so and comes again, and nobody else notices. Nobody is elected, no agent is lost, a
-//! task starts, and no node takes more memory than docs/production.md says.
+//! task starts, and no node takes more memory than docs/how-to/production.md says.
 //!
 //! How many calls a node answers in a second depends on its machine; how many bodies it holds at once does not. So what floods it are large writes that
 //! take their time to arrive.
@@ -38,7 +38,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 const TAKEN: &str = "200";
 const REFUSED: &str = "400 ThrottlingException";
 
-/// What bounds a node's memory by docs/production.md: bodies, what is being written, the past, the log; other nodes pass on next to nothing here. Twice that, because
+/// What bounds a node's memory by docs/how-to/production.md: bodies, what is being written, the past, the log; other nodes pass on next to nothing here. Twice that, because
 /// buffers are larger than what is in them, and for the program itself. The bodies of all writers would be more.
 const MEMORY_MAX_MIB: u64 = 2 * (128 + 64 + 32 + 32);
 /// An answer of a node that has nothing else to do, on a slow machine.

@@ -1,4 +1,4 @@
-//! `docs/api-coverage.md` says what each operation of the model comes to, and what keeps a task definition from running. `UPDATE_OPERATIONS=1` writes it anew.
+//! `docs/reference/api-coverage.md` says what each operation of the model comes to, and what keeps a task definition from running. `UPDATE_OPERATIONS=1` writes it anew.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -87,7 +87,7 @@ fn other_services() -> String {
 
 #[test]
 fn the_page_of_operations_is_true() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/api-coverage.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/api-coverage.md");
     let page = page();
     if std::env::var_os("UPDATE_OPERATIONS").is_some() {
         fs::write(&path, &page).unwrap();
@@ -95,6 +95,6 @@ fn the_page_of_operations_is_true() {
     let kept = fs::read_to_string(&path).unwrap_or_default();
     assert!(
         kept == page,
-        "docs/api-coverage.md is not what the table says: UPDATE_OPERATIONS=1 writes it"
+        "docs/reference/api-coverage.md is not what the table says: UPDATE_OPERATIONS=1 writes it"
     );
 }

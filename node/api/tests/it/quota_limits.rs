@@ -32,13 +32,13 @@ fn the_page_of_quotas_is_true() {
     for (name, default, counts) in QUOTAS {
         writeln!(page, "| `{name}` | {default} | {counts} |").unwrap();
     }
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/quotas.md");
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/quotas.md");
     if std::env::var_os("UPDATE_OPERATIONS").is_some() {
         std::fs::write(&path, &page).unwrap();
     }
     assert!(
         std::fs::read_to_string(&path).is_ok_and(|kept| kept == page),
-        "UPDATE_OPERATIONS=1 writes docs/quotas.md"
+        "UPDATE_OPERATIONS=1 writes docs/reference/quotas.md"
     );
 }
 

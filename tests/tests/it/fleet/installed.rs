@@ -51,7 +51,7 @@ done"#;
 
 /// The steps of the page after the package is built.
 pub(super) fn set_up_steps() -> Vec<Step> {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/installation.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/how-to/installation.md");
     let page = fs::read_to_string(page).expect("the page is there");
     let steps = Vec::from_iter(steps(&page).into_iter().filter(|step| {
         step.section == "Set up three nodes" && !step.commands.starts_with("deploy/package")
@@ -90,7 +90,7 @@ fn the_package_runs_the_example_and_survives_a_roll_an_upgrade_and_a_removal() {
     for docs in ["extracted/usr/share/doc/quorate", "unpacked/*"] {
         assert_eq!(
             shell.run(&format!(
-                "(cd {docs}; test -e deploy/runbook.md{BROKEN_LINKS})"
+                "(cd {docs}; test -e docs/how-to/runbook.md{BROKEN_LINKS})"
             )),
             ""
         );

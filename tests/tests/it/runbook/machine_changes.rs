@@ -51,7 +51,7 @@ fn all_machines_are_renumbered_and_the_database_keeps_running() {
         for n in 1 2 3 4; do ssh root@10.0.0.$n "ip address add 10.0.0.1$n/24 dev eth0 && ip route add default via 10.0.0.254"; done"#,
     );
     let runbook =
-        fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/runbook.md"))
+        fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/how-to/runbook.md"))
             .expect("the runbook is there");
     steps(&runbook)
         .iter()

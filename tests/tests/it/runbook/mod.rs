@@ -29,7 +29,7 @@ const PREPARATIONS: [(&str, &str); 2] = [(
 #[test]
 fn every_command_of_the_runbook_does_what_stands_below_it() {
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
-    let text = fs::read_to_string(deploy.join("runbook.md")).expect("the runbook is there");
+    let text = fs::read_to_string(deploy.join("../docs/how-to/runbook.md")).expect("the runbook is there");
     let mut steps = steps(&text);
     // These machines have no Docker, so `volume_backups`, `site_loss` and `machine_changes` run those sections.
     steps.retain(|step| {

@@ -23,7 +23,7 @@ fn follow(shell: &mut Shell, runbook: &str, section: &str) {
 fn a_drill_harms_nothing_and_an_erased_site_comes_back_with_every_row() {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
     let runbook =
-        fs::read_to_string(tests.join("../deploy/runbook.md")).expect("the runbook is there");
+        fs::read_to_string(tests.join("../docs/how-to/runbook.md")).expect("the runbook is there");
     let runbook = runbook.replace("https://s3.example.com", "http://10.0.0.254:9000");
     let tools = std::env::var("QUORATE_IMAGE_TOOLS").expect("tests/run --full installs MinIO");
     let mut machines = Machines::start(&["--docker"], &MACHINES);
