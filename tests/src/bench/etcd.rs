@@ -233,6 +233,7 @@ mod tests {
 
     /// The peer itself, under both generators: what the figures of a benchmark rest on.
     #[tokio::test]
+    #[ignore = "needs etcd; tests/run runs it"]
     async fn both_generators_drive_the_peer_through_the_death_of_its_leader() {
         let folder = tempfile::tempdir().unwrap();
         let mut etcd = Etcd::start(folder.path(), true).await.unwrap();

@@ -258,6 +258,7 @@ impl Setup {
 }
 
 #[test]
+#[ignore = "needs the quorate binary; tests/run runs it"]
 fn the_data_plane_forwards_by_the_table_of_the_benchmark() -> Result<()> {
     use std::io::{BufRead as _, BufReader, Write as _};
 
